@@ -104,7 +104,7 @@ impl Group {
                 idle_ticks: 0,
             })
         });
-        (acceptance.marked_batch, acceptance.idle_ticks) = (self.last_batch, 0);
+        (acceptance.marked_batch, acceptance.idle_ticks) = (self.queue.last_batch(), 0);
     }
 
     /// Whether queued marked writes may be proposed although the usual number of entries is in flight. All entries

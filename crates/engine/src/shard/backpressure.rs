@@ -36,7 +36,7 @@ impl Group {
 
     /// The number of the batch that holds the write which was queued last.
     pub(crate) fn last_batch(&self) -> u64 {
-        self.last_batch
+        self.queue.last_batch()
     }
 
     /// Whether applying has paused in front of a write, or inside one, whose link still has no room for its reply.

@@ -18,7 +18,7 @@
 
 use super::memory::{Change, evicting, growth_max, rough_growth};
 use super::raft::TICK_MS;
-use super::writes::Batch;
+use super::write_queue::Batch;
 use super::{Group, Machine};
 use crate::clock::Now;
 use ringfort_store::{ExpiredKey, Store};

@@ -39,7 +39,7 @@ impl Group {
     pub fn has_applied_before(&self, read: &Submission<'_>) -> bool {
         matches!(&self.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
             && !self.reads.has_unfinished
-            && (!read.is_after_queued || self.is_batch_done(self.last_batch))
+            && (!read.is_after_queued || self.is_batch_done(self.queue.last_batch()))
     }
 
     /// Answers a read that arrived before `now`, and charges its work to `executed`.

@@ -20,7 +20,7 @@ impl Group {
                 Origin::None,
                 &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
             );
-            self.following_batch = self.last_batch;
+            self.following_batch = self.queue.last_batch();
         }
     }
 }

@@ -68,7 +68,7 @@ impl Group {
             return Ok(true);
         }
         // The sender must retry if this node's map is older than its own, or there is no room to log the libraries now.
-        if functions.version < needed || allowance.0 == 0 || self.limits.queue_bytes < self.queue_bytes {
+        if functions.version < needed || allowance.0 == 0 || self.limits.queue_bytes < self.queue.bytes() {
             return Err(Status::Busy);
         }
         let (mut body, args) = (Vec::new(), [encode_after(functions, kept)]);
@@ -77,7 +77,7 @@ impl Group {
             Origin::None,
             &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
         );
-        self.scripts.proposed_functions = (functions.version, self.last_batch);
+        self.scripts.proposed_functions = (functions.version, self.queue.last_batch());
         allowance.0 = allowance.0.saturating_sub(body.len());
         Ok(true)
     }

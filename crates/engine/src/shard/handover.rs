@@ -2,14 +2,94 @@
 //! when its disk is degraded or its node drained, or when another replica is preferred.
 
 use super::memory::Change;
-use super::raft::{Follower, TICK_MS};
+use super::raft::{Follower, Raft, TICK_MS};
 use super::{Access, Group, Origin, Ports};
 use core::cmp::Reverse;
 use ringfort_cluster::internal::leaders::Tier;
 use ringfort_wire::request::Status;
 
 /// Longest that a former leader waits for its transferee to commit the entries that were in flight (2 s).
-pub(super) const HANDED_OVER_TICKS: u64 = 2000 / TICK_MS;
+const HANDED_OVER_TICKS: u64 = 2000 / TICK_MS;
+
+/// Who leads as far as a replica knows, and the timers that space its transfers out.
+#[derive(Debug, Default)]
+pub(super) struct Leadership {
+    /// The tier of each replica that may take part.
+    tiers: Vec<(u64, Tier)>,
+    /// Ticks of uninterrupted leadership since the last attempt to return it to the preferred replica.
+    led_ticks: u64,
+    /// Number of transfers that this leader has started because it must leave the group.
+    hand_overs: u32,
+    /// Ticks until the next transfer may be attempted.
+    retry_ticks: u64,
+    /// The most recent known leader; 0 if there has been none.
+    known_leader: u64,
+    /// Target of the current leadership transfer. Clients are redirected there until the new leader is known.
+    transferee: Option<u64>,
+    /// Ticks for which a leader that has handed over still expects to apply its entries in flight.
+    handed_over_ticks: u64,
+}
+
+impl Leadership {
+    pub(super) fn new(tiers: Vec<(u64, Tier)>) -> Self {
+        Self { tiers, ..Self::default() }
+    }
+
+    pub(super) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
+        self.tiers = tiers;
+    }
+
+    #[inline]
+    pub(super) fn known_leader(&self) -> u64 {
+        self.known_leader
+    }
+
+    #[inline]
+    pub(super) fn transferee(&self) -> Option<u64> {
+        self.transferee
+    }
+
+    /// Records that `leader` leads. If that is news, ends the transfer and returns the leader that was known before.
+    pub(super) fn follow(&mut self, leader: u64) -> Option<u64> {
+        (leader != self.known_leader).then(|| {
+            self.transferee = None;
+            std::mem::replace(&mut self.known_leader, leader)
+        })
+    }
+
+    /// Records that this replica has started or stopped leading.
+    pub(super) fn change_term(&mut self, has_handed_over: bool) {
+        self.handed_over_ticks = if has_handed_over { HANDED_OVER_TICKS } else { 0 };
+    }
+
+    #[inline]
+    pub(super) fn tick(&mut self, ticks: u64, raft: &Raft) {
+        if raft.is_leader() {
+            self.led_ticks += ticks;
+            self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
+        } else {
+            (self.led_ticks, self.hand_overs, self.retry_ticks) = (0, 0, 0);
+        }
+    }
+
+    /// Lets time pass for a transfer. Returns whether a former leader may have writes that stayed in flight.
+    #[inline]
+    pub(super) fn age_transfer(&mut self, ticks: u64, raft: &Raft) -> bool {
+        if raft.is_leader() {
+            if !raft.is_transferring() {
+                self.transferee = None; // the transfer has timed out
+            }
+            return false;
+        }
+        let left = self.handed_over_ticks;
+        self.handed_over_ticks = left.saturating_sub(ticks);
+        left != 0
+    }
+
+    fn tier_of(&self, replica: u64) -> Tier {
+        self.tiers.iter().find(|(other, _)| *other == replica).map(|(_, tier)| *tier).unwrap_or_default()
+    }
+}
 
 impl Group {
     /// Whether a follower is a voter that responds, needs no snapshot, and is close to the end of the log.
@@ -50,13 +130,32 @@ impl Group {
 
     /// Keeps a leader from transferring because of its disk for the next `ticks`.
     pub(crate) fn postpone_transfer(&mut self, ticks: u64) {
-        self.retry_ticks = self.retry_ticks.max(ticks);
+        self.leadership.retry_ticks = self.leadership.retry_ticks.max(ticks);
     }
 
-    /// Starts a transfer to a follower that is known to be healthy. A lagging leader does not wait for a possible
-    /// membership change to end: it has applied nothing of its term, and will not soon.
-    pub(super) fn transfer_to_healthy(&mut self) -> bool {
-        (self.is_lagging() || !self.raft.is_changing()) && self.transfer_now(|transferee| transferee.is_fit)
+    /// Starts a transfer to a follower that is known to be healthy, unless the last attempt is too recent. A lagging leader
+    /// does not wait for a possible membership change to end: it has applied nothing of its term, and will not soon.
+    pub(super) fn transfer_to_healthy(&mut self) {
+        if self.leadership.retry_ticks == 0
+            && (self.is_lagging() || !self.raft.is_changing())
+            && self.transfer_now(|transferee| transferee.is_fit)
+        {
+            self.leadership.retry_ticks = self.limits.return_ticks;
+        }
+    }
+
+    /// Starts a transfer because this leader must leave the group. `transferee` has the longest log.
+    pub(super) fn transfer_to_leave(&mut self, transferee: u64) {
+        // Alternate between the preferred replica and the most up-to-date one, because the preferred one may be
+        // unable to write. Writes stall during a transfer, so attempts are spaced out.
+        if self.leadership.retry_ticks == 0 {
+            let is_first =
+                self.leadership.hand_overs.is_multiple_of(2) && self.transfer(Some(self.seats.preferred));
+            if is_first || self.transfer(Some(transferee)) {
+                self.leadership.hand_overs += 1;
+                self.leadership.retry_ticks = self.limits.return_ticks;
+            }
+        }
     }
 
     /// Starts a transfer to a follower that `is_transferee` accepts, unless the membership is changing.
@@ -75,13 +174,13 @@ impl Group {
             .followers()
             .into_iter()
             .filter(|f| is_transferee(f) && self.could_lead(f))
-            .max_by_key(|f| (f.is_fit, Reverse(self.tier_of(f.replica)), f.match_index));
+            .max_by_key(|f| (f.is_fit, Reverse(self.leadership.tier_of(f.replica)), f.match_index));
         let Some(target) = target else { return false };
         // The transferee's election bypasses the voters' timers, and may succeed arbitrarily late. So give up the lease
         // for the rest of the term.
         self.lease.void(self.raft.term());
         self.raft.transfer_leader(target.replica);
-        self.transferee = Some(target.replica);
+        self.leadership.transferee = Some(target.replica);
         true
     }
 
@@ -90,29 +189,25 @@ impl Group {
     pub fn transfer_to_preferred(&mut self) -> bool {
         let preferred = self.seats.preferred;
         let begins = !self.is_preferred()
-            && self.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)
+            && self.leadership.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)
             && self.is_lease_usable()
             // The next leader would have to restart the catch-up of a learner.
-            && (!self.is_seeding() || self.tier_of(self.raft.replica()) == Tier::Drained)
+            && (!self.is_seeding() || self.leadership.tier_of(self.raft.replica()) == Tier::Drained)
             && (self.transfer_back(|transferee| transferee == preferred) || self.transfer_to_lower_tier());
         if begins {
             // Writes stall until the transfer ends. Back off, so that a transferee with a full disk, which can never
             // catch up, does not stall them constantly.
-            self.led_ticks = 0;
+            self.leadership.led_ticks = 0;
         }
         begins
     }
 
     /// A transfer within a tier gains nothing, and two replicas would repeat it for ever.
     fn transfer_to_lower_tier(&mut self) -> bool {
-        let own = self.tier_of(self.raft.replica());
+        let own = self.leadership.tier_of(self.raft.replica());
         let peers = self.seats.peers.iter().map(|(replica, _)| *replica);
-        let lower: Vec<u64> = peers.filter(|replica| self.tier_of(*replica) < own).collect();
+        let lower: Vec<u64> = peers.filter(|replica| self.leadership.tier_of(*replica) < own).collect();
         self.transfer_back(|transferee| lower.contains(&transferee))
-    }
-
-    fn tier_of(&self, replica: u64) -> Tier {
-        self.tiers.iter().find(|(other, _)| *other == replica).map(|(_, tier)| *tier).unwrap_or_default()
     }
 
     /// Starts a transfer, but not from a healthy replica to a possibly degraded one, which would have to pass
@@ -129,7 +224,7 @@ impl Group {
     pub(crate) fn can_serve_or_redirect(&self, access: Access) -> bool {
         self.raft.is_leader()
             || !self.leader_hint().is_empty()
-            || access == Access::ReadReplica && self.known_leader != 0
+            || access == Access::ReadReplica && self.leadership.known_leader != 0
     }
 
     /// Answers `Retry` to the writes of a past term, which may or may not commit under the next leader. Returns the changes
@@ -141,7 +236,7 @@ impl Group {
     pub(super) fn give_up_proposals(&mut self, ports: &mut impl Ports) -> Vec<Change> {
         // Entries that are committed and only wait to be applied are still answered, whoever leads.
         let held = self.inflight.partition_point(|inflight| inflight.index <= self.long.last_held());
-        let has_handed_over = self.handed_over_ticks != 0;
+        let has_handed_over = self.leadership.handed_over_ticks != 0;
         let stays = |origin: &Origin| {
             has_handed_over && matches!(origin, Origin::Client { .. } | Origin::Gather { .. })
         };
@@ -156,14 +251,5 @@ impl Group {
             }
         }
         changes
-    }
-
-    /// Lets time pass for the writes that stayed in flight at a transfer, and gives them up in the end.
-    #[inline]
-    pub(super) fn age_handed_over_writes(&mut self, ticks: u64, ports: &mut impl Ports) {
-        if self.handed_over_ticks != 0 {
-            self.handed_over_ticks = self.handed_over_ticks.saturating_sub(ticks);
-            self.give_up_proposals(ports);
-        }
     }
 }

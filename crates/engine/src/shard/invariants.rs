@@ -154,7 +154,7 @@ impl View {
             },
             levels: (group.machine().level(), group.known_level()),
             is_busy: group.long.turns.is_stopped(),
-            snapshot: group.snapshot.map(|(index, _)| index),
+            snapshot: group.snapshots.index_in_progress(),
         }
     }
 }

@@ -22,7 +22,8 @@ mod room;
 use super::machine::distributed::GROWTH_BYTES_MAX;
 use super::machine::out_of_memory::has_loose_bound;
 use super::machine::{PartitionMachine, parse};
-use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
+use super::write_queue::Batch;
+use super::{ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
 use admission::Admission;
 use budget::Account;
 use equal_share::{VICTIMS_MAX, VICTIMS_PER_WRITE};
@@ -185,7 +186,7 @@ impl Group {
             let is_idle =
                 self.queue.is_empty() && self.limit_in_flight().is_none_or(|it| !settings.are_in(&it));
             if !settings.are_in(&logged) && is_idle && self.raft.is_leader() {
-                self.queue_batch();
+                self.queue.start_batch();
             }
             return;
         }
@@ -199,7 +200,7 @@ impl Group {
             Origin::None,
             &Op { kind: OpKind::Limit, database: 0, session: 0, seq: 0, acked: 0, body: &body },
         );
-        (self.memory.limit_after_batch, self.memory.admission.logged) = (self.last_batch, None);
+        (self.memory.limit_after_batch, self.memory.admission.logged) = (self.queue.last_batch(), None);
     }
 
     /// Whether the settings of `limit` are in force, and no entry of this leader is about to replace them.

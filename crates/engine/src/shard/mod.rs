@@ -52,6 +52,7 @@ mod tests;
 mod time;
 mod timing;
 pub(crate) mod transactions;
+mod write_queue;
 mod writes;
 
 use crate::clock::Now;
@@ -69,16 +70,16 @@ use ringfort_ring::{NodeId, Slot};
 use ringfort_session::Ticket;
 use ringfort_store::{LargeValue, Store};
 use ringfort_wire::GroupId;
-use ringfort_wire::entry::{EntryBuilder, OPS_MAX};
+use ringfort_wire::entry::OPS_MAX;
 use ringfort_wire::request::Status;
 pub use rounds::Work;
 use rounds::{Taken, Unpersisted};
-use smallvec::SmallVec;
 pub use status::{Activity, FollowerStatus, GroupStatus};
 use std::collections::VecDeque;
 use std::rc::Rc;
 pub use transactions::stats::StuckSlots;
-use writes::{Batch, Inflight};
+use write_queue::WriteQueue;
+use writes::Inflight;
 
 /// Most entries that a leader has proposed and not yet seen committed.
 pub const INFLIGHT_MAX: usize = 4;
@@ -329,26 +330,18 @@ pub struct Group {
     id: GroupId,
     incarnation: u32,
     seats: Seats,
-    /// The tier of each replica that may take part.
-    tiers: Vec<(u64, Tier)>,
     raft: Raft,
     machine: Machine,
     /// Boot-clock time of the last turn.
     now_us: u64,
     floor: time::Floor,
-    /// Number of keys expired by entries that this replica proposed.
-    expired_keys: u64,
-    expired_fields: u64,
+    /// What the entries that this replica proposed have expired.
+    expired: status::ExpiredCounts,
+    leadership: handover::Leadership,
     /// The term in which this replica led at the last role check; 0 if it did not lead.
     led_term: u64,
-    queue: VecDeque<Batch>,
-    queue_bytes: usize,
-    /// Number of the batch that was queued last.
-    last_batch: u64,
+    queue: WriteQueue,
     inflight: VecDeque<Inflight>,
-    /// An empty vector, kept so that the next batch can reuse its allocation.
-    spare_origins: Vec<Origin>,
-    spare_builder: EntryBuilder,
     reads: Reads,
     lease: Lease,
     unpersisted: Unpersisted,
@@ -358,31 +351,13 @@ pub struct Group {
     transactions: transactions::Transactions,
     /// `None` unless this leader gets writes under `acknowledge leader`.
     acceptance: Option<Box<acceptance::Acceptance>>,
-    /// Round number and log index of the snapshot that is being installed.
-    installing: Option<(u64, u64)>,
     expiry: expiry::Expiry,
     /// The batch with this replica's last proposal of the following databases.
     following_batch: u64,
     sealing: split::Sealing,
     memory: Memory,
-    /// Index and term of the snapshot that is being written.
-    snapshot: Option<(u64, u64)>,
-    snapshot_sizes: snapshot_size::SnapshotSizes,
-    /// Ticks of uninterrupted leadership since the last attempt to return it to the preferred replica.
-    led_ticks: u64,
-    /// Number of transfers that this leader has started because it must leave the group.
-    hand_overs: u32,
-    /// Ticks until the next transfer may be attempted.
-    retry_ticks: u64,
-    /// The most recent known leader; 0 if there has been none.
-    known_leader: u64,
-    /// Target of the current leadership transfer. Clients are redirected there until the new leader is known.
-    transferee: Option<u64>,
-    /// Ticks for which a leader that has handed over still expects to apply its entries in flight.
-    handed_over_ticks: u64,
+    snapshots: snapshot_size::SnapshotState,
     activity: Activity,
-    /// Proposal times (µs) of this leader's applied entries. Drained every turn, so it stays short.
-    applied_proposals: SmallVec<[u64; 2]>,
     times: timing::Times,
     seed: u64,
     limits: Limits,
@@ -415,22 +390,17 @@ impl Group {
         Ok(Self {
             id: start.id,
             incarnation: start.incarnation,
-            tiers: start.seats.tiers(),
+            leadership: handover::Leadership::new(start.seats.tiers()),
             seats: start.seats,
             now_us: 0,
             floor: time::Floor::NONE,
-            expired_keys: 0,
-            expired_fields: 0,
+            expired: Default::default(),
             raft,
-            snapshot_sizes: snapshot_size::SnapshotSizes::new(&start.machine),
+            snapshots: snapshot_size::SnapshotState::new(&start.machine),
             machine: start.machine,
             led_term: 0,
-            queue: VecDeque::new(),
-            queue_bytes: 0,
-            last_batch: 0,
+            queue: WriteQueue::default(),
             inflight: VecDeque::new(),
-            spare_origins: Vec::new(),
-            spare_builder: EntryBuilder::default(),
             reads: Reads::default(),
             lease: Lease::default(),
             unpersisted: Unpersisted::default(),
@@ -439,20 +409,11 @@ impl Group {
             scripts: scripts::ScriptMonitor::default(),
             transactions: transactions::Transactions::default(),
             acceptance: None,
-            installing: None,
             expiry: expiry::Expiry::default(),
             following_batch: 0,
             sealing: split::Sealing::default(),
             memory: Memory::new(seed, start.id),
-            snapshot: None,
-            led_ticks: 0,
-            hand_overs: 0,
-            retry_ticks: 0,
-            known_leader: 0,
-            transferee: None,
-            handed_over_ticks: 0,
             activity: Activity::default(),
-            applied_proposals: SmallVec::new(),
             times: timing::Times::default(),
             seed,
             limits,
@@ -499,7 +460,7 @@ impl Group {
 
     /// Name of the node to which clients should be redirected; empty if there is no likely leader.
     fn leader_hint(&self) -> &str {
-        let likely = self.raft.leader().or(self.transferee);
+        let likely = self.raft.leader().or_else(|| self.leadership.transferee());
         likely.and_then(|replica| self.node_of(replica)).map_or("", |node| &node.0)
     }
 
@@ -514,13 +475,13 @@ impl Group {
     /// Updates the group's view of the cluster map.
     pub fn set_seats(&mut self, seats: Seats) {
         self.raft.set_rank_among(seats.rank, seats.wanted.len());
-        self.tiers = seats.tiers();
+        self.set_tiers(seats.tiers());
         self.seats = seats;
     }
 
     /// Sets the tier of each replica, until the next call of [`Self::set_seats`].
     pub(crate) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
-        self.tiers = tiers;
+        self.leadership.set_tiers(tiers);
     }
 
     /// On the leader, takes the next step towards the membership that the map wants, and returns that step. See
@@ -547,18 +508,7 @@ impl Group {
                 }
                 Err(_) => return Step::Wait,
             },
-            Step::Transfer(transferee) => {
-                // Alternate between the preferred replica and the most up-to-date one, because the preferred one may be
-                // unable to write. Writes stall during a transfer, so attempts are spaced out.
-                if self.retry_ticks == 0 {
-                    let is_first =
-                        self.hand_overs.is_multiple_of(2) && self.transfer(Some(self.seats.preferred));
-                    if is_first || self.transfer(Some(*transferee)) {
-                        self.hand_overs += 1;
-                        self.retry_ticks = self.limits.return_ticks;
-                    }
-                }
-            }
+            Step::Transfer(transferee) => self.transfer_to_leave(*transferee),
             // Report a result only once a majority knows that the last change is committed.
             Step::Done | Step::Lacking(_) if !self.raft.settle() => return Step::Wait,
             Step::Done | Step::Lacking(_) | Step::Wait => {}
@@ -600,7 +550,7 @@ impl Group {
 
     /// Drains the proposal times (µs) of the entries that this leader has applied since the last call.
     pub fn take_proposed(&mut self) -> impl Iterator<Item = u64> {
-        self.applied_proposals.drain(..)
+        self.times.take_proposed()
     }
 
     /// Digest of the state, equal on all replicas that have applied the same entries. O(bytes held).
@@ -628,17 +578,13 @@ impl Group {
             self.age_transactions(ticks, ports);
         }
         self.send_heartbeats(ports);
-        self.led_ticks = if self.raft.is_leader() { self.led_ticks + ticks } else { 0 };
-        self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
+        self.leadership.tick(ticks, &self.raft);
         // A leader with a full or slow disk holds up the whole group, so it tries to transfer leadership.
-        if self.raft.is_disk_degraded() && self.retry_ticks == 0 && self.transfer_to_healthy() {
-            self.retry_ticks = self.limits.return_ticks;
+        if self.raft.is_disk_degraded() {
+            self.transfer_to_healthy();
         }
-        if !self.raft.is_leader() {
-            (self.hand_overs, self.retry_ticks) = (0, 0);
-            self.age_handed_over_writes(ticks, ports);
-        } else if !self.raft.is_transferring() {
-            self.transferee = None; // the transfer has timed out
+        if self.leadership.age_transfer(ticks, &self.raft) {
+            self.give_up_proposals(ports);
         }
         self.has_work()
     }
@@ -734,7 +680,7 @@ impl Group {
     #[inline]
     fn check_role(&mut self, ports: &mut impl Ports) {
         let led_term = if self.raft.is_leader() { self.raft.term() } else { 0 };
-        if led_term != self.led_term || self.raft.leader() != Some(self.known_leader) {
+        if led_term != self.led_term || self.raft.leader() != Some(self.leadership.known_leader()) {
             self.change_role(led_term, ports);
         }
         if led_term == 0 && (!self.queue.is_empty() || self.reads.awaits_leader()) {
@@ -744,11 +690,9 @@ impl Group {
 
     #[cold]
     fn change_role(&mut self, led_term: u64, ports: &mut impl Ports) {
-        let has_handed_over = led_term == 0 && self.transferee.is_some();
-        if let Some(leader) = self.raft.leader().filter(|leader| *leader != self.known_leader) {
-            self.activity.leader_changes += u64::from(self.known_leader != 0);
-            self.known_leader = leader;
-            self.transferee = None;
+        let has_handed_over = led_term == 0 && self.leadership.transferee().is_some();
+        if let Some(previous) = self.raft.leader().and_then(|leader| self.leadership.follow(leader)) {
+            self.activity.leader_changes += u64::from(previous != 0);
             // The previous leader will not answer this follower's pending ReadIndex requests.
             self.reads.forget_inflight_rounds();
         }
@@ -759,7 +703,7 @@ impl Group {
             self.sealing = split::Sealing::default();
             self.expiry = expiry::Expiry::default();
             self.reads.forget_rounds();
-            self.handed_over_ticks = if has_handed_over { handover::HANDED_OVER_TICKS } else { 0 };
+            self.leadership.change_term(has_handed_over);
             let changes = self.give_up_proposals(ports);
             self.reset_memory_for_new_term(changes.into_iter());
         }
@@ -769,8 +713,7 @@ impl Group {
     #[cold]
     fn redirect_waiters(&mut self, ports: &mut impl Ports) {
         let hint = self.leader_hint().to_owned();
-        self.queue_bytes = 0;
-        let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|b| b.origins);
+        let queued = self.queue.take_all().into_iter().flat_map(|b| b.origins);
         for origin in queued.chain(self.reads.take_leaders()) {
             // A follower retries its ReadIndex request with the next leader by itself.
             if !matches!(origin, Origin::Follower { .. }) {
@@ -787,7 +730,7 @@ impl Group {
         // The other replicas may still commit what was proposed.
         self.lose_inflight(u64::MAX, ports);
         self.refuse_if_sealed(ports);
-        let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|batch| batch.origins);
+        let queued = self.queue.take_all().into_iter().flat_map(|batch| batch.origins);
         for origin in queued.chain(std::mem::take(&mut self.reads).into_origins()) {
             if !matches!(origin, Origin::Follower { .. }) {
                 ports.reply(origin, Status::NotHere(epoch));
@@ -810,18 +753,17 @@ impl Group {
         self.queue.is_empty()
             && self.inflight.is_empty()
             && !self.reads.is_waiting()
-            && self.installing.is_none()
+            && !self.unpersisted.has_snapshot()
             && !self.has_long_work()
             && !self.has_transactions()
             && self.acceptance.is_none()
-            && self.snapshot.is_none()
+            && !self.is_writing_snapshot()
             && self.raft.is_quiescent()
     }
 
     /// Replaces the state with that of an installed snapshot, and returns the old state.
     pub fn install(&mut self, machine: Machine) -> Machine {
-        self.snapshot = None;
-        self.snapshot_sizes = snapshot_size::SnapshotSizes::new(&machine);
+        self.snapshots = snapshot_size::SnapshotState::new(&machine);
         // Hit and miss counters are local statistics, so they survive the replacement.
         if let Machine::Partition(new) = &machine {
             new.store().set_lookups(self.lookups());
@@ -843,7 +785,7 @@ impl Group {
             Machine::Meta(_) => 0,
         };
         // A snapshot would slow a replay down, and the rest of the log would soon require another one.
-        self.snapshot.is_none()
+        !self.is_writing_snapshot()
             && !self.is_replaying()
             && log_bytes + self.long.log_weight() > bytes_min.max(data)
     }

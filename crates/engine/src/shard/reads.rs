@@ -302,7 +302,7 @@ impl Group {
         self.reads.is_used = true;
         let is_covered = self.is_covered(now.boot_us);
         // A follower that has seen no leader since it started has nobody to ask for a read index.
-        let is_new = self.known_leader == 0 && self.raft.leader().is_none();
+        let is_new = self.leadership.known_leader() == 0 && self.raft.leader().is_none();
         // Redirect at once if waiting for a round would probably time out.
         if !is_leader && (self.reads.is_behind || is_new || self.is_replaying()) && !is_covered {
             self.answer_not_leader(s.origin, ports);
@@ -315,7 +315,7 @@ impl Group {
             seq: s.seq,
             body: s.body,
             since_us: now.boot_us,
-            after_batch: if s.is_after_queued { self.last_batch } else { accepted_batch() },
+            after_batch: if s.is_after_queued { self.queue.last_batch() } else { accepted_batch() },
             time_ms: None,
             may_follow,
             queued: None,
@@ -444,7 +444,7 @@ impl Group {
                     let barrier =
                         Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body };
                     self.push(Origin::None, &barrier);
-                    return Attempt::After(self.last_batch);
+                    return Attempt::After(self.queue.last_batch());
                 }
                 ReadTurn::Stuck => {
                     self.answer_read(read.origin, Status::Refused(SLOT_STUCK), ports);
@@ -482,13 +482,13 @@ impl Group {
                 // own hits and misses.
                 self.restore_lookup_counts(lookups);
                 self.queue_deletions(keys);
-                return Attempt::Expired(self.last_batch, read_ms);
+                return Attempt::Expired(self.queue.last_batch(), read_ms);
             }
             ReadOutcome::Untracked => {
                 let body = &machine.track_body(self.seats.level, read.body);
                 let track = Op { kind: OpKind::Track, database: 0, session: 0, seq: 0, acked: 0, body };
                 self.push(Origin::None, &track);
-                return Attempt::After(self.last_batch);
+                return Attempt::After(self.queue.last_batch());
             }
             ReadOutcome::Done | ReadOutcome::Refused => None,
             ReadOutcome::Large(value) => Some(value),

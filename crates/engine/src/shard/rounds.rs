@@ -42,6 +42,14 @@ pub(super) struct Unpersisted {
     hard_state_round: Option<u64>,
     /// Messages that are held back, each with the number of the round that must be durable first.
     messages: VecDeque<(u64, Message)>,
+    /// Round number and log index of the snapshot that is being installed.
+    installing: Option<(u64, u64)>,
+}
+
+impl Unpersisted {
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.installing.is_some()
+    }
 }
 
 impl Group {
@@ -95,7 +103,7 @@ impl Group {
             self.send_or_hold(&round, ports);
         }
         if let Some((index, _)) = round.snapshot {
-            self.installing = Some((round.number, index));
+            self.unpersisted.installing = Some((round.number, index));
             // The snapshot replaces the state on which that work was running.
             self.give_up_long_work(ports);
         }
@@ -216,7 +224,7 @@ impl Group {
         {
             ports.send_fast(self.id, self.incarnation, node, &acknowledgement);
         }
-        if let Some((_, index)) = self.installing.take_if(|(round, _)| *round <= number) {
+        if let Some((_, index)) = self.unpersisted.installing.take_if(|(round, _)| *round <= number) {
             // Report the snapshot as applied only now: the engine requires it to be persisted first.
             self.raft.applied(index);
         }

@@ -85,7 +85,7 @@ impl Group {
                 Origin::None,
                 &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
             );
-            self.scripts.budget_after_batch = self.last_batch;
+            self.scripts.budget_after_batch = self.queue.last_batch();
         }
     }
 

@@ -1,12 +1,13 @@
 //! Estimates the size of a replica's snapshots, so that its node can keep the disk space for the next one.
 
-use super::{Group, Machine};
+use super::Machine;
 
-/// What a replica remembers about the sizes of its snapshots, in bytes.
+/// The snapshot that a replica is writing, and the sizes of its snapshots in bytes.
 ///
 /// The stored snapshot counts with its estimate too. Compared with its real size, unchanged data would seem to have grown.
 #[derive(Debug)]
-pub(super) struct SnapshotSizes {
+pub(super) struct SnapshotState {
+    index_in_progress: Option<u64>,
     stored: u64,
     building: u64,
     /// How much of the snapshot that is being built has been encoded.
@@ -23,13 +24,14 @@ pub(crate) struct NextSnapshot {
     pub(crate) written_bytes: u64,
 }
 
-impl SnapshotSizes {
+impl SnapshotState {
     /// The sizes for a state that is empty, or has just been restored from the stored snapshot.
     pub(super) fn new(machine: &Machine) -> Self {
-        Self { stored: estimate(machine), building: 0, encoded: 0 }
+        Self { index_in_progress: None, stored: estimate(machine), building: 0, encoded: 0 }
     }
 
-    pub(super) fn begin(&mut self, machine: &Machine) {
+    pub(super) fn begin(&mut self, index: u64, machine: &Machine) {
+        self.index_in_progress = Some(index);
         self.building = estimate(machine);
         self.encoded = 0;
     }
@@ -39,7 +41,24 @@ impl SnapshotSizes {
     }
 
     pub(super) fn complete(&mut self) {
+        self.index_in_progress = None;
         self.stored = self.building;
+    }
+
+    pub(super) fn abort(&mut self) {
+        self.index_in_progress = None;
+    }
+
+    /// The index of the snapshot that is being written or synced.
+    #[inline]
+    pub(super) fn index_in_progress(&self) -> Option<u64> {
+        self.index_in_progress
+    }
+
+    pub(super) fn next(&self, machine: &Machine) -> NextSnapshot {
+        let bytes = estimate(machine);
+        let written_bytes = if self.index_in_progress.is_some() { self.encoded.min(bytes) } else { 0 };
+        NextSnapshot { bytes, replaced_bytes: self.stored, written_bytes }
     }
 }
 
@@ -50,20 +69,6 @@ impl NextSnapshot {
 
     pub(crate) fn shrinkage(self) -> u64 {
         self.replaced_bytes.saturating_sub(self.bytes)
-    }
-}
-
-impl Group {
-    /// Whether a snapshot is being written or synced.
-    pub(crate) fn is_writing_snapshot(&self) -> bool {
-        self.snapshot.is_some()
-    }
-
-    pub(crate) fn next_snapshot(&self) -> NextSnapshot {
-        let bytes = estimate(&self.machine);
-        let written_bytes =
-            if self.is_writing_snapshot() { self.snapshot_sizes.encoded.min(bytes) } else { 0 };
-        NextSnapshot { bytes, replaced_bytes: self.snapshot_sizes.stored, written_bytes }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Writes a replica's snapshot in pieces, and shortens its log once the snapshot is durable.
 
 use super::membership::Membership;
+use super::snapshot_size::NextSnapshot;
 use super::{Group, Machine};
 
 impl Group {
@@ -10,15 +11,14 @@ impl Group {
     /// date.
     pub fn snapshot_begin(&mut self) -> Option<(u64, u64)> {
         let index = self.raft.applied_index();
-        if self.snapshot.is_some() || self.is_busy() || !self.needs_snapshot(index) {
+        if self.is_writing_snapshot() || self.is_busy() || !self.needs_snapshot(index) {
             return None;
         }
         let term = self.raft.term_at(index)?;
         self.machine.snapshot_begin();
         self.long.logged_steps = 0;
-        self.snapshot = Some((index, term));
-        self.snapshot_sizes.begin(&self.machine);
-        self.snapshot
+        self.snapshots.begin(index, &self.machine);
+        Some((index, term))
     }
 
     /// Whether a snapshot at `index` would be newer than the one on disk, or replace one that was lost.
@@ -36,13 +36,13 @@ impl Group {
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         let before = out.len();
         let is_complete = self.machine.snapshot_next(bytes, out);
-        self.snapshot_sizes.add_encoded(out.len() - before);
+        self.snapshots.add_encoded(out.len() - before);
         is_complete
     }
 
     /// Aborts the current snapshot.
     pub fn snapshot_abort(&mut self) {
-        self.snapshot = None;
+        self.snapshots.abort();
         match &mut self.machine {
             Machine::Partition(m) => m.snapshot_abort(),
             Machine::Meta(m) => m.snapshot_abort(),
@@ -58,8 +58,7 @@ impl Group {
         term: u64,
         members: Membership,
     ) -> impl std::fmt::Debug + Send + use<> {
-        self.snapshot = None;
-        self.snapshot_sizes.complete();
+        self.snapshots.complete();
         self.raft.compacted(index, term, members)
     }
 
@@ -68,6 +67,15 @@ impl Group {
     /// A second snapshot would truncate the entries that must follow the first. If the first is not enough, the
     /// follower asks again.
     pub fn take_snapshot_wanted(&self) -> bool {
-        self.raft.take_snapshot_wanted() && self.snapshot.is_none()
+        self.raft.take_snapshot_wanted() && !self.is_writing_snapshot()
+    }
+
+    /// Whether a snapshot is being written or synced.
+    pub(crate) fn is_writing_snapshot(&self) -> bool {
+        self.snapshots.index_in_progress().is_some()
+    }
+
+    pub(crate) fn next_snapshot(&self) -> NextSnapshot {
+        self.snapshots.next(&self.machine)
     }
 }

@@ -9,7 +9,7 @@
 
 use super::machine::{PartitionMachine, SealStep};
 use super::memory::Change;
-use super::writes::Batch;
+use super::write_queue::Batch;
 use super::{Access, Group, Machine, Origin, Ports, Submission};
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_wire::entry::{Entry, Op, OpKind};
@@ -104,7 +104,7 @@ impl Group {
         let wanted = Some(SealStep::Seal(Seal { number, term }));
         if self.sealing.wanted != wanted {
             self.sealing.wanted = wanted;
-            self.sealing.after_batch = self.last_batch;
+            self.sealing.after_batch = self.queue.last_batch();
         }
         self.has_seal_work()
     }
@@ -232,7 +232,7 @@ impl Group {
             self.acceptance = None;
         }
         let mut batch =
-            Batch { number: self.next_batch_number(), origins: vec![Origin::None], ..Batch::default() };
+            Batch { number: self.queue.next_batch(), origins: vec![Origin::None], ..Batch::default() };
         let body = &step.encode();
         batch.builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
         self.sealing.proposed_index = self.raft.last_index() + 1;
@@ -259,8 +259,7 @@ impl Group {
 
     #[cold]
     fn refuse_waiters(&mut self, ports: &mut impl Ports) {
-        self.queue_bytes = 0;
-        for Batch { builder, origins, .. } in std::mem::take(&mut self.queue) {
+        for Batch { builder, origins, .. } in self.queue.take_all() {
             refuse_writes(self.id, builder.ops().flatten(), origins, ports);
         }
         self.reads.refuse_sealed(self.id, ports);
@@ -281,7 +280,7 @@ impl Group {
         let (step, machine) = (self.sealing.wanted?, self.partition()?);
         let is_next = match self.is_sealed() {
             true => self.inflight.is_empty(),
-            false => self.next_batch_number() > self.sealing.after_batch,
+            false => self.queue.next_batch() > self.sealing.after_batch,
         };
         let can_propose = self.raft.is_leader()
             && self.raft.is_own_term_applied()

@@ -82,6 +82,27 @@ pub struct FollowerStatus {
     pub in_sync: bool,
 }
 
+/// Numbers of expired keys and of expired fields of hashes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ExpiredCounts {
+    keys: u64,
+    fields: u64,
+}
+
+impl ExpiredCounts {
+    #[inline]
+    pub(super) fn of(store: Option<&Store>) -> Self {
+        store.map_or_else(Self::default, |it| Self { keys: it.expired_keys(), fields: it.expired_fields() })
+    }
+
+    /// Adds the change of a store's counts. They fall when it undoes what a script or transaction has done in an earlier turn.
+    #[inline]
+    pub(super) fn add_change(&mut self, before: Self, after: Self) {
+        self.keys = (self.keys + after.keys).saturating_sub(before.keys);
+        self.fields = (self.fields + after.fields).saturating_sub(before.fields);
+    }
+}
+
 impl Group {
     /// The group's current status.
     pub fn status(&self) -> GroupStatus {
@@ -104,7 +125,7 @@ impl Group {
             followers: self.follower_statuses(),
             membership: self.raft.membership().clone(),
             activity: Activity {
-                queued_bytes: self.queue_bytes as u64,
+                queued_bytes: self.queue.bytes() as u64,
                 inflight_entries: self.inflight.len() as u64,
                 waiting_reads: self.reads.waiting_len() as u64,
                 ..self.activity
@@ -120,8 +141,8 @@ impl Group {
             KeyEvents {
                 hits,
                 misses,
-                expired: self.expired_keys,
-                expired_fields: self.expired_fields,
+                expired: self.expired.keys,
+                expired_fields: self.expired.fields,
                 evicted: self.memory.evicted_keys,
             },
         )

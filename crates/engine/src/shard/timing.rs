@@ -6,6 +6,7 @@ use super::Group;
 use super::writes::Inflight;
 use crate::clock::Now;
 use ringfort_wire::working::{Subject, Timing};
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 
 /// The times of one replica's requests.
@@ -19,6 +20,8 @@ pub(super) struct Times {
     write: Option<Answered>,
     /// The first read that was answered in this turn, and had arrived in an earlier one.
     read: Option<Answered>,
+    /// Proposal times (µs) of this leader's applied entries. Drained every turn, so it stays short.
+    applied_proposals: SmallVec<[u64; 2]>,
 }
 
 /// The times of an entry between its proposal and its end, µs.
@@ -52,6 +55,7 @@ impl Times {
     /// Notes that an entry of this leader has been applied.
     #[inline]
     pub(super) fn answer_entry(&mut self, Inflight { proposed_us, times, .. }: &Inflight) {
+        self.applied_proposals.push(*proposed_us);
         let started_us = times.started_us.unwrap_or(*proposed_us);
         let committed_us = times.held_us.map_or(started_us, |held_us| held_us.min(started_us));
         self.write.get_or_insert_with(|| Answered {
@@ -70,6 +74,11 @@ impl Times {
             started_us,
         });
     }
+
+    #[inline]
+    pub(super) fn take_proposed(&mut self) -> impl Iterator<Item = u64> {
+        self.applied_proposals.drain(..)
+    }
 }
 
 impl Group {
@@ -78,8 +87,9 @@ impl Group {
     pub(crate) fn time_turn(&mut self, now: Now) {
         self.times.turn_us = now.boot_us;
         let queued = &mut self.times.queued;
-        if !self.queue.is_empty() && queued.back().is_none_or(|(newest, _)| *newest < self.last_batch) {
-            queued.push_back((self.last_batch, now.boot_us));
+        if !self.queue.is_empty() && queued.back().is_none_or(|(newest, _)| *newest < self.queue.last_batch())
+        {
+            queued.push_back((self.queue.last_batch(), now.boot_us));
         }
     }
 

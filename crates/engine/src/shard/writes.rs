@@ -10,38 +10,18 @@
 use super::expiry::{Deletions, push_expire};
 use super::machine::Answers as _;
 use super::memory::Change;
+use super::status::ExpiredCounts;
 use super::timing::EntryTimes;
 use super::transactions::Recipients;
 use super::transactions::overtaking::ends_hold;
+use super::write_queue::Batch;
 use super::{Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
-use ringfort_store::{ExpiredKey, Store};
-use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
+use ringfort_store::ExpiredKey;
+use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::{CommandBody, Status};
-
-/// Largest capacity of an applied entry's origins vector that is reused for the next batch.
-const ORIGINS_KEPT: usize = 128;
-
-/// Writes that become one entry.
-#[derive(Debug, Default)]
-pub(super) struct Batch {
-    /// Batches are numbered from 1 in the order in which they are proposed.
-    pub(super) number: u64,
-    pub(super) builder: EntryBuilder,
-    pub(super) origins: Vec<Origin>,
-}
-
-impl Batch {
-    /// Splits off the writes that exceed the entry limits, which may have shrunk since they were queued. Both halves
-    /// keep the batch number.
-    pub(super) fn split_off(&mut self, (bytes_max, ops_max): (usize, usize)) -> Option<Self> {
-        let builder = self.builder.split_off(bytes_max, ops_max)?;
-        let origins = self.origins.split_off(self.builder.len());
-        Some(Self { number: self.number, builder, origins })
-    }
-}
 
 /// What a leader remembers of an entry that it has proposed.
 #[derive(Debug)]
@@ -73,9 +53,10 @@ impl Group {
         }
         // An empty queue accepts a write of any size; otherwise an oversized one could never succeed. Those steps do not
         // count here, because each refusal makes attempts release their holds, just ahead of the write's next copy.
-        let has_only_steps = self.queue_bytes == 0 || self.queue_bytes == self.transactions.queued_step_bytes;
-        if self.queue_bytes + s.body.len() > self.limits.queue_bytes
-            && if ends_hold { self.queue_bytes > 2 * self.limits.queue_bytes } else { !has_only_steps }
+        let has_only_steps =
+            self.queue.bytes() == 0 || self.queue.bytes() == self.transactions.queued_step_bytes;
+        if self.queue.bytes() + s.body.len() > self.limits.queue_bytes
+            && if ends_hold { self.queue.bytes() > 2 * self.limits.queue_bytes } else { !has_only_steps }
         {
             ports.reply(s.origin, Status::Busy);
             return;
@@ -84,7 +65,8 @@ impl Group {
             s.origin,
             &Op { kind, database: 0, session: s.session, seq: s.seq, acked: s.acked, body: s.body },
         );
-        self.transactions.queued_step_bytes = if ends_hold && has_only_steps { self.queue_bytes } else { 0 };
+        self.transactions.queued_step_bytes =
+            if ends_hold && has_only_steps { self.queue.bytes() } else { 0 };
         if ends_hold {
             self.note_overtaking_step();
         } else if CommandBody::is_acceptable(s.body) {
@@ -96,7 +78,7 @@ impl Group {
     #[inline]
     pub fn takes_writes(&self) -> bool {
         self.raft.is_leader()
-            && self.queue_bytes < self.limits.queue_bytes / 2
+            && self.queue.bytes() < self.limits.queue_bytes / 2
             && !self.scripts.is_overdue
             && !self.is_sealing()
     }
@@ -114,29 +96,7 @@ impl Group {
 
     #[inline]
     fn push_with(&mut self, origin: Origin, body_bytes: usize, push: impl FnOnce(&mut EntryBuilder)) {
-        let (bytes_max, ops_max) = self.entry_bounds();
-        let has_room = self
-            .queue
-            .back()
-            .is_some_and(|b| b.builder.bytes_len() + body_bytes <= bytes_max && b.builder.len() < ops_max);
-        if !has_room {
-            self.queue_batch();
-        }
-        let batch = self.queue.back_mut().expect("one was just pushed when there was none");
-        let before = batch.builder.bytes_len();
-        push(&mut batch.builder);
-        batch.origins.push(origin);
-        self.queue_bytes += batch.builder.bytes_len() - before;
-    }
-
-    pub(super) fn queue_batch(&mut self) {
-        self.last_batch += 1;
-        let origins = std::mem::take(&mut self.spare_origins);
-        self.queue.push_back(Batch {
-            number: self.last_batch,
-            origins,
-            builder: std::mem::take(&mut self.spare_builder),
-        });
+        self.queue.push_with(self.entry_bounds(), origin, body_bytes, push);
     }
 
     /// Whether `batch` and all earlier batches are applied, or were lost with the leadership.
@@ -193,7 +153,7 @@ impl Group {
             // This node's map may lag behind the log, and the level must never go back.
             let level = self.seats.level.max(self.machine.level());
             let data = batch.builder.finish_at(level, log_time, self.seed);
-            self.spare_builder = batch.builder;
+            self.queue.reuse_builder(batch.builder);
             let is_measured = change.is_measured;
             let copy = self.acceptance.is_some().then(|| data.clone());
             let is_fast = self.raft.can_propose_fast();
@@ -235,11 +195,7 @@ impl Group {
     /// must wait, the deletions go alone. Returns `None` if there is nothing to propose now.
     #[inline]
     fn next_entry(&mut self, now: Now) -> Option<(Batch, Change)> {
-        let bounds = self.entry_bounds();
-        if let Some(rest) = self.queue.front_mut().and_then(|batch| batch.split_off(bounds)) {
-            self.queue_bytes += ENTRY_HEADER_BYTES;
-            self.queue.insert(1, rest);
-        }
+        self.queue.limit_front(self.entry_bounds());
         let mut change = Change::default();
         let deletions = self.prepare_expiry(now, &mut change);
         // Expired keys go first, so this partition evicts nothing while it has any.
@@ -260,18 +216,12 @@ impl Group {
         }
         let writes = writes.unwrap_or_else(|| {
             change.add_no_writes();
-            Batch { number: self.next_batch_number(), ..Batch::default() }
+            Batch { number: self.queue.next_batch(), ..Batch::default() }
         });
         // Replies are matched to origins by position, so each deletion needs a placeholder.
         let origins = std::iter::repeat_n(Origin::None, builder.len()).chain(writes.origins).collect();
         builder.append(&writes.builder);
         Some((Batch { number: writes.number, builder, origins }, change))
-    }
-
-    /// The number for an entry without writes: that of the next writes. An older number would block reads that
-    /// `is_batch_done` has already released.
-    pub(super) fn next_batch_number(&self) -> u64 {
-        self.queue.front().map_or(self.last_batch + 1, |batch| batch.number)
     }
 
     /// Dequeues the oldest writes, preceded by the operations that make room for them. `deletions` is the number of
@@ -289,12 +239,11 @@ impl Group {
         let bytes = batch.builder.bytes_len();
         match if has_credit { Ok(batch) } else { self.make_room(batch, deletions, change) } {
             Ok(batch) => {
-                self.queue_bytes -= bytes;
                 change.written_bytes = bytes as u64;
                 Some(batch)
             }
             Err(batch) => {
-                self.queue.push_front(batch);
+                self.queue.put_back(0, batch);
                 None
             }
         }
@@ -332,8 +281,7 @@ impl Group {
         if entry.kind != raft::ENTRY_NORMAL {
             return self.apply_change(entry).map(|()| true);
         }
-        let expired = |store: &Store| (store.expired_keys(), store.expired_fields());
-        let (lookups, expired_before) = (self.lookups(), self.store().map_or((0, 0), expired));
+        let (lookups, expired_before) = (self.lookups(), ExpiredCounts::of(self.store()));
         if !is_own && !entry.data.is_empty() {
             // The proposer's time may be behind this replica's extrapolated time, which would expire keys early here.
             self.floor = super::time::Floor::NONE;
@@ -378,10 +326,7 @@ impl Group {
         if is_own {
             self.transactions.counts.commits += commits;
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
-            let (keys, fields) = self.store().map_or((0, 0), expired);
-            // The store's counts fall when it undoes what a script or transaction has done in an earlier turn.
-            self.expired_keys = (self.expired_keys + keys).saturating_sub(expired_before.0);
-            self.expired_fields = (self.expired_fields + fields).saturating_sub(expired_before.1);
+            self.expired.add_change(expired_before, ExpiredCounts::of(self.store()));
         } else {
             self.restore_lookup_counts(lookups);
         }
@@ -393,16 +338,12 @@ impl Group {
                 // The commit proves that a quorum followed this leader after the entry was proposed.
                 self.lease.confirm(own.term, own.proposed_us);
             }
-            self.applied_proposals.push(own.proposed_us);
             self.times.answer_entry(&own);
             self.memory.forget(&own.change);
             if own.change.is_measured {
                 self.measured_entry_applied(&own.change);
             }
-            if own.origins.capacity() <= ORIGINS_KEPT {
-                self.spare_origins = own.origins;
-                self.spare_origins.clear();
-            }
+            self.queue.reuse_origins(own.origins);
         }
         Ok(!self.is_busy())
     }

@@ -13,7 +13,7 @@ use super::room::Capacity;
 use super::{Change, GrowthSum, rough_growth};
 use crate::shard::machine::out_of_memory::{OVERDRAFT_BYTES, may_amplify};
 use crate::shard::machine::parse;
-use crate::shard::writes::Batch;
+use crate::shard::write_queue::Batch;
 use crate::shard::{Group, Machine, Origin};
 use ringfort_resp::Command;
 use ringfort_store::{MemoryLimit, Policy, VALUE_BYTES_MAX};
@@ -128,8 +128,7 @@ impl Group {
             change.windowed_bytes = fitting.growth;
         }
         if let Some(rest) = batch.split_off((usize::MAX, fitting.ops)) {
-            self.queue_bytes += rest.builder.bytes_len();
-            self.queue.push_front(rest);
+            self.queue.put_back(0, rest);
         } else if self.queue.is_empty() {
             self.stop_holding();
         }

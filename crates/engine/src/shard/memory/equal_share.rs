@@ -9,7 +9,8 @@
 //! be evicted, the leader waits for the entries in flight before it proposes another.
 
 use super::{Change, evicting, growth_max, push_evictions};
-use crate::shard::{Batch, Group, Machine, Origin};
+use crate::shard::write_queue::Batch;
+use crate::shard::{Group, Machine, Origin};
 use ringfort_wire::entry::{EntryBuilder, OPS_MAX};
 
 /// Base number of keys that one entry may evict. Its writes raise the limit.
@@ -29,7 +30,7 @@ impl Group {
             evicting(machine).is_some_and(|quota| quota < store.logical_bytes()) && !store.is_full();
         let is_idle = self.queue.is_empty() && self.inflight.is_empty();
         if is_over && is_idle && self.raft.is_leader() && self.budget().is_none() {
-            self.queue_batch();
+            self.queue.start_batch();
         }
     }
 

@@ -7,7 +7,7 @@
 use super::budget::Settings;
 use super::{Change, push_evictions};
 use crate::shard::raft::TICK_MS;
-use crate::shard::writes::Batch;
+use crate::shard::write_queue::Batch;
 use crate::shard::{Group, Machine, Origin};
 use ringfort_store::Policy;
 use ringfort_wire::entry::EntryBuilder;
@@ -166,6 +166,6 @@ impl Group {
         change.is_measured = true;
         memory.hand.entry_index = self.raft.last_index() + 1;
         let origins = vec![Origin::None; builder.len()];
-        Some((Batch { number: self.next_batch_number(), builder, origins }, change))
+        Some((Batch { number: self.queue.next_batch(), builder, origins }, change))
     }
 }

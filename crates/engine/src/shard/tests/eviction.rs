@@ -86,7 +86,7 @@ fn writes_that_were_queued_before_the_limit_count_as_well() {
         if i == 2 {
             trio.groups[0].follow_limit(&limit);
         }
-        trio.groups[0].queue_batch();
+        trio.groups[0].queue.start_batch();
         // The last batch alone is larger than the limit.
         for j in 0..if i == batches - 1 { 90 } else { 10 } {
             trio.write(1, 1, &[format!("{i}-{j}").as_bytes(), &[b'v'; 200]], Command::Set);

@@ -143,7 +143,7 @@ impl Group {
         // Only an entry tells the replicas that a hold has become stuck, and an idle partition has none.
         let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
         if machine.queues().gets_stuck_by(now_ms) && self.queue.is_empty() && self.inflight.is_empty() {
-            self.queue_batch();
+            self.queue.start_batch();
         }
         if !ids.is_empty() {
             self.push_step(&Step::Forget { ids, is_from_finisher: true });
@@ -153,9 +153,8 @@ impl Group {
     /// Handles the answer to a finisher's step; `None` if there was none in time.
     pub(crate) fn finisher_answered(&mut self, request: FinisherRequest, answer: Option<StepAnswer<'_>>) {
         // The other partition may have a leader that only this node cannot reach, so let another replica try.
-        if answer.is_none() && self.retry_ticks == 0 && self.has_transactions() && self.transfer_to_healthy()
-        {
-            self.retry_ticks = self.limits.return_ticks;
+        if answer.is_none() && self.has_transactions() {
+            self.transfer_to_healthy();
         }
         let (FinisherRequest { to, id, kind }, finisher) = (request, &mut self.transactions.finisher);
         let retry = Retry::after_silence(finisher.now_ms);

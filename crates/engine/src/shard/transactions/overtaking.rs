@@ -6,7 +6,7 @@
 
 use crate::shard::Group;
 use crate::shard::memory::Change;
-use crate::shard::writes::Batch;
+use crate::shard::write_queue::Batch;
 use ringfort_resp::Command;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::OpKind;
@@ -20,7 +20,7 @@ pub(in crate::shard) fn ends_hold(kind: OpKind, body: &[u8]) -> bool {
 impl Group {
     /// Notes that the last queued batch has a step that may overtake.
     pub(in crate::shard) fn note_overtaking_step(&mut self) {
-        self.transactions.steps_from_batch.get_or_insert(self.last_batch);
+        self.transactions.steps_from_batch.get_or_insert(self.queue.last_batch());
     }
 
     #[inline]
@@ -33,9 +33,8 @@ impl Group {
     pub(in crate::shard) fn take_overtaking_steps(&mut self) -> Option<(Batch, Change)> {
         let from = self.transactions.steps_from_batch.take()?;
         let has_steps = |batch: &Batch| batch.builder.ops().flatten().any(|op| ends_hold(op.kind, op.body));
-        let position = self.queue.iter().position(|batch| from <= batch.number && has_steps(batch))?;
-        let mut steps = Batch { number: self.next_batch_number(), ..Batch::default() };
-        let batch = self.queue.remove(position)?;
+        let mut steps = Batch { number: self.queue.next_batch(), ..Batch::default() };
+        let (position, batch) = self.queue.take_first(|batch| from <= batch.number && has_steps(batch))?;
         let mut rest = Batch { number: batch.number, ..Batch::default() };
         for (op, origin) in batch.builder.ops().flatten().zip(&batch.origins) {
             let part = if ends_hold(op.kind, op.body) { &mut steps } else { &mut rest };
@@ -43,10 +42,8 @@ impl Group {
             part.origins.push(*origin);
         }
         self.transactions.steps_from_batch = Some(batch.number);
-        self.queue_bytes -= batch.builder.bytes_len();
         if !rest.builder.is_empty() {
-            self.queue_bytes += rest.builder.bytes_len();
-            self.queue.insert(position, rest);
+            self.queue.put_back(position, rest);
         }
         let mut change = Change::default();
         change.add_no_writes();

@@ -103,7 +103,7 @@ impl Group {
         } else if tries.waiting_bytes > self.limits.queue_bytes || is_sealed {
             ports.reply(origin, Status::Busy);
         } else {
-            let after_batch = if is_after_queued { self.last_batch } else { 0 };
+            let after_batch = if is_after_queued { self.queue.last_batch() } else { 0 };
             tries.waiting_bytes += exec.len();
             tries.waiting.push_back(WaitingTry {
                 origin,

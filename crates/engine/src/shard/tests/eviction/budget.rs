@@ -105,7 +105,7 @@ impl Nodes {
 
     /// Writes `count` new keys with values of `value_bytes` to the given partitions in turn, all at once.
     fn fill(&mut self, partitions: std::ops::Range<usize>, count: usize, value_bytes: usize) -> Vec<String> {
-        let (value, round) = (vec![b'v'; value_bytes], self.partitions[0].groups[0].last_batch);
+        let (value, round) = (vec![b'v'; value_bytes], self.partitions[0].groups[0].queue.last_batch());
         for (n, partition) in partitions.cycle().take(count).enumerate() {
             self.write(partition, Command::Set, &[format!("{round}-{n}").as_bytes(), &value]);
         }

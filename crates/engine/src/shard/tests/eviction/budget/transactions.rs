@@ -217,7 +217,7 @@ fn a_release_overtakes_the_writes_that_wait_for_its_room() {
     assert!(nodes.leader(0).has_writes_waiting_for_memory());
     nodes.end(&part, None);
     assert_eq!(nodes.answers(), ["+OK"]);
-    assert_eq!(nodes.leader(0).queue_bytes, 0);
+    assert_eq!(nodes.leader(0).queue.bytes(), 0);
 }
 
 #[test]
