@@ -67,6 +67,7 @@ mod log_writer;
 mod long;
 mod members;
 mod meta;
+mod partitions;
 mod quarantine;
 mod reads;
 pub(crate) mod replay;
@@ -80,6 +81,7 @@ mod split;
 mod split_decision;
 mod split_ports;
 mod start;
+mod stats;
 mod time;
 mod timings;
 mod transactions;
@@ -90,7 +92,7 @@ pub use interface::WorkerCore;
 pub use jobs::{Job, JobDone};
 use lifecycle::Lifecycle;
 use log_writer::LogWriter;
-use quarantine::Quarantine;
+use partitions::Partitions;
 use reads::ReadBatch;
 use ringfort_wire::internal::FrameKind;
 use run_queue::RunQueue;
@@ -118,7 +120,6 @@ use ringfort_wire::{ClusterMap, settings};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Free disk space below which writes are refused. A node whose snapshots need more room refuses them earlier.
 pub const DISK_FREE_MIN: u64 = 256 << 20;
@@ -185,13 +186,6 @@ impl EntryReader for LogReader {
     }
 }
 
-/// The node's command count at one moment, from which the next rate is computed.
-#[derive(Debug, Default)]
-struct RateSample {
-    at_us: u64,
-    commands: u64,
-}
-
 /// The state behind a [`WorkerCore`], which documents the methods that it passes on.
 struct Core {
     options: WorkerOptions,
@@ -200,24 +194,18 @@ struct Core {
     /// Buffers towards peers, proxies, clients and the node's other workers.
     ports: PortTable,
     random: Random,
-    /// Ticks since the start, which schedule periodic work. The count may jump while the worker is idle ([`time`]), so replicas
-    /// count their own ticks.
-    ticks: u64,
     time: time::Time,
 
     // Replicas.
     groups: Groups,
     run_queue: RunQueue,
+    partitions: Partitions,
     lifecycle: Lifecycle,
-    quarantine: Quarantine,
-    split: split::Split,
     failure_detector: failure_detector::FailureDetector,
     split_decision: split_decision::SplitDecision,
     fence_timer: fence::FenceTimer,
-    /// Whether the node is about to stop, and is handing its leaderships over.
-    is_leaving: bool,
-    /// The tick until which a stopping worker waits to learn that its last entries are committed.
-    awaits_commits_until: u64,
+    /// `Some` while the node is about to stop, and is handing its leaderships over.
+    leaving: Option<commit_records::CommitWait>,
 
     // The disk.
     log: Rc<RefCell<Log<DynDisk>>>,
@@ -247,9 +235,6 @@ struct Core {
     scratch: Vec<u8>,
 
     // Time and memory that all partitions share.
-    long: long::LongWork,
-    replays: replay::ReplayQueue,
-    expiry: expiry::ExpiryQueue,
     kept_replies: kept_replies::KeptReplies,
     budget: Rc<memory::budget::Budget>,
     libraries_allowance: crate::shard::functions::Allowance,
@@ -259,17 +244,11 @@ struct Core {
     hub_service: Option<Box<HubService>>,
     /// The hub of this worker's own clients.
     local_hub: local_hub::LocalHub,
-    finisher_requests: transactions::FinisherRequests,
     scans: scans::Scans,
 
     // Reporting.
     announcements: announcements::Announcements,
-    status: WorkerStatus,
-    rate_sample: RateSample,
-    digests: digests::Digests,
-    key_search: largest_keys::Search,
-    /// See [`WorkerCore::enable_timings`].
-    reports_timings: bool,
+    stats: stats::Stats,
 }
 
 impl Core {
@@ -283,10 +262,10 @@ impl Core {
     }
 
     fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
-        self.mark_active();
+        self.time.mark_active();
         self.ports.peer_up(node, workers, level);
         // The node may have missed announcements while it was unreachable.
-        self.announcements.is_due = true;
+        self.announcements.request();
     }
 
     fn peer_down(&mut self, node: &NodeId) {
@@ -294,9 +273,9 @@ impl Core {
     }
 
     fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
-        self.mark_active();
+        self.time.mark_active();
         self.ports.forget_peer(node, worker);
-        self.lose_read_index_requests(node);
+        self.local_reads.lose_requests(node);
         // Only worker 0 exists on every node, so only its link shows that the node itself is gone.
         if worker == 0 {
             self.shared.leaders.forget(node);
@@ -313,7 +292,9 @@ impl Core {
         match kind {
             FrameKind::Raft => self.raft_frame(body),
             FrameKind::ReadIndex => self.read_index_request(body, now),
-            FrameKind::ReadIndexReply => self.read_index_reply(body),
+            FrameKind::ReadIndexReply => {
+                self.local_reads.read_index_reply(body, &mut self.groups, &mut self.run_queue)
+            }
             FrameKind::MetaReport => self.meta_report(body),
             FrameKind::Leads => {
                 Leads::decode(body).map(|leads| self.shared.leaders.receive(&leads, Leads::splits(body)))
@@ -360,7 +341,7 @@ impl Core {
     }
 
     fn send_raft_output(&mut self, send: &mut SendToPeer<'_>) {
-        let holds_answers = self.holds_answers();
+        let holds_answers = self.time.holds_answers();
         self.ports.send_to_peers(holds_answers, send);
     }
 
@@ -371,14 +352,11 @@ impl Core {
             || !self.executed.is_empty()
             || self.local_reads.has_news()
             || !self.ports.workers.is_empty()
-            || self.local_hub.is_due
+            || self.local_hub.is_due()
             || !self.ports.scan_replies.is_empty()
             || self.has_split_work_on_ports()
             || self.hub_service.as_deref().is_some_and(HubService::owes_answers)
-            || self.can_run_long_work()
-            || !self.expiry.is_empty()
-            || !self.replays.is_empty()
-            || self.split.wants_turn()
+            || self.partitions.wants_turn(&self.groups, &self.ports)
             || self.has_background_work()
     }
 
@@ -387,13 +365,13 @@ impl Core {
             self.follow_split(clock.now());
         }
         // A tick cannot return its error to the shell, so it is reported here.
-        if let Some(failure) = self.take_failure() {
+        if let Some(failure) = self.time.take_failure() {
             return Err(failure);
         }
         // 1. Follow the cluster map.
         self.view.refresh();
         if self.ports.map.as_ref().map_or(0, |m| m.epoch) != self.view.epoch() {
-            self.mark_active();
+            self.time.mark_active();
             self.follow_map()?;
         }
         self.continue_split()?;
@@ -419,13 +397,13 @@ impl Core {
         // 6. Read the clock again and answer the reads: the lease may have ended while they were executed. One reading after the last
         // of them serves them all.
         let after = clock.now();
-        self.record_commit_times(&driven, after);
+        self.stats.record_commit_times(&driven, after, &mut self.groups);
         self.clients.set_now(after.boot_us);
         // Check this before `finish_reads` drains the executed reads.
         let had_room = self.executed.has_room();
         self.finish_reads(after);
         self.serve_local_reads(after);
-        if self.reports_timings {
+        if self.stats.reports_timings() {
             self.report_timings(&driven, now, after);
         }
 
@@ -434,10 +412,7 @@ impl Core {
             self.serve_hubs(&driven, after);
         }
         // The local hub runs after the hub service, so that it gets this turn's events in this turn.
-        if self.local_hub.hub.is_awake()
-            || !self.ports.carried_messages.is_empty()
-            || !self.finisher_requests.is_empty()
-        {
+        if self.local_hub.is_awake() || !self.ports.carried_messages.is_empty() {
             self.turn_hub(after);
         }
         if self.feeds.is_recording() {
@@ -447,10 +422,15 @@ impl Core {
 
         // 8. Do background work.
         self.continue_sealing()?;
-        self.send_announcements(now);
+        if self.announcements.is_due() {
+            self.announce(now);
+        }
+        if self.announcements.has_stale_links() {
+            self.announcements.send_to_proxies(&mut self.ports, &self.options);
+        }
         self.build_snapshot()?;
-        if self.digests.has_work() {
-            self.continue_digests();
+        if self.partitions.digests.has_work() {
+            self.partitions.digests.resume(&self.groups, &self.shared, self.options.worker);
         }
         self.recover_next()
     }
@@ -477,13 +457,13 @@ impl Core {
     fn resume_long_work(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         self.apply_postponed(now)?;
         // `continue_replay` runs the slices of long commands too.
-        if !self.replays.is_empty() {
+        if !self.partitions.replays.is_empty() {
             self.continue_replay(clock, now)?;
-        } else if self.has_long_work() {
+        } else if self.partitions.long.has_work() {
             self.run_long_slices(clock, now)?;
         }
-        if !self.expiry.is_empty() {
-            self.allow_expiry_batch();
+        if !self.partitions.expiry.is_empty() {
+            self.partitions.expiry.allow_batch(&mut self.groups, &mut self.run_queue);
         }
         Ok(())
     }
@@ -495,12 +475,12 @@ impl Core {
             if let Some(group) = self.groups.get_mut(id) {
                 group.serve_reads(now, &mut self.ports, &mut self.executed);
                 if group.has_waiting_tries() {
-                    group.admit_scripts(self.long.scripts.admits_new_runs());
+                    group.admit_scripts(self.partitions.long.scripts.admits_new_runs());
                     group.serve_tries(&mut self.ports, &mut self.executed);
-                    self.long.enqueue(group);
+                    self.partitions.long.enqueue(group);
                 }
                 self.announcements.check_leadership(group);
-                self.expiry.enqueue(group);
+                self.partitions.expiry.enqueue(group);
                 if group.take_snapshot_wanted() {
                     self.snapshots.request(id);
                 }
@@ -509,16 +489,6 @@ impl Core {
                 if group.raft().has_ready() || group.has_proposable() {
                     self.schedule(id);
                 }
-            }
-        }
-    }
-
-    /// Records the time from proposal to application of each entry that a leader among the `driven` groups has applied.
-    #[inline]
-    fn record_commit_times(&mut self, driven: &[u16], now: Now) {
-        for &id in driven {
-            for proposed_us in self.groups.get_mut(id).into_iter().flat_map(Group::take_proposed) {
-                self.status.commits.record(now.boot_us.saturating_sub(proposed_us));
             }
         }
     }
@@ -569,7 +539,9 @@ impl Core {
                 let read = self.log.borrow_mut().rewrite_read(result);
                 read.or_else(|error| self.handle_maintenance_error(error))?;
             }
-            JobDone::Written(result) => self.piece_written(result)?,
+            JobDone::Written(result) => {
+                self.snapshots.piece_written(result, &mut self.groups, &mut self.jobs, &self.options)?
+            }
             // A failed sync of a snapshot is fatal too, because the log's files are in the same folder.
             JobDone::Snapshot(_, _, Err(error)) if error.is_failed_sync() => return Err(error.into()),
             JobDone::Received(_, _, _, Err(error))
@@ -587,23 +559,20 @@ impl Core {
     }
 
     fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
-        self.ticks += ticks;
+        self.time.advance(ticks);
         self.libraries_allowance = Default::default();
-        let is_beat = self.is_beat();
+        let is_beat = self.time.is_beat();
         self.unpark_all(now);
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
         let share = || self.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
-        let limit = self.ticks.is_multiple_of(EXPIRE_TICKS).then(share);
+        let limit = self.time.is_every(EXPIRE_TICKS).then(share);
         let scripts = limit.and_then(|_| self.view.cluster_map()).map(|map| ScriptSettings::of(map));
-        if self.ticks.is_multiple_of(DISK_SPACE_TICKS)
-            || self.disk_space.is_low()
-            || self.compaction.is_running()
-        {
+        if self.time.is_every(DISK_SPACE_TICKS) || self.disk_space.is_low() || self.compaction.is_running() {
             self.check_disk_space();
         }
         let lacks_space = self.disk_space.is_low() || self.log_writer.is_failing();
         let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
-        self.log_writer.check_sync_time(self.ticks, self.durability.is_fsync());
+        self.log_writer.check_sync_time(self.time.ticks(), self.durability.is_fsync());
         let is_disk_degraded = lacks_space || self.log_writer.is_disk_slow();
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
@@ -612,7 +581,7 @@ impl Core {
             group.refuse_tried_writes(write_refusal);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
             is_busy |= group.age_acceptance(ticks, now);
-            if self.ticks.is_multiple_of(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
+            if self.time.is_every(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
                 // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
                 group.campaign();
                 is_busy = true;
@@ -636,7 +605,12 @@ impl Core {
                 self.schedule(id);
             }
         }
-        self.tick_announcements(is_beat, now);
+        if self.options.worker == 0 && self.time.is_every(PUBLISH_TICKS) {
+            self.shared.leaders.age();
+        }
+        if is_beat && self.announcements.is_repeat_due(now) {
+            self.announce(now);
+        }
         self.tick_feeds();
         self.tick_split()?;
         self.retry_founders()?;
@@ -645,15 +619,15 @@ impl Core {
         if self.log_writer.is_failing() {
             self.write_log()?;
         }
-        if (self.is_leaving || self.log_writer.is_failing()) && self.ticks.is_multiple_of(HAND_OVER_TICKS) {
+        if (self.leaving.is_some() || self.log_writer.is_failing()) && self.time.is_every(HAND_OVER_TICKS) {
             self.hand_over();
         }
         // An idle worker's status rarely changes, so it is published less often.
-        let publishes_every = if self.is_idle() { HOUSEKEEPING_TICKS } else { PUBLISH_TICKS };
-        let publishes = self.ticks.is_multiple_of(publishes_every);
+        let publishes_every = if self.time.is_idle() { HOUSEKEEPING_TICKS } else { PUBLISH_TICKS };
+        let publishes = self.time.is_every(publishes_every);
         // Without space, a leader has handed over already unless the other disks are full too. It then stays, if it may.
         let stays = lacks_space && !self.is_drained();
-        if !self.is_leaving && !stays && self.ticks.is_multiple_of(PUBLISH_TICKS) {
+        if self.leaving.is_none() && !stays && self.time.is_every(PUBLISH_TICKS) {
             // Transfer one leadership at a time: each stalls its partition for a few milliseconds.
             let handed = self.groups.iter_mut().find_map(|g| g.transfer_to_preferred().then(|| g.id().0));
             if let Some(group) = handed {
@@ -667,17 +641,17 @@ impl Core {
         if is_moving || publishes {
             self.reconcile();
         }
-        if self.is_work_report_due() {
+        if self.time.is_work_report_due() {
             self.report_working();
         }
-        if self.ticks.is_multiple_of(PUBLISH_TICKS) {
+        if self.time.is_every(PUBLISH_TICKS) {
             self.process_quarantined()?;
             self.record_commits()?;
             self.advance_durability();
             self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);
             self.ports.check_progress();
-            self.start_digests();
-            self.search_largest_keys();
+            self.partitions.digests.start(&self.groups, &self.shared, self.options.worker);
+            self.partitions.key_search.resume(&self.groups, &self.shared, self.options.worker);
         }
         if publishes {
             // Publish the groups before the worker's status. `View::node_json` reads them in the opposite order.
@@ -686,7 +660,7 @@ impl Core {
         }
         // Free dead log segments, one small piece per tick because commands wait meanwhile. That makes up to 6 MiB/s.
         for _ in 0..ticks {
-            if self.log.borrow().has_staged() || self.log_writer.is_maintenance_paused(self.ticks) {
+            if self.log.borrow().has_staged() || self.log_writer.is_maintenance_paused(self.time.ticks()) {
                 break;
             }
             let maintained = self.log.borrow_mut().maintain();
@@ -694,39 +668,35 @@ impl Core {
             let job = self.log.borrow_mut().rewrite_job();
             self.jobs.extend(job.map(Job::Rewrite));
         }
-        if self.ticks.is_multiple_of(HOUSEKEEPING_TICKS) {
-            self.update_command_rate(now);
+        if self.time.is_every(HOUSEKEEPING_TICKS) {
+            self.stats.update_command_rate(now, &self.shared, self.options.worker);
             self.housekeeping()?;
         }
         Ok(())
     }
 
-    /// Computes the node's commands per second since the last call. Worker 0 does this for all workers.
-    fn update_command_rate(&mut self, now: Now) {
-        if self.options.worker != 0 {
-            return;
-        }
-        let commands = self.shared.clients.executed();
-        let last = std::mem::replace(&mut self.rate_sample, RateSample { at_us: now.boot_us, commands });
-        let us = now.boot_us.saturating_sub(last.at_us).max(1);
-        let rate = u128::from(commands - last.commands) * 1_000_000 / u128::from(us);
-        self.shared.commands_per_s.store(rate as u64, Ordering::Relaxed);
+    #[cold]
+    fn announce(&mut self, now: Now) {
+        let splits = self.splits();
+        self.announcements.announce(now, &self.groups, &mut self.ports, &self.shared, &self.options, splits);
     }
 
     /// Does the work that is due once a second.
     fn housekeeping(&mut self) -> anyhow::Result<()> {
         self.expire_pins();
         self.process_idle_clients();
-        self.run_failure_detector();
-        self.expire_fence();
+        if let Some(change) =
+            self.failure_detector.run(&self.groups, &mut self.ports, &self.options, self.time.ticks())
+        {
+            self.propose_meta_write(&change.to_json());
+        }
+        if let Some(change) = self.fence_timer.check(&self.groups, &self.ports, self.time.ticks()) {
+            self.propose_meta_write(&change.to_json());
+        }
         self.compact_large_logs();
         // This is the periodic sync of `buffered` mode. In `fsync` mode only commit indexes are left to sync.
         self.sync();
         Ok(())
-    }
-
-    fn sync_took(&mut self, us: u64) {
-        self.status.syncs.record(us);
     }
 
     fn publish_status(&mut self, now: Now) {
@@ -741,13 +711,13 @@ impl Core {
             link_requests: links.values().map(|link| link.unanswered as u64).sum(),
             is_disk_full: self.is_disk_full(),
             is_disk_slow: self.log_writer.is_disk_slow(),
-            ..self.status.clone()
+            ..self.stats.counters().clone()
         };
         self.shared.publish_worker(self.options.worker, status);
     }
 
     fn publish(&mut self) {
-        self.publish_totals();
+        self.announcements.publish_totals(&self.groups, &self.ports, &self.shared, self.time.ticks());
         self.publish_stripes();
         let sizes =
             self.groups.iter().filter_map(|group| Some((group.id(), DatabaseSizes::of(group.store()?))));
@@ -768,8 +738,7 @@ impl Core {
     }
 
     fn leave(&mut self) {
-        self.is_leaving = true;
-        self.awaits_commits_until = self.ticks + commit_records::STOP_WAIT_TICKS;
+        self.leaving = Some(commit_records::CommitWait::start(self.time.ticks()));
         self.local_hub.hub.stop_claims();
         self.hand_over();
     }
@@ -784,7 +753,8 @@ impl Core {
 
     /// Transfers the leaderships of a worker that is stopping, or cannot write its log.
     fn hand_over(&mut self) {
-        let transfer = if self.is_leaving { Group::hand_over } else { Group::hand_over_from_full_disk };
+        let transfer =
+            if self.leaving.is_some() { Group::hand_over } else { Group::hand_over_from_full_disk };
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
         for id in ids {
             if self.groups.get_mut(id).is_some_and(transfer) {
@@ -794,8 +764,8 @@ impl Core {
     }
 
     fn has_left(&self) -> bool {
-        !self.has_claims()
-            && !self.awaits_commits()
+        !self.local_hub.hub.has_claims()
+            && self.leaving.as_ref().is_none_or(|wait| wait.is_over(&self.groups, self.time.ticks()))
             && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
     }
 }

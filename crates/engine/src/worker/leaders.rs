@@ -230,9 +230,9 @@ impl Leaders {
         let all = self.known.read();
         let own =
             (0..).zip(all.iter()).filter(|(_, known)| known.life != 0 && known.is_announced_by(&self.own));
-        let offices =
+        let terms =
             own.filter_map(|(p, known)| Some((PartitionId(p), known.announced.as_ref()?.0))).collect();
-        Leads { node: self.own.clone(), worker: 0, workers: 1, offices }
+        Leads { node: self.own.clone(), worker: 0, workers: 1, offices: terms }
     }
 }
 
@@ -250,11 +250,11 @@ mod tests {
     }
 
     fn leads(node: &str, leader_term: Option<(u32, u64)>) -> Leads {
-        let offices = leader_term
+        let terms = leader_term
             .into_iter()
             .map(|(incarnation, term)| (P, LeaderTerm { incarnation, term }))
             .collect();
-        Leads { node: NodeId(node.into()), worker: 0, workers: 1, offices }
+        Leads { node: NodeId(node.into()), worker: 0, workers: 1, offices: terms }
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl Core {
                 .admission
                 .take_delayed(|id| self.groups.get(id.0).is_some_and(Group::is_stalled))
         {
-            self.mark_active();
+            self.time.mark_active();
             for DelayedWrite { id, kind, session, seq, acked, body } in writes {
                 let origin = Origin::Link { link, id };
                 let write = Submission { origin, session, seq, acked, is_after_queued: false, body: &body };

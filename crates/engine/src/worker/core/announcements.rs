@@ -4,11 +4,14 @@
 //! Both are sent when they change, and on each new link. Nodes also get a repeat with some of the heartbeats, so that
 //! they notice silence. An idle proxy gets nothing.
 
+use super::WorkerOptions;
 use super::finisher_log::FinisherLog;
-use super::{Core, PUBLISH_TICKS};
+use super::groups::Groups;
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
+use crate::worker::Shared;
+use crate::worker::ports::PortTable;
 use crate::worker::totals::Totals;
 use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::internal::WorkerReport;
@@ -29,9 +32,9 @@ pub(super) struct Announcements {
     frame: Vec<u8>,
     announced_us: u64,
     /// Whether the next turn must announce.
-    pub(super) is_due: bool,
+    is_due: bool,
     /// Proxy links that lack the latest announcement or worker stats.
-    pub(super) stale_links: Vec<u64>,
+    stale_links: Vec<u64>,
     report: WorkerReport,
     /// The counters of replicas that have been removed.
     past: Totals,
@@ -59,103 +62,95 @@ impl Announcements {
             self.is_due |= announced != 0 || announced_term(group).is_some();
         }
     }
-}
 
-fn announced_term(group: &Group) -> Option<LeaderTerm> {
-    let raft = group.raft();
-    (raft.is_leader() && raft.is_own_term_applied())
-        .then(|| LeaderTerm { incarnation: group.incarnation(), term: raft.term() })
-}
+    /// Makes the next turn announce.
+    pub(super) fn request(&mut self) {
+        self.is_due = true;
+    }
 
-impl Core {
-    /// Sends the announcements that are due.
+    pub(super) fn add_link(&mut self, link: u64) {
+        self.stale_links.push(link);
+    }
+
     #[inline]
-    pub(super) fn send_announcements(&mut self, now: Now) {
-        if self.announcements.is_due {
-            self.announce(now);
-        }
-        if !self.announcements.stale_links.is_empty() {
-            self.announce_to_proxies();
-        }
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
     }
 
-    /// Ages the announcements of other nodes, and repeats this worker's.
-    pub(super) fn tick_announcements(&mut self, is_beat: bool, now: Now) {
-        if self.options.worker == 0 && self.ticks.is_multiple_of(PUBLISH_TICKS) {
-            self.shared.leaders.age();
-        }
-        if is_beat && self.announcements.announced_us + REPEAT_US <= now.boot_us {
-            self.announce(now);
-        }
+    pub(super) fn is_repeat_due(&self, now: Now) -> bool {
+        self.announced_us + REPEAT_US <= now.boot_us
     }
 
+    #[inline]
+    pub(super) fn has_stale_links(&self) -> bool {
+        !self.stale_links.is_empty()
+    }
+
+    /// Tells all nodes which partitions this worker leads.
     #[cold]
-    fn announce(&mut self, now: Now) {
-        (self.announcements.is_due, self.announcements.announced_us) = (false, now.boot_us);
-        self.announcements.terms.clear();
-        let mut offices = Vec::new();
-        for (id, leader_term) in
-            self.groups.iter().filter_map(|group| Some((group.id(), announced_term(group)?)))
+    pub(super) fn announce(
+        &mut self,
+        now: Now,
+        groups: &Groups,
+        ports: &mut PortTable,
+        shared: &Shared,
+        options: &WorkerOptions,
+        splits: u8,
+    ) {
+        (self.is_due, self.announced_us) = (false, now.boot_us);
+        self.terms.clear();
+        let mut led = Vec::new();
+        for (id, leader_term) in groups.iter().filter_map(|group| Some((group.id(), announced_term(group)?)))
         {
-            self.announcements.terms.resize(id.0.into(), 0);
-            self.announcements.terms.push(leader_term.term);
-            offices.extend(id.partition().map(|partition| (partition, leader_term)));
+            self.terms.resize(id.0.into(), 0);
+            self.terms.push(leader_term.term);
+            led.extend(id.partition().map(|partition| (partition, leader_term)));
         }
-        let (node, worker) = (self.options.node.clone(), self.options.worker);
-        let leads = Leads { node, worker, workers: self.shared.workers, offices };
-        self.shared.leaders.receive(&leads, self.splits());
-        if self.options.limits.feature_level < leads::LEVEL {
+        let (node, worker) = (options.node.clone(), options.worker);
+        let leads = Leads { node, worker, workers: shared.workers, offices: led };
+        shared.leaders.receive(&leads, splits);
+        if options.limits.feature_level < leads::LEVEL {
             return;
         }
         let mut frame = Vec::new();
-        leads.encode_after(self.splits(), &mut frame);
-        let is_changed = frame != self.announcements.frame;
+        leads.encode_after(splits, &mut frame);
+        let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.offices.is_empty() {
-            self.ports.send_to_nodes(leads::LEVEL, &frame);
+            ports.send_to_nodes(leads::LEVEL, &frame);
         }
         if is_changed {
-            self.announcements.frame = frame;
-            self.announcements.stale_links = self.ports.links.keys();
+            self.frame = frame;
+            self.stale_links = ports.links.keys();
         }
     }
 
     /// Sends the announcement and worker stats to the proxies that lack them. A link without room gets only the latest,
     /// later.
     #[cold]
-    fn announce_to_proxies(&mut self) {
-        let limits = &self.options.limits;
-        self.announcements.stale_links.retain(|&id| {
-            let link = self.ports.links.get_mut(id);
+    pub(super) fn send_to_proxies(&mut self, ports: &mut PortTable, options: &WorkerOptions) {
+        let limits = &options.limits;
+        self.stale_links.retain(|&id| {
+            let link = ports.links.get_mut(id);
             let Some(link) = link.filter(|link| leads::LEVEL <= link.level.min(limits.feature_level)) else {
                 return false;
             };
             let has_room = link.replies.room(limits) != 0;
             if has_room {
                 link.replies.put_frames(|out| {
-                    out.extend_from_slice(&self.announcements.frame);
-                    self.announcements.report.encode(out);
+                    out.extend_from_slice(&self.frame);
+                    self.report.encode(out);
                 });
-                self.ports.touched_links.push(id);
+                ports.touched_links.push(id);
             }
             !has_room
         });
     }
 
-    /// Keeps the counters of a replica that is being removed, and forgets whom it followed.
-    pub(super) fn retire(&mut self, group: &Group) {
-        if let Some(partition) = group.id().partition() {
-            self.announcements.keep_counters(group);
-            self.shared.leaders.end_replica(partition, self.splits());
-            self.end_leader_term(partition);
-            self.announcements.is_due = true;
-        }
-    }
-
     /// Sums the replicas' sizes and counters, publishes them to the node, and updates the worker stats for proxies.
-    pub(super) fn publish_totals(&mut self) {
-        let (mut totals, mut replica_bytes, mut led_bytes) = (self.announcements.past, 0, Vec::new());
-        for group in self.groups.iter() {
+    pub(super) fn publish_totals(&mut self, groups: &Groups, ports: &PortTable, shared: &Shared, ticks: u64) {
+        let (mut totals, mut replica_bytes, mut led_bytes) = (self.past, 0, Vec::new());
+        for group in groups.iter() {
             let (Some(partition), Some(store)) = (group.id().partition(), group.store()) else { continue };
             totals.add(&Totals::of(group));
             totals.transactions.add(group.transaction_gauges());
@@ -163,26 +158,32 @@ impl Core {
             led_bytes.extend(group.raft().is_leader().then(|| (partition, store.logical_bytes())));
         }
         totals.led_bytes_max = totals.led_bytes_max.max(led_bytes.iter().map(|(_, bytes)| bytes).sum());
-        self.announcements.past.led_bytes_max = totals.led_bytes_max;
+        self.past.led_bytes_max = totals.led_bytes_max;
         // A replica's counts fall when it undoes a run of several turns, and Prometheus would take that for a restart.
-        totals.events = totals.events.zip(self.announcements.report.stats.events, u64::max);
-        self.shared.publish_totals(self.options.worker, totals);
-        self.announcements.finisher_log.follow(&totals.transactions, self.ticks * TICK_MS);
-        let resident_bytes = self.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
-        let scripts = self.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
+        totals.events = totals.events.zip(self.report.stats.events, u64::max);
+        shared.publish_totals(ports.worker, totals);
+        self.finisher_log.follow(&totals.transactions, ticks * TICK_MS);
+        let resident_bytes = shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
+        let scripts = groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
         let [scripts, script_bytes] = scripts.unwrap_or_default();
         let stats = WorkerStats {
-            run: self.shared.run_id as u64,
+            run: shared.run_id as u64,
             events: totals.events,
-            resident_bytes: resident_bytes / u64::from(self.shared.workers.max(1)),
+            resident_bytes: resident_bytes / u64::from(shared.workers.max(1)),
             replica_bytes,
             led_bytes,
         };
         let PartitionStats { held_slots, waiting_writes, decisions, .. } = totals.transactions;
         let report = WorkerReport { stats, scripts, script_bytes, held_slots, waiting_writes, decisions };
-        if report != self.announcements.report {
-            self.announcements.report = report;
-            self.announcements.stale_links = self.ports.links.keys();
+        if report != self.report {
+            self.report = report;
+            self.stale_links = ports.links.keys();
         }
     }
+}
+
+fn announced_term(group: &Group) -> Option<LeaderTerm> {
+    let raft = group.raft();
+    (raft.is_leader() && raft.is_own_term_applied())
+        .then(|| LeaderTerm { incarnation: group.incarnation(), term: raft.term() })
 }

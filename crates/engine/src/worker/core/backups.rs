@@ -5,7 +5,6 @@
 //! - A pin that its backup does not renew is dropped, and so is one that keeps space on a full disk.
 //! - The worker's thread reads no pinned bytes, and does not close a pinned file: either may block.
 
-use super::start::machine_index;
 use super::{Core, Job};
 use crate::clock::Now;
 use crate::log::{Disk, DynDisk, Pinned, parse_stored_id, stored_id};
@@ -89,12 +88,48 @@ impl<D: Disk> BackupRead<D> {
     }
 }
 
-impl Core {
+impl Backups {
     #[inline]
-    pub(super) fn take_backup_reads(&mut self) -> Vec<BackupRead<DynDisk>> {
-        std::mem::take(&mut self.backups.new_reads)
+    pub(super) fn take_reads(&mut self) -> Vec<BackupRead<DynDisk>> {
+        std::mem::take(&mut self.new_reads)
     }
 
+    pub(super) fn pins_len(&self) -> usize {
+        self.pins.len()
+    }
+
+    fn unpin(&mut self, id: u16, backup: u64, jobs: &mut Vec<Job<DynDisk>>) {
+        // Closing the last handle of a removed file waits until its blocks are free.
+        jobs.extend(self.pins.remove(&(id, backup)).map(|pin| Job::Free(Box::new(pin.files))));
+    }
+
+    fn read(
+        &mut self,
+        origin: Origin,
+        key: (u16, u64),
+        offset: u64,
+        bytes: u64,
+        ticks: u64,
+    ) -> Result<(), &'static str> {
+        let pin = self.pins.get_mut(&key).ok_or("ERR this backup has not pinned the partition here")?;
+        if self.reads_in_flight >= READS_MAX {
+            return Err("TRYAGAIN too many reads of backups are in flight");
+        }
+        pin.used_ticks = ticks;
+        let bytes = bytes.min(PIECE_BYTES_MAX as u64) as usize;
+        self.new_reads.push(BackupRead {
+            origin,
+            files: Arc::clone(&pin.files),
+            offset,
+            bytes,
+            disk: PhantomData,
+        });
+        self.reads_in_flight += 1;
+        Ok(())
+    }
+}
+
+impl Core {
     pub(super) fn backup_read_done(&mut self, piece: BackupPiece) {
         self.backups.reads_in_flight -= 1;
         self.ports.reply_owned(piece.origin, piece.reply);
@@ -135,11 +170,12 @@ impl Core {
                 self.pin(stored, backup, incarnation, index).map(integer)
             }
             Some(Request::Unpin { backup }) => {
-                self.unpin(stored, backup);
+                self.backups.unpin(stored, backup, &mut self.jobs);
                 Ok(OK.to_vec())
             }
             Some(Request::Read { backup, offset, bytes }) => {
-                let Err(error) = self.read_pinned(origin, (stored, backup), offset, bytes) else { return };
+                let read = self.backups.read(origin, (stored, backup), offset, bytes, self.time.ticks());
+                let Err(error) = read else { return };
                 Err(error.to_owned())
             }
             _ => Err("ERR syntax error".to_owned()),
@@ -163,7 +199,7 @@ impl Core {
     /// Pins the state at `index` of the group with this id on disk, or renews the pin. Returns the size of its snapshot.
     fn pin(&mut self, id: u16, backup: u64, incarnation: u32, index: u64) -> Result<u64, String> {
         if let Some(pin) = self.backups.pins.get_mut(&(id, backup)) {
-            pin.used_ticks = self.ticks;
+            pin.used_ticks = self.time.ticks();
             return Ok(pin.files.snapshot_bytes());
         }
         if self.backups.pins.range((id, 0)..=(id, u64::MAX)).count() >= BACKUPS_MAX {
@@ -179,7 +215,7 @@ impl Core {
             return Err(UNSAVED.to_owned());
         }
         let group = self.groups.get(group).ok_or(NO_REPLICA)?;
-        if group.incarnation() != incarnation || machine_index(self.snapshots.files(), id) > index {
+        if group.incarnation() != incarnation || self.snapshots.files().index_of(id) > index {
             return Err(GONE.to_owned());
         }
         // Raft may know an entry that the file lacks, or where the file still has one of a deposed leader. Equal terms at
@@ -197,48 +233,16 @@ impl Core {
             return Err("ERR this node is short of file descriptors: raise `ulimit -n`".to_owned());
         }
         let snapshot_bytes = files.snapshot_bytes();
-        self.backups.pins.insert((id, backup), Pin { files, used_ticks: self.ticks });
+        self.backups.pins.insert((id, backup), Pin { files, used_ticks: self.time.ticks() });
         Ok(snapshot_bytes)
-    }
-
-    fn unpin(&mut self, id: u16, backup: u64) {
-        // Closing the last handle of a removed file waits until its blocks are free.
-        self.jobs.extend(self.backups.pins.remove(&(id, backup)).map(|pin| Job::Free(Box::new(pin.files))));
-    }
-
-    fn read_pinned(
-        &mut self,
-        origin: Origin,
-        key: (u16, u64),
-        offset: u64,
-        bytes: u64,
-    ) -> Result<(), &'static str> {
-        let backups = &mut self.backups;
-        let pin = backups.pins.get_mut(&key).ok_or("ERR this backup has not pinned the partition here")?;
-        if backups.reads_in_flight >= READS_MAX {
-            return Err("TRYAGAIN too many reads of backups are in flight");
-        }
-        pin.used_ticks = self.ticks;
-        let bytes = bytes.min(PIECE_BYTES_MAX as u64) as usize;
-        backups.new_reads.push(BackupRead {
-            origin,
-            files: Arc::clone(&pin.files),
-            offset,
-            bytes,
-            disk: PhantomData,
-        });
-        backups.reads_in_flight += 1;
-        Ok(())
     }
 
     /// Drops the pins of backups that have died, and on a full disk those that keep removed files.
     pub(super) fn expire_pins(&mut self) {
         let is_over = |&(&(id, _), pin): &(&(u16, u64), &Pin)| {
-            self.ticks > pin.used_ticks + PIN_MS / TICK_MS
+            self.time.ticks() > pin.used_ticks + PIN_MS / TICK_MS
                 || self.is_disk_full()
-                    && pin
-                        .files
-                        .keeps_removed_files(&self.log.borrow(), machine_index(self.snapshots.files(), id))
+                    && pin.files.keeps_removed_files(&self.log.borrow(), self.snapshots.files().index_of(id))
         };
         let over: Vec<_> = self.backups.pins.iter().filter(is_over).map(|(key, _)| *key).collect();
         if !over.is_empty() {
@@ -248,10 +252,6 @@ impl Core {
                 "freeing the files of a backup: it has died, or the disk is full"
             );
         }
-        over.into_iter().for_each(|(id, backup)| self.unpin(id, backup));
-    }
-
-    pub(super) fn pins_len(&self) -> usize {
-        self.backups.pins.len()
+        over.into_iter().for_each(|(id, backup)| self.backups.unpin(id, backup, &mut self.jobs));
     }
 }

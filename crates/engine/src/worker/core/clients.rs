@@ -93,7 +93,7 @@ impl Core {
     }
 
     pub(super) fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
-        self.mark_active();
+        self.time.mark_active();
         self.clients.set_now(now.boot_us);
         self.clients.set_wall(now.wall_ms.saturating_mul(1000));
         if let Some(state) = self.ports.clients.get_mut(client) {
@@ -163,8 +163,7 @@ impl Core {
             }
             if state.session.has_hub_ops() {
                 state.lone_worker = self.view.lone_worker();
-                self.local_hub.hub.schedule(client);
-                self.local_hub.is_due = true;
+                self.local_hub.schedule(client);
             }
             if state.session.is_paused() {
                 self.paused_clients.push(client);
@@ -254,8 +253,7 @@ impl Core {
                 state.session.process_signals();
                 // The hub checks the subscriptions of a client whose user has changed.
                 if state.session.has_hub_ops() {
-                    self.local_hub.hub.schedule(client);
-                    self.local_hub.is_due = true;
+                    self.local_hub.schedule(client);
                 }
                 self.local_hub.hub.wake_waiter(client);
                 self.ports.touched_clients.push(client);
@@ -428,7 +426,7 @@ impl Core {
 
     pub(super) fn worker_message(&mut self, message: WorkerMessage, now: Now) {
         if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
-            self.mark_active();
+            self.time.mark_active();
         }
         match message {
             WorkerMessage::Batch(batch) => {
@@ -483,7 +481,7 @@ impl Core {
                     self.hub_service.iter_mut().for_each(|all| all.taken(worker, bytes))
                 }
                 Item::LocalReads { worker, batch } => self.take_crossing_reads(worker, batch, bytes),
-                Item::LocalReplies { batch } => self.take_crossing_replies(batch, bytes),
+                Item::LocalReplies { batch } => self.local_reads.take_crossing_replies(batch, bytes),
                 Item::Feed { origin } => self.serve_feed(origin, bytes),
                 Item::Child(message) => {
                     self.take_child_message(
@@ -494,10 +492,6 @@ impl Core {
             }
         }
         self.ports.workers.reuse(batch);
-    }
-
-    pub(super) fn take_worker_output(&mut self) -> Vec<(u16, WorkerMessage)> {
-        self.ports.workers.take()
     }
 }
 

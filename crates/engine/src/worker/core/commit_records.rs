@@ -4,19 +4,30 @@
 //! show as committed in the data folder, which is all that `ringfort backup --data-dir` can see.
 
 use super::Core;
+use super::groups::Groups;
 use crate::log::{HardState, LogError};
 use crate::shard::raft::HEARTBEAT_TICKS;
 
 /// Longest that a stopping worker waits for its leaders' commit indexes, which come with the next heartbeats.
-pub(super) const STOP_WAIT_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
+const STOP_WAIT_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
 
-impl Core {
-    /// Whether a stopping worker has entries whose commit it may still learn of.
-    pub(super) fn awaits_commits(&self) -> bool {
-        self.ticks < self.awaits_commits_until
-            && self.groups.iter().any(|group| group.raft().applied_index() < group.raft().last_index())
+/// The wait of a stopping worker for the news that its last entries are committed.
+pub(super) struct CommitWait {
+    until_ticks: u64,
+}
+
+impl CommitWait {
+    pub(super) fn start(ticks: u64) -> Self {
+        Self { until_ticks: ticks + STOP_WAIT_TICKS }
     }
 
+    pub(super) fn is_over(&self, groups: &Groups, ticks: u64) -> bool {
+        ticks >= self.until_ticks
+            || groups.iter().all(|group| group.raft().applied_index() >= group.raft().last_index())
+    }
+}
+
+impl Core {
     /// Records each applied index that is above the commit index in the log. Nothing waits for this write's sync.
     pub(super) fn record_commits(&mut self) -> Result<(), LogError> {
         let mut log = self.log.borrow_mut();

@@ -72,13 +72,13 @@ impl Core {
         // Space that cannot be measured counts as enough.
         let free = self.log.borrow().disk_free().unwrap_or(u64::MAX);
         let need = self.shared.publish_compaction_need(self.options.worker, self.compaction_need());
-        if self.disk_space.update(free, need, self.ticks) {
+        if self.disk_space.update(free, need, self.time.ticks()) {
             self.groups.iter_mut().for_each(|group| group.postpone_transfer(GRACE_TICKS));
         }
         *self.shared.spare_disk_bytes.lock() = Some(self.disk_space.spare_bytes());
         self.start_full_compaction();
         // A compaction that has only just started needs its room too, and so does one that waits for another attempt.
-        if self.compaction.is_running() || self.ticks < self.compaction.retry_at {
+        if self.compaction.is_running() || self.time.ticks() < self.compaction.retry_at {
             self.disk_space.keep_room_for_compaction();
         }
         self.continue_full_compaction();
@@ -99,9 +99,9 @@ impl Core {
     /// Starts a full compaction if it frees enough. A new one may replace one that is copying, which can take long.
     fn start_full_compaction(&mut self) {
         if self.compaction.is_writing_snapshots()
-            || self.ticks < self.compaction.retry_at
+            || self.time.ticks() < self.compaction.retry_at
             || self.log.borrow().has_staged()
-            || !self.replays.is_empty()
+            || !self.partitions.replays.is_empty()
         {
             return;
         }
@@ -109,7 +109,7 @@ impl Core {
         let gain_min = (self.disk_space.gain_min() / workers).max(GAIN_BYTES_MIN);
         // Start well before the next limit, because writes go on meanwhile. On a low disk the logs hardly grow, so waiting
         // for a large gain could take for ever.
-        let gain_wanted = match self.disk_space.is_low() && self.compaction.rest_until <= self.ticks {
+        let gain_wanted = match self.disk_space.is_low() && self.compaction.rest_until <= self.time.ticks() {
             true => gain_min,
             false => gain_min.max(self.disk_space.bytes_to_next_limit() / 2 / workers),
         };
@@ -134,8 +134,9 @@ impl Core {
             "disk space is short: compacting the whole log"
         );
         self.log.borrow_mut().seal(gain_min / 2);
-        self.compaction.running = Some(FullCompaction { started_at: self.ticks, waiting, requested: None });
-        self.mark_active();
+        self.compaction.running =
+            Some(FullCompaction { started_at: self.time.ticks(), waiting, requested: None });
+        self.time.mark_active();
     }
 
     /// The bytes that a snapshot of `group` makes obsolete. `None` if it is impossible, or if they are fewer than `gain_min`
@@ -176,9 +177,9 @@ impl Core {
             return;
         }
         self.log.borrow_mut().set_freeing_sealed(false);
-        self.compaction.rest_until = self.ticks + REST_FACTOR * (self.ticks - full.started_at);
+        self.compaction.rest_until = self.time.ticks() + REST_FACTOR * (self.time.ticks() - full.started_at);
         if self.log.borrow().has_sealed() {
-            self.compaction.retry_at = self.ticks + HOUSEKEEPING_TICKS;
+            self.compaction.retry_at = self.time.ticks() + HOUSEKEEPING_TICKS;
         }
     }
 
@@ -191,7 +192,7 @@ impl Core {
                 return true;
             }
             if group.raft().mark_index() == previous_index {
-                self.compaction.retry_at = self.ticks + HOUSEKEEPING_TICKS;
+                self.compaction.retry_at = self.time.ticks() + HOUSEKEEPING_TICKS;
             }
         }
         let mut groups = std::iter::from_fn(|| full.waiting.pop()).filter_map(|id| self.groups.get(id));
@@ -207,6 +208,6 @@ impl Core {
         self.log.borrow_mut().set_freeing_sealed(true);
         self.log.borrow().has_sealed()
             && self.is_copying_worthwhile()
-            && !self.log_writer.is_maintenance_paused(self.ticks)
+            && !self.log_writer.is_maintenance_paused(self.time.ticks())
     }
 }

@@ -4,8 +4,9 @@
 //! left out of the answer, like one that is in the middle of an entry. A worker that is still computing has its
 //! previous digests in the answer, or none. Whoever compares digests must ask again until every replica has reported.
 
-use super::Core;
+use super::groups::Groups;
 use crate::shard::Machine;
+use crate::worker::Shared;
 use ringfort_store::PartialDigest;
 use ringfort_wire::GroupId;
 use std::sync::atomic::Ordering;
@@ -32,29 +33,27 @@ impl Digests {
     pub(super) fn has_work(&self) -> bool {
         !self.waiting.is_empty()
     }
-}
 
-impl Core {
     /// Starts on a new request for digests, unless the previous one is unfinished.
-    pub(super) fn start_digests(&mut self) {
-        let round = self.shared.digests_asked.load(Ordering::Relaxed);
-        if round != self.digests.round && !self.digests.has_work() {
-            self.digests.round = round;
-            self.digests.waiting = self.groups.iter().map(|group| group.id().0).collect();
-            self.continue_digests();
+    pub(super) fn start(&mut self, groups: &Groups, shared: &Shared, worker: u16) {
+        let round = shared.digests_asked.load(Ordering::Relaxed);
+        if round != self.round && !self.has_work() {
+            self.round = round;
+            self.waiting = groups.iter().map(|group| group.id().0).collect();
+            self.resume(groups, shared, worker);
         }
     }
 
     /// Does one or two slices of work, and publishes the digests once all are computed.
     #[cold]
-    pub(super) fn continue_digests(&mut self) {
+    pub(super) fn resume(&mut self, groups: &Groups, shared: &Shared, worker: u16) {
         let mut spent = 0;
-        while let Some(&id) = self.digests.waiting.last() {
+        while let Some(&id) = self.waiting.last() {
             if spent >= SLICE_STEPS {
                 return;
             }
-            let unfinished = self.digests.unfinished.take();
-            if let Some(group) = self.groups.get(id).filter(|group| !group.is_busy()) {
+            let unfinished = self.unfinished.take();
+            if let Some(group) = groups.get(id).filter(|group| !group.is_busy()) {
                 let applied = group.raft().applied_index();
                 let (index, mut partial) = unfinished.unwrap_or_else(|| (applied, PartialDigest::default()));
                 if index == applied {
@@ -65,15 +64,15 @@ impl Core {
                         Machine::Meta(machine) => Some(machine.digest()),
                     };
                     let Some(digest) = digest else {
-                        self.digests.unfinished = Some((index, partial));
+                        self.unfinished = Some((index, partial));
                         return;
                     };
-                    self.digests.done.push((group.id(), index, digest));
+                    self.done.push((group.id(), index, digest));
                     spent += SLICE_STEPS - steps;
                 }
             }
-            self.digests.waiting.pop();
+            self.waiting.pop();
         }
-        self.shared.publish_digests(self.options.worker, std::mem::take(&mut self.digests.done));
+        shared.publish_digests(worker, std::mem::take(&mut self.done));
     }
 }

@@ -3,7 +3,8 @@
 //! A full batch of deletions takes some milliseconds. If all partitions of a worker proposed one in the same turn, heartbeats would
 //! be late. So each turn allows one full batch, and the partitions take turns.
 
-use super::Core;
+use super::groups::Groups;
+use super::run_queue::RunQueue;
 use crate::shard::Group;
 use std::collections::VecDeque;
 
@@ -23,16 +24,14 @@ impl ExpiryQueue {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-}
 
-impl Core {
     /// Lets the group that has waited longest propose a full batch.
-    pub(super) fn allow_expiry_batch(&mut self) {
-        if let Some(id) = self.expiry.0.pop_front()
-            && let Some(group) = self.groups.get_mut(id)
+    pub(super) fn allow_batch(&mut self, groups: &mut Groups, run_queue: &mut RunQueue) {
+        if let Some(id) = self.0.pop_front()
+            && let Some(group) = groups.get_mut(id)
         {
             group.allow_expiry_batch();
-            self.schedule(id);
+            run_queue.push(id);
         }
     }
 }

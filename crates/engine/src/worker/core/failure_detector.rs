@@ -1,9 +1,11 @@
 //! Detects nodes that are down. Every node sends heartbeats to the meta group, whose leader marks the silent ones in
 //! the map ([`ringfort_cluster::meta::down`]).
 
-use super::{Core, HOUSEKEEPING_TICKS};
+use super::groups::Groups;
+use super::{HOUSEKEEPING_TICKS, WorkerOptions};
 use crate::shard::Machine;
 use crate::shard::raft::TICK_MS;
+use crate::worker::ports::PortTable;
 use ringfort_cluster::meta::down::{down_change, is_monitored};
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
@@ -30,8 +32,8 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Records a node's heartbeat.
-    fn record_heartbeat(&mut self, node: NodeId, ticks: u64) {
+    /// Records the heartbeat of a member.
+    pub(super) fn record_heartbeat(&mut self, node: NodeId, ticks: u64) {
         let (first, last) = self.last_seen.entry(node).or_insert((ticks, ticks));
         if *last + PAUSE_TICKS < ticks {
             *first = ticks;
@@ -48,35 +50,31 @@ impl FailureDetector {
             last_seen => last_seen.map_or(self.since, |(_, last)| *last) + down_after <= ticks,
         }
     }
-}
-
-impl Core {
-    /// Handles a heartbeat from a node. Ignores one from a node that is not a member.
-    pub(super) fn receive_node_heartbeat(&mut self, node: NodeId) {
-        let is_member = self.ports.map.as_ref().is_some_and(|map| map.node(&node).is_some());
-        if is_member {
-            self.failure_detector.record_heartbeat(node, self.ticks);
-        }
-    }
 
     /// Sends this node's heartbeat and, on the meta group's leader, checks the other nodes. Runs every second, on
-    /// worker 0.
-    pub(super) fn run_failure_detector(&mut self) {
-        let Some(map) = self.ports.map.clone().filter(|_| self.options.worker == 0) else { return };
+    /// worker 0. Returns the change to propose.
+    pub(super) fn run(
+        &mut self,
+        groups: &Groups,
+        ports: &mut PortTable,
+        options: &WorkerOptions,
+        ticks: u64,
+    ) -> Option<MetaChange> {
+        let map = ports.map.clone().filter(|_| options.worker == 0)?;
         if !is_monitored(&map) {
-            self.failure_detector = FailureDetector::default();
-            return;
+            *self = Self::default();
+            return None;
         }
-        let here = MetaChange::Here(self.options.node.clone()).to_json();
-        for node in map.meta.nodes().into_iter().filter(|node| **node != self.options.node) {
-            self.ports.send_meta(node, &here);
+        let here = MetaChange::Here(options.node.clone()).to_json();
+        for node in map.meta.nodes().into_iter().filter(|node| **node != options.node) {
+            ports.send_meta(node, &here);
         }
-        self.detect_failures();
+        self.detect(groups, options, ticks)
     }
 
-    fn detect_failures(&mut self) {
-        let own = self.options.node.clone();
-        let Some(group) = self.groups.get(GroupId::META.0) else { return };
+    fn detect(&mut self, groups: &Groups, options: &WorkerOptions, ticks: u64) -> Option<MetaChange> {
+        let own = options.node.clone();
+        let group = groups.get(GroupId::META.0)?;
         let map = match group.machine() {
             Machine::Meta(meta) if group.raft().is_leader() && group.raft().is_own_term_applied() => {
                 meta.map()
@@ -84,30 +82,29 @@ impl Core {
             _ => None,
         };
         let Some(map) = map else {
-            self.failure_detector.term = 0;
-            return;
+            self.term = 0;
+            return None;
         };
-        let (ticks, term) = (self.ticks, group.raft().term());
-        let detector = &mut self.failure_detector;
+        let term = group.raft().term();
         // A new leader starts afresh, so that it counts only silence that it has observed itself.
-        if detector.term != term {
-            *detector = FailureDetector { term, since: ticks, ..FailureDetector::default() };
+        if self.term != term {
+            *self = Self { term, since: ticks, ..Self::default() };
         }
-        detector.last_seen.retain(|id, _| map.node(id).is_some());
+        self.last_seen.retain(|id, _| map.node(id).is_some());
         let down_after = u64::from(map.moving.down_after_s) * 1000 / TICK_MS;
         // Skip nodes that have never joined: they hold nothing that could move elsewhere.
         let members = map.nodes.iter().filter(|node| node.id != own && node.store_id != 0);
         let down: BTreeSet<NodeId> = members
-            .filter(|node| detector.is_down(&node.id, node.is_down, ticks, down_after))
+            .filter(|node| self.is_down(&node.id, node.is_down, ticks, down_after))
             .map(|node| node.id.clone())
             .collect();
         let state = (map.epoch, down);
-        if detector.known.as_ref() == Some(&state) || group.has_inflight() {
-            return;
+        if self.known.as_ref() == Some(&state) || group.has_inflight() {
+            return None;
         }
         let Some(change) = down_change(map, &state.1) else {
-            detector.known = Some(state);
-            return;
+            self.known = Some(state);
+            return None;
         };
         for node in &map.nodes {
             match (node.is_down, state.1.contains(&node.id)) {
@@ -118,7 +115,7 @@ impl Core {
                 _ => {}
             }
         }
-        self.propose_meta_write(&MetaChange::Down(Box::new(change)).to_json());
+        Some(MetaChange::Down(Box::new(change)))
     }
 }
 

@@ -146,9 +146,10 @@ impl Core {
             }
             Request::Keep { feed, mut positions, report } => {
                 positions.sort_unstable();
-                previous = feeds.known.insert(feed, Feed { kept_ticks: self.ticks, positions, report });
+                previous =
+                    feeds.known.insert(feed, Feed { kept_ticks: self.time.ticks(), positions, report });
                 feeds.awaited_until =
-                    feeds.awaited_until.map(|until| until.min(self.ticks + OTHER_FEEDS_TICKS));
+                    feeds.awaited_until.map(|until| until.min(self.time.ticks() + OTHER_FEEDS_TICKS));
             }
             Request::Lag { state, lag_ms } => {
                 self.shared.feeds.imports.lock().record(state, lag_ms);
@@ -182,14 +183,13 @@ impl Core {
         if !self.feeds.polls.is_empty() {
             self.answer_polls();
         }
-        let has_long_work = self.has_long_work();
-        self.feeds.recordings.bound(&mut self.groups, &self.shared, has_long_work);
+        self.feeds.recordings.bound(&mut self.groups, &self.shared, self.partitions.long.has_work());
     }
 
     /// Ages the imports' reports, forgets silent feeds, and ends the reads that have waited long enough.
     pub(super) fn tick_feeds(&mut self) {
         if self.options.worker == 0
-            && self.ticks.is_multiple_of(super::PUBLISH_TICKS)
+            && self.time.is_every(super::PUBLISH_TICKS)
             && let Some(map) = self.shared.map()
         {
             self.shared.feeds.imports.lock().tick(map.following(), super::PUBLISH_TICKS * TICK_MS);
@@ -198,9 +198,9 @@ impl Core {
         if !feeds.is_recording() && !feeds.is_in_map {
             return;
         }
-        if self.ticks.is_multiple_of(super::PUBLISH_TICKS) {
-            feeds.known.retain(|_, feed| self.ticks < feed.kept_ticks + KEEP_MS / TICK_MS);
-            feeds.awaited_until.take_if(|until| *until <= self.ticks);
+        if self.time.is_every(super::PUBLISH_TICKS) {
+            feeds.known.retain(|_, feed| self.time.ticks() < feed.kept_ticks + KEEP_MS / TICK_MS);
+            feeds.awaited_until.take_if(|until| *until <= self.time.ticks());
             self.follow_feeds();
         }
         self.serve_feeds();
@@ -218,7 +218,7 @@ impl Core {
         }
         let report = |(&feed, state): (&u64, &Feed)| FeedReport {
             feed,
-            age_ms: (self.ticks - state.kept_ticks) * TICK_MS,
+            age_ms: (self.time.ticks() - state.kept_ticks) * TICK_MS,
             report: state.report.clone(),
         };
         *self.shared.feeds.reports.lock() = self.feeds.known.iter().map(report).collect();

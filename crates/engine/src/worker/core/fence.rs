@@ -1,12 +1,12 @@
-//! Begins the fence of a cut-over in the partitions, and lifts it if its owner falls silent, so that a tool which dies does
-//! not stop writes for good.
+//! Lifts the fence of a cut-over if its owner falls silent, so that a tool which dies does not stop writes for good.
 
-use super::Core;
+use super::groups::Groups;
 use crate::shard::raft::TICK_MS;
+use crate::worker::ports::PortTable;
+use ringfort_wire::GroupId;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Fence, FenceStep};
 use ringfort_wire::internal::MetaChange;
-use ringfort_wire::{ClusterMap, GroupId};
 
 /// The map's fence, with the tick at which this worker first saw its latest renewal.
 #[derive(Debug, Default)]
@@ -19,32 +19,16 @@ impl FenceTimer {
         let (fence, since) = *self.0.get_or_insert((fence?, ticks));
         (!fence.is_final && (ticks - since) * TICK_MS >= u64::from(fence.timeout_ms)).then_some(fence)
     }
-}
 
-impl Core {
-    /// Has the leaders log the fence of a new map at once. Ticks would do so too, but writes are refused from the first
-    /// partition on, and the cut-over waits for the last.
-    pub(super) fn propose_fence(&mut self, map: &ClusterMap) {
-        if map.following().fence().is_none() || self.log_writer.is_failing() {
-            return;
-        }
-        for (id, _) in map.all_groups() {
-            if let Some(group) = self.groups.get_mut(id.0) {
-                group.follow_imports(map.following());
-                self.schedule(id.0);
-            }
-        }
-    }
-
+    /// Returns the change that lifts an expired fence, if this worker must propose it.
     /// Runs every second. Followers of the meta group count too, so that an election does not prolong the fence.
-    pub(super) fn expire_fence(&mut self) {
-        let fence = self.ports.map.as_ref().and_then(|map| map.following().fence());
-        let Some(fence) = self.fence_timer.expired(fence, self.ticks) else { return };
-        if self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader()) {
+    pub(super) fn check(&mut self, groups: &Groups, ports: &PortTable, ticks: u64) -> Option<MetaChange> {
+        let fence = ports.map.as_ref().and_then(|map| map.following().fence());
+        let fence = self.expired(fence, ticks)?;
+        groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader()).then(|| {
             ringfort_net::event!(WARN, "a cut-over was not completed in time: clients can write again");
-            let change = Change::Fence(fence.id, FenceStep::Expire(fence.renewals));
-            self.propose_meta_write(&MetaChange::Import(change).to_json());
-        }
+            MetaChange::Import(Change::Fence(fence.id, FenceStep::Expire(fence.renewals)))
+        })
     }
 }
 

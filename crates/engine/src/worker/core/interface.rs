@@ -27,15 +27,21 @@ pub struct WorkerCore<D: Disk> {
     disk: PhantomData<Job<D>>,
 }
 
-/// Defines each method as a call of the method of [`Core`] that has the same name.
+/// Defines each method as a call of the method of [`Core`] with the same name, or of the one that `=> part.method` names.
 macro_rules! forward {
-    ($($(#[$doc:meta])* $vis:vis fn $name:ident(&$($receiver:ident)+ $(, $arg:ident: $type:ty)*) $(-> $result:ty)?;)*) => {$(
+    ($(
+        $(#[$doc:meta])*
+        $vis:vis fn $name:ident(&$($receiver:ident)+ $(, $arg:ident: $type:ty)*) $(-> $result:ty)? $(=> $($path:ident).+)?;
+    )*) => {$(
         $(#[$doc])*
         #[inline]
         $vis fn $name(&$($receiver)+ $(, $arg: $type)*) $(-> $result)? {
-            Core::$name(&$($receiver)+.inner $(, $arg)*)
+            let core = &$($receiver)+.inner;
+            forward!(@call core, $name $(=> $($path).+)?, ($($arg),*))
         }
     )*};
+    (@call $core:ident, $name:ident, $args:tt) => { $core.$name $args };
+    (@call $core:ident, $name:ident => $($path:ident).+, $args:tt) => { $core.$($path).+ $args };
 }
 
 impl<D: Disk> WorkerCore<D> {
@@ -111,7 +117,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Takes the reads of pinned bytes that have been requested since the last call.
     pub fn take_backup_reads(&mut self) -> Vec<BackupRead<D>> {
-        take_each(&mut self.inner.take_backup_reads(), BackupRead::cast)
+        take_each(&mut self.inner.backups.take_reads(), BackupRead::cast)
     }
 
     /// Ends all recordings, and writes them for the next process. No turn may follow.
@@ -142,7 +148,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether any replica on this worker is quarantined.
     pub fn has_quarantined_replicas(&self) -> bool {
-        !self.inner.quarantine.is_empty()
+        !self.inner.partitions.quarantine.is_empty()
     }
 
     forward! {
@@ -169,7 +175,7 @@ impl<D: Disk> WorkerCore<D> {
         /// on its way to a client. It also waits briefly to learn whether its last entries are committed.
         pub fn has_left(&self) -> bool;
         /// Whether a long command is in progress.
-        pub fn has_long_work(&self) -> bool;
+        pub fn has_long_work(&self) -> bool => partitions.long.has_work;
         /// Applies all that the logs of the partitions hold as committed, and writes nothing. Without this call the turns do the same
         /// in slices, and serve each partition as soon as it is done.
         ///
@@ -185,9 +191,9 @@ impl<D: Disk> WorkerCore<D> {
         /// and before handling messages from peers. An error in a tick is returned by the next turn.
         pub fn pass_time(&mut self, now: Now) -> bool;
         /// When the next ticks are due, µs since boot.
-        pub fn next_tick_us(&self) -> u64;
+        pub fn next_tick_us(&self) -> u64 => time.next_tick_us;
         /// Lets the worker report timings. They are off at first, because a simulated clock makes every request look slow.
-        pub fn enable_timings(&mut self);
+        pub fn enable_timings(&mut self) => stats.enable_timings;
 
         // Peers and the other workers.
 
@@ -208,7 +214,7 @@ impl<D: Disk> WorkerCore<D> {
         /// Handles a message from another worker of this node.
         pub fn worker_message(&mut self, message: WorkerMessage, now: Now);
         /// Takes the messages for the node's other workers, at most one for each.
-        pub fn take_worker_output(&mut self) -> Vec<(u16, WorkerMessage)>;
+        pub fn take_worker_output(&mut self) -> Vec<(u16, WorkerMessage)> => ports.workers.take;
 
         // Hubs.
 
@@ -223,19 +229,19 @@ impl<D: Disk> WorkerCore<D> {
         /// longer needed.
         pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)>;
         /// Registers a hub link to one worker of a node that has `workers` workers.
-        pub fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId;
+        pub fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId => local_hub.link_up;
         /// Removes a hub link that broke, and drops its unsent frames.
-        pub fn hub_link_down(&mut self, link: LinkId);
+        pub fn hub_link_down(&mut self, link: LinkId) => local_hub.link_down;
         /// Whether the pop of a blocking command is in flight, or a popped element is being put back.
-        pub fn has_claims(&self) -> bool;
-        pub(crate) fn has_pops(&self) -> bool;
+        pub fn has_claims(&self) -> bool => local_hub.hub.has_claims;
+        pub(crate) fn has_pops(&self) -> bool => local_hub.hub.has_pops;
         /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
         ///
         /// # Errors
         /// A frame is malformed. The caller drops the link.
         pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError>;
         /// Takes the frames to send on the hub links.
-        pub fn take_hub_output(&mut self) -> Vec<(LinkId, Vec<u8>)>;
+        pub fn take_hub_output(&mut self) -> Vec<(LinkId, Vec<u8>)> => local_hub.take_output;
 
         // Links of proxies.
 
@@ -306,19 +312,19 @@ impl<D: Disk> WorkerCore<D> {
         /// Takes the answers to cluster map changes. When one reports success, this node's map already contains the change.
         pub fn take_meta_answers(&mut self) -> Vec<(u64, MetaAnswer)>;
         /// Takes the meta requests of this worker's clients, with their numbers.
-        pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)>;
+        pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> => meta_requests.take;
         /// Answers a meta request with success or the text of an error reply. On success this node's map already contains
         /// the change.
         pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>);
 
-        // Files.
+        // Files and reports.
 
         /// Records the duration of a log sync, µs.
-        pub fn sync_took(&mut self, us: u64);
+        pub fn sync_took(&mut self, us: u64) => stats.record_sync;
         /// Answers a read of pinned bytes.
         pub fn backup_read_done(&mut self, piece: BackupPiece);
         /// The number of pins that backups have on this worker's replicas.
-        pub fn pins_len(&self) -> usize;
+        pub fn pins_len(&self) -> usize => backups.pins_len;
         /// Reports on the settings of `epoch` or a later one. Leaders log them now instead of at a later tick.
         pub(in crate::worker) fn report_settings(&mut self, epoch: u64) -> SettingsReport;
         /// Reports to Raft whether a snapshot was delivered to `replica`.

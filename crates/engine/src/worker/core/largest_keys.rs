@@ -1,6 +1,7 @@
 //! Searches the partitions that a worker leads for their largest keys, when RINGFORT BIGKEYS or the page has asked.
 
-use super::Core;
+use super::groups::Groups;
+use crate::worker::Shared;
 use ringfort_store::{LargestKeys, SizeCursor};
 
 /// Keys and empty slots that are visited every 100 ms. That is few enough for no command to notice.
@@ -17,32 +18,28 @@ pub(super) struct Search {
     found: LargestKeys,
 }
 
-impl Core {
+impl Search {
     /// Does one slice of the search, if one runs or is wanted, and publishes the result at its end.
-    pub(super) fn search_largest_keys(&mut self) {
-        let (search, request) = (&mut self.key_search, self.shared.largest_keys.request());
-        if search.groups.is_none() && request != search.request {
-            let led = self.groups.iter().filter(|group| group.raft().is_leader());
-            (search.request, search.groups) = (request, Some(led.map(|group| group.id().0).collect()));
+    pub(super) fn resume(&mut self, groups: &Groups, shared: &Shared, worker: u16) {
+        let request = shared.largest_keys.request();
+        if self.groups.is_none() && request != self.request {
+            let led = groups.iter().filter(|group| group.raft().is_leader());
+            (self.request, self.groups) = (request, Some(led.map(|group| group.id().0).collect()));
         }
-        let Some(groups) = &mut search.groups else { return };
+        let Some(remaining) = &mut self.groups else { return };
         let mut steps = SLICE_STEPS;
-        while let Some(&id) = groups.last() {
+        while let Some(&id) = remaining.last() {
             // A store in the middle of an entry must not be read, so wait for the next slice.
-            if let Some(group) = self.groups.get(id)
+            if let Some(group) = groups.get(id)
                 && let Some(store) = group.store()
-                && (group.is_busy() || !store.find_largest(&mut search.cursor, &mut steps, &mut search.found))
+                && (group.is_busy() || !store.find_largest(&mut self.cursor, &mut steps, &mut self.found))
             {
                 return;
             }
-            groups.pop();
-            search.cursor = SizeCursor::default();
+            remaining.pop();
+            self.cursor = SizeCursor::default();
         }
-        search.groups = None;
-        self.shared.largest_keys.publish(
-            self.options.worker,
-            search.request,
-            std::mem::take(&mut search.found),
-        );
+        self.groups = None;
+        shared.largest_keys.publish(worker, self.request, std::mem::take(&mut self.found));
     }
 }

@@ -36,7 +36,7 @@ pub(super) const LEVEL_TOO_LOW: &[u8] =
 impl Core {
     pub(super) fn link_open_at(&mut self, level: u16) -> u64 {
         let link = self.ports.links.insert(Link { level, ..Link::default() });
-        self.announcements.stale_links.push(link);
+        self.announcements.add_link(link);
         link
     }
 
@@ -48,7 +48,7 @@ impl Core {
     }
 
     pub(super) fn link_data(&mut self, link: u64, bytes: &[u8], now: Now) -> Result<(), WireError> {
-        self.mark_active();
+        self.time.mark_active();
         self.ports.now_us = now.boot_us;
         let Some(state) = self.ports.links.get_mut(link) else { return Ok(()) };
         let mut input = std::mem::take(&mut state.input);

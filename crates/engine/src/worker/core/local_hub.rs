@@ -4,8 +4,11 @@
 //! it also links to the workers of all other nodes, which treat it as a proxy. Its [`Forwarder`] shares these links,
 //! and requests any others that it needs.
 
+use super::groups::Groups;
+use super::run_queue::RunQueue;
 use super::{Core, WorkerOptions};
 use crate::clock::Now;
+use crate::shard::transactions::finisher::FinisherRequest;
 use crate::shard::{Access, Origin};
 use crate::worker::exchange::Item;
 use crate::worker::hubs::HubRoute;
@@ -16,7 +19,9 @@ use ringfort_ring::NodeId;
 use ringfort_session::hub::{HUB_CLIENT, Hub, HubClients, InternalCommand};
 use ringfort_session::link::LinkId;
 use ringfort_session::random::Random;
+use ringfort_session::slab::Slab;
 use ringfort_session::{Host as _, Session, Ticket};
+use ringfort_wire::distributed::StepAnswer;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::{FrameKind, next_frame, put_frame};
 use ringfort_wire::{ClusterMap, GroupId, WireError};
@@ -31,13 +36,15 @@ const HOME: usize = 0;
 pub(super) struct LocalHub {
     pub(super) hub: Hub,
     /// Whether the hub has gained work since its last turn.
-    pub(super) is_due: bool,
+    is_due: bool,
     /// Node ids, indexed by `LinkId::node`.
     nodes: Vec<NodeId>,
     /// The links that are up, each with its node's number of workers.
     up: BTreeMap<LinkId, u16>,
     /// Created at the first blocking pop, or when a finisher first acts.
     forwarder: Option<Box<Forwarder>>,
+    /// The finishers' steps that the forwarder has not answered, each with the group that has sent it.
+    finisher_requests: Slab<(GroupId, FinisherRequest)>,
     /// Frames to send on the links in `up`.
     output: Vec<(LinkId, Vec<u8>)>,
     /// The last attempt to split for which `Quiet` was sent.
@@ -60,6 +67,7 @@ impl LocalHub {
             nodes: vec![options.node.clone()],
             up: BTreeMap::new(),
             forwarder: None,
+            finisher_requests: Slab::default(),
             output: Vec::new(),
             quiet_attempt: 0,
         }
@@ -94,12 +102,7 @@ impl LocalHub {
             .set_links(self.up.iter().map(|(link, workers)| (&self.nodes[link.node], link.worker, *workers)));
     }
 
-    /// Takes the answers to the steps of finishers.
-    pub(super) fn take_step_answers(&mut self) -> Vec<(u64, Option<Vec<u8>>)> {
-        self.forwarder.as_mut().map_or_else(Vec::new, |forwarder| forwarder.take_step_answers())
-    }
-
-    pub(super) fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Forwarder {
+    fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Forwarder {
         if self.forwarder.is_none() {
             self.forwarder = Some(Box::new(Forwarder::new(seed, map)));
             self.reconcile_forwarder();
@@ -114,6 +117,82 @@ impl LocalHub {
             self.output.push((LinkId { node: number_of(node, &mut self.nodes), worker }, frames));
         });
         forwarder.is_busy()
+    }
+
+    pub(super) fn link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
+        let Self { hub, nodes, up, .. } = self;
+        let link = LinkId { node: number_of(node, nodes), worker };
+        // Links that were made with another worker count lead to a process that is gone.
+        up.retain(|other, had| other.node != link.node || *had == workers);
+        up.insert(link, workers);
+        if *node != nodes[HOME] {
+            hub.link_up(link, node.clone(), workers);
+        }
+        self.reconcile_forwarder();
+        link
+    }
+
+    pub(super) fn link_down(&mut self, link: LinkId) {
+        let Self { hub, up, output, .. } = self;
+        up.remove(&link);
+        hub.link_down(link);
+        output.retain(|(to, _)| *to != link);
+        self.reconcile_forwarder();
+    }
+
+    #[inline]
+    pub(super) fn take_output(&mut self) -> Vec<(LinkId, Vec<u8>)> {
+        std::mem::take(&mut self.output)
+    }
+
+    /// Passes the forwarder's answers to the finishers.
+    fn take_finisher_answers(&mut self, groups: &mut Groups, run_queue: &mut RunQueue) {
+        let Some(forwarder) = &mut self.forwarder else { return };
+        for (number, answer) in forwarder.take_step_answers() {
+            if let Some((id, request)) = self.finisher_requests.remove(number)
+                && let Some(group) = groups.get_mut(id.0)
+            {
+                group.finisher_answered(request, answer.as_deref().and_then(StepAnswer::decode));
+                run_queue.push(id.0);
+            }
+        }
+    }
+
+    /// Sends a step of the finisher of `group`.
+    pub(super) fn submit_step(
+        &mut self,
+        group: GroupId,
+        request: FinisherRequest,
+        step: Vec<u8>,
+        seed: u64,
+        map: &ClusterMap,
+        now: Now,
+    ) {
+        let number = self.finisher_requests.insert((group, request));
+        self.forwarder(seed, map).submit_step(request.to, step, number, now.boot_us);
+        self.is_due = true;
+    }
+
+    /// Forgets the steps of all finishers. Their numbers are not used again, so a late answer matches none.
+    pub(super) fn forget_steps(&mut self) {
+        self.finisher_requests.remove_if(|_| true);
+    }
+
+    /// Requests a turn for a client that has commands for the hub.
+    pub(super) fn schedule(&mut self, client: u64) {
+        self.hub.schedule(client);
+        self.is_due = true;
+    }
+
+    #[inline]
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// Whether the hub takes part in turns.
+    #[inline]
+    pub(super) fn is_awake(&self) -> bool {
+        self.hub.is_awake() || self.finisher_requests.len() != 0
     }
 }
 
@@ -169,35 +248,6 @@ impl Core {
         wanted
     }
 
-    pub(super) fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
-        let LocalHub { hub, nodes, up, .. } = &mut self.local_hub;
-        let link = LinkId { node: number_of(node, nodes), worker };
-        // Links that were made with another worker count lead to a process that is gone.
-        up.retain(|other, had| other.node != link.node || *had == workers);
-        up.insert(link, workers);
-        if *node != self.options.node {
-            hub.link_up(link, node.clone(), workers);
-        }
-        self.local_hub.reconcile_forwarder();
-        link
-    }
-
-    pub(super) fn hub_link_down(&mut self, link: LinkId) {
-        let LocalHub { hub, up, output, .. } = &mut self.local_hub;
-        up.remove(&link);
-        hub.link_down(link);
-        output.retain(|(to, _)| *to != link);
-        self.local_hub.reconcile_forwarder();
-    }
-
-    pub(super) fn has_claims(&self) -> bool {
-        self.local_hub.hub.has_claims()
-    }
-
-    pub(super) fn has_pops(&self) -> bool {
-        self.local_hub.hub.has_pops()
-    }
-
     pub(super) fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
         let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
@@ -215,10 +265,6 @@ impl Core {
             start += frame.consumed;
         }
         Ok(start)
-    }
-
-    pub(super) fn take_hub_output(&mut self) -> Vec<(LinkId, Vec<u8>)> {
-        std::mem::take(&mut self.local_hub.output)
     }
 
     #[inline(never)]
@@ -243,9 +289,9 @@ impl Core {
             self.execute_internal_command(command, now);
         }
         if self.local_hub.turn_forwarder(now) {
-            self.mark_active();
+            self.time.mark_active();
         }
-        self.take_finisher_answers();
+        self.local_hub.take_finisher_answers(&mut self.groups, &mut self.run_queue);
         // An internal command may have been answered at once, which the hub handles in the next turn.
         self.local_hub.is_due |= !self.ports.internal_replies.is_empty();
     }
@@ -269,7 +315,7 @@ impl Core {
             _ => output.push((link, frames.to_vec())),
         });
         if !own.is_empty() {
-            self.mark_active();
+            self.time.mark_active();
             self.local_hub.is_due = true;
             self.take_local_hub_requests(self.options.worker, &own, now);
         }

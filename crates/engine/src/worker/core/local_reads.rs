@@ -192,7 +192,7 @@ impl LocalReplicas for Core {
     }
 
     fn submit_reads(&mut self, tag: u64) {
-        self.mark_active();
+        self.time.mark_active();
         self.local_reads.submit(None, tag);
         self.send_crossing_reads();
     }

@@ -113,24 +113,40 @@ impl LongWork {
             self.groups.make_contiguous()[..=position].rotate_right(1);
         }
     }
-}
 
-impl Core {
-    pub(super) fn has_long_work(&self) -> bool {
-        !self.long.groups.is_empty()
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        !self.groups.is_empty()
     }
 
     /// Whether a long command can run now. A worker whose groups all wait for a link sleeps until that link makes progress.
     #[inline]
-    pub(super) fn can_run_long_work(&self) -> bool {
-        self.long.groups.iter().any(|&id| !self.long.is_paused(id, &self.groups, &self.ports))
+    pub(super) fn can_run(&self, groups: &Groups, ports: &PortTable) -> bool {
+        self.groups.iter().any(|&id| !self.is_paused(id, groups, ports))
     }
 
+    /// Takes the next postponed group out of both queues, unless the turn's budget is spent.
+    #[inline]
+    fn take_postponed(&mut self, groups: &Groups, ports: &PortTable, limits: &Limits) -> Option<u16> {
+        while !self.is_spent(limits) {
+            let id = self.postponed.pop_front()?;
+            // The group may have had a slice meanwhile, and so be finished or paused.
+            if let Some(position) = self.groups.iter().position(|&queued| queued == id)
+                && !self.is_paused(id, groups, ports)
+            {
+                return self.groups.remove(position);
+            }
+        }
+        None
+    }
+}
+
+impl Core {
     /// Gives the ordinary long commands their share of this turn, and then the overdue scripts.
     pub(super) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         let now = self.run_share(false, clock, now)?;
         self.run_share(true, clock, now)?;
-        self.long.forget_pauses_if_done();
+        self.partitions.long.forget_pauses_if_done();
         Ok(())
     }
 
@@ -138,22 +154,23 @@ impl Core {
     /// this share. Returns the time at which it stopped.
     fn run_share(&mut self, is_overdue: bool, clock: &dyn Clock, start: Now) -> anyhow::Result<Now> {
         let share = usize::from(is_overdue);
-        let other_us = self.long.paused_us[share].take().map_or(0, |us| start.boot_us.saturating_sub(us));
+        let other_us =
+            self.partitions.long.paused_us[share].take().map_or(0, |us| start.boot_us.saturating_sub(us));
         let (end_us, mut now) = (start.boot_us + SHARE_US_MAX.min(other_us / 2), start);
         let mut unmeasured = 0;
         while unmeasured < UNMEASURED_SLICES_MAX
-            && let Some(id) = self.long.take_next(is_overdue, &self.groups, &self.ports)
+            && let Some(id) = self.partitions.long.take_next(is_overdue, &self.groups, &self.ports)
         {
             let Some(has_finished) = self.run_slice(id, now)? else { continue };
             let before = std::mem::replace(&mut now, clock.now());
             unmeasured += usize::from(now.boot_us == before.boot_us);
-            self.long.paused_us[share] = Some(now.boot_us);
+            self.partitions.long.paused_us[share] = Some(now.boot_us);
             if has_finished {
                 self.schedule(id);
                 self.begin_long_reads(now);
             }
             // A group serves its reads before it begins its next long entry.
-            let must_serve = has_finished && self.long.groups.contains(&id);
+            let must_serve = has_finished && self.partitions.long.groups.contains(&id);
             // Also stop if the clock has not advanced: the share could not be measured then.
             if must_serve || now.boot_us == start.boot_us || end_us <= now.boot_us {
                 break;
@@ -165,24 +182,18 @@ impl Core {
     /// Renews the budget for applying, and spends it on the postponed groups.
     #[inline]
     pub(super) fn apply_postponed(&mut self, now: Now) -> anyhow::Result<()> {
-        self.long.applied_steps = 0;
+        self.partitions.long.applied_steps = 0;
         let mut has_finished = false;
-        while !self.long.is_spent(&self.options.limits)
-            && let Some(id) = self.long.postponed.pop_front()
+        while let Some(id) =
+            self.partitions.long.take_postponed(&self.groups, &self.ports, &self.options.limits)
         {
-            // The group may have had a slice meanwhile, and so be finished or paused.
-            let Some(position) = self.long.groups.iter().position(|&queued| queued == id) else { continue };
-            if self.long.is_paused(id, &self.groups, &self.ports) {
-                continue;
-            }
-            self.long.groups.remove(position);
             if self.run_slice(id, now)? == Some(true) {
                 self.schedule(id);
                 has_finished = true;
             }
             let steps = self.groups.get(id).map_or(0, Group::applied_steps);
-            self.long.applied_steps = self.long.applied_steps.saturating_add(steps);
-            self.long.forget_pauses_if_done();
+            self.partitions.long.applied_steps = self.partitions.long.applied_steps.saturating_add(steps);
+            self.partitions.long.forget_pauses_if_done();
         }
         if has_finished {
             self.begin_long_reads(now);
@@ -196,20 +207,20 @@ impl Core {
         if let Some(hub_service) = &mut self.hub_service {
             hub_service.before_apply(group, &mut self.ports);
         }
-        group.admit_scripts(self.long.scripts.admits_new_runs());
+        group.admit_scripts(self.partitions.long.scripts.admits_new_runs());
         group.time_turn(now);
         let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
         if let Some(hub_service) = &mut self.hub_service {
             hub_service.after_apply(group, &mut self.ports);
         }
         // An unfinished group goes to the back of the queue.
-        self.long.enqueue(group);
-        // If the oldest script has ended, `can_run_long_work` must see that the younger ones are no longer paused.
-        self.long.scripts.update();
+        self.partitions.long.enqueue(group);
+        // If the oldest script has ended, `LongWork::can_run` must see that the younger ones are no longer paused.
+        self.partitions.long.scripts.update();
         if KeptReplies::counts(group) {
             self.kept_replies.bound(id, &mut self.groups);
         }
-        self.mark_active();
+        self.time.mark_active();
         Ok(Some(has_finished))
     }
 
@@ -220,7 +231,7 @@ impl Core {
         self.report_waiting_for_slots();
         let is_working = |group: &&Group| {
             let waits_for_long_read =
-                || !self.long.groups.is_empty() && group.long_read_waits_since().is_some();
+                || self.partitions.long.has_work() && group.long_read_waits_since().is_some();
             group.raft().is_leader()
                 && (group.has_long_work()
                     || group.has_writes_behind_expiry()

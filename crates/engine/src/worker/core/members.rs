@@ -29,7 +29,7 @@ impl Core {
         self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
-        self.feeds.follow_map(&map, self.ticks);
+        self.feeds.follow_map(&map, self.time.ticks());
         self.durability.follow_map(&map, self.shared.kept_epoch());
         self.budget.follow_map(&map, &self.options.node, self.shared.workers);
         // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
@@ -77,7 +77,12 @@ impl Core {
     /// Stops a replica, answers the requests that wait in it, and returns it. Its log stays.
     pub(super) fn forget_group(&mut self, id: u16) -> Option<Group> {
         let mut group = self.groups.remove(id)?;
-        self.retire(&group);
+        if let Some(partition) = group.id().partition() {
+            self.announcements.keep_counters(&group);
+            self.shared.leaders.end_replica(partition, self.splits());
+            self.end_leader_term(partition);
+            self.announcements.request();
+        }
         let splits = self.splits();
         self.feeds.recordings.end(&mut group, splits);
         self.abandon_work(&mut group);
@@ -90,7 +95,7 @@ impl Core {
         group.give_up_requests(self.shared.epoch(), &mut self.ports);
         self.log_writer.forget_group(id);
         if let Some(received) = self.snapshots.forget_group(id) {
-            self.discard_received(received);
+            self.snapshots.discard_received(received, &mut self.jobs);
         }
     }
 
@@ -113,7 +118,7 @@ impl Core {
             return Ok(());
         }
         for (id, _) in map.all_groups() {
-            let is_here = self.groups.get(id.0).is_some() || self.quarantine.contains(id.0);
+            let is_here = self.groups.get(id.0).is_some() || self.partitions.quarantine.contains(id.0);
             // Wait until the removal of the group's previous replica is durable.
             if !is_here && !self.lifecycle.is_removing(self.stored_id(id.0)) {
                 let recovered = self.logged(id.0);
@@ -177,7 +182,7 @@ impl Core {
                             .ports
                             .map
                             .iter()
-                            .any(|map| self.feeds.delays_departure(group, map, self.ticks));
+                            .any(|map| self.feeds.delays_departure(group, map, self.time.ticks()));
                     if !left.is_empty() && !is_delayed || is_awaited {
                         gone.push((id, left));
                     }
@@ -196,7 +201,7 @@ impl Core {
             self.schedule(id);
         }
         // Send a changed report at once, and repeat it until the map reflects it.
-        let is_due = self.ticks.is_multiple_of(REPORT_TICKS);
+        let is_due = self.time.is_every(REPORT_TICKS);
         let (is_arrival, is_departure) = self.lifecycle.update_reports(&arrived, &gone);
         if !arrived.is_empty() && (is_due || is_arrival) {
             self.report_to_meta(&MetaChange::Arrived(arrived));
@@ -233,7 +238,11 @@ impl Core {
                 )
                 | MetaChange::Durability(DurabilityStep::Synced { .. }),
             ) => self.propose_meta_write(body),
-            Ok(MetaChange::Here(node)) => self.receive_node_heartbeat(node),
+            Ok(MetaChange::Here(node)) => {
+                if self.ports.map.as_ref().is_some_and(|map| map.node(&node).is_some()) {
+                    self.failure_detector.record_heartbeat(node, self.time.ticks());
+                }
+            }
             _ => return Err(WireError::Malformed("report to the meta group")),
         }
         Ok(())
@@ -255,6 +264,20 @@ impl Core {
             let submission = Submission::without_session(Origin::None, body);
             group.write(OpKind::Command, submission, &mut self.ports);
             self.schedule(GroupId::META.0);
+        }
+    }
+
+    /// Has the leaders log the fence of a new map at once. Ticks would do so too, but writes are refused from the first
+    /// partition on, and the cut-over waits for the last.
+    fn propose_fence(&mut self, map: &ClusterMap) {
+        if map.following().fence().is_none() || self.log_writer.is_failing() {
+            return;
+        }
+        for (id, _) in map.all_groups() {
+            if let Some(group) = self.groups.get_mut(id.0) {
+                group.follow_imports(map.following());
+                self.schedule(id.0);
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings;
-use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
+use ringfort_wire::{GroupId, MetaAnswer, level};
 
 impl Core {
     pub(super) fn meta_write(&mut self, number: u64, body: &[u8]) {
@@ -86,10 +86,6 @@ impl Core {
         answers
     }
 
-    pub(super) fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
-        self.meta_requests.take()
-    }
-
     pub(super) fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.meta_requests.end(number) {
             self.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
@@ -112,6 +108,30 @@ impl Core {
             group.write(OpKind::Command, submission, &mut self.ports);
             self.schedule(GroupId::META.0);
         }
+    }
+
+    /// Takes a report to the meta group if it is one of those that are not logged, and returns whether it is.
+    pub(super) fn collect_split_report(&mut self, body: &[u8]) -> bool {
+        let Ok(MetaChange::Split(step @ (SplitStep::Sealed { .. } | SplitStep::Waiting { .. }))) =
+            MetaChange::from_json(body)
+        else {
+            return false;
+        };
+        if let Some(map) = &self.ports.map {
+            self.split_decision.record(map, step);
+        }
+        self.decide_split();
+        true
+    }
+
+    /// On the meta leader, proposes the outcome of the open attempt once it is due. Runs at every tick and report.
+    pub(super) fn decide_split(&mut self) {
+        let (Some(map), Some(meta)) = (&self.ports.map, self.groups.get(GroupId::META.0)) else { return };
+        let Some(step) = self.split_decision.decide(map, meta.raft().is_leader(), self.time.ticks()) else {
+            return;
+        };
+        // Unlike a report, this goes behind other queued changes, which could otherwise keep the partitions sealed.
+        self.queue_meta_write(&MetaChange::Split(step).to_json());
     }
 }
 

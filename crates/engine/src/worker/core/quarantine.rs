@@ -14,7 +14,7 @@
 
 use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica};
-use super::start::{machine_index, new_machine};
+use super::start::new_machine;
 use super::{Core, HOUSEKEEPING_TICKS, ignore_disk_full, snapshots::Restore};
 use crate::log::{HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
 use crate::shard::membership::Membership;
@@ -162,14 +162,14 @@ impl Core {
 
     /// Registers a replica found in the log as quarantined.
     pub(super) fn keep_quarantined(&mut self, recovered: &Recovered, write: Option<u64>) {
-        let snapshot = machine_index(self.snapshots.files(), self.stored_id(recovered.group));
+        let snapshot = self.snapshots.files().index_of(self.stored_id(recovered.group));
         let term = recovered.terms.last().map_or(recovered.mark.term, |&(_, term)| term);
         // A crash between writing a snapshot and recording it in the log can leave the snapshot ahead of all entries.
         let end = match self.snapshots.files().open(self.stored_id(recovered.group)) {
             Ok(Some(reader)) if recovered.last_index < snapshot => (reader.header().term, snapshot),
             _ => (term, recovered.last_index),
         };
-        self.quarantine.insert(recovered.group, recovered.identity, end, write);
+        self.partitions.quarantine.insert(recovered.group, recovered.identity, end, write);
     }
 
     /// Quarantines a running replica whose log is intact, because its group has lost its majority and must restart.
@@ -189,20 +189,17 @@ impl Core {
         self.log.borrow_mut().stage_identity(self.stored_id(id), &identity)?;
         // The quarantine is reported only once this record is durable. Otherwise a restart could revive a replica that
         // the meta group counts as stopped.
-        self.quarantine.insert(id, identity, end, None);
+        self.partitions.quarantine.insert(id, identity, end, None);
         Ok(())
     }
 
     /// Adopts a newer map: removes the quarantined replicas that have been replaced, and queues the recovery sources.
     pub(super) fn follow_quarantined(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
-        let ids: Vec<u16> = self.quarantine.replicas.keys().copied().collect();
-        for id in ids {
-            let Some(identity) = self.quarantine.replicas.get(&id).map(|replica| replica.identity) else {
-                continue;
-            };
+        let replicas = self.partitions.quarantine.replicas.iter();
+        for (id, identity) in replicas.map(|(&id, replica)| (id, replica.identity)).collect::<Vec<_>>() {
             match classify_replica(map, GroupId(id), &identity) {
                 ReplicaState::Left => {
-                    self.quarantine.replicas.remove(&id);
+                    self.partitions.quarantine.replicas.remove(&id);
                     ringfort_net::event!(
                         INFO,
                         group = id,
@@ -211,8 +208,10 @@ impl Core {
                     );
                     self.end_replica(id)?;
                 }
-                ReplicaState::RecoverySource if !self.quarantine.recovery_sources.contains(&id) => {
-                    self.quarantine.add_recovery_source(id, map.epoch)
+                ReplicaState::RecoverySource
+                    if !self.partitions.quarantine.recovery_sources.contains(&id) =>
+                {
+                    self.partitions.quarantine.add_recovery_source(id, map.epoch)
                 }
                 _ => {}
             }
@@ -227,7 +226,7 @@ impl Core {
     /// quarantined seats.
     pub(super) fn process_quarantined(&mut self) -> anyhow::Result<()> {
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
-        let ticks = self.ticks;
+        let ticks = self.time.ticks();
         let mut withdrawn = Vec::new();
         let mut reseats = Vec::new();
         for group in self.groups.iter() {
@@ -245,23 +244,25 @@ impl Core {
             let is_given_up =
                 spec.loss_accepted_ms.is_some() || recover::lacks_majority(spec, map.feature_level);
             if !is_given_up || !group.raft().is_leaderless() {
-                self.quarantine.leaderless.remove(&id);
-            } else if ticks >= *self.quarantine.leaderless.entry(id).or_insert(ticks) + LEADERLESS_TICKS {
+                self.partitions.quarantine.leaderless.remove(&id);
+            } else if ticks
+                >= *self.partitions.quarantine.leaderless.entry(id).or_insert(ticks) + LEADERLESS_TICKS
+            {
                 withdrawn.push(id);
             }
         }
         // A quarantine must be recorded in the log, so it waits while the disk is full.
         if !self.log_writer.is_failing() {
             for id in withdrawn {
-                self.quarantine.leaderless.remove(&id);
+                self.partitions.quarantine.leaderless.remove(&id);
                 self.withdraw(id)?;
             }
             self.write_log()?;
         }
-        if !self.ticks.is_multiple_of(HOUSEKEEPING_TICKS) {
+        if !self.time.is_every(HOUSEKEEPING_TICKS) {
             return Ok(());
         }
-        let reports = self.quarantine.reports(&map, self.log.borrow().synced());
+        let reports = self.partitions.quarantine.reports(&map, self.log.borrow().synced());
         for chunk in reports.chunks(QUARANTINE_REPORTS_MAX) {
             self.report_to_meta(&MetaChange::Aside(chunk.to_vec()));
         }
@@ -281,10 +282,10 @@ impl Core {
             .filter(|(_, group)| leads && !group.asides.is_empty())
             .map(|(id, group)| (id.0, group.incarnation, recover::can_restart_without_the_rest(group)))
             .collect();
-        self.quarantine.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
+        self.partitions.quarantine.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
         for (group, incarnation, can_restart) in waiting {
-            let since = *self.quarantine.unreported.entry(group).or_insert(self.ticks);
-            if can_restart && self.ticks >= since + RECOVERY_WAIT_TICKS {
+            let since = *self.partitions.quarantine.unreported.entry(group).or_insert(self.time.ticks());
+            if can_restart && self.time.ticks() >= since + RECOVERY_WAIT_TICKS {
                 self.propose_meta_write(
                     &MetaChange::Recover { group, incarnation, accept_loss: false }.to_json(),
                 );
@@ -296,16 +297,17 @@ impl Core {
     pub(super) fn can_recover(&self) -> bool {
         // Wait until the map is stored. An older one would not know the founder, so a cluster that is recovered from that
         // map would drop the partition's only copy.
-        !self.quarantine.recovery_sources.is_empty()
-            && self.quarantine.sources_epoch <= self.shared.kept_epoch()
+        !self.partitions.quarantine.recovery_sources.is_empty()
+            && self.partitions.quarantine.sources_epoch <= self.shared.kept_epoch()
             && !self.log_writer.is_failing()
-            && self.quarantine.recover_again_at <= self.ticks
+            && self.partitions.quarantine.recover_again_at <= self.time.ticks()
     }
 
     /// Converts one recovery source into the founder of its group's next incarnation. Only one per turn, so that the
     /// worker does its other work in between.
     pub(super) fn recover_next(&mut self) -> anyhow::Result<()> {
-        let Some(id) = self.quarantine.recovery_sources.front().copied().filter(|_| self.can_recover())
+        let Some(id) =
+            self.partitions.quarantine.recovery_sources.front().copied().filter(|_| self.can_recover())
         else {
             return Ok(());
         };
@@ -314,8 +316,8 @@ impl Core {
             classify_replica(&map, GroupId(id), &replica.identity) == ReplicaState::RecoverySource
         };
         // The map may have changed since the replica was queued.
-        if !self.quarantine.replicas.get(&id).is_some_and(is_source) {
-            self.quarantine.recovery_sources.pop_front();
+        if !self.partitions.quarantine.replicas.get(&id).is_some_and(is_source) {
+            self.partitions.quarantine.recovery_sources.pop_front();
             return Ok(());
         }
         // Write the replica's staged records first, because the conversion reads them from the log.
@@ -325,19 +327,19 @@ impl Core {
         }
         if self.is_unsaved_child(id) && !self.want_first_state(id) {
             // Ask for the others too, so that each parent is read only once.
-            for other in self.quarantine.recovery_sources.clone() {
+            for other in self.partitions.quarantine.recovery_sources.clone() {
                 self.want_first_state(other);
             }
-            self.quarantine.recover_again_at = self.ticks + 1;
+            self.partitions.quarantine.recover_again_at = self.time.ticks() + 1;
             return Ok(());
         }
         let recovered = self.logged(id);
         if let Err(error) = self.stage_next_incarnation(&map, GroupId(id), recovered.as_ref()) {
-            self.quarantine.recover_again_at = self.ticks + WRITE_RETRY_TICKS;
+            self.partitions.quarantine.recover_again_at = self.time.ticks() + WRITE_RETRY_TICKS;
             return Ok(ignore_disk_full(error.downcast::<LogError>()?)?);
         }
-        self.quarantine.recovery_sources.pop_front();
-        self.quarantine.replicas.remove(&id);
+        self.partitions.quarantine.recovery_sources.pop_front();
+        self.partitions.quarantine.replicas.remove(&id);
         // The founder starts in `finish_removals`, once the staged records are durable.
         self.lifecycle.replace(self.stored_id(id));
         self.write_log()

@@ -233,9 +233,9 @@ impl Core {
         executed.drain(|id, read, bytes| match self.groups.get_mut(id.0) {
             Some(group) => {
                 let age_us = group.finish_read(read, bytes, after, &mut self.ports);
-                self.long.enqueue(group);
+                self.partitions.long.enqueue(group);
                 if let Some(age_us) = age_us {
-                    self.status.follower_reads.record(age_us);
+                    self.stats.counters().follower_reads.record(age_us);
                 }
                 // A read that the lease no longer covers now waits for a ReadIndex round.
                 if group.has_reads_to_serve(after) {

@@ -3,7 +3,9 @@
 //! The shortest log goes first, so that as many partitions as possible serve early. A partition whose batch takes long lets the next
 //! one begin, so one slow entry delays only its own partition. The meta group does not wait here: the first turn applies its log.
 
-use super::Core;
+use super::groups::Groups;
+use super::long::LongWork;
+use super::{Core, Partitions};
 use crate::clock::{Clock, Now};
 use anyhow::Context as _;
 use ringfort_wire::GroupId;
@@ -35,6 +37,26 @@ impl ReplayQueue {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Reads a batch for the first group that needs one, unless an earlier group is still applying a recent batch.
+    /// Returns whether it read one.
+    fn read_next_batch(&mut self, groups: &mut Groups, long: &mut LongWork, ticks: u64) -> bool {
+        for replaying in &mut self.0 {
+            let Some(group) = groups.get_mut(replaying.group.0).filter(|group| group.is_replaying()) else {
+                continue;
+            };
+            if !group.has_long_work() {
+                group.read_replay_batch();
+                replaying.batch_tick = ticks;
+                long.enqueue_first(group);
+                return true;
+            }
+            if ticks < replaying.batch_tick + SLOW_BATCH_TICKS {
+                break;
+            }
+        }
+        false
+    }
 }
 
 impl Clock for FixedClock {
@@ -45,7 +67,7 @@ impl Clock for FixedClock {
 
 impl Core {
     pub(super) fn replay(&mut self, now: Now) -> anyhow::Result<()> {
-        while !self.replays.is_empty() {
+        while !self.partitions.replays.is_empty() {
             self.continue_replay(&FixedClock(now), now)?;
         }
         self.publish();
@@ -71,8 +93,8 @@ impl Core {
         self.set_replaying(id, is_replaying);
         if is_replaying {
             let log_bytes = self.log.borrow().group_bytes(self.stored_id(id.0));
-            let position = self.replays.0.partition_point(|other| other.log_bytes <= log_bytes);
-            self.replays.0.insert(position, Replaying { group: id, log_bytes, batch_tick: 0 });
+            let position = self.partitions.replays.0.partition_point(|other| other.log_bytes <= log_bytes);
+            self.partitions.replays.0.insert(position, Replaying { group: id, log_bytes, batch_tick: 0 });
         }
     }
 
@@ -89,32 +111,12 @@ impl Core {
         self.run_long_slices(clock, now).context(ReplayFailed)?;
         // A batch is read, applied and checked in one turn. By the next one the follower of a busy leader would always have a new
         // entry, and its replay would never end.
-        if self.read_next_batch() {
+        let Partitions { replays, long, .. } = &mut self.partitions;
+        if replays.read_next_batch(&mut self.groups, long, self.time.ticks()) {
             self.run_long_slices(clock, now).context(ReplayFailed)?;
         }
         self.end_finished_replays();
         Ok(())
-    }
-
-    /// Reads a batch for the first group that needs one, unless an earlier group is still applying a recent batch.
-    /// Returns whether it read one.
-    fn read_next_batch(&mut self) -> bool {
-        for replaying in &mut self.replays.0 {
-            let Some(group) = self.groups.get_mut(replaying.group.0).filter(|group| group.is_replaying())
-            else {
-                continue;
-            };
-            if !group.has_long_work() {
-                group.read_replay_batch();
-                replaying.batch_tick = self.ticks;
-                self.long.enqueue_first(group);
-                return true;
-            }
-            if self.ticks < replaying.batch_tick + SLOW_BATCH_TICKS {
-                break;
-            }
-        }
-        false
     }
 
     /// Removes the groups that have caught up, or have left this worker.
@@ -125,7 +127,8 @@ impl Core {
                 !group.is_replaying()
             })
         };
-        let ended: Vec<GroupId> = self.replays.0.extract_if(.., has_ended).map(|ended| ended.group).collect();
+        let ended: Vec<GroupId> =
+            self.partitions.replays.0.extract_if(.., has_ended).map(|ended| ended.group).collect();
         for &id in &ended {
             self.set_replaying(id, false);
             self.schedule(id.0);

@@ -96,7 +96,7 @@ impl Core {
         }
         if let Some(rejected) = self.snapshots.take_offered(id) {
             // Raft has seen this received snapshot and has not installed it.
-            self.discard_received(rejected);
+            self.snapshots.discard_received(rejected, &mut self.jobs);
         }
         let (Some(round), Some(group)) = (round, self.groups.get_mut(id)) else { return Ok(()) };
         let number = round.number;
@@ -104,12 +104,12 @@ impl Core {
             let mut log = self.log.borrow_mut();
             for entries in group.raft().entries_of(&round) {
                 if !entries.is_empty() {
-                    log.stage_entries(self.split.stored_id(id), entries)?;
+                    log.stage_entries(self.partitions.split.stored_id(id), entries)?;
                 }
             }
             if let Some(state) = round.hard_state {
                 failpoint::hit(Point::LogHardState)?;
-                log.stage_hard_state(self.split.stored_id(id), &state)?;
+                log.stage_hard_state(self.partitions.split.stored_id(id), &state)?;
             }
             // The round's votes and acknowledgements stay held until these records are durable.
             self.log_writer.add_round(id, number);
@@ -128,7 +128,7 @@ impl Core {
         }
         // Only a round that writes counts as activity, or heartbeats would keep the worker from idling.
         if !round.is_empty() {
-            self.mark_active();
+            self.time.mark_active();
         }
         Ok(())
     }
@@ -150,7 +150,8 @@ impl Core {
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.before_apply(group, &mut self.ports);
             }
-            self.long
+            self.partitions
+                .long
                 .apply_taken(group, &mut self.ports, &self.options.limits)
                 .map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
@@ -193,7 +194,7 @@ impl Core {
 
     /// Writes the staged records, releases the rounds that need no sync, and starts a sync for the rest.
     pub(super) fn write_log(&mut self) -> anyhow::Result<()> {
-        if !self.log.borrow().has_staged() || self.log_writer.is_backing_off(self.ticks) {
+        if !self.log.borrow().has_staged() || self.log_writer.is_backing_off(self.time.ticks()) {
             return Ok(());
         }
         let written = self.log.borrow_mut().write();
@@ -201,11 +202,11 @@ impl Core {
             Ok(write) => {
                 self.log_writer.write_succeeded(write);
                 self.lifecycle.write_succeeded(write);
-                self.quarantine.write_succeeded(write);
+                self.partitions.quarantine.write_succeeded(write);
             }
             // Nothing is acknowledged. The records stay staged and are retried, and other nodes may lead meanwhile.
             Err(LogError::Full { file }) => {
-                if self.log_writer.write_failed(self.ticks) {
+                if self.log_writer.write_failed(self.time.ticks()) {
                     ringfort_net::event!(
                         ERROR,
                         file,
@@ -222,7 +223,7 @@ impl Core {
         // Sync only if something waits for it. Otherwise housekeeping syncs once a second.
         if self.log_writer.awaits_sync()
             || self.lifecycle.awaits_sync()
-            || self.quarantine.awaits_sync(synced)
+            || self.partitions.quarantine.awaits_sync(synced)
         {
             self.sync();
         }
@@ -244,7 +245,7 @@ impl Core {
 
     /// Queues a sync for the log thread, unless one is in flight or nothing needs syncing.
     pub(super) fn sync(&mut self) {
-        if let Some(job) = self.log_writer.start_sync(&mut self.log.borrow_mut(), self.ticks) {
+        if let Some(job) = self.log_writer.start_sync(&mut self.log.borrow_mut(), self.time.ticks()) {
             self.jobs.push(Job::Sync(job));
         }
     }

@@ -9,7 +9,7 @@ impl Core {
     pub(super) fn report_settings(&mut self, epoch: u64) -> SettingsReport {
         let mut report = SettingsReport::default();
         let Some(map) = self.ports.map.clone() else { return report };
-        self.mark_active();
+        self.time.mark_active();
         let has_map = map.epoch >= epoch;
         let limit = memory::share(&map);
         let scripts = ScriptSettings::of(&map);

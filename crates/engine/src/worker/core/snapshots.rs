@@ -7,8 +7,8 @@
 //! - The log drops entries only after the snapshot that covers them is durable.
 //! - A worker builds one snapshot at a time, and each group has at most one received snapshot that waits for Raft.
 
-use super::start::machine_index;
-use super::{Core, Job, ignore_disk_full};
+use super::groups::Groups;
+use super::{Core, Job, WorkerOptions, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
     Cast, Disk, DynDisk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob,
@@ -198,6 +198,82 @@ impl Snapshots {
             }
         }
     }
+
+    fn whole_snapshot(
+        &mut self,
+        group: u16,
+        message: &Message,
+        file: IncomingSnapshot<DynDisk>,
+    ) -> anyhow::Result<SnapshotJob<DynDisk>> {
+        failpoint::hit(Point::SnapshotReceived)?;
+        let job = self.files.finish_incoming(file)?;
+        let header = job.header();
+        anyhow::ensure!(
+            Some(header.index) == message.snapshot_index()
+                && parse_stored_id(header.group).0 == group
+                && (header.conf.is_empty() || header.conf == message.snapshot_members()),
+            "the snapshot is not the one that was announced"
+        );
+        Ok(job)
+    }
+
+    /// Handles the result of writing one piece of the snapshot being built.
+    pub(super) fn piece_written(
+        &mut self,
+        result: Result<(SnapshotWriter<DynDisk>, Vec<u8>), LogError>,
+        groups: &mut Groups,
+        jobs: &mut Vec<Job<DynDisk>>,
+        options: &WorkerOptions,
+    ) -> Result<(), LogError> {
+        let Some(mut building) = self.building.take() else { return Ok(()) };
+        if building.is_given_up {
+            return Ok(());
+        }
+        let finished = result.and_then(|(writer, piece)| {
+            if building.is_read {
+                // Keep the buffer for the next snapshot, unless a large value has inflated it.
+                if piece.capacity() <= 2 * PIECE_STEPS_MAX * options.limits.snapshot_step_bytes {
+                    self.spare_piece = piece;
+                }
+                return writer.finish().map(Some);
+            }
+            (building.writer, building.piece) = (Some(writer), piece);
+            Ok(None)
+        });
+        match finished {
+            Ok(Some(job)) => jobs.push(Job::Snapshot { job, group: building.group }),
+            Ok(None) => self.building = Some(building),
+            Err(error) => {
+                if let Some(group) = groups.get_mut(building.group) {
+                    group.snapshot_abort();
+                }
+                return ignore_disk_full(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees a received snapshot that Raft has not installed, and deletes its file.
+    pub(super) fn discard_received(
+        &mut self,
+        Received { header, machine }: Received,
+        jobs: &mut Vec<Job<DynDisk>>,
+    ) {
+        jobs.push(Job::Free(Box::new(machine)));
+        self.discard(&header);
+    }
+
+    /// Deletes a snapshot that is not needed. Its file may be missing, because its sync has failed or its replica's files
+    /// have been removed. One that stays does no more harm than after a crash at this point.
+    fn discard(&mut self, header: &SnapshotHeader) {
+        if let Err(error) = self.files.discard(header.group, header.index) {
+            ringfort_net::event!(
+                WARN,
+                error = cause(&error),
+                "a snapshot that is not needed was not removed"
+            );
+        }
+    }
 }
 
 impl Core {
@@ -224,7 +300,7 @@ impl Core {
     }
 
     pub(super) fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
-        self.status.snapshots_sent += u64::from(is_delivered);
+        self.stats.counters().snapshots_sent += u64::from(is_delivered);
         if let Some(state) = self.groups.get_mut(group.0) {
             state.snapshot_sent(replica, is_delivered);
             self.schedule(group.0);
@@ -233,7 +309,7 @@ impl Core {
 
     pub(super) fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
         let Some(state) = self.groups.get_mut(group.0) else { return };
-        if machine_index(&self.snapshots.files, self.split.stored_id(group.0)) != index {
+        if self.snapshots.files.index_of(self.partitions.split.stored_id(group.0)) != index {
             return; // a newer snapshot has replaced it already
         }
         let error = cause(error);
@@ -253,7 +329,7 @@ impl Core {
             self.snapshots.request(id);
         }
         // Log the error once per entry, not at every retry.
-        if self.log_writer.pause_maintenance(group, index, self.ticks) {
+        if self.log_writer.pause_maintenance(group, index, self.time.ticks()) {
             let error = cause(&source);
             ringfort_net::event!(ERROR,
                 group = %GroupId(id), index, error,
@@ -280,7 +356,7 @@ impl Core {
         let has_permit = Arc::strong_count(&self.snapshots.restoring) <= self.options.limits.restores_at_once;
         let restore =
             has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.snapshots.restoring)));
-        let file = self.snapshots.files.create_incoming(self.split.stored_id(group))?;
+        let file = self.snapshots.files.create_incoming(self.partitions.split.stored_id(group))?;
         Ok(Some(SnapshotReceive { group, incarnation, message, file, restore, invalid: None }))
     }
 
@@ -295,7 +371,7 @@ impl Core {
         receive: SnapshotReceive<DynDisk>,
     ) -> anyhow::Result<Option<(u16, u64)>> {
         let SnapshotReceive { group, incarnation, message, file, restore, invalid } = receive;
-        let whole = invalid.map_or_else(|| self.whole_snapshot(group, &message, file), Err);
+        let whole = invalid.map_or_else(|| self.snapshots.whole_snapshot(group, &message, file), Err);
         // Check again: during the transfer the replica may have been removed, or another snapshot may have arrived.
         let state = self.receiver_of(group, incarnation, &message);
         let (Ok(job), Some(state)) = (&whole, state) else {
@@ -312,24 +388,6 @@ impl Core {
         self.snapshots.received.insert(group, None);
         self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, place: permit }));
         Ok(Some(id))
-    }
-
-    fn whole_snapshot(
-        &mut self,
-        group: u16,
-        message: &Message,
-        file: IncomingSnapshot<DynDisk>,
-    ) -> anyhow::Result<SnapshotJob<DynDisk>> {
-        failpoint::hit(Point::SnapshotReceived)?;
-        let job = self.snapshots.files.finish_incoming(file)?;
-        let header = job.header();
-        anyhow::ensure!(
-            Some(header.index) == message.snapshot_index()
-                && parse_stored_id(header.group).0 == group
-                && (header.conf.is_empty() || header.conf == message.snapshot_members()),
-            "the snapshot is not the one that was announced"
-        );
-        Ok(job)
     }
 
     /// Encodes the next piece of the snapshot being built, first starting one for the next waiting group if necessary.
@@ -365,6 +423,7 @@ impl Core {
     /// Starts a snapshot of the next waiting group. Returns whether one was started.
     fn begin_snapshot(&mut self) -> Result<bool, LogError> {
         let Some(id) = self.snapshots.wanted.pop_front() else { return Ok(false) };
+        let stored = self.stored_id(id);
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
         // A partly applied entry must not be captured, so the group goes to the back of the queue.
         if group.is_busy() {
@@ -374,11 +433,10 @@ impl Core {
         let Some((index, term)) = group.snapshot_begin() else { return Ok(false) };
         let conf = group.raft().membership().encode().into();
         let feature_level = group.machine().level();
-        let header =
-            SnapshotHeader { group: self.split.stored_id(id), feature_level, incarnation, index, term, conf };
+        let header = SnapshotHeader { group: stored, feature_level, incarnation, index, term, conf };
         match self.snapshots.files.create(header) {
             Ok(writer) => {
-                self.status.snapshots_written += 1;
+                self.stats.counters().snapshots_written += 1;
                 self.snapshots.building = Some(Building {
                     group: id,
                     writer: Some(writer),
@@ -396,39 +454,6 @@ impl Core {
         }
     }
 
-    /// Handles the result of writing one piece of the snapshot being built.
-    pub(super) fn piece_written(
-        &mut self,
-        result: Result<(SnapshotWriter<DynDisk>, Vec<u8>), LogError>,
-    ) -> Result<(), LogError> {
-        let Some(mut building) = self.snapshots.building.take() else { return Ok(()) };
-        if building.is_given_up {
-            return Ok(());
-        }
-        let finished = result.and_then(|(writer, piece)| {
-            if building.is_read {
-                // Keep the buffer for the next snapshot, unless a large value has inflated it.
-                if piece.capacity() <= 2 * PIECE_STEPS_MAX * self.options.limits.snapshot_step_bytes {
-                    self.snapshots.spare_piece = piece;
-                }
-                return writer.finish().map(Some);
-            }
-            (building.writer, building.piece) = (Some(writer), piece);
-            Ok(None)
-        });
-        match finished {
-            Ok(Some(job)) => self.jobs.push(Job::Snapshot { job, group: building.group }),
-            Ok(None) => self.snapshots.building = Some(building),
-            Err(error) => {
-                if let Some(group) = self.groups.get_mut(building.group) {
-                    group.snapshot_abort();
-                }
-                return ignore_disk_full(error);
-            }
-        }
-        Ok(())
-    }
-
     /// Handles the sync of a snapshot that this worker has built: makes it the group's current one, and truncates the log.
     pub(super) fn snapshot_synced(
         &mut self,
@@ -439,7 +464,7 @@ impl Core {
         // The replica may have been removed during the sync, or have split.
         let stored = self.stored_id(id);
         let Some(group) = self.groups.get_mut(id).filter(|_| header.group == stored) else {
-            self.discard_snapshot(&header);
+            self.snapshots.discard(&header);
             return Ok(());
         };
         // The log is still complete, so the group loses nothing by this failure.
@@ -451,7 +476,7 @@ impl Core {
         }
         if !group.needs_snapshot(header.index) {
             // A newer snapshot was received and installed meanwhile.
-            self.discard_snapshot(&header);
+            self.snapshots.discard(&header);
             return Ok(());
         }
         self.snapshots.files.complete(stored, header.index)?;
@@ -489,42 +514,26 @@ impl Core {
             }
         };
         // The snapshot becomes current only if Raft accepts it. The group's next round installs or discards it.
-        if let Some(group) = self.groups.get_mut(id).filter(|_| header.group == self.split.stored_id(id)) {
+        if let Some(group) =
+            self.groups.get_mut(id).filter(|_| header.group == self.partitions.split.stored_id(id))
+        {
             group.step(message, &mut self.ports);
             self.snapshots.received.insert(id, Some(Received { header, machine }));
             self.schedule(id);
         } else {
-            self.discard_received(Received { header, machine });
+            self.snapshots.discard_received(Received { header, machine }, &mut self.jobs);
         }
         Ok(())
     }
 
-    /// Frees a received snapshot that Raft has not installed, and deletes its file.
-    pub(super) fn discard_received(&mut self, Received { header, machine }: Received) {
-        self.jobs.push(Job::Free(Box::new(machine)));
-        self.discard_snapshot(&header);
-    }
-
-    /// Deletes a snapshot that is not needed. Its file may be missing, because its sync has failed or its replica's files
-    /// have been removed. One that stays does no more harm than after a crash at this point.
-    fn discard_snapshot(&mut self, header: &SnapshotHeader) {
-        if let Err(error) = self.snapshots.files.discard(header.group, header.index) {
-            ringfort_net::event!(
-                WARN,
-                error = cause(&error),
-                "a snapshot that is not needed was not removed"
-            );
-        }
-    }
-
     pub(super) fn has_background_work(&self) -> bool {
         let is_paused = |id| self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports));
-        self.snapshots.has_work(is_paused) || self.can_recover() || self.digests.has_work()
+        self.snapshots.has_work(is_paused) || self.can_recover() || self.partitions.digests.has_work()
     }
 
     /// Replaces a replica's state with the received snapshot that Raft has accepted, and drops its log entries.
     pub(super) fn install(&mut self, id: u16, index: u64, term: u64) -> anyhow::Result<()> {
-        self.status.snapshots_installed += 1;
+        self.stats.counters().snapshots_installed += 1;
         failpoint::hit(Point::SnapshotInstall)?;
         let stored = self.stored_id(id);
         self.snapshots.files.complete(stored, index)?;

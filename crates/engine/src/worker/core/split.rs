@@ -13,7 +13,7 @@ mod inherit;
 mod parents;
 mod seal;
 
-use super::Core;
+use super::{Core, Partitions};
 use crate::clock::Now;
 use crate::failpoint::internal::SplitPoint;
 use crate::log::stored_id;
@@ -76,18 +76,18 @@ impl Split {
 impl Core {
     #[inline]
     pub(super) fn splits(&self) -> u8 {
-        self.split.splits
+        self.partitions.split.splits
     }
 
     /// See [`Split::stored_id`].
     #[inline]
     pub(super) fn stored_id(&self, id: u16) -> u16 {
-        self.split.stored_id(id)
+        self.partitions.split.stored_id(id)
     }
 
     /// Whether the count has just changed, and the node does not know a leader of every child yet.
     pub(super) fn are_children_starting(&self) -> bool {
-        self.split.is_starting
+        self.partitions.split.is_starting
     }
 
     /// Changes the worker's count if the node has stored a map with another. No command may be half handled.
@@ -96,7 +96,7 @@ impl Core {
         if let Some(map) = self.view.map_after_split()
             && let Err(error) = self.change_count(&map, now)
         {
-            self.fail(error);
+            self.time.fail(error);
         }
     }
 
@@ -112,20 +112,22 @@ impl Core {
                 "the partitions split"
             );
         }
-        self.split_ports(&old, new, now);
-        self.split_links(&old, new, now);
+        self.split_ports(&old, now);
+        self.split_links(new, now);
         self.end_recordings();
         let parents = self.stop_parents();
 
-        let starts_until = self.ticks + START_TICKS;
+        let starts_until = self.time.ticks() + START_TICKS;
         let split = Split { starts_until, is_starting: true, has_news: true, ..Split::new(new) };
+        let earlier = std::mem::replace(&mut self.partitions, Partitions::new(split)).split;
         // A split that is still unsettled may hold states.
-        let earlier = std::mem::replace(&mut self.split, split);
         self.jobs.push(super::Job::Free(Box::new(earlier)));
+        self.groups.iter().for_each(|meta| self.partitions.long.enqueue(meta));
+        self.announcements.request();
         self.view.change_count(Arc::clone(new));
         self.ports.map = Some(Arc::clone(new));
         self.run_queue.grow(usize::from(new.partitions.get()) + 1);
-        self.mark_active();
+        self.time.mark_active();
 
         self.keep_parents(new, parents);
         self.found_children(new)?;
@@ -135,7 +137,7 @@ impl Core {
         Ok(())
     }
 
-    /// Stops the replicas of all partitions, and forgets the work that names them. Their files stay.
+    /// Stops the replicas of all partitions. Their files stay.
     fn stop_parents(&mut self) -> Vec<Group> {
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
         let mut parents = Vec::new();
@@ -145,33 +147,27 @@ impl Core {
             self.abandon_work(&mut parent);
             parents.push(parent);
         }
-        self.quarantine = Default::default();
-        self.replays = Default::default();
-        self.expiry = Default::default();
-        self.digests = Default::default();
-        self.key_search = Default::default();
-        self.long = Default::default();
-        self.groups.iter().for_each(|meta| self.long.enqueue(meta));
-        self.announcements.is_due = true;
         parents
     }
 
     /// Starts the children whose states have arrived; called at the start of a turn.
     #[inline]
     pub(super) fn continue_split(&mut self) -> anyhow::Result<()> {
-        if self.split.has_news || self.split.is_starting { self.hand_over_children() } else { Ok(()) }
+        let split = &self.partitions.split;
+        if split.has_news || split.is_starting { self.hand_over_children() } else { Ok(()) }
     }
 
     #[cold]
     fn hand_over_children(&mut self) -> anyhow::Result<()> {
-        if std::mem::take(&mut self.split.has_news) {
+        if std::mem::take(&mut self.partitions.split.has_news) {
             self.start_children()?;
             self.serve_children()?;
         }
-        if self.split.is_starting
-            && (self.ticks >= self.split.starts_until || self.shared.leaders.are_all_known())
+        if self.partitions.split.is_starting
+            && (self.time.ticks() >= self.partitions.split.starts_until
+                || self.shared.leaders.are_all_known())
         {
-            self.split.is_starting = false;
+            self.partitions.split.is_starting = false;
             self.publish();
         }
         Ok(())
@@ -183,18 +179,18 @@ impl Core {
             return Ok(());
         };
         self.tick_seals(&map)?;
-        if self.ticks < self.split.starts_until && self.ticks.is_multiple_of(ANNOUNCE_TICKS) {
-            self.announcements.is_due = true;
+        if self.time.ticks() < self.partitions.split.starts_until && self.time.is_every(ANNOUNCE_TICKS) {
+            self.announcements.request();
         }
-        if !self.split.is_settled {
+        if !self.partitions.split.is_settled {
             self.settle_split()?;
         }
         let node = &self.options.node;
         if let Some(parents) = map.parents().filter(|parents| parents.unsettled.contains(node))
-            && self.split.is_settled
+            && self.partitions.split.is_settled
             && self.shared.splits.settled.record(self.options.worker, parents.number)
             && self.options.worker == 0
-            && self.ticks.is_multiple_of(super::REPORT_TICKS)
+            && self.time.is_every(super::REPORT_TICKS)
         {
             SplitPoint::Settled.pass();
             let report = SplitStep::Settled { number: parents.number, node: node.clone() };
@@ -212,7 +208,8 @@ impl Core {
         self.serve_children()?;
         self.save_children();
         self.remove_parents()?;
-        self.split.is_settled = self.split.children.are_released() && !self.has_parent_files();
+        self.partitions.split.is_settled =
+            self.partitions.split.children.are_released() && !self.has_parent_files();
         Ok(())
     }
 
@@ -224,7 +221,7 @@ impl Core {
 
     /// Sends a message about `child` to the worker of the group `to`, which is that child or its parent.
     fn send_child_step(&mut self, to: GroupId, child: u16, step: ChildStep) {
-        let message = ChildMessage { splits: self.split.splits, child, step };
+        let message = ChildMessage { splits: self.partitions.split.splits, child, step };
         match worker_of(to, self.shared.workers) {
             worker if worker == self.options.worker => self.take_child_message(message),
             worker => self.ports.workers.put(worker, Item::Child(Box::new(message.into())), &[]),
@@ -233,15 +230,17 @@ impl Core {
 
     /// Handles a message from the worker of a child or of its parent.
     pub(super) fn take_child_message(&mut self, message: ChildMessage) {
-        if message.splits != self.split.splits {
+        if message.splits != self.partitions.split.splits {
             return self.jobs.push(super::Job::Free(Box::new(message)));
         }
         match message.step {
-            ChildStep::Wanted => self.split.parents.want(message.child),
+            ChildStep::Wanted => self.partitions.split.parents.want(message.child),
             ChildStep::State(state) => self.receive_child(message.child, state),
-            ChildStep::Released => return self.release_child(message.child),
+            ChildStep::Released => {
+                return self.partitions.split.parents.release(message.child, &mut self.jobs);
+            }
         }
-        self.split.has_news = true;
+        self.partitions.split.has_news = true;
     }
 }
 

@@ -3,14 +3,12 @@
 //! The reports are not logged, because each would send a new map to every process while clients wait. A report stays true
 //! until its attempt is cancelled, and the log ignores a decision that comes after that.
 
-use super::Core;
 use crate::shard::raft::TICK_MS;
 use ringfort_cluster::meta::partitions_named;
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::split::SplitStep;
 use ringfort_wire::map::MapNode;
-use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 
 /// Ticks after which an attempt is cancelled (1 s). Clients wait meanwhile.
@@ -36,7 +34,7 @@ enum Report {
 }
 
 impl SplitDecision {
-    fn record(&mut self, map: &ClusterMap, step: SplitStep) {
+    pub(super) fn record(&mut self, map: &ClusterMap, step: SplitStep) {
         let (node, report) = match step {
             SplitStep::Sealed { number, node, store_id } => (node, (number, Report::Sealed { store_id })),
             SplitStep::Waiting { number, node, mut partitions } => {
@@ -83,36 +81,18 @@ impl SplitDecision {
             _ => Some(format!("{} has not reported in time", node.id)),
         }
     }
-}
 
-impl Core {
-    /// Takes a report to the meta group if it is one of those that are not logged, and returns whether it is.
-    pub(super) fn collect_split_report(&mut self, body: &[u8]) -> bool {
-        let Ok(MetaChange::Split(step @ (SplitStep::Sealed { .. } | SplitStep::Waiting { .. }))) =
-            MetaChange::from_json(body)
-        else {
-            return false;
-        };
-        if let Some(map) = &self.ports.map {
-            self.split_decision.record(map, step);
-        }
-        self.decide_split();
-        true
-    }
-
-    /// On the meta leader, proposes the outcome of the open attempt once it is due. Runs at every tick and report.
-    pub(super) fn decide_split(&mut self) {
-        let (Some(map), Some(meta)) = (&self.ports.map, self.groups.get(GroupId::META.0)) else { return };
-        let Some(step) = self.split_decision.outcome(map, self.ticks) else { return };
-        if !meta.raft().is_leader() || self.ticks < self.split_decision.propose_at {
-            return;
+    /// Returns the outcome of the open attempt, if the meta leader must propose it now.
+    pub(super) fn decide(&mut self, map: &ClusterMap, is_leader: bool, ticks: u64) -> Option<SplitStep> {
+        let step = self.outcome(map, ticks)?;
+        if !is_leader || ticks < self.propose_at {
+            return None;
         }
         if let SplitStep::Cancel { number, reason } = &step {
             ringfort_net::event!(WARN, attempt = number, reason, "the split is cancelled");
         }
-        self.split_decision.propose_at = self.ticks + REPEAT_TICKS;
-        // Unlike a report, this goes behind other queued changes, which could otherwise keep the partitions sealed.
-        self.queue_meta_write(&MetaChange::Split(step).to_json());
+        self.propose_at = ticks + REPEAT_TICKS;
+        Some(step)
     }
 }
 

@@ -46,7 +46,7 @@ impl Core {
 
     /// Ends everything that names a parent by its number alone. The worker calls this just before it leaves the count of
     /// `old`.
-    pub(super) fn split_ports(&mut self, old: &ClusterMap, _new: &ClusterMap, now: Now) {
+    pub(super) fn split_ports(&mut self, old: &ClusterMap, now: Now) {
         self.ports.now_us = now.boot_us;
         self.clients.pause_for_split(true);
         self.ports.clients.values_mut().for_each(|client| client.session.await_unanswered());
@@ -117,7 +117,7 @@ impl Core {
         }
     }
 
-    /// Whether a command for one of this worker's groups must be [deferred](WorkerCore::defer).
+    /// Whether a command for one of this worker's groups must be [deferred](Core::defer).
     #[inline]
     pub(super) fn must_defer(&self, to: Destination, access: Access, is_after_queued: bool) -> bool {
         self.is_in_split(to.group)

@@ -24,7 +24,6 @@ use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, GroupStart, Machine, Seats};
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::{Shared, View};
-use crate::worker::status::WorkerStatus;
 use ringfort_cluster::internal::leaders::{Tier, Tiers};
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
@@ -74,14 +73,9 @@ impl Core {
             feeds: super::feeds::Feeds::new(&shared, options.worker, map),
             ports,
             run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
+            partitions: super::Partitions::new(super::split::Split::new(map)),
             lifecycle: Lifecycle::new(is_log_lost),
-            quarantine: Default::default(),
-            split: super::split::Split::new(map),
-            rate_sample: Default::default(),
-            long: Default::default(),
             kept_replies: Default::default(),
-            expiry: Default::default(),
-            replays: Default::default(),
             jobs: Vec::new(),
             failure_detector: Default::default(),
             split_decision: Default::default(),
@@ -92,13 +86,10 @@ impl Core {
             split_pause: Default::default(),
             local_reads: super::local_reads::LocalReads::new(options.seed),
             local_hub: super::local_hub::LocalHub::new(&options, &shared, map),
-            finisher_requests: Default::default(),
-            ticks: 0,
             time: Time::default(),
-            status: WorkerStatus::default(),
+            stats: Default::default(),
             read_age_us_max: read_age_us_max(map),
-            is_leaving: false,
-            awaits_commits_until: 0,
+            leaving: None,
             scratch: Vec::new(),
             batch: ReadBatch::default(),
             fast_path: FastPath::default(),
@@ -106,9 +97,6 @@ impl Core {
             meta_requests: MetaRequests::default(),
             libraries_allowance: Default::default(),
             random: Random::new(options.seed),
-            digests: super::digests::Digests::default(),
-            key_search: super::largest_keys::Search::default(),
-            reports_timings: false,
             options,
             shared,
         };
@@ -191,7 +179,7 @@ impl Core {
                 }
                 ReplicaState::RecoverySource => {
                     self.keep_quarantined(r, Some(0));
-                    self.quarantine.add_recovery_source(id.0, map.epoch);
+                    self.partitions.quarantine.add_recovery_source(id.0, map.epoch);
                     return Ok(());
                 }
                 ReplicaState::Left | ReplicaState::Unknown => None,
@@ -227,7 +215,7 @@ impl Core {
                 standing: Standing::Suspect,
             };
             ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
-            self.quarantine.insert(id.0, identity, (0, 0), Some(0));
+            self.partitions.quarantine.insert(id.0, identity, (0, 0), Some(0));
             return Ok(());
         }
         self.start_group(map, id, replica, recovered)
@@ -243,7 +231,7 @@ impl Core {
     /// Starts the only founder of a group whose data has all been given up. On a full disk, it starts once there is room.
     fn start_empty_incarnation(&mut self, map: &ClusterMap, id: GroupId, replica: u64) -> anyhow::Result<()> {
         if let Err(error) = self.stage_next_incarnation(map, id, None) {
-            self.lifecycle.retry_at = Some(self.ticks + WRITE_RETRY_TICKS);
+            self.lifecycle.retry_at = Some(self.time.ticks() + WRITE_RETRY_TICKS);
             return Ok(super::ignore_disk_full(error.downcast()?)?);
         }
         let written = self.log.borrow_mut().write();
@@ -260,7 +248,7 @@ impl Core {
 
     /// Tries again to start the founders that had no room for their snapshots; called at every tick.
     pub(super) fn retry_founders(&mut self) -> anyhow::Result<()> {
-        if self.lifecycle.retry_at.take_if(|at| *at <= self.ticks).is_some()
+        if self.lifecycle.retry_at.take_if(|at| *at <= self.time.ticks()).is_some()
             && let Some(map) = self.ports.map.clone()
         {
             self.start_missing(&map)?;
@@ -327,7 +315,7 @@ impl Core {
             }
         }
         anyhow::ensure!(
-            is_unsaved_child || machine_index(self.snapshots.files(), stored_id) == mark.index,
+            is_unsaved_child || self.snapshots.files().index_of(stored_id) == mark.index,
             "group {id}: the log starts after entry {} but the snapshot at that entry is missing: this data folder is \
              damaged, and the node must not run with it",
             mark.index
@@ -389,11 +377,6 @@ pub(super) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
             ))
         }
     }
-}
-
-/// The log index of a group's current snapshot, or 0 if it has none.
-pub(super) fn machine_index(snapshots: &SnapshotFiles<DynDisk>, group: u16) -> u64 {
-    snapshots.index_of(group)
 }
 
 fn has_log(disk: &DynDisk) -> anyhow::Result<bool> {

@@ -111,7 +111,7 @@ fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() 
         held.extend(n2.take_jobs());
         let pending = n2.inner.log_writer.pending_groups();
         has_more = BTreeSet::from_iter(&pending).len() < pending.len();
-        assert!(n1.inner.ticks < 1000, "n1 asks for votes until it has them");
+        assert!(n1.inner.time.ticks() < 1000, "n1 asks for votes until it has them");
     }
     while !held.is_empty() {
         finish(&mut n2, std::mem::take(&mut held));
@@ -137,9 +137,9 @@ fn at(boot_us: u64) -> Now {
 fn ticks_are_those_that_have_passed_and_never_burst() {
     let mut n1 = start(1, &sample_map(), &MemDisk::new(), false);
     let mut ticks_after = |us: u64| {
-        let before = n1.inner.ticks;
+        let before = n1.inner.time.ticks();
         n1.pass_time(at(us));
-        n1.inner.ticks - before
+        n1.inner.time.ticks() - before
     };
     assert_eq!([1_000_000, 1_009_999, 1_010_000, 1_025_000].map(&mut ticks_after), [1, 0, 1, 1]);
     assert_eq!(ticks_after(1_030_000), 1, "a wake that is late does not put off the next tick");
@@ -153,13 +153,13 @@ fn leaving_idle_mode_loses_no_ticks() {
     cluster.run(5_000_000, |_| false);
     let (n1, at_us) = (&mut cluster.nodes[0], cluster.now_us);
     n1.pass_time(at(at_us));
-    let before = n1.inner.ticks;
+    let before = n1.inner.time.ticks();
     assert!(at_us + 20_000 < n1.next_tick_us(), "it rests");
-    n1.inner.mark_active();
+    n1.inner.time.mark_active();
     let woken_us = n1.next_tick_us() + 10_000;
     assert!(woken_us < at_us + 25_000, "it wakes for the next tick");
     n1.pass_time(at(woken_us));
-    assert_eq!(n1.inner.ticks - before, 2, "those that have passed are counted");
+    assert_eq!(n1.inner.time.ticks() - before, 2, "those that have passed are counted");
     assert!(n1.next_tick_us() <= woken_us + 10_000, "and now each by itself");
 }
 
@@ -288,7 +288,7 @@ fn a_leader_with_long_turns_sends_its_heartbeats_in_time() {
     cluster.run(500_000, |_| false);
     let terms = cluster.led_terms(&[0, 1, 2]);
     for _ in 0..15 {
-        cluster.nodes.iter_mut().for_each(|node| node.inner.mark_active());
+        cluster.nodes.iter_mut().for_each(|node| node.inner.time.mark_active());
         cluster.run(198_000, |n| n == 0);
         cluster.run(2_000, |_| false);
     }

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //! - Between any two moments, at most one tick more is counted than has elapsed. Due ticks are counted **before** a
-//!   message is handled (see [`Core::peer_frame`]), so a voter that has just heard from its leader supports it
+//!   message is handled (see [`Core::handle_peer_frame`]), so a voter that has just heard from its leader supports it
 //!   for as long as the lease assumes ([`crate::shard::lease`]).
 //! - Ticks never burst: after a stall, no more are counted than the worker meant to sleep through.
 //! - Heartbeats and work reports keep to the clock even then, because their recipients' timeouts do.
@@ -37,6 +37,9 @@ const ALIGN_TICKS: u64 = 10 * IDLE_TICKS;
 /// The state of a worker's tick counting.
 #[derive(Debug, Default)]
 pub(super) struct Time {
+    /// Ticks since the start, which schedule periodic work. The count may jump while the worker is idle, so replicas
+    /// count their own ticks.
+    ticks: u64,
     /// Time up to which ticks have been counted, µs; 0 before the first tick.
     ticked_us: u64,
     /// Ticks that the worker meant to sleep through, which is the most that it may count at once.
@@ -54,15 +57,31 @@ pub(super) struct Time {
     failure: Option<anyhow::Error>,
 }
 
-impl Core {
-    pub(super) fn pass_time(&mut self, now: Now) -> bool {
-        if self.time.ticked_us == 0 {
-            self.time.ticked_us = now.boot_us.saturating_sub(TICK_US);
+impl Time {
+    #[inline]
+    pub(super) fn ticks(&self) -> u64 {
+        self.ticks
+    }
+
+    pub(super) fn advance(&mut self, ticks: u64) {
+        self.ticks += ticks;
+    }
+
+    /// Whether work with a period of `ticks` is due in this tick.
+    pub(super) fn is_every(&self, ticks: u64) -> bool {
+        self.ticks.is_multiple_of(ticks)
+    }
+
+    /// Returns the number of ticks to count at `now`, and of those that a stall has dropped. `None` if no tick is due.
+    #[inline]
+    fn take_due_ticks(&mut self, now: Now) -> Option<(u64, u64)> {
+        if self.ticked_us == 0 {
+            self.ticked_us = now.boot_us.saturating_sub(TICK_US);
         }
-        let passed = now.boot_us.saturating_sub(self.time.ticked_us) / TICK_US;
-        let ticks = passed.min(self.time.promised.max(1));
+        let passed = now.boot_us.saturating_sub(self.ticked_us) / TICK_US;
+        let ticks = passed.min(self.promised.max(1));
         if ticks == 0 {
-            return false;
+            return None;
         }
         debug_assert!(
             self.ticks % IDLE_TICKS + ticks <= IDLE_TICKS,
@@ -71,86 +90,119 @@ impl Core {
         // After a stall, drop the missed ticks. Catching up would fire election timeouts before the waiting messages
         // are read.
         let is_late = ticks < passed;
-        self.time.ticked_us = if is_late { now.boot_us } else { self.time.ticked_us + ticks * TICK_US };
-        self.time.since_beat += passed;
-        self.time.since_report += passed;
-        self.log_writer.count_stall(passed - ticks);
-        if let Err(error) = self.tick(ticks, now) {
-            self.fail(error);
-        }
-        self.check_activity();
-        self.align_idle_wakes(now);
-        self.time.promised = self.stride();
-        true
+        self.ticked_us = if is_late { now.boot_us } else { self.ticked_us + ticks * TICK_US };
+        self.since_beat += passed;
+        self.since_report += passed;
+        Some((ticks, passed - ticks))
     }
 
     /// Aligns an idle worker's wake-ups with multiples of the idle interval on the wall clock. Workers whose clocks
     /// agree then wake together, and their messages find each other awake. This may delay ticks, but never advances
     /// them.
     fn align_idle_wakes(&mut self, now: Now) {
-        if !self.is_idle() || !self.ticks.is_multiple_of(IDLE_TICKS) || self.ticks < self.time.align_at {
+        if !self.is_idle() || !self.ticks.is_multiple_of(IDLE_TICKS) || self.ticks < self.align_at {
             return;
         }
         // Limit how often this happens, however the wall clock jumps.
-        self.time.align_at = self.ticks + ALIGN_TICKS;
+        self.align_at = self.ticks + ALIGN_TICKS;
         let mut next_us = now.boot_us + (IDLE_MS - now.wall_ms % IDLE_MS) * 1000;
-        let mut ticks = (next_us - self.time.ticked_us) / TICK_US;
+        let mut ticks = (next_us - self.ticked_us) / TICK_US;
         if ticks == 0 {
             (next_us, ticks) = (next_us + IDLE_MS * 1000, IDLE_TICKS);
         }
         let ticks = ticks.min(IDLE_TICKS);
         let counted_us = next_us - ticks * TICK_US;
-        debug_assert!(self.time.ticked_us <= counted_us, "a voter's ticks never come earlier");
-        self.time.ticked_us = counted_us;
+        debug_assert!(self.ticked_us <= counted_us, "a voter's ticks never come earlier");
+        self.ticked_us = counted_us;
         // Skip the worker's own count forward so that the wake-up falls on a multiple of `IDLE_TICKS`. Replicas do not
         // see these ticks.
         self.ticks += IDLE_TICKS - ticks;
     }
 
+    #[inline]
     pub(super) fn next_tick_us(&self) -> u64 {
-        self.time.ticked_us + self.stride() * TICK_US
+        self.ticked_us + self.stride() * TICK_US
     }
 
     /// Keeps an error that cannot be returned to the shell. The next turn returns the first one.
     pub(super) fn fail(&mut self, error: anyhow::Error) {
-        self.time.failure.get_or_insert(error);
+        self.failure.get_or_insert(error);
     }
 
     /// Takes the error of a failed tick, if there was one.
+    #[inline]
     pub(super) fn take_failure(&mut self) -> Option<anyhow::Error> {
-        self.time.failure.take()
+        self.failure.take()
     }
 
     /// Ticks until the next wake-up: 1, or for an idle worker the ticks until its next heartbeats.
+    #[inline]
     fn stride(&self) -> u64 {
         if self.is_idle() { IDLE_TICKS - self.ticks % IDLE_TICKS } else { 1 }
     }
 
+    #[inline]
     pub(super) fn is_idle(&self) -> bool {
-        self.time.idle_at <= self.ticks
+        self.idle_at <= self.ticks
     }
 
     /// Keeps the worker out of idle mode for the next 200 ms.
+    #[inline]
     pub(super) fn mark_active(&mut self) {
-        self.time.idle_at = self.ticks + ACTIVE_TICKS;
+        self.idle_at = self.ticks + ACTIVE_TICKS;
     }
 
-    /// If the worker is about to become idle, checks for ongoing work that does not call [`Self::mark_active`] itself.
+    /// Whether leaders send heartbeats in this tick. All groups do so together, so that they share one write to each
+    /// peer.
+    pub(super) fn is_beat(&mut self) -> bool {
+        let every = if self.is_idle() { IDLE_TICKS } else { HEARTBEAT_TICKS as u64 };
+        let is_beat = is_due(self.ticks, &mut self.since_beat, every);
+        self.is_beat |= is_beat;
+        is_beat
+    }
+
+    /// Whether the proxies are told in this tick which of their requests are still being worked on.
+    pub(super) fn is_work_report_due(&mut self) -> bool {
+        is_due(self.ticks, &mut self.since_report, WORK_REPORT_TICKS)
+    }
+
+    /// Whether answers to heartbeats are held back until this worker's own next heartbeats.
+    #[inline]
+    pub(super) fn holds_answers(&mut self) -> bool {
+        let was_beat = std::mem::take(&mut self.is_beat);
+        self.is_idle() && !was_beat
+    }
+}
+
+impl Core {
+    pub(super) fn pass_time(&mut self, now: Now) -> bool {
+        let Some((ticks, dropped)) = self.time.take_due_ticks(now) else { return false };
+        self.log_writer.count_stall(dropped);
+        if let Err(error) = self.tick(ticks, now) {
+            self.time.fail(error);
+        }
+        self.check_activity();
+        self.time.align_idle_wakes(now);
+        self.time.promised = self.time.stride();
+        true
+    }
+
+    /// If the worker is about to become idle, checks for ongoing work that does not call [`Time::mark_active`] itself.
     fn check_activity(&mut self) {
-        if self.ticks + NOTICE_TICKS < self.time.idle_at {
+        if self.time.ticks() + NOTICE_TICKS < self.time.idle_at {
             return;
         }
         let is_moving = self.ports.map.as_ref().is_none_or(|map| map.change.is_some());
         let is_active = is_moving
-            || self.is_leaving
-            || self.split.is_active(self.ticks)
+            || self.leaving.is_some()
+            || self.partitions.split.is_active(self.time.ticks())
             || self.log_writer.is_failing()
             || self.disk_space.is_low()
             || self.compaction.is_running()
             || self.log_writer.is_disk_slow()
             || self.lifecycle.is_starting()
             || self.has_background_work()
-            || !self.quarantine.is_empty()
+            || !self.partitions.quarantine.is_empty()
             || self.log.borrow().is_rewriting()
             || self.lifecycle.has_removals()
             || !self.paused_clients.is_empty()
@@ -158,28 +210,8 @@ impl Core {
             || self.snapshots.has_received()
             || !self.groups.iter().all(Group::is_quiescent);
         if is_active {
-            self.mark_active();
+            self.time.mark_active();
         }
-    }
-
-    /// Whether leaders send heartbeats in this tick. All groups do so together, so that they share one write to each
-    /// peer.
-    pub(super) fn is_beat(&mut self) -> bool {
-        let every = if self.is_idle() { IDLE_TICKS } else { HEARTBEAT_TICKS as u64 };
-        let is_beat = is_due(self.ticks, &mut self.time.since_beat, every);
-        self.time.is_beat |= is_beat;
-        is_beat
-    }
-
-    /// Whether the proxies are told in this tick which of their requests are still being worked on.
-    pub(super) fn is_work_report_due(&mut self) -> bool {
-        is_due(self.ticks, &mut self.time.since_report, WORK_REPORT_TICKS)
-    }
-
-    /// Whether answers to heartbeats are held back until this worker's own next heartbeats.
-    pub(super) fn holds_answers(&mut self) -> bool {
-        let was_beat = std::mem::take(&mut self.time.is_beat);
-        self.is_idle() && !was_beat
     }
 }
 

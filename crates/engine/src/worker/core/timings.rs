@@ -7,10 +7,6 @@ use ringfort_session::clients::WorkerClients;
 use ringfort_wire::working::{Subject, Timing, Working};
 
 impl Core {
-    pub(super) fn enable_timings(&mut self) {
-        self.reports_timings = true;
-    }
-
     /// Reports the entries and reads of the `driven` groups, and the turn itself, if they have taken long.
     #[inline]
     pub(super) fn report_timings(&mut self, driven: &[u16], started: Now, now: Now) {

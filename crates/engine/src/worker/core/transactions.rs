@@ -4,31 +4,13 @@
 use super::Core;
 use super::links::LEVEL_TOO_LOW;
 use crate::clock::Now;
-use crate::shard::transactions::finisher::FinisherRequest;
 use crate::shard::{Origin, Ports as _, Submission};
 use ringfort_resp::Command;
 use ringfort_session::Host as _;
-use ringfort_session::slab::Slab;
-use ringfort_wire::distributed::{Step, StepAnswer, step_of};
+use ringfort_wire::distributed::{Step, step_of};
 use ringfort_wire::internal::Announcement;
 use ringfort_wire::request::Status;
 use ringfort_wire::{GroupId, WireError, level};
-
-/// The finishers' steps that the forwarder has not answered, each with the group that has sent it.
-#[derive(Debug, Default)]
-pub(super) struct FinisherRequests(Slab<(GroupId, FinisherRequest)>);
-
-impl FinisherRequests {
-    #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.len() == 0
-    }
-
-    /// Forgets all steps. Their numbers are not used again, so a late answer matches none.
-    pub(super) fn clear(&mut self) {
-        self.0.remove_if(|_| true);
-    }
-}
 
 impl Core {
     /// Handles a step that a proxy has sent as a read.
@@ -72,29 +54,10 @@ impl Core {
         for group in self.groups.iter_mut().filter(|group| group.needs_finisher()) {
             let id = group.id();
             group.finish_transactions(passed_ms, now, |request, step| {
-                let number = self.finisher_requests.0.insert((id, request));
-                self.local_hub.forwarder(self.options.seed, map).submit_step(
-                    request.to,
-                    step,
-                    number,
-                    now.boot_us,
-                );
-                self.local_hub.is_due = true;
+                self.local_hub.submit_step(id, request, step, self.options.seed, map, now);
             });
             if group.has_proposable() {
                 self.run_queue.push(id.0);
-            }
-        }
-    }
-
-    /// Passes the forwarder's answers to the finishers.
-    pub(super) fn take_finisher_answers(&mut self) {
-        for (number, answer) in self.local_hub.take_step_answers() {
-            if let Some((id, request)) = self.finisher_requests.0.remove(number)
-                && let Some(group) = self.groups.get_mut(id.0)
-            {
-                group.finisher_answered(request, answer.as_deref().and_then(StepAnswer::decode));
-                self.schedule(id.0);
             }
         }
     }

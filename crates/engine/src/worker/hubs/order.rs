@@ -65,12 +65,12 @@ impl HubService {
                     new_bytes: stamps.len(),
                 });
             }
-            OrderRequest::Await { partition, office, stamps } => {
-                let Some(sequencer) = self.sequencer(partition, office) else { return };
+            OrderRequest::Await { partition, office: leader_term, stamps } => {
+                let Some(sequencer) = self.sequencer(partition, leader_term) else { return };
                 Stamp::decode_all(stamps).for_each(|stamp| sequencer.wait(hub_key, stamp));
             }
-            OrderRequest::Delivered { partition, office, stamps } => {
-                let Some(sequencer) = self.sequencer(partition, office) else { return };
+            OrderRequest::Delivered { partition, office: leader_term, stamps } => {
+                let Some(sequencer) = self.sequencer(partition, leader_term) else { return };
                 Stamp::decode_all(stamps).for_each(|stamp| sequencer.deliver(stamp));
             }
         }

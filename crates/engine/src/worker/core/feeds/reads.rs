@@ -38,7 +38,7 @@ impl Core {
         cursors: Vec<Cursor>,
         with_histories: bool,
     ) {
-        let until_ticks = self.ticks + u64::from(wait_ms.min(WAIT_MS_MAX)).div_ceil(TICK_MS);
+        let until_ticks = self.time.ticks() + u64::from(wait_ms.min(WAIT_MS_MAX)).div_ceil(TICK_MS);
         let poll =
             Poll { origin, until_ticks, bytes: bytes.min(READ_BYTES_MAX) as usize, cursors, with_histories };
         if self.feeds.polls.len() >= POLLS_MAX || self.is_poll_due(&poll) {
@@ -63,7 +63,7 @@ impl Core {
         };
         // A split waits for the clients' unanswered commands.
         let is_splitting = self.ports.map.as_ref().is_some_and(|map| map.split_attempt().is_some());
-        self.ticks >= poll.until_ticks
+        self.time.ticks() >= poll.until_ticks
             || is_splitting
             || !self.feeds.is_recording()
             || poll.cursors.iter().any(has_news)

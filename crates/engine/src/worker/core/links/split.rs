@@ -50,7 +50,7 @@ impl Core {
     }
 
     /// Rejects the requests that have not reached their groups, whose ids are about to name other partitions.
-    pub(in crate::worker::core) fn split_links(&mut self, _old: &ClusterMap, new: &ClusterMap, now: Now) {
+    pub(in crate::worker::core) fn split_links(&mut self, new: &ClusterMap, now: Now) {
         self.decline_many(now);
         let mut origins = self.batch.take_reads_of_links();
         for link in self.ports.links.keys() {
@@ -58,7 +58,7 @@ impl Core {
             origins.extend(waiting.into_iter().flatten().map(|id| Origin::Link { link, id }));
         }
         origins.into_iter().for_each(|origin| self.ports.reply(origin, Status::NotHere(new.epoch)));
-        self.finisher_requests.clear();
+        self.local_hub.forget_steps();
         self.announcements.forget_sizes();
     }
 }

@@ -3,7 +3,7 @@
 //! Reads and replies both travel as a list of parts: the read's index in its batch (2 bytes), and the encoded command or
 //! the reply (4 + n). A read that is declined has no part among the replies.
 
-use super::{Batch, Core, Read, fetch_ahead};
+use super::{Batch, Core, LocalReads, Read, fetch_ahead};
 use crate::shard::machine::parse;
 use crate::worker::exchange::Item;
 use ringfort_resp::ReplyWriter;
@@ -62,6 +62,26 @@ fn put_part(out: &mut Vec<u8>, index: u16, write: impl FnOnce(&mut Vec<u8>) -> b
 fn parts(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     let mut r = Reader::new(bytes, "part");
     std::iter::from_fn(move || Some((r.u16().ok()?, r.bytes().ok()?)))
+}
+
+impl LocalReads {
+    /// Takes another worker's replies for the batch `id`, unless that batch has stopped waiting.
+    pub(in crate::worker::core) fn take_crossing_replies(&mut self, id: u64, bytes: &[u8]) {
+        let Ok(at) = self.waiting.binary_search_by_key(&id, |batch| batch.id) else { return };
+        let batch = &mut self.waiting[at];
+        batch.awaited_workers -= 1;
+        self.has_news = true;
+        if HELD_BYTES_MAX < self.crossing.held_bytes + bytes.len() {
+            return;
+        }
+        batch.bytes.reserve(bytes.len());
+        for (index, reply) in parts(bytes) {
+            let start = batch.bytes.len();
+            batch.bytes.extend_from_slice(reply);
+            self.crossing.held_bytes += reply.len();
+            batch.reads[usize::from(index)] = Read::Elsewhere(Some(start..batch.bytes.len()));
+        }
+    }
 }
 
 impl Core {
@@ -124,24 +144,5 @@ impl Core {
             replies.clear();
         }
         batches.into_iter().for_each(|batch| self.local_reads.reuse(batch));
-    }
-
-    /// Takes another worker's replies for the batch `id`, unless that batch has stopped waiting.
-    pub(in crate::worker::core) fn take_crossing_replies(&mut self, id: u64, bytes: &[u8]) {
-        let local = &mut self.local_reads;
-        let Ok(at) = local.waiting.binary_search_by_key(&id, |batch| batch.id) else { return };
-        let batch = &mut local.waiting[at];
-        batch.awaited_workers -= 1;
-        local.has_news = true;
-        if HELD_BYTES_MAX < local.crossing.held_bytes + bytes.len() {
-            return;
-        }
-        batch.bytes.reserve(bytes.len());
-        for (index, reply) in parts(bytes) {
-            let start = batch.bytes.len();
-            batch.bytes.extend_from_slice(reply);
-            local.crossing.held_bytes += reply.len();
-            batch.reads[usize::from(index)] = Read::Elsewhere(Some(start..batch.bytes.len()));
-        }
     }
 }

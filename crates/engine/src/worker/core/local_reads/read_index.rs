@@ -5,12 +5,14 @@
 //! reply to any request from that number on. A request also carries a sample of the keys that the followers have read,
 //! because the leader chooses what to evict.
 
-use super::{Core, OwnRead};
+use super::{Core, LocalReads, OwnRead};
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::lease::LEASE_US;
 use crate::shard::machine::fetch_records;
 use crate::worker::WorkerOptions;
+use crate::worker::core::groups::Groups;
+use crate::worker::core::run_queue::RunQueue;
 use crate::worker::ports::{PortTable, worker_of};
 use ringfort_ring::NodeId;
 use ringfort_session::random::Random;
@@ -253,6 +255,40 @@ impl Requests {
     }
 }
 
+impl LocalReads {
+    /// Takes a leader's reply. The next turn applies what it commits, and then ends the waits for it.
+    pub(in crate::worker::core) fn read_index_reply(
+        &mut self,
+        body: &[u8],
+        groups: &mut Groups,
+        run_queue: &mut RunQueue,
+    ) -> Result<(), WireError> {
+        let (number, answers) = ReadIndex::decode_reply(body)?;
+        let requests = &mut self.requests;
+        // A reply that comes after its request was given up is ignored.
+        let at = requests.in_flight.iter().position(|request| request.number == number);
+        let Some(request) = at.and_then(|at| requests.in_flight.remove(at)) else { return Ok(()) };
+        requests.settle(&request, true);
+        self.has_news = true;
+        for answer in answers {
+            let Some(followed) = requests.groups.get_mut(usize::from(answer.group)) else { continue };
+            if followed.answer.is_none_or(|(older, _)| older < number) {
+                followed.answer = Some((number, answer));
+            }
+            if groups.get_mut(answer.group).is_some_and(|group| group.follow_read_index(&answer)) {
+                run_queue.push(answer.group);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the reads that wait for a node go to their lanes, because a link to that node has broken.
+    pub(in crate::worker::core) fn lose_requests(&mut self, node: &NodeId) {
+        self.requests.lose(node);
+        self.has_news |= !self.waiting.is_empty();
+    }
+}
+
 impl Core {
     /// Answers a follower's request, which arrived before `now`.
     pub(in crate::worker::core) fn read_index_request(
@@ -261,7 +297,7 @@ impl Core {
         now: Now,
     ) -> Result<(), WireError> {
         let request = ReadIndexRequest::decode(body)?;
-        self.mark_active();
+        self.time.mark_active();
         let answers = request.groups().filter(|&id| id != GroupId::META.0).filter_map(|id| {
             let group = self.groups.get_mut(id)?;
             let answer = group.read_index(now);
@@ -296,32 +332,5 @@ impl Core {
             fetch_records(next.iter().map(|&(store, location, ..)| (store, location)));
             next.iter().for_each(|&(store, location, key, now_ms)| store.record_use(location, key, now_ms));
         }
-    }
-
-    /// Takes a leader's reply. The next turn applies what it commits, and then ends the waits for it.
-    pub(in crate::worker::core) fn read_index_reply(&mut self, body: &[u8]) -> Result<(), WireError> {
-        let (number, answers) = ReadIndex::decode_reply(body)?;
-        let requests = &mut self.local_reads.requests;
-        // A reply that comes after its request was given up is ignored.
-        let at = requests.in_flight.iter().position(|request| request.number == number);
-        let Some(request) = at.and_then(|at| requests.in_flight.remove(at)) else { return Ok(()) };
-        requests.settle(&request, true);
-        self.local_reads.has_news = true;
-        for answer in answers {
-            let Some(followed) = requests.groups.get_mut(usize::from(answer.group)) else { continue };
-            if followed.answer.is_none_or(|(older, _)| older < number) {
-                followed.answer = Some((number, answer));
-            }
-            if self.groups.get_mut(answer.group).is_some_and(|group| group.follow_read_index(&answer)) {
-                self.run_queue.push(answer.group);
-            }
-        }
-        Ok(())
-    }
-
-    /// Lets the reads that wait for a node go to their lanes, because a link to that node has broken.
-    pub(in crate::worker::core) fn lose_read_index_requests(&mut self, node: &NodeId) {
-        self.local_reads.requests.lose(node);
-        self.local_reads.has_news |= !self.local_reads.waiting.is_empty();
     }
 }

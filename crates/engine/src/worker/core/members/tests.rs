@@ -190,7 +190,7 @@ fn again(
 }
 
 fn is_quarantined(core: &WorkerCore<MemDisk>) -> bool {
-    core.group(GROUP).is_none() && core.inner.quarantine.contains(GROUP.0)
+    core.group(GROUP).is_none() && core.inner.partitions.quarantine.contains(GROUP.0)
 }
 
 /// Writes two log entries for the group, each of which opens a session.
@@ -269,7 +269,7 @@ fn a_suspect_replica_does_not_run_until_a_new_one_has_its_seat() {
     follow(&mut core, &reseated);
     assert_eq!(replica(&core), Some(map.next_replica));
     assert_eq!(core.group(GROUP).unwrap().raft().last_index(), 0, "it begins with nothing");
-    assert!(!core.inner.quarantine.contains(GROUP.0));
+    assert!(!core.inner.partitions.quarantine.contains(GROUP.0));
 }
 
 #[test]

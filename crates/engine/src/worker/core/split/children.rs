@@ -56,22 +56,22 @@ impl Children {
 impl Core {
     /// Whether the replica of a child is about to start on this worker.
     pub(in crate::worker::core) fn awaits_child(&self, id: GroupId) -> bool {
-        self.split.children.unsaved.contains_key(&id.0)
+        self.partitions.split.children.unsaved.contains_key(&id.0)
             && self.groups.get(id.0).is_none()
-            && !self.quarantine.contains(id.0)
+            && !self.partitions.quarantine.contains(id.0)
     }
 
     /// Whether the log of a child starts at a state that only its parent's files hold.
     pub(in crate::worker::core) fn is_unsaved_child(&self, id: u16) -> bool {
         let stored = self.stored_id(id);
-        self.split.children.unsaved.contains_key(&id)
+        self.partitions.split.children.unsaved.contains_key(&id)
             && self.log.borrow().first_index(stored) > 1
             && self.snapshots.files().index_of(stored) == 0
     }
 
     /// Whether the log does not show the children's founders yet, because the disk is full.
     pub(in crate::worker::core) fn is_founding_children(&self) -> bool {
-        self.split.children.founding_write.is_some_and(|write| self.log.borrow().written() < write)
+        self.partitions.split.children.founding_write.is_some_and(|write| self.log.borrow().written() < write)
     }
 
     /// Finds the unsaved children of the stored `map`, and stages the first records of the founders that have no log.
@@ -86,7 +86,8 @@ impl Core {
             if worker_of(id, self.shared.workers) != self.options.worker {
                 continue;
             }
-            let (stored, children) = (self.split.stored_id(id.0), &mut self.split.children);
+            let (stored, children) =
+                (self.partitions.split.stored_id(id.0), &mut self.partitions.split.children);
             let founders = spec.founders();
             let founder = spec.counted().find(|seat| seat.node == *node && founders.contains(&seat.replica));
             let is_unsaved = match (parents.map(|parents| parents.incarnation), log.group(stored), founder) {
@@ -117,10 +118,10 @@ impl Core {
     /// Asks for the first state of an unsaved child, unless that has been done. Returns whether it has arrived.
     pub(in crate::worker::core) fn want_first_state(&mut self, id: u16) -> bool {
         let is_unsaved = self.is_unsaved_child(id);
-        match self.split.children.unsaved.get_mut(&id).filter(|_| is_unsaved) {
+        match self.partitions.split.children.unsaved.get_mut(&id).filter(|_| is_unsaved) {
             Some(state @ FirstState::WithParent) => {
                 *state = FirstState::Wanted;
-                self.send_child_step(self.split.parents.parent_of(id), id, ChildStep::Wanted);
+                self.send_child_step(self.partitions.split.parents.parent_of(id), id, ChildStep::Wanted);
                 false
             }
             state => matches!(state, Some(FirstState::Arrived(_))),
@@ -132,14 +133,14 @@ impl Core {
         if !self.want_first_state(id) {
             return None;
         }
-        match std::mem::take(self.split.children.unsaved.get_mut(&id)?) {
+        match std::mem::take(self.partitions.split.children.unsaved.get_mut(&id)?) {
             FirstState::Arrived(state) => Some(Machine::Partition(state)),
             _ => None,
         }
     }
 
     pub(super) fn receive_child(&mut self, id: u16, state: Box<PartitionMachine>) {
-        match self.split.children.unsaved.get_mut(&id) {
+        match self.partitions.split.children.unsaved.get_mut(&id) {
             Some(first) => *first = FirstState::Arrived(state),
             None => self.jobs.push(Job::Free(state)),
         }
@@ -161,27 +162,28 @@ impl Core {
     /// Requests the next snapshot, and releases the parents of the children that are saved or gone. Nothing may be staged.
     pub(super) fn save_children(&mut self) {
         // A full disk may have kept the founders from starting.
-        self.split.has_news |= self.split.children.founding_write.take().is_some();
+        self.partitions.split.has_news |= self.partitions.split.children.founding_write.take().is_some();
         let (written, synced) = (self.log.borrow().written(), self.log.borrow().synced());
-        let saved = self.split.children.unsaved.keys().copied().filter(|&id| !self.is_unsaved_child(id));
+        let saved =
+            self.partitions.split.children.unsaved.keys().copied().filter(|&id| !self.is_unsaved_child(id));
         for id in saved.collect::<Vec<_>>() {
             SplitPoint::Saved.pass();
-            if let Some(FirstState::Arrived(state)) = self.split.children.unsaved.remove(&id) {
+            if let Some(FirstState::Arrived(state)) = self.partitions.split.children.unsaved.remove(&id) {
                 self.jobs.push(Job::Free(state));
             }
-            self.split.children.releasing.insert(id, written);
+            self.partitions.split.children.releasing.insert(id, written);
             // The child may have left while it waited for its state.
             self.set_replaying(GroupId(id), self.groups.get(id).is_some_and(Group::is_replaying));
         }
-        let durable = self.split.children.releasing.extract_if(.., |_, write| *write <= synced);
+        let durable = self.partitions.split.children.releasing.extract_if(.., |_, write| *write <= synced);
         for (id, _) in durable.collect::<Vec<_>>() {
-            self.send_child_step(self.split.parents.parent_of(id), id, ChildStep::Released);
+            self.send_child_step(self.partitions.split.parents.parent_of(id), id, ChildStep::Released);
         }
-        if !self.split.children.releasing.is_empty() {
+        if !self.partitions.split.children.releasing.is_empty() {
             self.sync();
         }
         // Clients wait for the elections, which must not compete with snapshots.
-        if !self.split.is_starting {
+        if !self.partitions.split.is_starting {
             self.request_child_snapshot();
         }
     }
@@ -189,7 +191,7 @@ impl Core {
     /// Requests one snapshot at a time, because a queue of them would be written without pauses. In the order of the
     /// ids, the children of one parent follow each other, so its space is freed early.
     fn request_child_snapshot(&mut self) {
-        let children = &mut self.split.children;
+        let children = &mut self.partitions.split.children;
         if let Some(id) = children.saving.filter(|id| children.unsaved.contains_key(id)) {
             if self.snapshots.is_requested(id) || self.groups.get(id).is_some_and(Group::is_writing_snapshot)
             {
@@ -197,9 +199,9 @@ impl Core {
             }
             children.saving = None;
             children.failed = id;
-            children.retry_at = self.ticks + WRITE_RETRY_TICKS;
+            children.retry_at = self.time.ticks() + WRITE_RETRY_TICKS;
         }
-        if self.ticks < children.retry_at {
+        if self.time.ticks() < children.retry_at {
             return;
         }
         let can_save = |group: &Group| {

@@ -8,7 +8,7 @@
 
 use super::inherit::{InheritJob, Outcome};
 use crate::failpoint::internal::SplitPoint;
-use crate::log::{parse_stored_id, stored_id};
+use crate::log::{DynDisk, parse_stored_id, stored_id};
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::split::Division;
@@ -50,6 +50,13 @@ impl Parents {
     fn children_of(&self, parent: u16) -> RangeInclusive<u16> {
         (parent - 1) * self.factor + 1..=parent * self.factor
     }
+
+    /// Records that a child will never need its parent again.
+    pub(super) fn release(&mut self, child: u16, jobs: &mut Vec<Job<DynDisk>>) {
+        self.unreleased.remove(&child);
+        self.wanted.remove(&child);
+        jobs.extend(self.states.remove(&child).map(|state| Job::Free(state)));
+    }
 }
 
 impl Core {
@@ -62,7 +69,7 @@ impl Core {
         let Some(old) = map.splits().checked_sub(1).and_then(|splits| map.partitions_after(splits)) else {
             return;
         };
-        let parents = &mut self.split.parents;
+        let parents = &mut self.partitions.split.parents;
         parents.factor = map.partitions.get() / old.get();
         let is_own =
             |child: &u16| worker_of(parents.parent_of(*child), self.shared.workers) == self.options.worker;
@@ -81,17 +88,17 @@ impl Core {
 
     /// Sends the wanted states that are in memory, and starts to rebuild the next parent of which one is missing.
     pub(super) fn serve_children(&mut self) -> anyhow::Result<()> {
-        let Parents { wanted, states, .. } = &mut self.split.parents;
+        let Parents { wanted, states, .. } = &mut self.partitions.split.parents;
         let ready: Vec<_> = states.extract_if(.., |child, _| wanted.remove(child)).collect();
         for (child, state) in ready {
             self.send_child_step(GroupId(child), child, ChildStep::State(state));
         }
-        let parents = &self.split.parents;
+        let parents = &self.partitions.split.parents;
         if let Some(&child) = parents.wanted.first().filter(|_| !parents.is_inheriting) {
             let parent = parents.parent_of(child);
             let job = self.inherit_job(parent).map_err(|error| cannot_inherit(parent, error))?;
-            self.split.parents.is_inheriting = job.is_some();
-            self.jobs.extend(job.map(|job| job.into_job(&self.split.parents.inherited)));
+            self.partitions.split.parents.is_inheriting = job.is_some();
+            self.jobs.extend(job.map(|job| job.into_job(&self.partitions.split.parents.inherited)));
         }
         Ok(())
     }
@@ -119,9 +126,9 @@ impl Core {
     /// # Errors
     /// A child needs the parent's files, and they are damaged. The node must stop, as with any damage at its start.
     pub(in crate::worker::core) fn take_rebuilt_parent(&mut self) -> anyhow::Result<()> {
-        let Some(done) = self.split.parents.inherited.lock().take() else { return Ok(()) };
-        self.split.has_news = true;
-        let parents = &mut self.split.parents;
+        let Some(done) = self.partitions.split.parents.inherited.lock().take() else { return Ok(()) };
+        self.partitions.split.has_news = true;
+        let parents = &mut self.partitions.split.parents;
         parents.is_inheriting = false;
         let children = parents.children_of(done.parent.0);
         let states = match done.children {
@@ -140,19 +147,11 @@ impl Core {
         Ok(())
     }
 
-    /// Records that a child will never need its parent again.
-    pub(super) fn release_child(&mut self, child: u16) {
-        let parents = &mut self.split.parents;
-        parents.unreleased.remove(&child);
-        parents.wanted.remove(&child);
-        self.jobs.extend(parents.states.remove(&child).map(|state| Job::Free(state)));
-    }
-
     /// Starts to remove the parents that all their children have released, and whatever is left of earlier counts.
     pub(super) fn remove_parents(&mut self) -> anyhow::Result<()> {
         for id in self.parent_files() {
-            let ((parent, splits), parents) = (parse_stored_id(id), &self.split.parents);
-            let is_needed = splits + 1 == self.split.splits
+            let ((parent, splits), parents) = (parse_stored_id(id), &self.partitions.split.parents);
+            let is_needed = splits + 1 == self.splits()
                 && parents.children_of(parent).any(|child| parents.unreleased.contains(&child));
             if !is_needed && !self.lifecycle.is_removing(id) {
                 SplitPoint::Remove.pass();
@@ -169,7 +168,7 @@ impl Core {
         let log = self.log.borrow();
         let snapshots = self.snapshots.files().current().map(|(id, _)| id);
         let all = log.group_ids().chain(snapshots).chain(self.lifecycle.removing());
-        all.filter(|&id| matches!(parse_stored_id(id), (1.., splits) if splits < self.split.splits)).collect()
+        all.filter(|&id| matches!(parse_stored_id(id), (1.., splits) if splits < self.splits())).collect()
     }
 }
 

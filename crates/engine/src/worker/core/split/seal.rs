@@ -46,9 +46,9 @@ impl Core {
     /// Starts or ends the work for the attempt that `map` has open.
     pub(in crate::worker::core) fn follow_split_attempt(&mut self, map: &ClusterMap) {
         let number = map.split_attempt().map(|attempt| attempt.number);
-        if number != self.split.sealing.map(|sealing| sealing.number) {
-            let phase = Phase::Quiescing { until: self.ticks + QUIET_TICKS };
-            self.split.sealing = number.map(|number| Sealing { number, phase });
+        if number != self.partitions.split.sealing.map(|sealing| sealing.number) {
+            let phase = Phase::Quiescing { until: self.time.ticks() + QUIET_TICKS };
+            self.partitions.split.sealing = number.map(|number| Sealing { number, phase });
             self.lift_cancelled_seals(map);
         }
     }
@@ -62,7 +62,7 @@ impl Core {
     /// Takes the next steps of the open attempt, if there is one; called at the end of a turn.
     #[inline]
     pub(in crate::worker::core) fn continue_sealing(&mut self) -> anyhow::Result<()> {
-        match self.split.sealing {
+        match self.partitions.split.sealing {
             Some(sealing) => self.advance_seals(sealing),
             None => Ok(()),
         }
@@ -71,7 +71,7 @@ impl Core {
     #[cold]
     fn advance_seals(&mut self, Sealing { number, mut phase }: Sealing) -> anyhow::Result<()> {
         if let Phase::Quiescing { until } = phase
-            && (self.ticks >= until || self.are_links_quiet(number) && self.are_ports_quiet(number))
+            && (self.time.ticks() >= until || self.are_links_quiet(number) && self.are_ports_quiet(number))
         {
             SplitPoint::Quiet.pass();
             self.request_in_all(|group| group.request_seal(number));
@@ -94,19 +94,19 @@ impl Core {
                 phase = Phase::Synced;
             }
         }
-        self.split.sealing = Some(Sealing { number, phase });
+        self.partitions.split.sealing = Some(Sealing { number, phase });
         Ok(())
     }
 
     /// Repeats the requests, for replicas that have become leaders, and the reports.
     pub(super) fn tick_seals(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         // This never ends, because a group that is recovered may come up sealed.
-        if self.ticks.is_multiple_of(PUBLISH_TICKS) {
+        if self.time.is_every(PUBLISH_TICKS) {
             self.lift_cancelled_seals(map);
         }
         self.continue_sealing()?;
-        let is_due = self.ticks.is_multiple_of(REPEAT_TICKS);
-        match self.split.sealing {
+        let is_due = self.time.is_every(REPEAT_TICKS);
+        match self.partitions.split.sealing {
             Some(Sealing { number, phase: Phase::Sealing | Phase::Syncing { .. } }) => {
                 self.request_in_all(|group| group.request_seal(number));
                 if is_due {

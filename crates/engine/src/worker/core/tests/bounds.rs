@@ -13,6 +13,7 @@ use ringfort_wire::frame;
 use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
 use ringfort_wire::working::Working;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 /// Larger than one part of a reply, and than the room in a client's output.
 const LARGE_BYTES: usize = 2 << 20;
@@ -460,7 +461,7 @@ fn a_lasting_overload_postpones_each_partition_only_once() {
         deliver(node, follower);
         follower.turn(&clock).unwrap();
         deliver(follower, node);
-        longest = longest.max(node.inner.long.postponed.len());
+        longest = longest.max(node.inner.partitions.long.postponed.len());
     }
     assert!((1..=keys.len()).contains(&longest), "{longest} places for {} partitions", keys.len());
 }

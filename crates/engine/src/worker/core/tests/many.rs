@@ -165,7 +165,7 @@ fn no_request_reaches_a_group_of_another_count() {
     let (node, now, map) =
         (&mut linked.cluster.nodes[linked.leader], at(linked.cluster.now_us), sample_map());
     node.link_data(linked.link, &frames, now).unwrap();
-    node.inner.split_links(&map, &map, now);
+    node.inner.split_links(&map, now);
     let mut expected = Vec::new();
     for (id, status) in [
         (2, Status::NotHere(node.inner.shared.epoch())),

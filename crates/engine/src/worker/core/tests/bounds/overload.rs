@@ -100,7 +100,7 @@ fn a_worker_reports_its_work_after_each_long_turn() {
     leader.run(5_000);
     for _ in 0..10 {
         leader.cluster.now_us += 200_000;
-        leader.node().inner.mark_active();
+        leader.node().inner.time.mark_active();
         leader.run(1_000);
     }
     leader.drain();

@@ -19,13 +19,13 @@ impl HubLinks {
 
     /// Enters a wait entry for the led key. The lower its `id`, the longer it has waited.
     fn enter(&mut self, link: u64, id: u64) {
-        let (key, partition, office) = self.led();
+        let (key, partition, leader_term) = self.led();
         let (waited_us, need, key) = ((10 - id) * 1_000_000, WaitKind::List, key.as_bytes());
         self.send(
             link,
             HubRequest::Enter {
                 partition,
-                office,
+                office: leader_term,
                 id,
                 waited_us,
                 is_first: true,
