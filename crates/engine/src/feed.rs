@@ -19,7 +19,8 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use backlog::{Backlog, BacklogReader, Extent, Recovered};
+pub use crate::segments::{Extent, Reader as BacklogReader};
+pub use backlog::{Backlog, OpenSegment, Recovered};
 pub use checkpoint::Checkpoint;
 pub use dialect::{Dialect, Lacking, Server};
 pub use request::{ReaderRequest, RequestDecoder};

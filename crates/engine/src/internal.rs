@@ -21,6 +21,9 @@ pub mod files {
 pub mod names {
     pub use crate::log::names::*;
 }
+pub mod segments {
+    pub use crate::segments::*;
+}
 pub mod skip {
     pub use crate::shard::skip::*;
 }

@@ -18,5 +18,6 @@ pub mod internal;
 pub mod log;
 mod platform;
 pub mod replication;
+mod segments;
 pub mod shard;
 pub mod worker;

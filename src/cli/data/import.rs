@@ -15,7 +15,6 @@ mod feed;
 mod flush;
 mod hold;
 mod inspect;
-mod kept_spool;
 mod lag;
 mod large_keys;
 mod libraries;

@@ -1,7 +1,6 @@
 //! Keeps the end of a feed's stream on disk, for readers that are behind and for the feed's next process.
 //!
-//! A *segment* is named after the offset of its first byte, and has whole batches. A batch is a row of records, of which
-//! the last has the checkpoint:
+//! Each [segment](crate::segments) has whole batches. A batch is a row of records, of which the last has the checkpoint:
 //!
 //! | size | field of a record, little-endian |
 //! | --- | --- |
@@ -17,6 +16,7 @@ use std::io;
 
 use super::{Batch, Checkpoint};
 use crate::log::{Disk, DiskFile};
+use crate::segments::{Extent, Queue, Storage};
 
 const HEADER_BYTES: u64 = 16;
 /// Most bytes of the stream in a record. A reader keeps one record in memory.
@@ -25,16 +25,9 @@ const RECORD_BYTES_MAX: usize = 256 << 10;
 const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The writing side of a backlog.
-#[derive(Debug)]
 pub struct Backlog<D: Disk> {
-    disk: D,
+    queue: Queue<D>,
     bytes_max: u64,
-    /// The size of each segment, by its first offset.
-    segments: BTreeMap<u64, u64>,
-    /// The last segment, if it takes further batches.
-    file: Option<D::File>,
-    /// The offset after the last batch.
-    end: u64,
 }
 
 /// Where an earlier process has left off.
@@ -48,27 +41,10 @@ pub struct Recovered {
     pub is_damaged: bool,
 }
 
-/// The durable part of a stream at one moment.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Extent {
-    /// The first offset of each segment.
-    starts: Vec<u64>,
-    /// The offset after the last batch.
-    pub end: u64,
-}
-
-/// The place of one reader in a backlog.
+/// A segment that is being read.
 #[derive(Debug)]
-pub struct BacklogReader<D: Disk> {
-    disk: D,
-    offset: u64,
-    segment: Option<OpenSegment<D::File>>,
-}
-
-#[derive(Debug)]
-struct OpenSegment<F> {
+pub struct OpenSegment<F> {
     file: F,
-    start: u64,
     /// Where the next record begins, in the file and in the stream.
     file_offset: u64,
     offset: u64,
@@ -88,7 +64,7 @@ impl<D: Disk> Backlog<D> {
         let mut has_batch = false;
         let mut empty = Vec::new();
         while !has_batch && let Some((start, _)) = segments.pop_last() {
-            let mut segment = OpenSegment::open(&disk, start)?;
+            let mut segment = disk.open_segment(start)?;
             has_batch = segment.recover(&mut recovered)?;
             if has_batch {
                 // A process that was killed may have left its last batch in the page cache.
@@ -107,12 +83,12 @@ impl<D: Disk> Backlog<D> {
         }
         empty.into_iter().try_for_each(|start| disk.remove(&name_of(start)))?;
         disk.sync_folder()?;
-        Ok((Self { disk, bytes_max, segments, file: None, end: recovered.offset }, recovered))
+        Ok((Self { queue: Queue::new(disk, segments, None, recovered.offset), bytes_max }, recovered))
     }
 
     /// What readers may get.
     pub fn extent(&self) -> Extent {
-        Extent { starts: self.segments.keys().copied().collect(), end: self.end }
+        self.queue.extent()
     }
 
     /// Appends a batch and syncs it, and removes the segments that are too old.
@@ -120,102 +96,57 @@ impl<D: Disk> Backlog<D> {
     /// # Errors
     /// The disk fails or is full. The caller must try the very same batch again, since it may be on the disk after all.
     pub fn append(&mut self, batch: &Batch) -> io::Result<()> {
-        if let Err(error) = self.write(batch) {
+        let first_offset = batch.checkpoint.first_offset;
+        if self.queue.sizes().last_key_value().is_some_and(|(start, size)| {
+            *start < first_offset || *size >= SEGMENT_BYTES.min(self.bytes_max / 8)
+        }) {
+            self.queue.close_segment();
+        }
+        if let Err(error) =
+            self.queue.append(batch.bytes.len(), |disk, file, size| write(disk, file, size, batch))
+        {
+            // A second sync of the same file would prove nothing.
+            self.queue.close_segment();
             // A shorter backlog is better than a stream that stands still.
-            if error.kind() == io::ErrorKind::StorageFull {
-                self.remove_oldest();
+            if error.kind() == io::ErrorKind::StorageFull
+                && let Some(&second) = self.queue.sizes().keys().nth(1)
+            {
+                drop(self.queue.trim(second, None));
             }
             return Err(error);
         }
-        self.end += batch.bytes.len() as u64;
-        while let Some(second) = self.segments.keys().nth(1)
-            && (*second <= batch.checkpoint.first_offset
-                || self.segments.values().sum::<u64>() > self.bytes_max)
-            && self.remove_oldest()
-        {}
+        // After a failure, the next batch tries again.
+        drop(self.queue.trim(first_offset, Some(self.bytes_max)));
         Ok(())
-    }
-
-    /// After a failure the next call starts a segment, because a second sync of the same file would prove nothing.
-    fn write(&mut self, batch: &Batch) -> io::Result<()> {
-        let (file, start, mut bytes) = match (self.file.take(), self.segments.last_key_value()) {
-            (Some(file), Some((&start, &bytes))) if start >= batch.checkpoint.first_offset => {
-                (file, start, bytes)
-            }
-            _ => (self.disk.create(&name_of(self.end))?, self.end, 0),
-        };
-        let mut pieces = batch.bytes.chunks(RECORD_BYTES_MAX).peekable();
-        while let Some(piece) = pieces.next() {
-            let record = encode_record(piece, pieces.peek().is_none().then_some(&batch.checkpoint));
-            file.write_at(bytes, &record)?;
-            bytes += record.len() as u64;
-        }
-        file.sync()?;
-        if start == self.end {
-            self.disk.sync_folder()?;
-        }
-        self.segments.insert(start, bytes);
-        self.file = (bytes < SEGMENT_BYTES.min(self.bytes_max / 8)).then_some(file);
-        Ok(())
-    }
-
-    /// Returns whether a segment was removed. The last one stays, for its checkpoint.
-    fn remove_oldest(&mut self) -> bool {
-        let Some(&start) = self.segments.keys().next().filter(|_| self.segments.len() > 1) else {
-            return false;
-        };
-        let failure = self.disk.remove(&name_of(start)).err();
-        failure.is_none_or(|error| error.kind() == io::ErrorKind::NotFound)
-            && self.segments.remove(&start).is_some()
     }
 }
 
-impl Extent {
-    /// The lowest offset from which a reader can continue.
-    pub fn start(&self) -> u64 {
-        self.starts.first().copied().unwrap_or(self.end)
-    }
-}
+impl<D: Disk> Storage for D {
+    type File = D::File;
+    type Records = OpenSegment<D::File>;
+    type WriteError = io::Error;
 
-impl<D: Disk> BacklogReader<D> {
-    /// Starts after the first `offset` bytes of the stream.
-    pub fn new(disk: D, offset: u64) -> Self {
-        Self { disk, offset, segment: None }
+    fn create_segment(&self, start: u64) -> io::Result<D::File> {
+        self.create(&name_of(start))
     }
 
-    /// The offset after the bytes that were read.
-    pub fn offset(&self) -> u64 {
-        self.offset
+    fn open_segment(&self, start: u64) -> io::Result<Self::Records> {
+        Ok(OpenSegment { file: self.open(&name_of(start))?, file_offset: 0, offset: start })
     }
 
-    /// Returns the next bytes, which are empty at the end of `extent`.
-    ///
-    /// # Errors
-    /// `NotFound` if the bytes were removed, `InvalidData` or `UnexpectedEof` if they are damaged, or the disk fails.
-    pub fn read(&mut self, extent: &Extent) -> io::Result<Vec<u8>> {
-        if self.offset >= extent.end {
-            return Ok(Vec::new());
+    fn remove_segment(&self, start: u64) -> io::Result<()> {
+        match self.remove(&name_of(start)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            outcome => outcome,
         }
-        let &start =
-            extent.starts.iter().rfind(|start| **start <= self.offset).ok_or(io::ErrorKind::NotFound)?;
-        let open = self.segment.take().filter(|segment| segment.start == start);
-        let segment = self.segment.insert(open.map_or_else(|| OpenSegment::open(&self.disk, start), Ok)?);
-        loop {
-            let (mut bytes, _) = segment.next_record()?;
-            if segment.offset > self.offset {
-                bytes.drain(..bytes.len() - (segment.offset - self.offset) as usize);
-                self.offset = segment.offset;
-                return Ok(bytes);
-            }
-        }
+    }
+
+    fn read_record(records: &mut Self::Records) -> io::Result<Vec<u8>> {
+        records.next_record().map(|(bytes, _)| bytes)
     }
 }
 
 impl<F: DiskFile> OpenSegment<F> {
-    fn open(disk: &impl Disk<File = F>, start: u64) -> io::Result<Self> {
-        Ok(Self { file: disk.open(&name_of(start))?, start, file_offset: 0, offset: start })
-    }
-
     /// Finds the last whole batch. Returns whether there is one.
     fn recover(&mut self, recovered: &mut Recovered) -> io::Result<bool> {
         let mut last = None;
@@ -258,6 +189,22 @@ impl<F: DiskFile> OpenSegment<F> {
         let checkpoint = body.split_off(stream_bytes as usize);
         Ok((body, checkpoint))
     }
+}
+
+/// Adds a batch durably to a file of `size` bytes, and returns the new size.
+fn write<D: Disk>(disk: &D, file: &D::File, size: u64, batch: &Batch) -> io::Result<u64> {
+    let mut end = size;
+    let mut pieces = batch.bytes.chunks(RECORD_BYTES_MAX).peekable();
+    while let Some(piece) = pieces.next() {
+        let record = encode_record(piece, pieces.peek().is_none().then_some(&batch.checkpoint));
+        file.write_at(end, &record)?;
+        end += record.len() as u64;
+    }
+    file.sync()?;
+    if size == 0 {
+        disk.sync_folder()?;
+    }
+    Ok(end)
 }
 
 fn encode_record(stream: &[u8], checkpoint: Option<&Checkpoint>) -> Vec<u8> {

@@ -25,9 +25,9 @@ use ringfort_wire::following::databases_in;
 use super::cluster::{RETRY_PAUSE, may_pass};
 use super::deletions::count_writes;
 use super::feed::{Feed, NeedsCopy, Stream};
-use super::kept_spool::is_damage;
 use super::live::{Live, uptime};
 use super::server::Server;
+use super::spool::is_damage;
 use super::{flush, large_keys};
 use crate::cli::access::client::Client;
 use crate::cli::access::find::in_parallel;
@@ -115,7 +115,7 @@ impl<'a> Applier<'a> {
         while !self.live.is_over() {
             // A stream that has ended is still applied to its end, in case the new copy is refused.
             let has_ended = stream.has_ended.load(SeqCst);
-            let len = match stream.read(&mut buffer, READ_WAIT) {
+            let len = match stream.spool().read(&mut buffer, READ_WAIT) {
                 Err(error) if is_damage(&error) => {
                     // An earlier process may have applied the start of a transaction from the damaged part.
                     *self.feed.complete_until_ms.lock() = None;

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -183,14 +182,10 @@ impl Stream {
             arrivals.push_back((offset, now_us));
         }
         drop(arrivals);
-        self.kept.as_ref().map_or_else(|| self.spool.write(bytes), |kept| kept.spool.write(bytes))
+        self.spool().write(bytes)
     }
 
-    /// See [`Spool::read`].
-    pub(super) fn read(&self, buffer: &mut [u8], wait: Duration) -> std::io::Result<usize> {
-        match &self.kept {
-            Some(kept) => kept.spool.read(buffer, wait),
-            None => self.spool.read(buffer, wait),
-        }
+    pub(super) fn spool(&self) -> &Spool {
+        self.kept.as_ref().map_or(&self.spool, |kept| &kept.spool)
     }
 }

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `state.json` | [`Saved`] |
 //! | `functions.json` | the source's function libraries |
-//! | `stream-ID/` | a copy until it is loaded, the replication id, and the [spool](super::kept_spool) |
+//! | `stream-ID/` | a copy until it is loaded, the replication id, and the [spool](super::spool) |
 //!
 //! The cluster itself knows which writes it has. The folder says from where to read the stream again, and what the cluster
 //! and the source must have at least.
@@ -28,9 +28,9 @@ use ringfort_wire::feed::StateId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::kept_spool::KeptSpool;
 use super::libraries::Libraries;
 use super::source_history::SourceHistory;
+use super::spool::Spool;
 use crate::cli::data::load::Options;
 use crate::replication::internal::{Checkpoint, Step};
 
@@ -85,7 +85,7 @@ pub(super) struct SavedStream {
 pub(super) struct KeptStream {
     /// A random number, which tells this stream's places from older ones.
     pub(super) id: u64,
-    pub(super) spool: KeptSpool,
+    pub(super) spool: Spool,
     /// The step of the place that each database of the cluster has.
     pub(super) places: Mutex<BTreeMap<u64, Step>>,
     pub(super) replication_id: Mutex<String>,
@@ -148,7 +148,7 @@ impl State {
         let create = || -> io::Result<_> {
             DirBuilder::new().mode(0o700).create(&dir)?;
             File::open(&self.dir)?.sync_all()?;
-            Ok((File::create_new(dir.join(COPY))?, KeptSpool::create(&dir, offset)?))
+            Ok((File::create_new(dir.join(COPY))?, Spool::create(&dir, offset)?))
         };
         let (copy, spool) = create().with_context(|| format!("cannot write to {}", dir.display()))?;
         let stream = KeptStream {
@@ -168,7 +168,7 @@ impl State {
         // The stream has only the changes of the functions.
         fs::metadata(self.dir.join(FUNCTIONS))?;
         let dir = self.stream_dir(saved.id);
-        let spool = KeptSpool::open(&dir, saved.checkpoint.offset)?;
+        let spool = Spool::open(&dir, saved.checkpoint.offset)?;
         let replication_id = fs::read_to_string(dir.join(REPLICATION_ID))?;
         let copy = (!saved.is_loaded).then(|| File::open(dir.join(COPY))).transpose()?;
         let stream = KeptStream {
