@@ -14,13 +14,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use ringfort_engine::internal::files::{self, ReplaceOptions};
 use ringfort_net::system::random;
 use ringfort_store::DATABASES;
 use ringfort_wire::ClusterMap;
@@ -100,8 +101,7 @@ impl State {
     /// Also if the folder is in use or damaged, or was made for other databases.
     pub(super) fn open(dir: &Path, options: &Options) -> anyhow::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        let lock = File::options().create(true).append(true).open(dir.join("lock"))?;
-        lock.try_lock().context("another process is using it")?;
+        let lock = files::lock(&dir.join("lock"))?.context("another process is using it")?;
         let mut mappings: Vec<_> = options.databases.iter().map(|it| (it.from, it.to)).collect();
         mappings.sort_unstable();
         let selection = (options.only, mappings);
@@ -284,13 +284,7 @@ fn read_json<T: DeserializeOwned + Default>(dir: &Path, name: &str) -> anyhow::R
 
 /// Replaces a file atomically and durably.
 fn replace(dir: &Path, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
-    let write = || {
-        let new = dir.join(format!("{name}.new"));
-        let mut file = File::create(&new)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(new, dir.join(name))?;
-        File::open(dir)?.sync_all()
-    };
-    write().with_context(|| format!("cannot write to {}", dir.display()))
+    files::replace(&dir.join(name), &dir.join(format!("{name}.new")), bytes, ReplaceOptions::default())
+        .map_err(files::cause)
+        .with_context(|| format!("cannot write to {}", dir.display()))
 }
