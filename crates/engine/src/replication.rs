@@ -6,11 +6,16 @@
 //! - [`Round`] collects those that may be sent at the same time.
 //! - With `--state`, `Batches` collects them into transactions instead.
 //! - `AppendOnlyReader` takes the same commands from an append-only file.
+//! - `CutOver` and `Hold` decide when the cluster takes over, and whether it then has every write.
 
 #[doc(hidden)]
 mod append_only;
 #[doc(hidden)]
 mod batches;
+#[doc(hidden)]
+mod cut_over;
+#[doc(hidden)]
+mod info;
 #[doc(hidden)]
 mod reader;
 mod rewrite;
@@ -29,7 +34,12 @@ pub use transfer::{Piece, Transfer, TransferError};
 pub mod internal {
     pub use super::append_only::{AppendOnlyError, AppendOnlyReader};
     pub use super::batches::{Batches, Place, Step};
+    pub use super::info::{DELETIONS, Info};
     pub use super::reader::{Checkpoint, StreamCommand, StreamReader};
     pub use super::rewrite::FIELD_EXPIRY_MS_MAX;
     pub use super::schedule::{MoveHalf, Schedule};
+
+    pub mod cut_over {
+        pub use super::super::cut_over::*;
+    }
 }

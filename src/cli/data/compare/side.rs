@@ -20,7 +20,7 @@ use ringfort_wire::ClusterMap;
 use crate::cli::access::client::{AccessDenied, Client, Limits};
 use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find::{self, Target};
-use crate::cli::data::import::{Info, databases, refusal, text_of, uptime};
+use crate::cli::data::import::{Info, databases, refusal, text_of, try_info, uptime};
 use crate::cli::data::load::Slots;
 
 /// A node that is silent for this long has lost its partitions to others.
@@ -378,7 +378,7 @@ impl<'a> Side<'a> {
         // Reading every key must not change which ones are evicted. Older servers lack the command.
         drop(client.try_call(&["CLIENT", "NO-TOUCH", "ON"])?);
         if !self.is_nodes() {
-            let info = Info::try_of(&mut client, "server")?.unwrap_or_else(|_| Info::parse(""));
+            let info = try_info(&mut client, "server")?.unwrap_or_else(|_| Info::parse(""));
             if let Some(first) = &self.servers[server].info {
                 anyhow::ensure!(
                     first.get("run_id").is_some() && first.get("run_id") == info.get("run_id"),

@@ -25,7 +25,7 @@ use ringfort_wire::following::databases_in;
 use super::cluster::{RETRY_PAUSE, may_pass};
 use super::deletions::count_writes;
 use super::feed::{Feed, NeedsCopy, Stream};
-use super::live::{Live, uptime};
+use super::live::{Live, MOMENT, uptime};
 use super::server::Server;
 use super::spool::is_damage;
 use super::{flush, large_keys};
@@ -34,6 +34,7 @@ use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::Filter;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
+use crate::replication::internal::cut_over::Writes;
 use crate::replication::internal::{MoveHalf, Schedule, StreamCommand, StreamReader};
 use crate::replication::{Action, Round, StreamError, Write};
 pub(super) use once::{Once, read_places};
@@ -84,7 +85,7 @@ impl<'a> Applier<'a> {
     pub(super) fn run(mut self, stream: &Stream) -> anyhow::Result<()> {
         let started = uptime();
         match self.follow(stream) {
-            Err(error) if error.is::<NeedsCopy>() && !self.live.is_promoted.load(SeqCst) => {
+            Err(error) if error.is::<NeedsCopy>() && !self.live.is_promoted() => {
                 anyhow::ensure!(
                     !self.live.args.load.merge,
                     "{error:#}; that takes a new copy, which --merge forbids"
@@ -138,7 +139,7 @@ impl<'a> Applier<'a> {
             }
             *stream.examined.lock().get_or_insert(stream.start.offset) += len as u64;
             // From the cut-over on, commands are passed over. If it then fails, a restart must apply them.
-            if uptime() >= saved_at + CHECKPOINT_INTERVAL && !self.live.is_promoted.load(SeqCst) {
+            if uptime() >= saved_at + CHECKPOINT_INTERVAL && !self.live.is_promoted() {
                 self.live.check_no_known_loss(self.feed)?;
                 if std::mem::replace(&mut saved, checkpoint) != checkpoint {
                     self.live.save_checkpoint(stream, checkpoint)?;
@@ -172,11 +173,25 @@ impl<'a> Applier<'a> {
             actions.retain(|action| is_imported(&live.filter, *database, action));
         }
         commands.retain(|command| !command.actions.is_empty());
-        let _applying = live.applying.read();
-        if live.is_counting_writes.load(SeqCst) {
+        while !live.with_writes(Writes::begin_batch) {
+            pause(MOMENT);
+        }
+        let outcome = self.apply_batch(commands, source_ms, once);
+        live.with_writes(Writes::end_batch);
+        outcome
+    }
+
+    fn apply_batch(
+        &mut self,
+        commands: Vec<StreamCommand>,
+        source_ms: u64,
+        once: Option<&mut Once<'_>>,
+    ) -> anyhow::Result<()> {
+        let live = self.live;
+        if live.with_writes(|writes| writes.is_counting()) {
             count_writes(live, self.feed, &commands)?;
         }
-        if live.is_promoted.load(SeqCst) {
+        if live.is_promoted() {
             return Ok(());
         }
         let len = commands.len() as u64;

@@ -17,13 +17,13 @@ use ringfort_wire::{ClusterMap, level};
 
 use super::Args;
 use super::apply::repeat;
-use super::refusal::Refusal;
 use super::registry::{NO_IMPORT, has_claims};
 use crate::cli::access::client::{Client, Limits};
 use crate::cli::access::find::check_map;
 use crate::cli::data::checks::Omissions;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
+use crate::replication::internal::cut_over::Refusal;
 use ringfort_cluster::internal::read_peer_secret;
 
 /// How long a partition may be away. A partition forgets an idle session after ten minutes.

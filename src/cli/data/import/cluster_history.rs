@@ -10,10 +10,11 @@ use std::time::Duration;
 use ringfort_wire::feed::{History, StateId};
 use ringfort_wire::level;
 
-use super::live::{Live, POLL, uptime};
+use super::live::{Live, uptime};
 use crate::cli::access::client::AccessDenied;
 use crate::cli::data::backup::copies::Partitions;
 use crate::cli::process::pause;
+use crate::replication::internal::cut_over::POLL;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a check that must not be left out waits for leaders. That outlasts the restart of a node.

@@ -1,8 +1,4 @@
-//! The cut-over: pauses the source's writes, applies the last of them, [compares](verify) the two sides, and promotes
-//! the databases.
-//!
-//! The pause begins only when the import is close behind. If catching up takes too long all the same, as during a failover of
-//! the cluster, the source's writes go on and the import tries again.
+//! The shell of a [`CutOver`]: carries out its actions at the source and in the cluster, and then promotes the databases.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -10,53 +6,53 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde_json::json;
 
-use super::hold::{self, PAUSE};
-use super::live::{Live, POLL, uptime};
+use super::feed::Feed;
+use super::live::{Live, MOMENT, uptime};
 use super::members::{Members, unavailable};
-use super::refusal::Refusal;
-use super::verify;
+use super::site_switch::{self, FirstSite};
+use super::{hold, verify};
 use crate::cli::access::find::in_parallel;
 use crate::cli::data::checks::{KeyCounts, LAST_LOOK, Omission, Omissions, Sample};
+use crate::cli::process::pause;
 use crate::cli::terminal::output::grouped;
+use crate::replication::internal::cut_over::{Action, Answer, CutOver, PAUSE, Plan, Refusal, View};
 
-/// How long catching up may take during the pause. The promotion comes on top.
-const ALLOWANCE: Duration = Duration::from_millis(500);
-/// Attempts after which the allowance doubles, up to four times, because a busy source may never let the import get closer.
-const ATTEMPTS_PER_DOUBLING: u32 = 20;
-/// Time without a write after which a source that cannot be paused counts as stopped.
-const QUIET: Duration = Duration::from_secs(1);
-/// How long a [brief](Refusal::is_brief) cause may last before the cut-over is refused.
-const RETRY: Duration = Duration::from_secs(15);
-
-struct CutOver<'a> {
+struct Shell<'a> {
     live: &'a Live<'a>,
     sets: Vec<Members<'a>>,
-    /// The uptime at which the pause began, if the source is paused.
-    paused_at: Option<Duration>,
+    /// Takes the place of `sets` in the cut-over from a feed.
+    first_site: Option<FirstSite>,
     /// The sample, or why there is none.
     sample: Result<Sample<'a>, Omission>,
     /// What the latest comparison has left out.
     omissions: Omissions,
 }
 
-/// Cuts over, and keeps the source paused for the time of `--hold`.
+/// Cuts over, and keeps a Redis paused for the time of `--hold`.
 ///
 /// # Errors
 /// After a [`Refusal`] the source takes writes, and the import can go on. Any other error is final: the cluster fails, or
 /// the source is written after the cut-over.
-pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
-    let mut failing_since = None;
-    let CutOver { sets, paused_at, omissions, .. } = loop {
-        match CutOver::stop_writes(live) {
-            Err(error)
-                if error.downcast_ref().copied().is_some_and(Refusal::is_brief)
-                    && uptime() < *failing_since.get_or_insert_with(uptime) + RETRY =>
-            {
-                live.wait_for(POLL)?;
-            }
-            outcome => break outcome?,
-        }
+pub(super) fn run<'a>(live: &'a Live<'a>, plan: Plan) -> anyhow::Result<()> {
+    let mut shell = Shell {
+        live,
+        sets: Vec::new(),
+        first_site: None,
+        sample: Err(Omission::Sample),
+        omissions: Omissions::default(),
     };
+    let core = shell.drive(plan)?;
+    let paused_at = core.paused_at();
+    let Shell { sets, sample, omissions, .. } = shell;
+    // The sample's connections would otherwise stay open during the hold.
+    drop(sample);
+    if let Some(until_ms) = core.complete_until_ms() {
+        return site_switch::promote_without_source(live, until_ms);
+    } else if plan == Plan::Feed {
+        promote(live, paused_at, u32::MAX, omissions)?;
+        live.finish("the first site refuses writes from now on");
+        return Ok(());
+    }
     sets.iter().flat_map(|set| &set.warnings).for_each(|warning| live.progress.warn(warning));
     if paused_at.is_some() && sets.iter().any(|set| set.has_sentinel) {
         live.progress
@@ -66,7 +62,7 @@ pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
 }
 
 /// Lets clients write, and says so. The source stays paused for `hold_s` seconds.
-pub(super) fn promote(
+fn promote(
     live: &Live<'_>,
     paused_at: Option<Duration>,
     hold_s: u32,
@@ -91,35 +87,90 @@ pub(super) fn promote(
     live.cluster.complete(databases, hold_s, 0, omissions)
 }
 
-impl<'a> CutOver<'a> {
-    /// Returns once the cluster has all writes of a source that writes no more, and the streams change nothing any more.
-    fn stop_writes(live: &'a Live<'a>) -> anyhow::Result<Self> {
-        anyhow::ensure!(!live.needs_copy(), Refusal::Copying);
-        verify::check_cluster(live)?;
-        let sets = live.feeds.iter().map(|feed| Members::connect(live.source, feed));
-        let mut cut_over = Self {
-            live,
-            sets: sets.collect::<anyhow::Result<_>>()?,
-            paused_at: None,
-            sample: Err(Omission::Sample),
-            omissions: Omissions::default(),
-        };
-        let counts = cut_over.count_source();
-        cut_over.sample =
-            verify::take_sample(live, counts.as_ref(), || cut_over.reach_offsets(Duration::MAX).map(drop))?;
-        let stopped = match cut_over.why_no_pause()? {
-            None => cut_over.pause_and_catch_up(),
-            Some(why) => {
-                live.progress.warn(&format!("{why}: stop its writers to cut over"));
-                cut_over.wait_until_quiet()
-            }
-        };
-        if stopped.is_err() {
-            // The source stays in charge, so its clients must go on.
-            cut_over.unpause();
-            live.is_counting_writes.store(false, SeqCst);
+impl<'a> Shell<'a> {
+    /// Takes all steps of `plan`.
+    fn drive(&mut self, plan: Plan) -> anyhow::Result<CutOver> {
+        let live = self.live;
+        let mut core = CutOver::new(plan);
+        let mut answer = Ok(Answer::Done);
+        loop {
+            // While this is locked, the watching thread cannot refuse a cut-over that the step completes.
+            let requested = live.requested.try_lock();
+            let action = live.with_writes(|writes| {
+                let streams: Vec<_> = live.feeds.iter().map(Feed::view).collect();
+                core.step(
+                    answer,
+                    &View { now: uptime(), streams: &streams, is_answering: requested.is_none() },
+                    writes,
+                )
+            })?;
+            drop(requested);
+            let Some(action) = action else { return Ok(core) };
+            answer = self.carry_out(action);
         }
-        stopped.map(|()| cut_over)
+    }
+
+    fn carry_out(&mut self, action: Action) -> anyhow::Result<Answer> {
+        let live = self.live;
+        match action {
+            Action::Sleep(time) => live.wait_for(time)?,
+            Action::Wait => live.wait_for(MOMENT)?,
+            Action::WaitForBatches => pause(MOMENT),
+            Action::CheckCluster => verify::check_cluster(live)?,
+            Action::CheckNoRecovery(refusal) => {
+                live.check_no_recovery().map_err(|error| refusal.because(error))?
+            }
+            Action::RestoreLibraries => live
+                .with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
+                .map_err(|error| Refusal::Functions.because(error))?,
+            Action::Connect => {
+                let sets = live.feeds.iter().map(|feed| Members::connect(live.source, feed));
+                self.sets = sets.collect::<anyhow::Result<_>>()?;
+            }
+            Action::TakeSample => {
+                let counts = self.count_source();
+                self.sample =
+                    verify::take_sample(live, counts.as_ref(), || self.drive(Plan::CatchUp).map(drop))?;
+            }
+            Action::TryPause => {
+                let Some(why) = self.why_no_pause()? else { return Ok(Answer::CanPause(true)) };
+                live.progress.warn(&format!("{why}: stop its writers to cut over"));
+                return Ok(Answer::CanPause(false));
+            }
+            Action::ReadOffsets => {
+                let offsets = self.each(|set| Ok((set.offset()?, set.primary.info.clone())))?;
+                return live.check_threads().map(|()| Answer::Offsets(offsets));
+            }
+            Action::FindReplicas { will_pause } => _ = self.each(|set| set.find_replicas(will_pause))?,
+            Action::CheckReplicas => _ = self.each(Members::check_replicas)?,
+            Action::CheckSlots => self.check_slots()?,
+            Action::PausePrimaries(time) => {
+                _ = self.each(|set| set.primary.server.pause(time).map_err(unavailable))?
+            }
+            Action::PauseAll => _ = self.each(|set| set.pause_all(PAUSE))?,
+            Action::Unpause => {
+                for_all(&mut self.sets, Members::unpause);
+                self.first_site.iter_mut().for_each(FirstSite::lift_fence);
+            }
+            Action::Compare(timeout) => return Ok(Answer::Difference(self.compare(timeout).err())),
+            Action::ConnectFeed => self.first_site = Some(FirstSite::connect(live)?),
+            Action::ReadFeedOffset => {
+                let offset = self.first_site().offset(live)?;
+                return live.check_threads().map(|()| Answer::Offsets(vec![offset]));
+            }
+            Action::Fence => self.first_site().fence()?,
+            Action::CompareWithFeed => self.omissions = self.first_site().compare(live)?,
+            Action::FinalizeFence => self.first_site().finalize_fence()?,
+            Action::CheckSourceLost => {
+                anyhow::ensure!(!site_switch::is_first_site_alive(live), Refusal::SourceAlive)
+            }
+            Action::ApplyReceived => site_switch::apply_received(live)?,
+        }
+        Ok(Answer::Done)
+    }
+
+    fn first_site(&mut self) -> &mut FirstSite {
+        self.first_site.as_mut().expect("the plan connects to the feed first")
     }
 
     fn why_no_pause(&mut self) -> anyhow::Result<Option<String>> {
@@ -130,90 +181,18 @@ impl<'a> CutOver<'a> {
         Ok(refusals.into_iter().flatten().next())
     }
 
-    fn pause_and_catch_up(&mut self) -> anyhow::Result<()> {
-        self.take_deletions();
-        for attempt in 0.. {
-            let allowance = ALLOWANCE * (1 << (attempt / ATTEMPTS_PER_DOUBLING).min(4));
-            let started = uptime();
-            self.reach_offsets(Duration::MAX)?;
-            if uptime() - started > allowance / 2 {
-                continue;
-            }
-            // Meet the refusals before any client has to wait.
-            self.each(|set| set.find_replicas(true))?;
-            self.check_slots()?;
-            if self.attempt(allowance)? {
-                break;
-            }
-            self.unpause();
-        }
-        Ok(())
-    }
-
-    /// Pauses the source. Returns whether the import has caught up in time, and has stopped applying.
-    fn attempt(&mut self, allowance: Duration) -> anyhow::Result<bool> {
-        let paused_at = *self.paused_at.insert(uptime());
-        // The first pause is short, in case the import cannot end it.
-        self.each(|set| set.primary.server.pause(2 * allowance).map_err(unavailable))?;
-        if !self.reach_offsets(paused_at + allowance)? {
-            return Ok(false);
-        }
-        self.restore_libraries()?;
-        let renewed_at = uptime();
-        self.each(|set| set.pause_all(PAUSE))?;
-        // The first pause may have run out meanwhile.
-        if !self.reach_offsets(uptime() + allowance)? {
-            return Ok(false);
-        }
-        let compared = self.compare(allowance);
-        // A failover or a moved slot would explain a difference, so those are reported first.
-        self.each(Members::check_replicas)?;
-        self.check_slots()?;
-        self.omissions = compared?;
-        Ok(uptime() < renewed_at + PAUSE / 2 && self.live.stop_applying(allowance))
-    }
-
-    fn wait_until_quiet(&mut self) -> anyhow::Result<()> {
-        let live = self.live;
-        let calls = |sets: &[Members<'_>]| -> Option<u64> {
-            sets.iter().map(|set| set.primary.info.write_calls()).sum()
-        };
-        live.is_counting_writes.store(true, SeqCst);
-        loop {
-            self.reach_offsets(Duration::MAX)?;
-            self.take_deletions();
-            let (writes, calls_before) = (live.writes.load(SeqCst), calls(&self.sets));
-            live.wait_for(QUIET)?;
-            self.each(|set| set.find_replicas(false))?;
-            self.check_slots()?;
-            self.reach_offsets(Duration::MAX)?;
-            // The outcome counts only if no client has written until after the comparison.
-            let compared = self.compare(QUIET);
-            self.reach_offsets(Duration::MAX)?;
-            let are_expiries =
-                self.take_deletions() == 0 || calls_before.is_some() && calls(&self.sets) == calls_before;
-            if are_expiries && live.writes.load(SeqCst) == writes {
-                self.omissions = compared?;
-                self.restore_libraries()?;
-                if live.stop_applying(ALLOWANCE) {
-                    return Ok(());
-                }
-            }
-        }
-    }
-
     /// Compares the cluster with a source whose clients write no more, right after its offsets were reached.
-    fn compare(&mut self, allowance: Duration) -> anyhow::Result<Omissions> {
-        let mut omissions = verify::compare_counts(self.live, self.count_source(), allowance, || {
+    fn compare(&mut self, allowance: Duration) -> anyhow::Result<()> {
+        self.omissions = verify::compare_counts(self.live, self.count_source(), allowance, || {
             self.each(|set| set.primary.server.info("default").map_err(unavailable))
         })?;
-        omissions.add(match &mut self.sample {
+        self.omissions.add(match &mut self.sample {
             Ok(sample) => {
                 sample.confirm(LAST_LOOK).map_err(|difference| Refusal::Different.because(difference))?
             }
             Err(omission) => Omissions::from(*omission),
         });
-        Ok(omissions)
+        Ok(())
     }
 
     /// The source's keys at the offsets that it has last shown.
@@ -221,28 +200,6 @@ impl<'a> CutOver<'a> {
         verify::count_source(self.live, self.sets.iter().map(|set| &set.primary.info))
     }
 
-    /// Waits until all that the primaries have executed by now is applied, but not beyond the uptime `until`. Returns
-    /// whether it is.
-    fn reach_offsets(&mut self, until: Duration) -> anyhow::Result<bool> {
-        let live = self.live;
-        let offsets = self.each(Members::offset)?;
-        let is_reached =
-            || live.feeds.iter().zip(&offsets).all(|(feed, offset)| feed.applied() >= Some(*offset));
-        let is_broken = |set: &Members<'_>| {
-            set.feed.disconnected_us().is_some() || !set.feed.servers.is_followed(&set.primary.info)
-        };
-        let mut refusal = None;
-        live.wait_until(|| {
-            refusal = match live.needs_copy() {
-                true => Some(Refusal::Copying),
-                false => self.sets.iter().any(is_broken).then_some(Refusal::Unavailable),
-            };
-            refusal.is_some() || is_reached() || uptime() >= until
-        })?;
-        refusal.map_or_else(|| Ok(is_reached()), |refusal| Err(refusal.into()))
-    }
-
-    /// Checks that the primaries of a cluster agree on who has which slots, and that none have moved.
     fn check_slots(&mut self) -> anyhow::Result<()> {
         let source = self.live.source;
         if !source.is_cluster() {
@@ -254,23 +211,6 @@ impl<'a> CutOver<'a> {
         let views: Vec<_> = views.into_iter().collect::<Option<_>>().ok_or(Refusal::MovingSlots)?;
         anyhow::ensure!(views.iter().all(|view| *view == views[0]), Refusal::FailingOver);
         source.check_same_slots(&views[0])
-    }
-
-    fn restore_libraries(&self) -> anyhow::Result<()> {
-        let live = self.live;
-        live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
-            .map_err(|error| Refusal::Functions.because(error))
-    }
-
-    /// Forgets the deletions that wait to be judged, all of which the cluster applies. Returns their number.
-    fn take_deletions(&self) -> usize {
-        self.live.feeds.iter().map(|feed| std::mem::take(&mut *feed.deletions.lock()).len()).sum()
-    }
-
-    fn unpause(&mut self) {
-        if self.paused_at.take().is_some() {
-            for_all(&mut self.sets, Members::unpause);
-        }
     }
 
     fn each<T: Send>(

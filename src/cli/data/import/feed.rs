@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
 
-use super::deletions::Deletion;
 use super::replica_set::ReplicaSet;
 use super::source::Primary;
 use super::source_history::{Relation, SourceHistory};
@@ -15,6 +14,7 @@ use super::spool::Spool;
 use super::state::KeptStream;
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::internal::Checkpoint;
+use crate::replication::internal::cut_over::StreamView;
 
 /// The resolution of the lag in time.
 const ARRIVAL_US: u64 = 100_000;
@@ -39,8 +39,6 @@ pub(super) struct Feed<'a> {
     pub(super) keys: AtomicU64,
     /// How many new copies its commands have needed in quick succession.
     pub(super) needed_copies: AtomicU64,
-    /// The deletions around the cut-over that are not judged yet, the oldest first.
-    pub(super) deletions: Mutex<VecDeque<Deletion>>,
     /// The [time of the source](Checkpoint::source_ms) that the cluster has reached. `None` while it may have a part of a copy
     /// or of a transaction.
     pub(super) complete_until_ms: Mutex<Option<u64>>,
@@ -85,7 +83,7 @@ pub(super) struct NeedsCopy(pub(super) String);
 
 impl<'a> Feed<'a> {
     pub(super) fn new(primary: &'a Primary) -> Self {
-        let (copy, is_applying, broken_us, keys, needed_copies, deletions) = Default::default();
+        let (copy, is_applying, broken_us, keys, needed_copies) = Default::default();
         let stream = Mutex::new(Arc::new(Stream { has_ended: true.into(), ..Stream::default() }));
         let servers = ReplicaSet::new(&primary.address);
         Self {
@@ -97,7 +95,6 @@ impl<'a> Feed<'a> {
             broken_us,
             keys,
             needed_copies,
-            deletions,
             complete_until_ms: Mutex::default(),
             reached_ms: Mutex::default(),
             history: Mutex::default(),
@@ -107,6 +104,23 @@ impl<'a> Feed<'a> {
 
     pub(super) fn stream(&self) -> Arc<Stream> {
         self.stream.lock().clone()
+    }
+
+    pub(super) fn view(&self) -> StreamView {
+        let stream = self.stream();
+        // The offsets are read before the ids, so that those of a successor never appear under the former id.
+        let applied = stream.applied.load(SeqCst);
+        let received = stream.received.load(SeqCst);
+        let complete_until_ms = *self.complete_until_ms.lock();
+        StreamView {
+            received,
+            applied,
+            needs_copy: self.applied().is_none(),
+            complete_until_ms,
+            is_connected: self.disconnected_us().is_none(),
+            primary: self.servers.primary(),
+            ids: self.servers.ids(),
+        }
     }
 
     /// Records that the cluster has whole transactions up to `source_ms`, which is 0 if the source has told no time.

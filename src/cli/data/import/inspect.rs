@@ -6,161 +6,65 @@
 //! # Invariants
 //! - A refusal never counts as "there is none". If no command answers, the error names the missing right.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_resp::commands;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 
 use crate::cli::access::client::Client;
+use crate::replication::internal::Info;
 
 /// Most databases that are tried one by one. A server has 16 by default.
 const TRIED_DATABASES_MAX: u64 = 1 << 16;
 
-/// Commands that Ringfort may lack, and that a primary sends as DEL.
-pub(super) const DELETIONS: [&str; 3] = ["delex", "delifeq", "migrate"];
+/// Asks for one section of INFO.
+///
+/// # Errors
+/// The connection fails, or the server refuses.
+pub(super) fn info(connection: &mut Client, section: &str) -> anyhow::Result<Info> {
+    try_info(connection, section)?.map_err(|error| refusal(&format!("read INFO {section}"), "+info", &error))
+}
 
-/// The fields of a reply to INFO.
-pub(in crate::cli) struct Info(pub(in crate::cli) BTreeMap<String, String>);
-
-impl Info {
-    /// Asks for one section.
-    ///
-    /// # Errors
-    /// The connection fails, or the server refuses.
-    pub(super) fn of(connection: &mut Client, section: &str) -> anyhow::Result<Self> {
-        Self::try_of(connection, section)?
-            .map_err(|error| refusal(&format!("read INFO {section}"), "+info", &error))
-    }
-
-    /// Like [`Info::of`], but returns the text of a refusal.
-    ///
-    /// # Errors
-    /// The connection fails.
-    pub(in crate::cli) fn try_of(
-        connection: &mut Client,
-        section: &str,
-    ) -> anyhow::Result<Result<Self, String>> {
-        Ok(connection.try_call(&["INFO", section])?.and_then(|reply| {
-            let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
-            // A section without fields still has its heading, unless the server hides it.
-            if !text.to_ascii_lowercase().contains(&format!("# {section}")) {
-                return Err("the reply lacks that section".to_owned());
-            }
-            Ok(Self::parse(&text))
-        }))
-    }
-
-    /// Asks for a group of sections that includes `replication`, such as `all`. They describe one moment.
-    ///
-    /// # Errors
-    /// The connection fails, or the server refuses even that one section.
-    pub(super) fn with_replication(connection: &mut Client, sections: &str) -> anyhow::Result<Self> {
-        let reply = connection.try_call(&["INFO", sections])?.unwrap_or(Value::Null);
-        let info = Self::parse(&String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()));
-        if info.get("master_repl_offset").is_some() { Ok(info) } else { Self::of(connection, "replication") }
-    }
-
-    /// Parses a reply. A heading becomes a field without a value.
-    pub(in crate::cli) fn parse(text: &str) -> Self {
-        let fields = text.lines().map(|line| line.split_once(':').unwrap_or((line, "")));
-        Self(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
-    }
-
-    /// Asks for one field. `None` if the server does not show it, so that its value is unknown.
-    ///
-    /// # Errors
-    /// The connection fails.
-    pub(super) fn field(
-        connection: &mut Client,
-        section: &str,
-        name: &str,
-    ) -> anyhow::Result<Option<String>> {
-        Ok(Self::try_of(connection, section)?.ok().and_then(|mut info| info.0.remove(name)))
-    }
-
-    pub(in crate::cli) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
-    }
-
-    pub(in crate::cli) fn number(&self, name: &str) -> Option<u64> {
-        self.get(name)?.parse().ok()
-    }
-
-    /// If the server is `ringfort feed`, the id of its cluster.
-    pub(super) fn feed_of(&self) -> Option<&str> {
-        self.get("ringfort_feed").and_then(|_| self.get("ringfort_cluster_id"))
-    }
-
-    pub(super) fn is_primary(&self) -> bool {
-        self.get("master_host").is_none()
-    }
-
-    /// The address of a replica's primary.
-    pub(super) fn primary_address(&self) -> Option<String> {
-        Some(address(self.get("master_host")?, self.get("master_port").unwrap_or_default()))
-    }
-
-    /// The addresses of the connected replicas. Those without a port, such as an import, can take no writes.
-    pub(super) fn replicas(&self) -> Vec<String> {
-        let of_replica =
-            |line| Some(address(part(line, "ip")?, part(line, "port").filter(|port| *port != "0")?));
-        self.with_prefix("slave").filter_map(|(_, line)| of_replica(line)).collect()
-    }
-
-    /// Whether the server's data comes from the stream with this replication id.
-    pub(super) fn has_history(&self, id: &str) -> bool {
-        ["master_replid", "master_replid2"].iter().any(|name| self.get(name) == Some(id))
-    }
-
-    /// The number of keys in `database`, or in all.
-    pub(super) fn keys(&self, database: Option<u64>) -> u64 {
-        let lines = self
-            .with_prefix("db")
-            .filter(|(number, _)| database.is_none() || number.parse::<u64>().ok() == database);
-        lines.map(|(_, line)| count(line, "keys")).fold(0, u64::saturating_add)
-    }
-
-    /// Each command, with how often it has succeeded.
-    pub(super) fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
-        let successes = |line| count(line, "calls").saturating_sub(count(line, "failed_calls"));
-        self.with_prefix("cmdstat_").map(move |(name, line)| (name, successes(line)))
-    }
-
-    /// How many write commands have succeeded, which expiries and evictions are not. `None` if the server does not show that.
-    pub(super) fn write_calls(&self) -> Option<u64> {
-        let is_write = |name: &str| {
-            let (name, subcommand) = name.split_once('|').unwrap_or((name, ""));
-            let spec = commands::lookup(name.as_bytes())
-                .map(|spec| spec.subcommand(subcommand.as_bytes()).unwrap_or(spec));
-            // A blocking command is also counted when it times out, as it does on a paused server.
-            spec.map_or_else(
-                || DELETIONS.contains(&name),
-                |spec| !spec.is_blocking && spec.categories().any(|it| it == "write"),
-            )
-        };
-        let calls = self.calls().filter(|(name, _)| is_write(name)).map(|(_, calls)| calls);
-        (self.get("# Commandstats").is_some() || self.calls().next().is_some())
-            .then(|| calls.fold(0, u64::wrapping_add))
-    }
-
-    fn with_prefix(&self, prefix: &'static str) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, &value[..])))
-    }
-
-    /// Of the section `replication`, the length of the stream so far.
-    ///
-    /// # Errors
-    /// The server is a replica, whose writes cannot be paused, or does not show its offset.
-    pub(super) fn primary_offset(&self) -> anyhow::Result<u64> {
-        if let Some(primary) = self.primary_address() {
-            anyhow::bail!("it is a replica of {primary}: import that primary instead");
+/// Like [`info`], but returns the text of a refusal.
+///
+/// # Errors
+/// The connection fails.
+pub(in crate::cli) fn try_info(
+    connection: &mut Client,
+    section: &str,
+) -> anyhow::Result<Result<Info, String>> {
+    Ok(connection.try_call(&["INFO", section])?.and_then(|reply| {
+        let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
+        // A section without fields still has its heading, unless the server hides it.
+        if !text.to_ascii_lowercase().contains(&format!("# {section}")) {
+            return Err("the reply lacks that section".to_owned());
         }
-        self.number("master_repl_offset")
-            .context("it does not show its offset in INFO replication: use --scan")
-    }
+        Ok(Info::parse(&text))
+    }))
+}
+
+/// Asks for a group of sections that includes `replication`, such as `all`. They describe one moment.
+///
+/// # Errors
+/// The connection fails, or the server refuses even that one section.
+pub(super) fn replication_info(connection: &mut Client, sections: &str) -> anyhow::Result<Info> {
+    let reply = connection.try_call(&["INFO", sections])?.unwrap_or(Value::Null);
+    let all = Info::parse(&String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()));
+    if all.get("master_repl_offset").is_some() { Ok(all) } else { info(connection, "replication") }
+}
+
+/// Asks for one field. `None` if the server does not show it, so that its value is unknown.
+///
+/// # Errors
+/// The connection fails.
+pub(super) fn info_field(
+    connection: &mut Client,
+    section: &str,
+    name: &str,
+) -> anyhow::Result<Option<String>> {
+    Ok(try_info(connection, section)?.ok().and_then(|mut info| info.0.remove(name)))
 }
 
 /// Returns the server's reply to CLUSTER SLOTS, or `None` if it is not part of a cluster.
@@ -168,7 +72,7 @@ impl Info {
 /// # Errors
 /// The connection fails, or the server does not tell.
 pub(super) fn cluster_slots(connection: &mut Client) -> anyhow::Result<Option<Value>> {
-    let is_cluster = match Info::field(connection, "cluster", "cluster_enabled")? {
+    let is_cluster = match info_field(connection, "cluster", "cluster_enabled")? {
         Some(enabled) => Some(enabled == "1"),
         // HELLO needs no right.
         None => {
@@ -199,7 +103,7 @@ pub(super) fn cluster_slots(connection: &mut Client) -> anyhow::Result<Option<Va
 /// # Errors
 /// The connection fails, or the server does not tell.
 pub(in crate::cli) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>> {
-    if let Ok(Info(fields)) = Info::try_of(&mut connection, "keyspace")? {
+    if let Ok(Info(fields)) = try_info(&mut connection, "keyspace")? {
         let filled = fields.iter().filter(|(_, counts)| !counts.starts_with("keys=0,"));
         return Ok(filled.filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()).collect());
     }
@@ -237,7 +141,7 @@ pub(super) fn functions(connection: &mut Client) -> anyhow::Result<Option<Vec<u8
             codes.context("its reply to FUNCTION LIST is malformed")?,
         )));
     }
-    let has_none = match Info::field(connection, "memory", "number_of_libraries")? {
+    let has_none = match info_field(connection, "memory", "number_of_libraries")? {
         Some(count) => count == "0",
         // FUNCTION may only be renamed. A server that lacks FCALL too, as before Redis 7.0, has no functions.
         None => lacks(connection, "FCALL")?,
@@ -290,18 +194,4 @@ fn is_rejection(error: &str, why: Rejection) -> bool {
 pub(in crate::cli) fn text_of<'a>(pairs: &'a Value, name: &str) -> Option<&'a [u8]> {
     let mut pairs = pairs.elements()?.as_chunks().0.iter();
     pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes()))?[1].as_bytes()
-}
-
-/// Looks up a part of a field such as `keys=5,expires=0`.
-fn part<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    line.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
-}
-
-fn count(line: &str, name: &str) -> u64 {
-    part(line, name).and_then(|count| count.parse().ok()).unwrap_or(0)
-}
-
-/// Forms `HOST:PORT`, fit for printing.
-fn address(host: &str, port: &str) -> String {
-    escape(&if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }

@@ -12,7 +12,7 @@ use std::thread::Scope as Threads;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use parking_lot::{Condvar, Mutex, RwLock};
+use parking_lot::{Condvar, Mutex};
 use ringfort_store::DATABASES;
 use ringfort_wire::following::databases_in;
 use serde_json::json;
@@ -26,12 +26,11 @@ use super::feed::{Feed, Stream};
 use super::lag::{self, Lag};
 use super::libraries::Libraries;
 use super::receive::Receiver;
-use super::refusal::Refusal;
 use super::source::Source;
 use super::source_history::{self, SourceLoss};
 use super::state::State;
 use super::verify::LeftOut;
-use super::{cut_over, reload, replica_set, site_switch};
+use super::{cut_over, reload, replica_set};
 use crate::cli::access::client::Client;
 use crate::cli::data::load::{Expired, Filter, Input, Loader, Plan, Scope};
 use crate::cli::data::promote::{databases_named, set_of};
@@ -39,10 +38,11 @@ use crate::cli::process::pause;
 use crate::cli::terminal::output::{bytes, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
+use crate::replication::internal::cut_over::{POLL, Plan as CutOverPlan, Refusal, Writes};
 
-/// Time between two looks at the cluster map, or at a server of the source.
-pub(super) const POLL: Duration = Duration::from_millis(250);
-/// Most skipped commands, and most writes after the cut-over, that are listed.
+/// Time between two looks at what other threads have done.
+pub(super) const MOMENT: Duration = Duration::from_millis(2);
+/// Most skipped commands that are listed.
 const LISTED_MAX: u64 = 20;
 
 /// What the threads of a live import share.
@@ -65,22 +65,15 @@ pub(super) struct Live<'a> {
     pub(super) sources: Mutex<[Option<u64>; DATABASES as usize]>,
     /// Connections to the cluster that no thread uses now.
     idle: Mutex<Vec<Client>>,
-    /// Commands of the stream that were applied, skipped, and found after the cut-over.
+    /// Commands of the stream that were applied, and that were skipped.
     pub(super) commands: AtomicU64,
     pub(super) skipped: AtomicU64,
-    late: AtomicU64,
     pub(super) left_out: LeftOut,
-    /// Whether the stream must change nothing any more.
-    pub(super) is_promoted: AtomicBool,
-    /// Shared while commands are applied, so that `is_promoted` does not change meanwhile.
-    pub(super) applying: RwLock<()>,
-    /// Whether writes are [told from expiries](super::deletions), and how many there have been since.
-    pub(super) is_counting_writes: AtomicBool,
-    pub(super) writes: AtomicU64,
+    writes: Mutex<Writes>,
     /// Whether the first copies are loaded.
     has_followed: AtomicBool,
     /// What `ringfort promote` waits for. Locked while the map is read or changed for that, so that no request outlives its refusal.
-    requested: Mutex<Option<Promotion>>,
+    pub(super) requested: Mutex<Option<Promotion>>,
     is_over: AtomicBool,
     /// The first error of any thread.
     error: Mutex<Option<anyhow::Error>>,
@@ -126,9 +119,8 @@ pub(super) fn connect<'a>(
     if args.load.merge {
         progress.warn("with --merge, a key that the source creates later is changed on top of the cluster's key of that name");
     }
-    let (sources, idle, commands, skipped, late, writes) = Default::default();
-    let (applying, is_counting_writes, has_followed) = Default::default();
-    let (is_promoted, requested, is_over, error, has_failed) = Default::default();
+    let (sources, idle, commands, skipped, writes) = Default::default();
+    let (has_followed, requested, is_over, error, has_failed) = Default::default();
     Ok(Live {
         args,
         source,
@@ -146,11 +138,7 @@ pub(super) fn connect<'a>(
         idle,
         commands,
         skipped,
-        late,
         left_out: LeftOut::default(),
-        is_promoted,
-        applying,
-        is_counting_writes,
         writes,
         has_followed,
         requested,
@@ -197,17 +185,17 @@ impl<'a> Live<'a> {
                 promotion.take_if(|promotion| *promotion == Promotion::Planned && self.needs_copy());
                 can_load() || promotion.is_some()
             })?;
-            let outcome = match promotion {
+            let plan = match promotion {
                 _ if can_load() => {
                     self.load(threads, announced.take())?;
                     continue;
                 }
                 None => continue,
-                Some(Promotion::SourceLost) => site_switch::without_source(self),
-                Some(_) if self.source.is_feed() && !self.args.no_pause => site_switch::planned(self),
-                Some(_) => cut_over::run(self),
+                Some(Promotion::SourceLost) => CutOverPlan::SourceLost,
+                Some(_) if self.source.is_feed() && !self.args.no_pause => CutOverPlan::Feed,
+                Some(_) => CutOverPlan::Redis,
             };
-            let Err(error) = outcome else { return Ok(()) };
+            let Err(error) = cut_over::run(self, plan) else { return Ok(()) };
             let Some(&refusal) = error.downcast_ref() else { return Err(error) };
             self.refuse(&mut self.requested.lock(), refusal, &error)?;
         }
@@ -422,16 +410,33 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    /// Reports a write that the source has executed after the cut-over.
-    pub(super) fn report_late(&self, what: &str) {
-        if self.late.fetch_add(1, SeqCst) < LISTED_MAX {
-            self.progress
-                .warn(&format!("the source has executed {what} after the cut-over, and the cluster has not"));
-        }
+    /// Calls `work`, which must not wait, and prints the late writes that it has found.
+    pub(super) fn with_writes<T>(&self, work: impl FnOnce(&mut Writes) -> T) -> T {
+        let mut writes = self.writes.lock();
+        let outcome = work(&mut writes);
+        let warnings = writes.take_warnings();
+        drop(writes);
+        warnings.iter().for_each(|warning| self.progress.warn(warning));
+        outcome
+    }
+
+    /// Whether the streams must change nothing any more.
+    pub(super) fn is_promoted(&self) -> bool {
+        self.writes.lock().is_stopped()
+    }
+
+    pub(super) fn index_of(&self, feed: &Feed<'_>) -> usize {
+        self.feeds.iter().take_while(|other| other.primary != feed.primary).count()
+    }
+
+    /// Prints the last line of an import that has succeeded.
+    pub(super) fn finish(&self, text: &str) {
+        let counts = json!({ "commands": self.commands.load(SeqCst), "skipped": self.skipped.load(SeqCst) });
+        self.progress.finish(text, counts);
     }
 
     pub(super) fn check_no_late_writes(&self) -> anyhow::Result<()> {
-        let late = self.late.load(SeqCst);
+        let late = self.writes.lock().late();
         anyhow::ensure!(
             late == 0,
             "the cluster lacks the writes that the source has executed after the cut-over: {} in all",
@@ -445,14 +450,9 @@ impl<'a> Live<'a> {
         self.feeds.iter().any(|feed| feed.applied().is_none())
     }
 
-    /// Makes all further writes of the source late ones, if the current ones are applied within `timeout`. Returns whether it
-    /// has.
-    pub(super) fn stop_applying(&self, timeout: Duration) -> bool {
-        let locks = self.requested.try_lock_for(timeout).zip(self.applying.try_write_for(timeout));
-        let can_stop = locks.is_some() && !self.needs_copy();
-        self.is_counting_writes.fetch_or(can_stop, SeqCst);
-        self.is_promoted.store(can_stop, SeqCst);
-        can_stop
+    /// Fails if another thread has.
+    pub(super) fn check_threads(&self) -> anyhow::Result<()> {
+        self.wait_until(|| true)
     }
 
     /// Like [`Live::wait_until`], for a time.
@@ -476,7 +476,7 @@ impl<'a> Live<'a> {
             if is_done() {
                 return Ok(());
             }
-            self.has_failed.wait_for(&mut error, Duration::from_millis(2));
+            self.has_failed.wait_for(&mut error, MOMENT);
         }
     }
 
@@ -485,7 +485,7 @@ impl<'a> Live<'a> {
         while !self.is_over() {
             match self.cluster.check_listed().and_then(|()| self.answer()) {
                 Ok(()) => {}
-                Err(_) if self.is_promoted.load(SeqCst) => {}
+                Err(_) if self.is_promoted() => {}
                 Err(error) => return Err(error),
             }
             let lag = Lag::of(&self.feeds);
@@ -512,7 +512,7 @@ impl<'a> Live<'a> {
         if *requested == Some(Promotion::Planned)
             && self.has_followed.load(SeqCst)
             && self.needs_copy()
-            && !self.is_promoted.load(SeqCst)
+            && !self.is_promoted()
         {
             self.refuse(&mut requested, Refusal::Copying, &Refusal::Copying)?;
         }
@@ -544,7 +544,7 @@ impl<'a> Live<'a> {
         let error = cause.as_ref().unwrap_or(error);
         match self.cluster.databases() {
             _ if error.is::<TakenAway>() => anyhow::anyhow!("{error:#}"),
-            0 if self.is_promoted.load(SeqCst) => anyhow::anyhow!("{error:#}"),
+            0 if self.is_promoted() => anyhow::anyhow!("{error:#}"),
             0 => anyhow::anyhow!("{error:#}; no key was changed"),
             databases if self.state.is_some() && error.is::<SourceLoss>() => anyhow::anyhow!(
                 "{error:#}\nthe keys in {} stay, and may be the only good copy: `ringfort promote --force` lets clients write them, \

@@ -9,15 +9,14 @@
 use std::time::Duration;
 
 use super::feed::Feed;
-use super::inspect::Info;
 use super::live::uptime;
-use super::refusal::Refusal;
-use super::replica_set::SERVERS_MAX;
 use super::server::Server;
 use super::source::Source;
 use crate::cli::access::client::Busy;
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
+use crate::replication::internal::Info;
+use crate::replication::internal::cut_over::{Refusal, SERVERS_MAX};
 
 /// How long the replicas get to apply the last writes. A paused replica applies none, and may yet be promoted.
 const REPLICATION_WAIT: Duration = Duration::from_millis(200);
@@ -73,16 +72,7 @@ impl<'a> Members<'a> {
     /// Asks the primary for the length of its stream.
     pub(super) fn offset(&mut self) -> anyhow::Result<u64> {
         self.primary.refresh()?;
-        let Member { server, info } = &self.primary;
-        // After a restart the offset is small again, and would count as reached.
-        if !self.feed.servers.is_followed(info)
-            || info.get("master_failover_state").is_some_and(|it| it != "no-failover")
-        {
-            return Err(
-                Refusal::FailingOver.because(format!("{} has restarted or is failing over", server.address))
-            );
-        }
-        info.primary_offset().map_err(unavailable)
+        self.feed.servers.ids().offset_of(&self.primary.server.address, &self.primary.info)
     }
 
     /// Connects to the replicas. If `will_pause`, checks that each one that could be promoted can be paused.
@@ -105,8 +95,8 @@ impl<'a> Members<'a> {
         // If the former primary was only out of the import's reach, the clients may never have left it.
         if let Some(address) = servers.former_primary().filter(|former| !addresses.contains(former))
             && let Ok(former) = Member::connect(source, address)
-            && servers.is_related(&former.info)
-            && !servers.is_followed(&former.info)
+            && servers.ids().is_related(&former.info)
+            && !servers.ids().is_followed(&former.info)
         {
             self.check_is_replica(&former)?;
         }
@@ -114,7 +104,9 @@ impl<'a> Members<'a> {
         for (address, answer) in addresses.iter().zip(answers) {
             let is_listed = self.listed.contains(address);
             let failure = match answer {
-                Ok(mut member) if servers.is_related(&member.info) && !servers.is_followed(&member.info) => {
+                Ok(mut member)
+                    if servers.ids().is_related(&member.info) && !servers.ids().is_followed(&member.info) =>
+                {
                     self.check_is_replica(&member)?;
                     let failure = will_pause.then(|| member.server.pause(Duration::ZERO).err()).flatten();
                     self.replicas.extend(failure.is_none().then_some(member));

@@ -10,10 +10,11 @@ use ringfort_resp::reply::Value;
 
 use super::Args;
 use super::feed::Feed;
-use super::inspect::{DELETIONS, Info, refusal};
+use super::inspect::{self, refusal};
 use super::members::Members;
 use super::source::{Primary, REWRITTEN, Source};
 use crate::cli::access::client::Client;
+use crate::replication::internal::DELETIONS;
 
 /// The options that an import can follow, for the writes that reach the stream with all of theirs. A server counts only its
 /// commands, so an option that it documents beyond these may or may not be in use.
@@ -47,7 +48,7 @@ pub(super) fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<
     for Primary { address, .. } in &source.primaries {
         source.ask(address, |mut connection| {
             for (name, _) in
-                Info::of(&mut connection, "commandstats")?.calls().filter(|(_, calls)| *calls != 0)
+                inspect::info(&mut connection, "commandstats")?.calls().filter(|(_, calls)| *calls != 0)
             {
                 let shown = escape(&name.to_uppercase());
                 let clauses = [consequence(&mut connection, name)?, conflict(name, args).map(str::to_owned)];

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::feed::{Feed, FullCopy};
-use super::inspect::Info;
+use super::inspect;
 use super::live::{Live, uptime};
 use super::replica_set::follow_failover;
 use super::source::Source;
@@ -24,6 +24,7 @@ use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
 use crate::feed::Stop;
 use crate::replication::internal::Checkpoint;
+use crate::replication::internal::Info;
 use crate::replication::{Piece, Transfer, TransferError};
 
 /// Time between two acknowledgements. The primary starts the stream only after one that follows the file by a moment.
@@ -137,7 +138,7 @@ impl<'a> Receiver<'a> {
     }
 
     fn is_promoted(&self) -> bool {
-        self.live.is_some_and(|live| live.is_promoted.load(SeqCst))
+        self.live.is_some_and(|live| live.is_promoted())
     }
 
     /// Reports a broken connection, and returns `error` if it is not tried again.
@@ -209,9 +210,9 @@ impl<'a> Receiver<'a> {
     fn request(&self, address: &str) -> anyhow::Result<Option<(Client, Info)>> {
         let servers = &self.feed.servers;
         let mut connection = self.source.connect_without_waiting(address)?;
-        let info = Info::with_replication(&mut connection, "default")?;
+        let info = inspect::replication_info(&mut connection, "default")?;
         self.source.check_same_cluster(&info)?;
-        if servers.is_followed(&info) {
+        if servers.ids().is_followed(&info) {
             servers.update(&info);
         } else if self.live.is_some_and(|live| follow_failover(live, self.feed, address, Some(&info))) {
             return Ok(None);

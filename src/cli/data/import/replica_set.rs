@@ -3,24 +3,22 @@
 //! Nobody tells the import of a failover, because it has no port that Sentinel or a cluster could reach. So it remembers the
 //! replicas that the primary lists, and recognises a promoted one by its former replication id.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::feed::Feed;
-use super::inspect::Info;
-use super::live::{Live, POLL, uptime};
+use super::live::{Live, uptime};
 use super::server::Server;
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
+use crate::replication::internal::Info;
+use crate::replication::internal::cut_over::{POLL, ReplicationIds, SERVERS_MAX};
 
 /// Time after which a server that a healthy primary no longer lists counts as removed. It outlasts a failover.
 const FORGET: Duration = Duration::from_secs(300);
-/// Most servers, and most replication ids, that are remembered of one set.
-pub(super) const SERVERS_MAX: usize = 64;
-const IDS_MAX: usize = 16;
 
 /// The servers that replicate the same keys.
 pub(super) struct ReplicaSet(Mutex<State>);
@@ -31,8 +29,7 @@ struct State {
     former_primary: Option<String>,
     /// The other servers, each with the uptime at which it was last known to belong.
     others: BTreeMap<String, Duration>,
-    /// The replication ids that the import has followed, the current one first.
-    ids: VecDeque<String>,
+    ids: ReplicationIds,
     /// The run id of a primary that is shutting down.
     stopping: Option<String>,
 }
@@ -59,24 +56,15 @@ impl ReplicaSet {
 
     /// The replication id of the stream.
     pub(super) fn id(&self) -> Option<String> {
-        self.0.lock().ids.front().cloned()
+        self.0.lock().ids.current().cloned()
     }
 
     pub(super) fn set_id(&self, id: String) {
-        let ids = &mut self.0.lock().ids;
-        ids.retain(|known| *known != id);
-        ids.push_front(id);
-        ids.truncate(IDS_MAX);
+        self.0.lock().ids.set(id);
     }
 
-    /// Whether a server is the primary that writes the stream.
-    pub(super) fn is_followed(&self, info: &Info) -> bool {
-        info.is_primary() && info.get("master_replid").zip(self.id()).is_none_or(|(its, own)| its == own)
-    }
-
-    /// Whether a server has a history that the import has followed.
-    pub(super) fn is_related(&self, info: &Info) -> bool {
-        self.0.lock().ids.iter().any(|id| info.has_history(id))
+    pub(super) fn ids(&self) -> ReplicationIds {
+        self.0.lock().ids.clone()
     }
 
     /// Whether the process that has answered with `info` has begun to shut down since.
@@ -119,7 +107,7 @@ pub(super) fn monitor(live: &Live<'_>, feed: &Feed<'_>) {
             server = Server::new(live.source, feed.servers.primary());
         }
         match server.info("default") {
-            Ok(info) if feed.servers.is_followed(&info) => {
+            Ok(info) if feed.servers.ids().is_followed(&info) => {
                 feed.servers.update(&info);
                 if feed.applied().is_some() && feed.disconnected_us().is_none() {
                     feed.keys.store(info.keys(live.args.load.only), SeqCst);
@@ -138,7 +126,7 @@ pub(super) fn follow_failover(live: &Live<'_>, feed: &Feed<'_>, address: &str, i
     // A former primary of a cluster may have become the replica of other slots, so there the cluster must tell.
     let named = match feed.primary.slots.0 {
         // After the cut-over, the server's primary may be a feed of this cluster, which must not get the source's password.
-        None if live.is_promoted.load(SeqCst) => None,
+        None if live.is_promoted() => None,
         None => info.and_then(Info::primary_address),
         Some(_) => {
             let nodes =

@@ -14,7 +14,7 @@ use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
 
-use super::inspect::{self, Info, refusal};
+use super::inspect::{self, refusal};
 use super::source::{Primary, Source};
 use crate::cli::access::client::{Busy, Client};
 use crate::cli::access::find::in_parallel;
@@ -83,8 +83,9 @@ fn copy_server(
 ) -> anyhow::Result<File> {
     let mut copy =
         Copy { file: BufWriter::new(spool_file()?), checksum: Checksum::default(), has_header: false };
-    let changes =
-        |connection: &mut Client| Info::field(connection, "persistence", "rdb_changes_since_last_save");
+    let changes = |connection: &mut Client| {
+        inspect::info_field(connection, "persistence", "rdb_changes_since_last_save")
+    };
     let changes_before = changes(connection)?;
     // Ask for the functions first, so that a missing right shows before a long scan.
     let functions = inspect::functions(connection)?;

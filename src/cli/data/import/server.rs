@@ -8,10 +8,11 @@ use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
 
-use super::inspect::Info;
+use super::inspect;
 use super::source::Source;
 use crate::cli::access::client::Client;
 use crate::cli::access::find::resolve;
+use crate::replication::internal::Info;
 
 /// The channel to which every Sentinel subscribes on the servers that it watches.
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
@@ -53,12 +54,12 @@ impl<'a> Server<'a> {
         self.ask(|connection| connection.try_call(args))
     }
 
-    /// See [`Info::with_replication`].
+    /// See [`inspect::replication_info`].
     ///
     /// # Errors
     /// See [`Server::ask`].
     pub(super) fn info(&mut self, sections: &str) -> anyhow::Result<Info> {
-        self.ask(|connection| Info::with_replication(connection, sections))
+        self.ask(|connection| inspect::replication_info(connection, sections))
     }
 
     /// Pauses the server's writes. A `length` of zero only tries the command. Returns the text of a lasting refusal.

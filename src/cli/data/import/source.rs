@@ -15,10 +15,11 @@ use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::SLOTS;
 
-use super::inspect::{self, Info, refusal};
+use super::inspect::{self, refusal};
 use crate::cli::access::client::{Busy, Client, Limits};
 use crate::cli::data::load::{Input, Slots};
 use crate::cli::terminal::progress::{Progress, Total};
+use crate::replication::internal::Info;
 
 /// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
 const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
@@ -79,7 +80,7 @@ impl Source {
         progress.phase("connecting", Total::Unknown);
         (source.feed_of, source.primaries) = source.ask(&source.url.address, |mut connection| {
             drop(connection.try_call(&["PING"])?);
-            let info = Info::try_of(&mut connection, "server")?.ok();
+            let info = inspect::try_info(&mut connection, "server")?.ok();
             let feed_of = info.and_then(|info| info.feed_of().map(str::to_owned));
             Ok((feed_of, source.find_primaries(&mut connection)?))
         })?;
@@ -251,7 +252,7 @@ impl Source {
         };
         for Primary { address, .. } in &self.primaries {
             self.ask(address, |mut connection| {
-                let info = Info::try_of(&mut connection, "replication")?;
+                let info = inspect::try_info(&mut connection, "replication")?;
                 info.map_err(|error| refused("+info", &error))?.primary_offset()?;
                 // A primary drops a replica that cannot acknowledge the stream.
                 let reply = connection.try_call(&["REPLCONF", "capa", "eof"])?;

@@ -8,11 +8,12 @@ use ringfort_wire::feed::StateId;
 use serde::{Deserialize, Serialize};
 
 use super::feed::Feed;
-use super::inspect::Info;
-use super::live::{Live, POLL};
+use super::live::Live;
 use super::server::Server;
 use crate::cli::access::client::Client;
 use crate::cli::process::pause;
+use crate::replication::internal::Info;
+use crate::replication::internal::cut_over::POLL;
 
 /// What is known of the source of a stream.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +77,7 @@ pub(super) fn relation(feed: &Feed<'_>, info: &Info) -> Relation {
     let (address, offset) = (feed.servers.primary(), feed.stream().last_write());
     if feed.history.lock().has_gone_back(&address, info, &id, offset) {
         Relation::Older
-    } else if feed.servers.is_related(info) {
+    } else if feed.servers.ids().is_related(info) {
         Relation::Related
     } else {
         Relation::Unrelated

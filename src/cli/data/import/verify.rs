@@ -9,15 +9,15 @@ use ringfort_resp::write_command;
 use ringfort_wire::following::databases_in;
 
 use super::cluster::DEADLINE;
-use super::inspect::Info;
 use super::live::Live;
-use super::refusal::Refusal;
 use crate::cli::access::find::query_json;
 use crate::cli::data::checks::{KeyCounts, Omission, Omissions, Sample, Tolerance};
 use crate::cli::data::compare::{Databases, Side};
 use crate::cli::data::load::Slots;
 use crate::cli::status::fetch_status_of;
 use crate::cli::terminal::output::bytes;
+use crate::replication::internal::Info;
+use crate::replication::internal::cut_over::Refusal;
 
 /// What an import has left out on purpose, apart from the commands that it has skipped.
 #[derive(Default)]

@@ -5,9 +5,9 @@
 
 use serde::Deserialize;
 
-use super::inspect::Info;
 use super::live::Live;
 use crate::cli::access::find::{address_of, connect, in_parallel, query_json};
+use crate::replication::internal::Info;
 use ringfort_engine::internal::feed_reports::FeedStatus;
 
 /// What the nodes know of the cluster's feeds.

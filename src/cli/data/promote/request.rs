@@ -4,8 +4,9 @@ use ringfort_wire::following::{Following, Import};
 
 use super::databases_named;
 use crate::cli::data::checks::{Omission, Omissions};
-use crate::cli::data::import::{PAUSE_S, Refusal, Registry};
+use crate::cli::data::import::Registry;
 use crate::clock::{Clock as _, SystemClock};
+use crate::replication::internal::cut_over::{PAUSE, Refusal};
 
 /// Time after which the request is repeated, to see that the import is still alive.
 pub(super) const REPEAT_US: u64 = 3_000_000;
@@ -111,7 +112,7 @@ impl Request {
                 self.fail("has failed, or was ended by `ringfort promote --force`: see its output")
             }
             Some(completed)
-                if (now_us - self.listed_us) / 1_000_000 >= u64::from(completed.hold_s) + PAUSE_S =>
+                if (now_us - self.listed_us) / 1_000_000 >= u64::from(completed.hold_s) + PAUSE.as_secs() =>
             {
                 self.fail(
                     "has cut over, but its --hold has run out since, so its source may take writes again",

@@ -2,7 +2,7 @@
 
 /// The part of a refusal that reaches `ringfort promote`, by its number in the cluster map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(in crate::cli) enum Refusal {
+pub enum Refusal {
     #[error("a new copy of the source is not loaded yet: wait until the import follows again")]
     Copying = 1,
     #[error("a server of the source does not answer, or is busy or loading: wait until it is back")]
@@ -63,7 +63,7 @@ pub(in crate::cli) enum Refusal {
 
 impl Refusal {
     /// Returns `None` for a number that only a newer version knows.
-    pub(in crate::cli) fn from_number(number: u32) -> Option<Self> {
+    pub fn from_number(number: u32) -> Option<Self> {
         let all = [
             Self::Copying,
             Self::Unavailable,
@@ -90,7 +90,7 @@ impl Refusal {
     }
 
     /// Returns the refusal as an error, with details for the import's own output.
-    pub(super) fn because(self, details: impl std::fmt::Display) -> anyhow::Error {
+    pub fn because(self, details: impl std::fmt::Display) -> anyhow::Error {
         anyhow::Error::new(self).context(format!("{details:#}"))
     }
 }
