@@ -18,6 +18,7 @@
 
 mod check;
 mod client;
+mod cut_over;
 mod damage;
 mod distributed;
 mod history;

@@ -32,6 +32,7 @@
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
 //! | [`kept_acceptance`] | our own: what `acknowledge leader` promises |
 //! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
+//! | `complete_import`, `one_side_writes`, `whole_batches`, `source_resumes` | our own: `docs/internals/following.md` |
 //! | `known_history` | our own: `docs/internals/histories.md` |
 //! | [`growing_map`], [`minted_once`], `separate_successor` | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
@@ -73,7 +74,9 @@ pub use reads::current_read;
 #[doc(hidden)]
 pub mod internal {
     pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
-    pub use super::following::known_history;
+    pub use super::following::{
+        complete_import, known_history, one_side_writes, source_resumes, whole_batches,
+    };
     pub use super::leaders::{lowest_tier_leads, transfers_end};
     pub use super::messages::commit_order;
     pub use super::splits::{durable_child, one_owner, split_ends, whole_children};

@@ -3,6 +3,7 @@
 use super::{CheckResult, require};
 use crate::shard::{Group, Machine};
 use core::ops::RangeInclusive;
+use core::time::Duration;
 use ringfort_wire::following::Following;
 
 /// Only its import changes a following database. A counter that is long past its expiry therefore has a value in
@@ -51,6 +52,39 @@ pub fn known_history(reader_offset: u64, folder_offset: u64, is_noticed: bool) -
     )
 }
 
+/// An import that succeeds has every write that its source has acknowledged until the end of the hold. The exception is
+/// a write whose server has ended before it sent that write.
+///
+/// # Errors
+/// Writes are `missing` in the cluster.
+pub fn complete_import(missing: usize) -> CheckResult {
+    require("an import succeeds only with every write", missing == 0, || format!("{missing} are missing"))
+}
+
+/// When an import promotes behind a pause or a fence, no server of its source takes writes.
+///
+/// # Errors
+/// Some servers are `writable`.
+pub fn one_side_writes(writable: usize) -> CheckResult {
+    require("only one side takes writes", writable == 0, || format!("{writable} servers of the source do"))
+}
+
+/// An import promotes only between the batches of its streams, which would otherwise stay partly applied.
+///
+/// # Errors
+/// Some batches are `unfinished`.
+pub fn whole_batches(unfinished: usize) -> CheckResult {
+    require("an import promotes between batches", unfinished == 0, || format!("{unfinished} are unfinished"))
+}
+
+/// An import that refuses ends its pause. If it dies or cannot reach the source, the pause runs out.
+///
+/// # Errors
+/// More of a pause is `left` than is `allowed`.
+pub fn source_resumes(left: Duration, allowed: Duration) -> CheckResult {
+    require("the source goes on without a cut-over", left <= allowed, || format!("it waits for {left:?}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::refuses;
@@ -66,5 +100,14 @@ mod tests {
     fn a_reader_that_is_ahead_must_be_noticed_and_no_other() {
         assert!(known_history(5, 5, false).is_ok() && known_history(6, 5, true).is_ok());
         assert!(known_history(6, 5, false).is_err() && known_history(5, 5, true).is_err());
+    }
+
+    #[test]
+    fn the_laws_of_a_cut_over_allow_no_exception() {
+        for law in [complete_import, one_side_writes, whole_batches] {
+            refuses(law(0), &[law(1)]);
+        }
+        let check = |left_s| source_resumes(Duration::from_secs(left_s), Duration::ZERO);
+        refuses(check(0), &[check(1)]);
     }
 }
