@@ -6,6 +6,7 @@
 //! # Invariants
 //! - A server counts as gone only if it refuses connections, has announced its shutdown, or follows this cluster.
 //! - The import succeeds only if every primary that is not gone has answered after the end of the hold.
+//! - A deletion passes as an expiry only if one primary has shown the same counters before and after it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,6 +35,9 @@ pub struct Hold {
     can_fail_over: bool,
     /// The latest offset that the followed primary has shown.
     checked: u64,
+    /// The replication id of `checked`, and the time of the question.
+    checked_id: Option<String>,
+    checked_at: Duration,
     /// The latest offset before which its clients may have written.
     written: u64,
     /// The replication id of `written`, until the stream has shown all up to that offset.
@@ -47,7 +51,7 @@ enum Phase {
     /// Each server that may take writes must answer once more.
     LastAnswers { ended_at: Duration },
     /// The stream must show what the answers have counted.
-    LastWrites { offset: u64, are_gone: bool, until: Duration },
+    LastWrites { until: Duration },
 }
 
 struct Held {
@@ -92,8 +96,18 @@ impl Hold {
         can_fail_over: bool,
     ) -> Self {
         let checked = servers[0].1.number("master_repl_offset").unwrap_or(0);
+        let checked_id = servers[0].1.get("master_replid").map(str::to_owned);
         let servers = servers.into_iter().map(|(address, info)| Held::new(now, address, info)).collect();
-        Self { primary, due: Some(now), servers, is_paused, can_fail_over, checked, ..Self::default() }
+        Self {
+            primary,
+            due: Some(now),
+            servers,
+            is_paused,
+            can_fail_over,
+            checked,
+            checked_id,
+            ..Self::default()
+        }
     }
 
     /// Returns the next action, or `None` once all that the servers have executed is accounted for in `writes`. `end` is the
@@ -120,9 +134,12 @@ impl Hold {
                     return Ok(Some(HoldAction::Probe(self.promotable().cloned().collect())));
                 }
                 let Some(address) = silent.or_else(|| probed.flatten()) else {
-                    let are_gone = self.are_gone(now);
-                    let offset = if are_gone { stream.received } else { self.checked };
-                    self.phase = Phase::LastWrites { offset, are_gone, until: now + LAST_ANSWERS };
+                    if self.checked_at < ended_at || self.are_gone(now) {
+                        // No counters cover the end of the stream, so clients may have written all of it.
+                        self.checked = stream.received;
+                        self.written = self.written.max(stream.received);
+                    }
+                    self.phase = Phase::LastWrites { until: now + LAST_ANSWERS };
                     return self.step(now, end, stream, writes);
                 };
                 anyhow::ensure!(
@@ -130,18 +147,15 @@ impl Hold {
                     "the source {address} does not answer, so it may have taken writes after the cut-over"
                 );
             }
-            Phase::LastWrites { offset, until, .. }
-                if !stream.needs_copy && stream.applied < offset && now < until =>
+            Phase::LastWrites { until }
+                if !stream.needs_copy && stream.applied < self.checked && now < until =>
             {
                 return Ok(Some(HoldAction::Wait));
             }
-            Phase::LastWrites { offset, are_gone, .. } => {
+            Phase::LastWrites { .. } => {
                 self.judge_stream(stream, writes);
-                if are_gone {
-                    writes.judge_deletions(self.primary, u64::MAX, u64::MAX);
-                }
                 anyhow::ensure!(
-                    self.unseen.is_none() && (!are_gone || stream.applied >= offset),
+                    self.unseen.is_none() && stream.applied >= self.written,
                     "the source {} has probably taken writes after the cut-over, and its stream has broken off",
                     stream.primary
                 );
@@ -220,6 +234,12 @@ impl Hold {
             let was_writable = info.is_primary() || before.is_primary() && !has_left;
             if ids.is_followed(info) && !stream.needs_copy {
                 self.checked = info.number("master_repl_offset").unwrap_or(self.checked);
+                self.checked_at = renewal.asked_at;
+                let former_id = std::mem::replace(&mut self.checked_id, ids.current().cloned());
+                // Neither a successor's counters nor those that were reset show the writes since the previous check.
+                if former_id != self.checked_id || before.write_calls() != info.write_calls() {
+                    self.written = self.checked;
+                }
                 if has_written != Some(false) {
                     self.written = self.checked;
                     self.unseen = self.unseen.take().or_else(|| ids.current().cloned());
@@ -279,7 +299,10 @@ impl Hold {
         if self.unseen.as_ref() == stream.ids.current() && stream.applied >= self.written {
             self.unseen = None;
         }
-        writes.judge_deletions(self.primary, self.checked, self.written);
+        // A successor may have other commands at the offsets that its predecessor has shown.
+        let checked =
+            if self.checked_id.as_ref() == stream.ids.current() { self.checked } else { self.written };
+        writes.judge_deletions(self.primary, checked, self.written);
     }
 }
 

@@ -2,6 +2,9 @@
 
 use super::*;
 
+const PRIMARY: &str = "master_replid:a\ncmdstat_set:calls=1";
+const REPLICA: &str = "master_replid:a\nmaster_host:a";
+
 fn info(offset: u64) -> Info {
     Info::parse(&format!("master_replid:a\nmaster_repl_offset:{offset}\ncmdstat_set:calls={offset}"))
 }
@@ -52,23 +55,29 @@ fn a_promotion_needs_a_lasting_pause_and_no_open_batch() {
     assert_eq!(after(Plan::Fence, Action::CompareWithFeed, |_, _, _| {}), [Action::FinalizeFence]);
 }
 
-/// Whether a hold succeeds whose stream shows nothing, and whose primary always gives this `answer`.
-fn is_held(answer: Option<Info>) -> bool {
+/// The number of late writes, unless the hold fails. `renew` gives the answers to a round at a time.
+fn late(
+    mut hold: Hold,
+    stream: &StreamView,
+    mut writes: Writes,
+    renew: impl Fn(Duration) -> Vec<Renewal>,
+) -> Option<u64> {
     let mut now = Duration::ZERO;
-    let mut hold = Hold::new(now, 0, vec![(String::new(), info(0))], true, false);
-    let mut writes = Writes::default();
-    loop {
-        now += POLL;
-        match hold.step(now, Some(POLL), &stream(), &mut writes) {
-            Ok(Some(HoldAction::Round)) => {
-                let renewal = Renewal { asked_at: now, info: answer.clone(), is_down: false };
-                hold.handle_renewals(vec![renewal], &stream(), &mut writes);
-            }
-            Ok(Some(HoldAction::Probe(_))) => hold.handle_probe(None),
-            Ok(Some(HoldAction::Wait)) => {}
-            end => return end.is_ok() && writes.late() == 0,
+    while let Some(action) = hold.step(now, Some(PAUSE), stream, &mut writes).ok()? {
+        match action {
+            HoldAction::Round => hold.handle_renewals(renew(now), stream, &mut writes),
+            HoldAction::Probe(_) => hold.handle_probe(None),
+            HoldAction::Wait => now += POLL,
         }
     }
+    Some(writes.late())
+}
+
+/// Whether a hold succeeds whose stream shows nothing, and whose primary always gives this `answer`.
+fn is_held(answer: Option<Info>) -> bool {
+    let hold = Hold::new(Duration::ZERO, 0, vec![(String::new(), info(0))], true, false);
+    let renew = move |asked_at| vec![Renewal { asked_at, info: answer.clone(), is_down: false }];
+    late(hold, &stream(), Writes::default(), renew) == Some(0)
 }
 
 #[test]
@@ -78,4 +87,33 @@ fn a_hold_fails_if_a_primary_is_silent_or_has_counted_a_write() {
         [Some(info(0)), None, Some(info(1)), Some(restarted)].map(is_held),
         [true, false, false, false]
     );
+}
+
+/// The late writes of a hold whose stream has one deletion and then the replication id `id`. The primary has last shown
+/// the offset `checked`. From the second round on, it and its replica give these `answers`, or are down.
+fn late_deletions(checked: u64, id: &str, answers: [Option<&str>; 2]) -> u64 {
+    let parse =
+        |text: &str, offset| Info::parse(&format!("{text}\nmaster_repl_offset:{offset}\n# Commandstats"));
+    let servers = [PRIMARY, REPLICA].map(|text| (String::new(), parse(text, checked)));
+    let hold = Hold::new(Duration::ZERO, 0, servers.into(), false, false);
+    let mut stream = StreamView { received: 1, applied: 1, ..stream() };
+    stream.ids.set(id.to_owned());
+    let mut writes = Writes::default();
+    writes.add_deletion(0, Deletion { offset: 1, what: "DEL k".to_owned() });
+    let renew = |asked_at: Duration| {
+        let infos = answers.map(|text| text.filter(|_| !asked_at.is_zero()).map(|text| parse(text, 1)));
+        infos.map(|info| Renewal { asked_at, is_down: info.is_none(), info }).into()
+    };
+    late(hold, &stream, writes, renew).unwrap()
+}
+
+#[test]
+fn a_deletion_is_late_unless_its_primary_shows_the_same_counters_afterwards() {
+    let new = Some("master_replid:b");
+    assert_eq!(late_deletions(0, "a", [Some(PRIMARY), Some(REPLICA)]), 0, "an expiry");
+    assert_eq!(late_deletions(0, "a", [None, Some(REPLICA)]), 1, "the primary has died");
+    assert_eq!(late_deletions(0, "a", [new, Some(REPLICA)]), 1, "it has restarted");
+    assert_eq!(late_deletions(0, "a", [Some("master_replid:a"), None]), 1, "its counters were reset");
+    assert_eq!(late_deletions(0, "b", [None, new]), 1, "the replica was promoted");
+    assert_eq!(late_deletions(1, "b", [None, new]), 1, "the promoted replica was behind");
 }
