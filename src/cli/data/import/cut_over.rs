@@ -118,7 +118,7 @@ impl<'a> Shell<'a> {
             Action::WaitForBatches => pause(MOMENT),
             Action::CheckCluster => verify::check_cluster(live)?,
             Action::CheckNoRecovery(refusal) => {
-                live.check_no_recovery().map_err(|error| refusal.because(error))?
+                live.check_no_recovery().map_err(|error| refusal.because(error))?;
             }
             Action::RestoreLibraries => live
                 .with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
@@ -145,7 +145,7 @@ impl<'a> Shell<'a> {
             Action::CheckReplicas => _ = self.each(Members::check_replicas)?,
             Action::CheckSlots => self.check_slots()?,
             Action::PausePrimaries(time) => {
-                _ = self.each(|set| set.primary.server.pause(time).map_err(unavailable))?
+                _ = self.each(|set| set.primary.server.pause(time).map_err(unavailable))?;
             }
             Action::PauseAll => _ = self.each(|set| set.pause_all(PAUSE))?,
             Action::Unpause => {
@@ -162,7 +162,7 @@ impl<'a> Shell<'a> {
             Action::CompareWithFeed => self.omissions = self.first_site().compare(live)?,
             Action::FinalizeFence => self.first_site().finalize_fence()?,
             Action::CheckSourceLost => {
-                anyhow::ensure!(!site_switch::is_first_site_alive(live), Refusal::SourceAlive)
+                anyhow::ensure!(!site_switch::is_first_site_alive(live), Refusal::SourceAlive);
             }
             Action::ApplyReceived => site_switch::apply_received(live)?,
         }

@@ -108,10 +108,11 @@ impl<'a> Feed<'a> {
 
     pub(super) fn view(&self) -> StreamView {
         let stream = self.stream();
-        // The offsets are read before the ids, so that those of a successor never appear under the former id.
+        // Offsets, ids and the end are read in this order, so that an id never appears with another stream's offsets.
         let applied = stream.applied.load(SeqCst);
         let received = stream.received.load(SeqCst);
         let complete_until_ms = *self.complete_until_ms.lock();
+        let ids = self.servers.ids();
         StreamView {
             received,
             applied,
@@ -119,7 +120,7 @@ impl<'a> Feed<'a> {
             complete_until_ms,
             is_connected: self.disconnected_us().is_none(),
             primary: self.servers.primary(),
-            ids: self.servers.ids(),
+            ids,
         }
     }
 

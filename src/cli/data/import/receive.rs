@@ -23,8 +23,7 @@ use crate::cli::process::pause;
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
 use crate::feed::Stop;
-use crate::replication::internal::Checkpoint;
-use crate::replication::internal::Info;
+use crate::replication::internal::{Checkpoint, Info};
 use crate::replication::{Piece, Transfer, TransferError};
 
 /// Time between two acknowledgements. The primary starts the stream only after one that follows the file by a moment.
@@ -138,7 +137,7 @@ impl<'a> Receiver<'a> {
     }
 
     fn is_promoted(&self) -> bool {
-        self.live.is_some_and(|live| live.is_promoted())
+        self.live.is_some_and(Live::is_promoted)
     }
 
     /// Reports a broken connection, and returns `error` if it is not tried again.
