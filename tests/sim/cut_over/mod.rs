@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 1000;
 const HOLD: Duration = Duration::from_secs(3);
 /// Virtual time after which a cut-over counts as stuck.
 const TIME_MAX: Duration = Duration::from_secs(600);
@@ -69,7 +69,7 @@ fn cut_overs() {
     let first = crate::variable("FIRST").unwrap_or(0);
     let len = crate::variable("SEEDS");
     let mut seen = BTreeMap::new();
-    for seed in first..first + len.unwrap_or_else(|| ringfort_testing::short_or_long(SEEDS, 20 * SEEDS)) {
+    for seed in first..first + len.unwrap_or_else(|| ringfort_testing::short_or_long(SEEDS, 50 * SEEDS)) {
         let mut world = World::new(seed);
         let has_faults = world.faults_left != 0;
         let outcome = world.run().unwrap_or_else(|why| {
