@@ -38,7 +38,7 @@ Examples:
 )]
 pub(super) struct Args {
     /// HOST:PORT or URL of the server, or several separated by commas; clients fail over to the next one
-    #[arg(long = "at", visible_alias = "target", value_name = "ADDR", required = true, value_delimiter = ',', value_parser = super::address)]
+    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_delimiter = ',', value_parser = super::address)]
     pub(super) target: Vec<String>,
     /// Number of clients, each with its own connection
     #[arg(long, default_value_t = 16)]

@@ -104,7 +104,7 @@ impl From<Bench> for Tool {
     }
 }
 
-/// The flag `--config`. Its conflict with `--at` also makes that optional.
+/// The flag `--config`. Its conflict with `--target` also makes that optional.
 fn config_flag() -> Arg {
     Arg::new("config")
         .long("config")

@@ -116,7 +116,7 @@ Examples:
   ringfort-loadgen fill --at 127.0.0.1:6379 --workload ycsb-a --records hash")]
 pub(super) struct FillArgs {
     /// Address of the server, as HOST:PORT or a Redis URL
-    #[arg(long = "at", visible_alias = "target", value_name = "ADDR", required = true, value_parser = super::address)]
+    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_parser = super::address)]
     pub(super) target: Option<String>,
     #[command(flatten)]
     pub(super) clients: Clients,
@@ -159,7 +159,7 @@ Examples:
   ringfort-loadgen run --at 127.0.0.1:7001 --cluster --pipeline 16")]
 pub(super) struct RunArgs {
     /// Address of the server, as HOST:PORT or a Redis URL
-    #[arg(long = "at", visible_alias = "target", value_name = "ADDR", required = true, value_parser = super::address)]
+    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_parser = super::address)]
     pub(super) target: Option<String>,
     #[command(flatten)]
     pub(super) load: Load,

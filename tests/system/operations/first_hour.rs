@@ -208,7 +208,7 @@ fn the_one_binary_fills_measures_and_checks() {
     assert_eq!(home.call(26379, "DBSIZE"), ":100\r\n");
     assert!(run("bench --duration 1s --rate 200").contains(&format!("-> {at}")));
     assert!(run("check --duration 1s --rate 200").contains("lost 0, stale 0, duplicated 0"));
-    assert!(ends(&mut home.ringfort("bench"), 2).contains("--at"));
+    assert!(ends(&mut home.ringfort("bench"), 2).contains("--target"));
     up.stop();
 }
 
