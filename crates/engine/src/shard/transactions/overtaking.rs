@@ -20,7 +20,7 @@ pub(in crate::shard) fn ends_hold(kind: OpKind, body: &[u8]) -> bool {
 impl Group {
     /// Notes that the last queued batch has a step that may overtake.
     pub(in crate::shard) fn note_overtaking_step(&mut self) {
-        self.transactions.steps_from_batch.get_or_insert(self.queue.last_batch());
+        self.transactions.steps_from_batch.get_or_insert_with(|| self.queue.last_batch());
     }
 
     #[inline]

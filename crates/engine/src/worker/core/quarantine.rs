@@ -284,7 +284,8 @@ impl Core {
             .collect();
         self.partitions.quarantine.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
         for (group, incarnation, can_restart) in waiting {
-            let since = *self.partitions.quarantine.unreported.entry(group).or_insert(self.time.ticks());
+            let since =
+                *self.partitions.quarantine.unreported.entry(group).or_insert_with(|| self.time.ticks());
             if can_restart && self.time.ticks() >= since + RECOVERY_WAIT_TICKS {
                 self.propose_meta_write(
                     &MetaChange::Recover { group, incarnation, accept_loss: false }.to_json(),
