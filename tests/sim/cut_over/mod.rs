@@ -174,12 +174,12 @@ impl World {
                     offsets.push((self.sets[set].stream.ids.offset_of("it", &info)?, info.clone()));
                     self.members[set][0].1 = info;
                 }
-                Action::FindReplicas { .. } | Action::CheckReplicas => {
-                    if !self.sets[set].servers[1 - primary].is_down {
-                        let info = self.info(set, 1 - primary)?;
-                        ensure!(!info.is_primary(), Refusal::FailingOver);
-                        self.members[set].splice(1.., [(1 - primary, info)]);
-                    }
+                Action::FindReplicas { .. } | Action::CheckReplicas
+                    if !self.sets[set].servers[1 - primary].is_down =>
+                {
+                    let info = self.info(set, 1 - primary)?;
+                    ensure!(!info.is_primary(), Refusal::FailingOver);
+                    self.members[set].splice(1.., [(1 - primary, info)]);
                 }
                 Action::PausePrimaries(time) => self.pause(set, primary, Some(time))?,
                 Action::Fence => self.pause(set, primary, Some(FENCE_TIMEOUT))?,

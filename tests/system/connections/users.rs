@@ -249,7 +249,7 @@ fn check_ways_to_log_in(cluster: &Cluster) {
     let says = |line: &str, code, text: &str| {
         let line = line.replace("HOST", &cluster.addresses[0].proxy.to_string());
         let args = line.split(' ').map(|word| word.replace("FILE", &cluster.config_path().to_string_lossy()));
-        let said = exits_with(&mut subcommand(args), code, text).unwrap();
+        let said = exits_with(&mut subcommand(args), code, text).expect("the tool ends as expected");
         assert!(!said.contains("sesame"), "{line}: {said}");
     };
     says("status --config FILE", 0, "n1");
