@@ -22,7 +22,7 @@ pub struct ReplaceOptions {
 /// Who may read a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Readers {
-    /// Those whom the process's umask allows.
+    /// The file gets the permissions that the process's umask allows.
     #[default]
     ByUmask,
     /// Only the owner.
