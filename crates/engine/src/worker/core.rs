@@ -210,6 +210,7 @@ struct Core {
     // The disk.
     log: Rc<RefCell<Log<DynDisk>>>,
     log_writer: LogWriter,
+    health: disk_health::DiskHealth,
     disk_space: disk_space::DiskSpace,
     compaction: compaction::Compaction,
     durability: durability::Durability,
@@ -528,6 +529,7 @@ impl Core {
                 // succeed without them.
                 result?;
                 self.log_writer.sync_finished();
+                self.health.sync_finished();
                 self.release();
                 self.finish_removals()?;
                 // Writes that were made during this sync need another one.
@@ -572,8 +574,8 @@ impl Core {
         }
         let lacks_space = self.disk_space.is_low() || self.log_writer.is_failing();
         let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
-        self.log_writer.check_sync_time(self.time.ticks(), self.durability.is_fsync());
-        let is_disk_degraded = lacks_space || self.log_writer.is_disk_slow();
+        self.health.check_sync_time(self.time.ticks(), self.durability.is_fsync());
+        let is_disk_degraded = lacks_space || self.health.is_slow();
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
@@ -710,7 +712,7 @@ impl Core {
             proxy_level: links.values().map(|link| link.level).min(),
             link_requests: links.values().map(|link| link.unanswered as u64).sum(),
             is_disk_full: self.is_disk_full(),
-            is_disk_slow: self.log_writer.is_disk_slow(),
+            is_disk_slow: self.health.is_slow(),
             ..self.stats.counters().clone()
         };
         self.shared.publish_worker(self.options.worker, status);

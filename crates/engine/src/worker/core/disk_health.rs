@@ -29,11 +29,26 @@ pub(super) struct DiskHealth {
     /// Tick until which the disk counts as slow.
     slow_until: u64,
     is_slow: bool,
+    is_append_pending: bool,
 }
 
 impl DiskHealth {
-    pub(super) fn is_syncing(&self) -> bool {
-        self.since.is_some()
+    /// Records whether an append waits on another thread. Call it when one is handed out, and when it has returned.
+    pub(super) fn set_append_pending(&mut self, is_pending: bool) {
+        self.is_append_pending = is_pending;
+    }
+
+    /// Updates [`Self::is_slow`]; called at every tick. A slow sync counts only if acknowledgements wait for the disk.
+    pub(super) fn check_sync_time(&mut self, ticks: u64, is_fsync: bool) {
+        match self.update(ticks, is_fsync || self.is_append_pending) {
+            Some(true) => ringfort_net::event!(
+                WARN,
+                longest_ms = SLOW_MS,
+                "the disk is slow, a sync takes too long: other nodes lead until it recovers"
+            ),
+            Some(false) => ringfort_net::event!(INFO, "the disk is no longer slow"),
+            None => {}
+        }
     }
 
     /// Records the start of a sync.

@@ -1,4 +1,4 @@
-//! What a worker tracks about writing its log: which Raft rounds wait for the disk, and whether the disk keeps up.
+//! What a worker tracks about writing its log: which Raft rounds wait for the disk, and whether the disk is full.
 //!
 //! A group may send votes and acknowledgements only once the records behind them are as durable as the cluster's mode requires.
 //! All groups share one write, so the [`LogWriter`] remembers which write carries each round. It also decides when a full disk
@@ -8,7 +8,6 @@
 //! - The rounds of one group are released in the order in which they were staged.
 
 use super::HOUSEKEEPING_TICKS;
-use super::disk_health::{self, DiskHealth};
 use crate::log::{DynDisk, Log, SyncJob};
 use crate::shard::raft::TICK_MS;
 use ringfort_wire::GroupId;
@@ -22,7 +21,7 @@ pub(super) const WRITE_RETRY_TICKS: u64 = 500 / TICK_MS;
 pub(super) struct LogWriter {
     /// Rounds that wait for the disk, oldest first.
     pending: VecDeque<PendingRound>,
-    health: DiskHealth,
+    is_syncing: bool,
     /// Whether the last write failed because the disk is full.
     is_failing: bool,
     /// Tick from which a failed write is retried.
@@ -110,47 +109,24 @@ impl LogWriter {
     }
 
     /// Starts a sync. Returns `None` if one is in flight or nothing needs syncing.
-    pub(super) fn start_sync(&mut self, log: &mut Log<DynDisk>, ticks: u64) -> Option<SyncJob<DynDisk>> {
-        if self.health.is_syncing() {
+    pub(super) fn start_sync(&mut self, log: &mut Log<DynDisk>) -> Option<SyncJob<DynDisk>> {
+        if self.is_syncing {
             return None;
         }
         let job = log.sync_job()?;
-        self.health.sync_started(ticks);
+        self.is_syncing = true;
         Some(job)
     }
 
     /// Records that the sync in flight has succeeded.
     pub(super) fn sync_finished(&mut self) {
-        self.health.sync_finished();
+        self.is_syncing = false;
     }
 
     /// Whether the last write failed because the disk is full.
     #[inline]
     pub(super) fn is_failing(&self) -> bool {
         self.is_failing
-    }
-
-    /// Whether syncs take so long that other nodes should lead.
-    pub(super) fn is_disk_slow(&self) -> bool {
-        self.health.is_slow()
-    }
-
-    /// Records a stall of the worker, which lengthens the sync in flight although its ticks are dropped.
-    pub(super) fn count_stall(&mut self, dropped_ticks: u64) {
-        self.health.count_stall(dropped_ticks);
-    }
-
-    /// Updates [`Self::is_disk_slow`]; called at every tick. A slow sync counts only if acknowledgements wait for it (`is_fsync`).
-    pub(super) fn check_sync_time(&mut self, ticks: u64, is_fsync: bool) {
-        match self.health.update(ticks, is_fsync) {
-            Some(true) => ringfort_net::event!(
-                WARN,
-                longest_ms = disk_health::SLOW_MS,
-                "the disk is slow, a sync takes too long: other nodes lead until it recovers"
-            ),
-            Some(false) => ringfort_net::event!(INFO, "the disk is no longer slow"),
-            None => {}
-        }
     }
 
     /// Whether freeing old segments is paused because of an unreadable entry.

@@ -245,7 +245,8 @@ impl Core {
 
     /// Queues a sync for the log thread, unless one is in flight or nothing needs syncing.
     pub(super) fn sync(&mut self) {
-        if let Some(job) = self.log_writer.start_sync(&mut self.log.borrow_mut(), self.time.ticks()) {
+        if let Some(job) = self.log_writer.start_sync(&mut self.log.borrow_mut()) {
+            self.health.sync_started(self.time.ticks());
             self.jobs.push(Job::Sync(job));
         }
     }

@@ -65,6 +65,7 @@ impl Core {
             groups: Groups::default(),
             log,
             log_writer: Default::default(),
+            health: Default::default(),
             disk_space: super::disk_space::DiskSpace::new(options.disk_free_min),
             compaction: Default::default(),
             durability: Durability::new(map),

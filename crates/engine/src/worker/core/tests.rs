@@ -399,7 +399,7 @@ fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
     for pause in 1..=3 {
         cluster.nodes[0].pass_time(at(cluster.now_us + pause * 5_000_000));
     }
-    assert!(!cluster.nodes[0].inner.log_writer.is_disk_slow());
+    assert!(!cluster.nodes[0].inner.health.is_slow());
 }
 
 #[test]

@@ -177,7 +177,7 @@ impl Time {
 impl Core {
     pub(super) fn pass_time(&mut self, now: Now) -> bool {
         let Some((ticks, dropped)) = self.time.take_due_ticks(now) else { return false };
-        self.log_writer.count_stall(dropped);
+        self.health.count_stall(dropped);
         if let Err(error) = self.tick(ticks, now) {
             self.time.fail(error);
         }
@@ -199,7 +199,7 @@ impl Core {
             || self.log_writer.is_failing()
             || self.disk_space.is_low()
             || self.compaction.is_running()
-            || self.log_writer.is_disk_slow()
+            || self.health.is_slow()
             || self.lifecycle.is_starting()
             || self.has_background_work()
             || !self.partitions.quarantine.is_empty()
