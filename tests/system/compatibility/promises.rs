@@ -40,7 +40,15 @@ fn command_lines_stay() {
     command_line::add(&ringfort_loadgen::cli::Cli::command(), &mut list);
     command_line::add_variables(
         "ringfort",
-        &["crates/client/src/login.rs", "src", "crates/session/src", "crates/net/src", "proxy/src"],
+        &[
+            "crates/client/src/login.rs",
+            "src",
+            "crates/engine/src",
+            "crates/cluster/src",
+            "crates/session/src",
+            "crates/net/src",
+            "proxy/src",
+        ],
         &mut list,
     );
     command_line::add_variables("ringfort-loadgen", &["loadgen/src", "crates/client/src"], &mut list);

@@ -11,7 +11,7 @@ const UPDATE: &str = "UPDATE_PROMISES";
 /// The first lines of each file.
 const HEAD: &str = "\
 # Programs rely on each of these lines in every later version: see \"What programs rely on\" in docs/internals/testing.md.
-# New ones are written by `UPDATE_PROMISES=1 cargo test -p ringfort --test system promises`.
+# New ones are written by `UPDATE_PROMISES=1 cargo test --workspace --test system promises`.
 ";
 
 /// The promises of one kind that the code offers now.
@@ -97,7 +97,7 @@ fn judge(file: &str, promised: &BTreeSet<String>, offered: &BTreeSet<String>) ->
         offered.difference(promised).collect(),
         "new, and not written down yet",
         "Programs will rely on this. If it is as it shall stay, write it down and commit the file:\n  \
-         UPDATE_PROMISES=1 cargo test -p ringfort --test system promises",
+         UPDATE_PROMISES=1 cargo test --workspace --test system promises",
     );
     text
 }
