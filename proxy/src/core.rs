@@ -54,6 +54,9 @@ const IDLE_CHECK_US: u64 = 1_000_000;
 /// Arguments after which further clients wait for the next turn: about 20 ms of splitting. Inside a node the proxy shares
 /// its thread with Raft, whose heartbeats must not wait for many huge commands at once.
 const TURN_ARGS_MAX: usize = 100_000;
+/// Bytes of writes after which the clients with [`LARGE_INPUT_BYTES`] wait for the next turn, while the others go on.
+const TURN_WRITTEN_BYTES_MAX: usize = 2 << 20;
+const LARGE_INPUT_BYTES: usize = 128 << 10;
 /// The placeholder for a large reply that was discarded because no client needs it.
 const UNWANTED: &[u8] = b"-ERR the client is gone\r\n";
 
@@ -88,6 +91,12 @@ impl Client {
     #[inline(always)]
     fn wants_next(&self) -> bool {
         !self.is_blocked && !self.is_held && !self.has_run && self.session.wants_next()
+    }
+
+    /// Whether the client's large values have to wait, because this turn has copied enough of them.
+    #[inline]
+    fn must_skip_turn(&self, upstream: &Upstream) -> bool {
+        TURN_WRITTEN_BYTES_MAX <= upstream.written_bytes && LARGE_INPUT_BYTES <= self.session.input_bytes()
     }
 
     #[inline]
@@ -133,6 +142,8 @@ pub struct Proxy {
     departed: Vec<u64>,
     /// Number of arguments that this turn has decoded.
     turn_args: usize,
+    /// The clients of `to_decode` that [skip this turn](Client::must_skip_turn).
+    skipping: Vec<u64>,
     next_idle_check_us: u64,
     next_sweep_us: u64,
     /// Maximum number of unanswered commands of a client.
@@ -167,6 +178,7 @@ impl Proxy {
             paused: Vec::new(),
             departed: Vec::new(),
             turn_args: 0,
+            skipping: Vec::new(),
             next_idle_check_us: 0,
             next_sweep_us: 0,
             pipeline_max: PIPELINE_MAX,
@@ -659,6 +671,9 @@ impl Proxy {
                 break;
             }
         }
+        if core::mem::take(&mut self.upstream.written_bytes) >= TURN_WRITTEN_BYTES_MAX {
+            self.to_decode.append(&mut self.skipping);
+        }
         if is_quiescing {
             self.report_quiet();
         }
@@ -754,6 +769,9 @@ impl Proxy {
     /// Decodes and submits a client's commands until its input runs out or it has to wait.
     fn decode(&mut self, id: u64) {
         let Some(client) = self.clients.get_mut(id) else { return };
+        if client.must_skip_turn(&self.upstream) {
+            return self.skipping.push(id);
+        }
         client.is_to_decode = false;
         client.forget_answered_writes();
         self.upstream.import_mark = client.session.import_mark();

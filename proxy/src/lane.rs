@@ -37,6 +37,7 @@ mod backpressure;
 mod bundled;
 mod detached;
 mod last_writes;
+mod overtaking;
 mod split;
 mod urgent;
 mod withdrawn;
@@ -45,6 +46,7 @@ pub(crate) use last_writes::LastWrites;
 
 use crate::limits::Limits;
 use backpressure::Backpressure;
+use overtaking::NUMBER_STEP;
 use ringfort_session::slab::Slab;
 use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
@@ -89,7 +91,7 @@ impl<O> Call<O> {
     }
 }
 
-/// A write's position in its lane, counted from 1. Unlike its seq, it stays the same when the session is replaced.
+/// A write's position in its lane, above 0. Unlike its seq, it stays the same when the session is replaced.
 pub(crate) type WriteNumber = u64;
 /// A read's position in its lane, counted from 1.
 pub(crate) type ReadNumber = u64;
@@ -186,6 +188,8 @@ pub(crate) struct Lane<O> {
     /// Whether a write goes next when both writes and reads are queued.
     is_write_next: bool,
     next_number: WriteNumber,
+    /// The number of the last write that has [overtaken](overtaking) others.
+    last_overtaking: WriteNumber,
     next_seq: u64,
     /// Writes that have a seq, in order, starting with the oldest unanswered one.
     sent: VecDeque<Write<O>>,
@@ -236,7 +240,8 @@ impl<O> Default for Lane<O> {
             session_used_us: 0,
             is_opening: false,
             is_write_next: true,
-            next_number: 1,
+            next_number: NUMBER_STEP,
+            last_overtaking: 0,
             next_seq: 1,
             sent: VecDeque::new(),
             detached: detached::Detached::default(),
@@ -273,7 +278,7 @@ impl<O> Lane<O> {
     /// Queues a write. Returns its number, which later reads of the same client pass in their [`ReadOrder`].
     pub(crate) fn push_write(&mut self, call: Call<O>) -> WriteNumber {
         let number = self.next_number;
-        self.next_number += 1;
+        self.next_number += NUMBER_STEP;
         self.queued_bytes += call.body.len();
         self.waiting.push_back((number, call));
         number

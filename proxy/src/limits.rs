@@ -9,6 +9,8 @@ use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, SESSION_WINDOW};
 
 /// One lane may hold a quarter of a link's credit, so that a stalled partition leaves the rest to the others.
 const LANE_SHARE: usize = 4;
+/// Most bytes of a request that counts against a lane's share only by its number.
+const SMALL_REQUEST_BYTES: usize = 1 << 10;
 
 /// Requests of a link's credit that only urgent requests may use.
 pub(crate) const URGENT_REQUESTS: usize = 256;
@@ -54,9 +56,15 @@ impl Limits {
             Holder::Link => 1,
             Holder::Lane => LANE_SHARE,
         };
+        let bytes_max = match holder {
+            // Large values leave some credit to small requests, which then need not wait for their replication.
+            Holder::Link if SMALL_REQUEST_BYTES < bytes => self.credit_bytes - self.credit_bytes / 16,
+            Holder::Lane if SMALL_REQUEST_BYTES < bytes => self.credit_bytes / LANE_SHARE,
+            _ => self.credit_bytes,
+        };
         // With nothing in flight any size is allowed, or a request larger than the credit could never be sent.
         in_flight.requests < (self.credit_requests / share).max(1)
-            && (in_flight.bytes + bytes <= self.credit_bytes / share || in_flight.requests == 0)
+            && (in_flight.bytes + bytes <= bytes_max || in_flight.requests == 0)
     }
 
     /// Whether a link has credit for an urgent request of `bytes` bytes. Of the credit in use, `urgent` is held by urgent
@@ -107,6 +115,15 @@ impl Used {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_values_leave_credit_to_small_requests() {
+        let (limits, mut used) = (Limits::default(), Used::default());
+        while limits.has_credit(used, 1 << 20, Holder::Link) {
+            used.add(1 << 20);
+        }
+        assert!(limits.has_credit(used, 100, Holder::Link) && limits.has_credit(used, 100, Holder::Lane));
+    }
 
     #[test]
     fn urgent_requests_have_credit_that_others_cannot_use() {

@@ -228,6 +228,8 @@ pub(crate) struct Upstream {
     pub(crate) started_with: Option<String>,
     /// The mark of the import whose commands are being submitted; 0 for any other client.
     pub(crate) import_mark: u8,
+    /// Bytes of the writes that clients have submitted in this turn.
+    pub(crate) written_bytes: usize,
     /// When the request that was answered last had been sent, in µs, and whether it was a read. For the slow log.
     pub(crate) last_answered: (u64, bool),
     nodes: Vec<Node>,
@@ -274,6 +276,7 @@ impl Upstream {
             is_multikey_atomic: false,
             started_with: None,
             import_mark: 0,
+            written_bytes: 0,
             last_answered: (0, false),
             nodes: Vec::new(),
             partitions: Vec::new(),

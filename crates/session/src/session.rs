@@ -293,6 +293,12 @@ impl Session {
         self.count_held();
     }
 
+    /// The size of the input buffer's content, which may begin with commands that are decoded already.
+    #[doc(hidden)]
+    pub fn input_bytes(&self) -> usize {
+        self.input.len()
+    }
+
     /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
     #[inline]
     pub fn wants_next(&self) -> bool {

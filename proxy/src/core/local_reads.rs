@@ -140,7 +140,8 @@ impl Proxy {
     /// Submits a client's commands up to its first local read, and starts a run there. Returns `false` if there is no
     /// such read, and the rest of the input takes the general path.
     fn start_run(&mut self, id: u64, replicas: &mut dyn LocalReplicas) -> bool {
-        let Some(client) = self.clients.get_mut(id).filter(|client| client.wants_next()) else {
+        let may_start = |client: &&mut Client| client.wants_next() && !client.must_skip_turn(&self.upstream);
+        let Some(client) = self.clients.get_mut(id).filter(may_start) else {
             return false;
         };
         client.forget_answered_writes();

@@ -11,7 +11,7 @@
 //! working on and those whose large replies are in transit. Instead the lane *rewinds*: it moves its cursor back to the
 //! first write that was rejected.
 
-use super::{Call, Lane, Write, WriteNumber, WriteState};
+use super::{Call, Lane, NUMBER_STEP, Write, WriteNumber, WriteState};
 use ringfort_wire::request::SESSION_WINDOW;
 
 /// A lane's flow-control state for a slow leader.
@@ -55,6 +55,13 @@ impl<O> Lane<O> {
     #[inline]
     pub(super) fn is_window_open(&self) -> bool {
         (self.cursor as u64) < self.backpressure.window && self.backpressure.awaited_seq <= self.acked()
+    }
+
+    /// Whether writes wait because large replies have narrowed the window.
+    #[inline]
+    pub(crate) fn is_held_up(&self) -> bool {
+        let window = self.backpressure.window;
+        window < SESSION_WINDOW && window < (self.sent.len() + self.waiting.len()) as u64
     }
 
     /// Handles the rejection of write `seq` because the partition stores too many bytes of unacknowledged replies.
@@ -109,7 +116,7 @@ impl<O> Lane<O> {
         self.backpressure.owes_acknowledgement = false;
         if self.waiting.is_empty() {
             self.sent.push_back(Write { number: self.next_number, state: WriteState::Skipped });
-            self.next_number += 1;
+            self.next_number += NUMBER_STEP;
             self.next_seq += 1;
         }
     }

@@ -6,8 +6,9 @@ fn call(origin: u64) -> Call<u64> {
     Call { origin, deadline_us: 100, body: vec![0; 10] }
 }
 
-fn after(after: WriteNumber) -> ReadOrder {
-    ReadOrder { after, connection: 1 }
+/// The order of a read that must see the lane's first `writes`.
+fn after(writes: u64) -> ReadOrder {
+    ReadOrder { after: writes * NUMBER_STEP, connection: 1 }
 }
 
 /// Sends all that may be sent, and returns each request's kind, seq and acked seq.
@@ -152,6 +153,52 @@ fn a_full_session_waits_for_its_replies_and_then_widens_its_window() {
     assert_eq!(send(&mut lane), [3, 4, 5, 6].map(|seq| (RequestKind::Write, seq, 2)));
     (3..=6).for_each(|seq| assert!(lane.settle(SESSION, seq).is_some()));
     assert_eq!(send(&mut lane).len(), 8);
+}
+
+/// A lane whose writes from the second on were rejected because of the first one's large reply, except those `in_doubt`.
+fn held_up_lane(writes: u64, in_doubt: &[u64]) -> Lane<u64> {
+    let mut lane = open_lane(writes);
+    lane.push_read(call(99), after(2));
+    send(&mut lane);
+    (2..=writes).filter(|seq| !in_doubt.contains(seq)).for_each(|seq| lane.disown(SESSION, seq));
+    lane.session_full(2);
+    assert!(lane.is_held_up());
+    lane
+}
+
+fn order_of_execution(lane: &mut Lane<u64>) -> Vec<u64> {
+    let answer = |seq| {
+        send(lane);
+        lane.settle(SESSION, seq).map(|call| call.origin)
+    };
+    (1..).map_while(answer).collect()
+}
+
+#[test]
+fn a_lone_write_overtakes_only_rejected_writes_that_may_yield() {
+    for (in_doubt, firm, order) in
+        [(0, 0, [1, 10, 11, 2, 3, 4]), (3, 0, [1, 2, 3, 10, 11, 4]), (0, 2, [1, 2, 10, 11, 3, 4])]
+    {
+        let mut lane = held_up_lane(4, &[in_doubt]);
+        (10..=11).for_each(|origin| _ = lane.push_write_ahead(call(origin), |other| *other != firm));
+        assert_eq!(order_of_execution(&mut lane), order);
+    }
+}
+
+#[test]
+fn overtaken_writes_keep_their_share_of_turns() {
+    let mut lane = held_up_lane(3, &[]);
+    (100..150).for_each(|origin| _ = lane.push_write_ahead(call(origin), |_| true));
+    let order = order_of_execution(&mut lane);
+    assert_eq!([order[0], order[16], order[32]], [1, 2, 3]);
+}
+
+#[test]
+fn a_read_names_the_new_seq_of_its_overtaken_write() {
+    let mut lane = held_up_lane(2, &[]);
+    lane.push_write_ahead(call(10), |_| true);
+    lane.settle(SESSION, 1);
+    assert_eq!(send(&mut lane).last(), Some(&(RequestKind::Read, 3, 0)));
 }
 
 #[test]
