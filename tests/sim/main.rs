@@ -34,6 +34,7 @@ mod unsharded;
 mod world;
 
 use options::Options;
+use ringfort_engine::shard::limits::Limits;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -467,6 +468,27 @@ fn growth() {
     assert_eq!(report.splits.decided, growth.len() as u64);
 }
 
+/// Large values cross slow links, and bulk is lost. No term changes, no client gets an error, and every follower catches up.
+#[test]
+fn large_values() {
+    let first = variable("FIRST").unwrap_or(0);
+    for seed in first..first + variable("SEEDS").unwrap_or(3) {
+        let calm = Options::of(seed).without_faults();
+        let options = Options {
+            has_large_values: true,
+            link_bytes_per_ms: 600 + seed % 8 * 100,
+            latency_us: [(100, 1_000), (15_000, 20_000)][seed as usize % 2],
+            limits: Limits { message_bytes: 512, cache_bytes: 8 << 10, ..calm.limits },
+            compact_bytes: 64 << 20,
+            replicas: 3,
+            workers: 1,
+            faults_us: 13 * options::SECOND,
+            ..calm
+        };
+        World::new(options, false).run().unwrap_or_else(|why| panic!("FIRST={seed} SEEDS=1 failed: {why}"));
+    }
+}
+
 /// With every queue at capacity 1, the cluster still makes progress: no two links deadlock.
 #[test]
 fn every_queue_at_capacity_one() {
@@ -499,7 +521,7 @@ fn an_endless_script_causes_no_election() {
         deadline_us: 20 * SECOND,
         stall_one_in: 0,
         lulls_us: None,
-        limits: ringfort_engine::shard::limits::Limits { turn_steps: 1, ..Default::default() },
+        limits: Limits { turn_steps: 1, ..Default::default() },
         ..Options::of(9)
     };
     let mut world = World::new(options, false);

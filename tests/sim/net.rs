@@ -15,6 +15,8 @@ pub(crate) type Host = usize;
 pub(crate) enum Use {
     /// Raft messages between two nodes, for all their workers.
     Peers,
+    /// Large entries and catch-up between two nodes.
+    Bulk,
     /// Requests of a proxy (end `a`) to a worker of a node (end `b`).
     Requests {
         /// The node's worker.
@@ -45,6 +47,8 @@ pub(crate) struct Stream {
     pub(crate) packets: VecDeque<Packet>,
     /// Whether a delivery event is scheduled for `packets`.
     pub(crate) is_scheduled: bool,
+    /// Between nodes, the time at which the last packet has left its sender.
+    pub(crate) busy_until: u64,
 }
 
 /// A connection between two hosts. The same value is reused each time they reconnect.

@@ -183,6 +183,10 @@ pub(crate) struct Options {
     pub(crate) deadline_us: u64,
     /// Minimum and maximum network latency, µs.
     pub(crate) latency_us: (u64, u64),
+    /// The rate of each connection between two nodes.
+    pub(crate) link_bytes_per_ms: u64,
+    /// Whether a client writes values that take long on those connections.
+    pub(crate) has_large_values: bool,
     /// Longest sync, µs.
     pub(crate) sync_us: u64,
     /// Virtual time during which faults are injected, µs.
@@ -384,6 +388,8 @@ impl Options {
             proxy_limits,
             is_faultless: false,
             growth: &[],
+            link_bytes_per_ms: 4_000 << (seed % 7),
+            has_large_values: false,
             is_liveness,
             // Only these seeds with a memory limit have equal shares, until the level rises.
             is_upgrading: UPGRADE_SEEDS <= seed || has_memory_limit && seed.is_multiple_of(5),

@@ -5,6 +5,7 @@ pub use crate::log::read_only::{ReadOnlyDisk, ReadOnlyFile};
 pub use crate::platform::preallocate;
 pub use crate::shard::invariants::succession::separate_successor;
 pub use crate::shard::transactions::announced::ProxyScript;
+pub use crate::worker::core::bulk::largest_window;
 pub use crate::worker::core::disk_space::RESERVE_END_DIVISOR;
 pub use crate::worker::core::replay::ReplayFailed;
 pub use crate::worker::leaders::Leaders;

@@ -29,6 +29,14 @@ pub(crate) fn time_since_boot() -> Timespec {
     Timespec { tv_sec: time.tv_sec(), tv_nsec: time.tv_nsec() }
 }
 
+/// Has a socket accept only about `bytes` that it cannot send at once. Elsewhere, or if this fails, it accepts more.
+pub(crate) fn limit_unsent(socket: &tokio::net::TcpStream, bytes: u32) {
+    #[cfg(target_os = "linux")]
+    if !ringfort_resp::internal::is_portable() {
+        let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
+    }
+}
+
 /// Allocates disk space for a range of a file, without changing the file's size.
 ///
 /// # Errors

@@ -119,6 +119,8 @@ pub(super) enum Event {
     Queues,
     /// The contenders for a lock take a step.
     Locks,
+    /// The writer of large values acts.
+    LargeValues,
     /// The clients with `acknowledge leader` take a step.
     AcceptedWrites,
     /// An import, or a client of its database, takes a step.

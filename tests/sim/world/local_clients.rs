@@ -43,6 +43,11 @@ impl World {
             return self.open_node_client(node);
         }
         let proxy = self.rng.index(self.proxies.len());
+        self.open_proxy_client(proxy)
+    }
+
+    /// Connects to a proxy. Returns `None` if it is paused.
+    pub(super) fn open_proxy_client(&mut self, proxy: usize) -> Option<LocalClient> {
         let state = self.proxies.get_mut(proxy).filter(|state| state.paused_until <= self.now)?;
         let id = state.core.client_open(Clients::new(1).accept(u64::MAX)?, &Address::default());
         let local = LocalClient::Proxy { proxy, life: state.life, id };

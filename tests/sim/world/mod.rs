@@ -2,6 +2,7 @@
 
 mod accepted;
 mod backups;
+mod bulk;
 mod caches;
 mod channels;
 mod clients;
@@ -98,6 +99,7 @@ pub(crate) struct World {
     clients: Vec<Client>,
     queues: queues::Queues,
     locks: locks::Locks,
+    writer: bulk::Writer,
     accepted: accepted::AcceptedWrites,
     imports: imports::Imports,
     backups: backups::Backups,
@@ -201,6 +203,7 @@ impl World {
             clients: Vec::new(),
             queues: Default::default(),
             locks: Default::default(),
+            writer: Default::default(),
             accepted: Default::default(),
             imports: Default::default(),
             backups: Default::default(),
@@ -253,6 +256,12 @@ impl World {
             for m in 0..n {
                 self.add_conn([m, n], Use::Peers);
             }
+        }
+        for first in 0..self.conns.len() {
+            self.add_conn(self.conns[first].ends, Use::Bulk);
+        }
+        if self.options.has_large_values {
+            self.after(bulk::FIRST_US, Event::LargeValues);
         }
         for p in 0..self.options.proxies {
             let seed = self.rng.next_u64();
@@ -461,6 +470,7 @@ impl World {
             | Event::Timeout { .. }
             | Event::Queues
             | Event::Locks
+            | Event::LargeValues
             | Event::AcceptedWrites
             | Event::Import
             | Event::Backups
@@ -555,6 +565,7 @@ impl World {
             Event::Deliver { conn, end, life } if self.conns[conn].life == life => self.deliver(conn, end),
             Event::Lost { conn, end, life } => self.lose(conn, end, life),
             Event::Connect { conn, life } if self.conns[conn].life == life => self.connect(conn),
+            Event::LargeValues => self.write_large_values(),
             Event::Late { number } => self.deliver_late(number),
             Event::Resume { host } => {
                 self.resume(host);

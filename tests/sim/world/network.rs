@@ -75,8 +75,13 @@ impl World {
         if !self.conns[conn].is_up {
             return;
         }
-        let at = self.now + self.latency();
+        let (latency, what) = (self.latency(), self.conns[conn].what);
         let stream = &mut self.conns[conn].streams[end];
+        stream.busy_until = stream.busy_until.max(self.now);
+        if matches!(what, Use::Peers | Use::Bulk) {
+            stream.busy_until += bytes.len() as u64 * 1000 / self.options.link_bytes_per_ms;
+        }
+        let at = stream.busy_until + latency;
         let at = stream.packets.back().map_or(at, |p| p.at.max(at));
         stream.packets.push_back(Packet { at, worker, bytes });
         let is_new = !std::mem::replace(&mut stream.is_scheduled, true);
@@ -127,7 +132,7 @@ impl World {
             self.follow_requests(conn, &packet.bytes);
         }
         match (self.conns[conn].what, end) {
-            (Use::Peers, _) => {
+            (Use::Peers | Use::Bulk, _) => {
                 let worker = usize::from(packet.worker);
                 let now = self.nodes[to].clocks.now(self.now);
                 let Some(core) = &mut self.nodes[to].workers[worker].core else { return Ok(()) };
@@ -238,10 +243,7 @@ impl World {
         c.is_up = false;
         c.life += 1;
         let life = c.life;
-        for stream in &mut c.streams {
-            stream.packets.clear();
-            stream.is_scheduled = false;
-        }
+        c.streams = Default::default();
         let [a, b] = self.conns[conn].ends.map(|host| self.host_name(host));
         self.line(|| format!("connection {conn} ({a}-{b}) breaks"));
         for end in 0..2 {
@@ -263,7 +265,7 @@ impl World {
             }
             let to_life = self.nodes[to].life;
             let packets = std::mem::take(&mut c.streams[end].packets);
-            if what != Use::Peers {
+            if !matches!(what, Use::Peers | Use::Bulk) {
                 // The node sees the close only after reading everything, but the other end may reconnect before that.
                 c.knows[end] = false;
             }
@@ -305,7 +307,7 @@ impl World {
     /// Notifies a node that the link or client connection with id `number` has closed.
     fn close(&mut self, conn: usize, node: usize, number: u64) {
         match self.conns[conn].what {
-            Use::Peers => {}
+            Use::Peers | Use::Bulk => {}
             Use::Requests { worker } | Use::Hub { worker, .. } => {
                 if let Some(core) = &mut self.nodes[node].workers[usize::from(worker)].core {
                     core.link_close(number);
@@ -327,11 +329,14 @@ impl World {
         let other = self.conns[conn].ends[1 - end];
         self.trace.record(self.now, 8, conn as u64, end as u64);
         match (self.conns[conn].what, end) {
-            (Use::Peers, _) => {
-                let id = self.nodes[other].id.clone();
+            (what @ (Use::Peers | Use::Bulk), _) => {
+                let (id, workers) = (self.nodes[other].id.clone(), self.nodes[other].workers_len());
                 for worker in 0..self.nodes[to].workers.len() {
                     if let Some(core) = &mut self.nodes[to].workers[worker].core {
-                        core.peer_worker_down(&id, 0);
+                        match what {
+                            Use::Bulk => (0..workers).for_each(|theirs| core.bulk_link_down(&id, theirs)),
+                            _ => core.peer_worker_down(&id, 0),
+                        }
                         self.want_turn(to, worker);
                     }
                 }
@@ -419,6 +424,7 @@ impl World {
                 }
                 self.want_proxy_turn(proxy, 50);
             }
+            Use::Bulk => {}
             Use::Hub { hub, worker } => self.connect_hub(conn, hub, worker),
             Use::Client { worker } => {
                 let core = self.nodes[b].workers[usize::from(worker)].core.as_mut();

@@ -244,7 +244,7 @@ impl World {
         state.workers[worker].has_flush = false;
         let Some(core) = &mut state.workers[worker].core else { return Ok(()) };
         let mut raft = Vec::new();
-        core.send_raft_output(|to, worker, bytes| raft.push((to.0.clone(), worker, bytes.to_vec())));
+        core.send_ordinary_output(|to, worker, bytes| raft.push((to.0.clone(), worker, bytes.to_vec())));
         let snapshots = core.take_snapshot_sends();
         let jobs = core.take_jobs();
         for read in core.take_backup_reads() {
@@ -325,7 +325,7 @@ impl World {
                     && c.knows[1]
                     && c.number == number
                     && match c.what {
-                        Use::Peers => false,
+                        Use::Peers | Use::Bulk => false,
                         Use::Requests { worker: w } | Use::Hub { worker: w, .. } => {
                             !is_client && usize::from(w) == worker
                         }
@@ -341,6 +341,7 @@ impl World {
                 self.break_conn(conn);
             }
         }
+        self.flush_bulk(node, worker)?;
         self.flush_hub(node, worker);
         for snapshot in snapshots {
             self.send_snapshot(node, worker, snapshot);

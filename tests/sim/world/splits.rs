@@ -254,8 +254,9 @@ impl World {
     pub(super) fn check_unnoticed(&self, error: Option<&str>, invoke: u64) -> Result<(), String> {
         let failures = ["TRYAGAIN", "CLUSTERDOWN", "CLOSED", "ERR outcome unknown"];
         let has_failed = error.is_some_and(|error| failures.iter().any(|failure| error.starts_with(failure)));
-        // A long script of the distributed transactions delays others by itself.
-        let has_waited = self.now - invoke > WAIT_US_MAX && !crate::distributed::is_in(self.options.seed);
+        // A long script of the distributed transactions delays others by itself, and so does a large value of their partition.
+        let may_wait = crate::distributed::is_in(self.options.seed) || self.options.has_large_values;
+        let has_waited = self.now - invoke > WAIT_US_MAX && !may_wait;
         if self.options.is_faultless
             && invoke >= FIRST_US
             && !self.growth.is_restarting(invoke)

@@ -24,9 +24,6 @@ use std::collections::BTreeMap;
 /// Ticks after the last marked write for which a leader keeps its lease renewed. A write that finds no lease waits for
 /// the majority, and with many partitions each sees few writes.
 const IDLE_TICKS: u64 = 60_000 / TICK_MS;
-/// With marked writes, this many times the usual number of entries may be in flight. Clients that no longer wait for a
-/// commit send many small entries within one round trip, and a write is accepted only once it is in an entry.
-const INFLIGHT_FACTOR: usize = 64;
 
 /// What a leader keeps while it gets marked writes.
 #[derive(Debug)]
@@ -107,18 +104,10 @@ impl Group {
         (acceptance.marked_batch, acceptance.idle_ticks) = (self.queue.last_batch(), 0);
     }
 
-    /// Whether queued marked writes may be proposed although the usual number of entries is in flight. All entries
-    /// together stay within the bytes of that number, on which the memory budget relies.
-    pub(super) fn has_room_for_acceptable_writes(&self) -> bool {
+    /// Whether a marked write waits to be proposed.
+    pub(super) fn has_queued_acceptable_write(&self) -> bool {
         let (Some(acceptance), Some(next)) = (&self.acceptance, self.queue.front()) else { return false };
-        let growth_max = (self.limits.inflight_entries as u64).saturating_sub(1) * self.usual_entry_growth();
         next.number <= acceptance.marked_batch
-            && self.inflight.len() < INFLIGHT_FACTOR * self.limits.inflight_entries
-            && self.growth_in_flight() < growth_max
-    }
-
-    fn growth_in_flight(&self) -> u64 {
-        self.inflight.iter().map(|entry| entry.change.estimated_growth()).fold(0, u64::saturating_add)
     }
 
     /// Accepts the marked writes that are sure to succeed in the entry which was proposed last. `data` is that entry.

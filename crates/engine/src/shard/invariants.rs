@@ -33,6 +33,7 @@
 //! | [`kept_acceptance`] | our own: what `acknowledge leader` promises |
 //! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
 //! | `complete_import`, `one_side_writes`, `whole_batches`, `source_resumes` | our own: `docs/internals/following.md` |
+//! | `steady_terms`, `within_window` | our own: `docs/internals/bulk.md` |
 //! | `known_history` | our own: `docs/internals/histories.md` |
 //! | [`growing_map`], [`minted_once`], `separate_successor` | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
@@ -45,6 +46,7 @@
 
 mod acceptance;
 mod backups;
+mod bulk;
 mod distributed;
 mod durability;
 mod following;
@@ -73,6 +75,7 @@ pub use reads::current_read;
 /// Invariants for the simulator that are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use super::bulk::{steady_terms, within_window};
     pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
     pub use super::following::{
         complete_import, known_history, one_side_writes, source_resumes, whole_batches,

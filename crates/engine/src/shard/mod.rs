@@ -4,7 +4,7 @@
 //! The worker ([`crate::worker`]) drives each group through these steps in every turn:
 //!
 //! 1. [`Group::write`] queues writes, [`Group::read`] executes reads that the lease covers;
-//! 2. [`Group::propose`] makes **one** log entry of all queued writes (at most [`INFLIGHT_MAX`] are in flight);
+//! 2. [`Group::propose`] makes **one** log entry of all queued writes (see [`INFLIGHT_MAX`]);
 //! 3. [`Group::take_ready`] returns what must be logged; [`Group::apply_taken`] applies committed entries and replies;
 //! 4. [`Group::persisted`] releases votes and acknowledgements once the log is as durable as the mode requires;
 //! 5. [`Group::finish_read`] checks the lease again **after** a read was executed, and only then answers it.
@@ -81,7 +81,7 @@ pub use transactions::stats::StuckSlots;
 use write_queue::WriteQueue;
 use writes::Inflight;
 
-/// Most entries that a leader has proposed and not yet seen committed.
+/// Most entries of full size that a leader has proposed and not yet seen committed.
 pub const INFLIGHT_MAX: usize = 4;
 /// Size at which queued writes are split into several entries. A single write may be larger.
 pub const ENTRY_BYTES: usize = 1 << 20;
@@ -453,6 +453,11 @@ impl Group {
         &self.raft
     }
 
+    #[inline]
+    pub(crate) fn raft_mut(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+
     /// The leader's node, when known.
     pub fn leader(&self) -> Option<&NodeId> {
         self.raft.leader().and_then(|r| self.node_of(r))
@@ -464,7 +469,7 @@ impl Group {
         likely.and_then(|replica| self.node_of(replica)).map_or("", |node| &node.0)
     }
 
-    fn node_of(&self, replica: u64) -> Option<&NodeId> {
+    pub(crate) fn node_of(&self, replica: u64) -> Option<&NodeId> {
         self.seats.node_of(replica)
     }
 

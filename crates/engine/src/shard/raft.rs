@@ -8,10 +8,12 @@
 //! - our own codec for messages (the crate's protobuf parser never sees outside bytes);
 //! - a driver that lends entries and keeps its buffers (`rounds`), in place of the crate's `RawNode`;
 //! - a path around the crate for ordinary entries and their acknowledgements (`fast_path`);
+//! - large entries and catch-up that wait for the worker (`bulk`);
 //! - a storage that keeps recent entries in memory and reads older ones back from the log.
 //!
 //! `batch_append` stays off, because it can attach entries to a message with a different previous index.
 
+mod bulk;
 mod convert;
 mod fast_path;
 mod members;
@@ -33,6 +35,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+pub(crate) use bulk::BulkProgress;
 pub use fast_path::FastMessage;
 pub use message::Message;
 pub use rounds::Ready;
@@ -51,10 +54,10 @@ pub const HEARTBEAT_TICKS: usize = 5;
 pub const ELECTION_TICKS_MIN: usize = 40;
 /// One more than the most ticks without a leader after which a follower campaigns.
 pub const ELECTION_TICKS_MAX: usize = 71;
-/// Most append messages in flight to one follower.
-pub(super) const INFLIGHT_MESSAGES_MAX: usize = 64;
+/// Most ordinary append messages in flight to one follower.
+pub(super) const INFLIGHT_MESSAGES_MAX: usize = 256;
 /// Most bytes of entries in one append message; one entry alone may be larger.
-pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 /// Most bytes of committed entries that one round returns.
 pub(super) const COMMITTED_BYTES_MAX: u64 = 4 << 20;
 /// Most bytes of applied entries that a leader keeps in memory for the followers that lack them.
@@ -128,6 +131,7 @@ pub enum ProposeError {
 pub struct Raft {
     engine: raft::Raft<GroupStorage>,
     rounds: Rounds,
+    bulk: bulk::BulkFollowers,
     seed: u64,
     rank: usize,
     /// Number of replicas that have a rank.
@@ -228,6 +232,8 @@ impl Raft {
             snapshot: (start.applied > 0)
                 .then(|| (start.mark_index, start.mark_term, start.membership.clone())),
             snapshot_wanted: Cell::new(false),
+            may_send: true,
+            is_send_wanted: Cell::new(false),
             unreadable: Cell::new(0),
             stuck: Cell::new(0),
             applied: start.applied,
@@ -240,6 +246,7 @@ impl Raft {
         let mut raft = Self {
             rounds: Rounds::new(&engine, start.applied, start.limits.committed_bytes),
             engine,
+            bulk: bulk::BulkFollowers::default(),
             seed: start.seed,
             rank: start.rank,
             ranks: start.membership.voters.len(),
@@ -394,7 +401,11 @@ impl Raft {
         if raft.prs().get(raft.id).is_none() || !raft.append_entry(&mut [entry]) {
             return None;
         }
-        raft.bcast_append();
+        // The entry is not in the storage yet, which therefore could not hold it back.
+        match raft.store().may_send {
+            true => raft.bcast_append(),
+            false => raft.store().is_send_wanted.set(true),
+        }
         Some(raft.raft_log.last_index())
     }
 

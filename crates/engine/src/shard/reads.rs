@@ -62,8 +62,10 @@ pub(super) struct Reads {
     /// Number and issue time (µs) of the last settled round: confirmed, with its index applied. On a leader it belongs
     /// to the current term. `(0, 0)` if there is none.
     pub(super) confirmed: (u64, u64),
-    /// Whether a read has arrived since the last round was issued. An unused lease or age is not renewed.
+    /// Whether a read has arrived since the last round was issued.
     pub(super) is_used: bool,
+    /// The time up to which a leader renews its lease although no read has arrived.
+    renews_until_us: u64,
     /// Whether reads of this turn wait for [`Group::finish_read`].
     pub(super) has_unfinished: bool,
     /// Replica id and round number of the ReadIndex requests that followers sent since the last turn.

@@ -1,6 +1,6 @@
 //! Notes when a leader's requests were queued, committed and executed, so that the slow log can say where they waited.
 //!
-//! Nothing here reads a clock or affects what a replica does. All times are the starts of turns.
+//! Nothing here reads a clock or affects a result. All times are the starts of turns.
 
 use super::Group;
 use super::writes::Inflight;
@@ -8,6 +8,11 @@ use crate::clock::Now;
 use ringfort_wire::working::{Subject, Timing};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
+
+/// The time of a commit from which followers count as distant, and how many such commits in a row it takes. A busy machine
+/// delays only some commits.
+const SLOW_COMMIT_US: u64 = 2_000;
+const SLOW_COMMITS: u8 = 16;
 
 /// The times of one replica's requests.
 #[derive(Debug, Default)]
@@ -22,6 +27,8 @@ pub(super) struct Times {
     read: Option<Answered>,
     /// Proposal times (µs) of this leader's applied entries. Drained every turn, so it stays short.
     applied_proposals: SmallVec<[u64; 2]>,
+    /// How many of the last entries in a row had a slow commit.
+    slow_commits: u8,
 }
 
 /// The times of an entry between its proposal and its end, µs.
@@ -58,11 +65,17 @@ impl Times {
         self.applied_proposals.push(*proposed_us);
         let started_us = times.started_us.unwrap_or(*proposed_us);
         let committed_us = times.held_us.map_or(started_us, |held_us| held_us.min(started_us));
+        let is_slow = proposed_us + SLOW_COMMIT_US <= committed_us;
+        self.slow_commits = if is_slow { self.slow_commits.saturating_add(1) } else { 0 };
         self.write.get_or_insert_with(|| Answered {
             queue_us: proposed_us.saturating_sub(times.queued_us) + (started_us - committed_us),
             commit_us: committed_us.saturating_sub(*proposed_us),
             started_us,
         });
+    }
+
+    pub(super) fn are_commits_slow(&self) -> bool {
+        SLOW_COMMITS <= self.slow_commits
     }
 
     /// Notes that a read which arrived at `since_us`, and began at `started_us`, has been answered.

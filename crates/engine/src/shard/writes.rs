@@ -4,12 +4,13 @@
 //! The worker drives these steps from `crates/engine/src/worker/core/rounds.rs`. `PartitionMachine::apply_entry` (`machine.rs`)
 //! executes the entry, and each reply goes through `Ports::reply` to the write's `Origin`, such as a proxy's link.
 //!
-//! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight, or more small ones under
+//! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight, or more small ones to distant followers and under
 //! [`acknowledge leader`](super::acceptance). The queue is bounded in bytes, and a write that does not fit is answered `Busy`.
 
 use super::expiry::{Deletions, push_expire};
 use super::machine::Answers as _;
 use super::memory::Change;
+use super::reads::BYTES_PER_STEP;
 use super::status::ExpiredCounts;
 use super::timing::EntryTimes;
 use super::transactions::Recipients;
@@ -22,6 +23,13 @@ use ringfort_store::ExpiredKey;
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::{CommandBody, Status};
+
+/// How many times the usual number of entries may be in flight, if they are small.
+const INFLIGHT_FACTOR: usize = 64;
+/// Bytes of queued writes from which a proposal needs a part of the turn's budget.
+const LARGE_PROPOSAL_BYTES: usize = 64 << 10;
+/// Size from which an entry's bytes count as work when it is applied. Storing a value takes few steps, whatever its size.
+const LARGE_ENTRY_BYTES: usize = 256 << 10;
 
 /// What a leader remembers of an entry that it has proposed.
 #[derive(Debug)]
@@ -127,13 +135,45 @@ impl Group {
                 || self.may_have_overtaking_steps())
             || self.has_expiry_search_to_do()
             || self.has_keys_to_examine())
-            && (self.inflight.len() < self.limits.inflight_entries || self.has_room_for_acceptable_writes())
+            && (self.inflight.len() < self.limits.inflight_entries || self.has_room_for_small_entry())
             && self.memory.await_index <= self.raft.applied_index()
             && self.raft.is_leader()
             && !self.raft.is_transferring()
     }
 
-    /// Proposes the queued writes as log entries, while fewer than [`INFLIGHT_MAX`](super::INFLIGHT_MAX) are in flight.
+    /// Whether the queued writes may be proposed although the usual number of entries is in flight. Otherwise they would
+    /// wait for a second long round trip, or for a first one that their clients need not wait for. All entries together
+    /// stay within the bytes of the usual number, on which the memory budget relies.
+    fn has_room_for_small_entry(&self) -> bool {
+        let usual = self.limits.inflight_entries;
+        // Behind a long command, a write that is not yet in the log can still be refused.
+        let is_distant = self.times.are_commits_slow() && !self.queue.is_empty() && !self.holds_entries();
+        (is_distant || self.has_queued_acceptable_write())
+            && self.inflight.len() < INFLIGHT_FACTOR * usual
+            && self.growth_in_flight() < (usual as u64).saturating_sub(1) * self.usual_entry_growth()
+    }
+
+    pub(super) fn growth_in_flight(&self) -> u64 {
+        self.inflight.iter().map(|entry| entry.change.estimated_growth()).fold(0, u64::saturating_add)
+    }
+
+    /// Like [`Group::propose`], unless `admits` refuses the bytes of the queued writes.
+    #[inline]
+    pub(crate) fn propose_if(
+        &mut self,
+        admits: impl FnOnce(usize) -> bool,
+        now: Now,
+        ports: &mut impl Ports,
+    ) {
+        // A membership change that this turn applies needs the time in any case, to end the lease.
+        self.now_us = now.boot_us;
+        let bytes = self.queue.bytes();
+        if bytes < LARGE_PROPOSAL_BYTES || !self.has_proposable() || admits(bytes) {
+            self.propose(now, ports);
+        }
+    }
+
+    /// Proposes the queued writes as log entries, while there is room for more in flight.
     pub fn propose(&mut self, now: Now, ports: &mut impl Ports) {
         self.now_us = now.boot_us;
         self.check_role(ports);
@@ -344,6 +384,9 @@ impl Group {
                 self.measured_entry_applied(&own.change);
             }
             self.queue.reuse_origins(own.origins);
+        }
+        if LARGE_ENTRY_BYTES <= entry.data.len() && !self.is_busy() {
+            self.long.turns.spent = self.long.turns.spent.saturating_add(entry.data.len() / BYTES_PER_STEP);
         }
         Ok(!self.is_busy())
     }

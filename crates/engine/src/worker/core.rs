@@ -31,14 +31,15 @@
 //!    Then end the waits of the proxy port's reads (`core/local_reads.rs`), and ask the leaders on behalf of new ones.
 //! 7. **Serve the hubs** (`core/hubs.rs`): publications, blocked clients, and the probes by which a hub checks that its
 //!    clients' caches have missed no invalidation.
-//! 8. **Do background work**: announce the partitions that this worker leads, build a piece of a snapshot, and restart a
-//!    group whose replicas are quarantined because they may have lost writes.
+//! 8. **Do background work**: send large entries and catch-up (`core/bulk.rs`), announce the partitions that this worker
+//!    leads, build a piece of a snapshot, and restart a group whose replicas are quarantined because they may have lost writes.
 //!
 //! The shell then sends one buffer to each peer, link and client.
 
 mod admission;
 mod announcements;
 mod backups;
+pub(crate) mod bulk;
 mod clients;
 mod commit_records;
 mod compaction;
@@ -85,6 +86,7 @@ mod stats;
 mod time;
 mod timings;
 mod transactions;
+mod turn_budget;
 
 pub use backups::{BackupPiece, BackupRead};
 use groups::Groups;
@@ -276,6 +278,7 @@ impl Core {
     fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.time.mark_active();
         self.ports.forget_peer(node, worker);
+        self.partitions.bulk.link_down(node, worker);
         self.local_reads.lose_requests(node);
         // Only worker 0 exists on every node, so only its link shows that the node itself is gone.
         if worker == 0 {
@@ -341,7 +344,7 @@ impl Core {
         Ok(())
     }
 
-    fn send_raft_output(&mut self, send: &mut SendToPeer<'_>) {
+    fn send_ordinary_output(&mut self, send: &mut SendToPeer<'_>) {
         let holds_answers = self.time.holds_answers();
         self.ports.send_to_peers(holds_answers, send);
     }
@@ -422,6 +425,15 @@ impl Core {
         self.end_turn(driven, had_room, clock, now);
 
         // 8. Do background work.
+        if !self.partitions.bulk.is_empty() {
+            self.partitions.bulk.turn(
+                &mut self.groups,
+                &mut self.run_queue,
+                &self.options.limits,
+                clock,
+                now,
+            );
+        }
         self.continue_sealing()?;
         if self.announcements.is_due() {
             self.announce(now);
@@ -456,7 +468,7 @@ impl Core {
     /// Gives this turn's share of time to the work that takes several turns.
     #[inline]
     fn resume_long_work(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
-        self.apply_postponed(now)?;
+        self.apply_postponed(clock, now)?;
         // `continue_replay` runs the slices of long commands too.
         if !self.partitions.replays.is_empty() {
             self.continue_replay(clock, now)?;
@@ -583,6 +595,7 @@ impl Core {
             group.refuse_tried_writes(write_refusal);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
             is_busy |= group.age_acceptance(ticks, now);
+            is_busy |= is_beat && group.keep_lease(now);
             if self.time.is_every(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
                 // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
                 group.campaign();

@@ -153,13 +153,23 @@ impl Peer {
         self.is_urgent |= is_urgent;
         let buffer = self.buffer(worker_of(group, self.workers));
         if buffer.len() < PEER_BYTES_MAX {
-            frame::put(buffer, Kind::Raft, |out| {
-                out.extend_from_slice(&group.0.to_le_bytes());
-                out.extend_from_slice(&incarnation.to_le_bytes());
-                encode(out);
-            });
+            put_raft_frame(buffer, group, incarnation, encode);
         }
     }
+}
+
+#[inline]
+pub(super) fn put_raft_frame(
+    out: &mut Vec<u8>,
+    group: GroupId,
+    incarnation: u32,
+    encode: impl FnOnce(&mut Vec<u8>),
+) {
+    frame::put(out, Kind::Raft, |out| {
+        out.extend_from_slice(&group.0.to_le_bytes());
+        out.extend_from_slice(&incarnation.to_le_bytes());
+        encode(out);
+    });
 }
 
 /// A worker's buffers towards peers, proxies, clients and the node's other workers.

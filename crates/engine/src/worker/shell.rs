@@ -4,6 +4,7 @@
 //! reads the clients that are ready. No send is awaited: bytes that a socket does not accept stay in a bounded buffer,
 //! and a task sends them when there is room.
 
+mod bulk;
 mod clients;
 mod hub;
 mod inbox;
@@ -109,6 +110,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
         node: options.core.node,
         worker,
         peers: RefCell::new(BTreeMap::new()),
+        bulk_peers: RefCell::default(),
         read_buffer: RefCell::new(vec![0; READ_BYTES].into()),
         hub_links: RefCell::default(),
         pace,
@@ -186,6 +188,7 @@ struct Shell {
     node: NodeId,
     worker: u16,
     peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
+    bulk_peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
     /// The read buffer that all outgoing links share.
     read_buffer: RefCell<Box<[u8]>>,
     links: RefCell<BTreeMap<u64, Rc<Connection>>>,
@@ -248,7 +251,8 @@ impl Shell {
         }
         let (sends, jobs) = {
             let mut core = self.core.borrow_mut();
-            core.send_raft_output(|node, worker, bytes| self.send_to_peer(node, worker, bytes));
+            core.send_ordinary_output(|node, worker, bytes| self.send_to_peer(node, worker, bytes));
+            core.send_bulk_output(|node, worker, frames| self.send_bulk_to_peer(node, worker, frames));
             (core.take_snapshot_sends(), core.take_jobs())
         };
         for job in jobs {

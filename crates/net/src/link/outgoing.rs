@@ -130,6 +130,11 @@ impl OutgoingLink {
         }
     }
 
+    /// The number of bytes that the socket has not accepted yet; `None` without a connection.
+    pub fn unsent_bytes(&self) -> Option<usize> {
+        self.stream.borrow().is_some().then(|| self.output.borrow().unsent().len())
+    }
+
     /// Ends the link for good.
     pub fn end(&self) {
         self.is_ended.set(true);

@@ -150,9 +150,13 @@ impl Raft {
         );
         // An append that the crate has built may still wait for the round, and must not be overtaken.
         let is_in_order = self.engine.msgs.is_empty();
+        let bytes = self.engine.store().cache.back().map_or(0, |entry| entry.data.len());
         let (mut ready, mut lagging) = (Replicas::new(), Replicas::new());
         for (&replica, follower) in self.engine.mut_prs().iter_mut().filter(|(replica, _)| **replica != own) {
-            if is_in_order && expects(follower, index) {
+            if self.bulk.contains(replica) {
+                continue;
+            }
+            if is_in_order && expects(follower, index) && self.bulk.is_small(bytes, follower.ins.count()) {
                 follower.update_state(index);
                 ready.push(replica);
             } else {

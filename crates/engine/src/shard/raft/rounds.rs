@@ -139,6 +139,7 @@ impl Raft {
         self.rounds.first_unwritten.is_some()
             || !self.engine.raft_log.unstable_entries().is_empty()
             || !self.engine.msgs.is_empty()
+            || self.engine.store().is_send_wanted.get()
             || !self.engine.read_states.is_empty()
             || self.has_accepted_snapshot()
             || RoleState::of(&self.engine) != self.rounds.role_state
@@ -199,6 +200,9 @@ impl Raft {
         let snapshot = self.take_snapshot();
         self.take_applicable(committed);
         let entries_len = self.store_entries();
+        if self.engine.store().is_send_wanted.take() {
+            self.send_wanted_entries();
+        }
         let store = self.engine.store();
         let last_entry = (entries_len != 0).then(|| (store.last_index, store.last_term()));
         let owes_acknowledgement = std::mem::take(&mut self.rounds.owes_acknowledgement);
@@ -260,6 +264,7 @@ impl Raft {
 
     /// Takes the messages of the round that was just taken.
     pub(crate) fn take_messages(&mut self) -> impl Iterator<Item = Message> {
+        self.drop_overtaking_appends();
         for message in &mut self.engine.msgs {
             message::set_reports(message, !self.is_disk_degraded, self.memory_figures);
         }

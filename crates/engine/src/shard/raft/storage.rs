@@ -29,6 +29,9 @@ pub(super) struct GroupStorage {
     /// Index, term and members of the snapshot on disk.
     pub(super) snapshot: Option<(u64, u64, Membership)>,
     pub(super) snapshot_wanted: Cell<bool>,
+    /// Whether the crate gets entries for a follower, and whether it has asked in vain; see [`super::bulk`].
+    pub(super) may_send: bool,
+    pub(super) is_send_wanted: Cell<bool>,
     /// First index of the last range that a follower needed and that could not be read from disk; 0 if none. The
     /// follower gets a snapshot that covers it.
     pub(super) unreadable: Cell<u64>,
@@ -89,6 +92,11 @@ impl GroupStorage {
     /// Whether the entries from `index` on are in memory.
     pub(super) fn is_cached(&self, index: u64) -> bool {
         self.cache_first() <= index
+    }
+
+    /// The entries from `index` on, if they are in memory.
+    pub(super) fn cached_from(&self, index: u64) -> Option<impl Iterator<Item = &LogEntry>> {
+        Some(self.cache.iter().skip(index.checked_sub(self.cache_first())? as usize))
     }
 
     /// The last `len` entries, which must be cached, as the two slices of the ring buffer.
@@ -244,6 +252,10 @@ impl Storage for GroupStorage {
         // `can_async` means that the entries are for a follower. `Compacted` makes the crate send a snapshot instead.
         if context.can_async() && self.seeds_by_snapshot(low) {
             return Err(StorageError::Compacted.into());
+        }
+        if context.can_async() && !self.may_send {
+            self.is_send_wanted.set(true);
+            return Err(StorageError::LogTemporarilyUnavailable.into());
         }
         let bytes_max = max_size.into();
         let cache_first = self.cache_first();

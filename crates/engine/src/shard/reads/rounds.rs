@@ -11,6 +11,8 @@ const ROUND_RETRY_US: u64 = 100_000;
 /// Most unsettled rounds that are remembered. Keeping several lets a round count even if its confirmation, or applying
 /// its index, takes longer than the retry interval.
 const ROUNDS_MAX: usize = 16;
+/// How long a leader keeps its lease after the last read. With many partitions, each sees few reads.
+const RENEWED_US: u64 = 10_000_000;
 
 /// A ReadIndex round. A leader asks a quorum whether it still leads; a follower asks its leader how far it must apply.
 #[derive(Debug)]
@@ -72,7 +74,9 @@ impl Reads {
         }
         self.last_round = now_us.max(self.last_round + 1);
         self.rounds.push_back(Round { number: self.last_round, issued_us: now_us, index: None });
-        self.is_used = false;
+        if std::mem::take(&mut self.is_used) {
+            self.renews_until_us = now_us + RENEWED_US;
+        }
         // A read that already has a round keeps it: that round or any later one will do.
         for read in self.waiting.iter_mut().filter(|r| r.round == 0) {
             read.round = self.last_round;
@@ -117,10 +121,27 @@ impl Group {
             }
     }
 
+    /// Renews a lease that was used lately, so that the next read needs no round trip. Returns whether the group has work.
+    pub(crate) fn keep_lease(&mut self, now: Now) -> bool {
+        let is_due = (self.reads.is_used || now.boot_us < self.reads.renews_until_us)
+            && self.raft.is_leader()
+            && !self.raft.is_singleton()
+            && self.lease.is_half_gone(self.raft.term(), now.boot_us);
+        if is_due {
+            self.ask_quorum(now);
+        }
+        is_due
+    }
+
     pub(super) fn start_quorum_round(&mut self, now: Now) {
+        if self.must_renew(now) || self.reads.needs_round() {
+            self.ask_quorum(now);
+        }
+    }
+
+    fn ask_quorum(&mut self, now: Now) {
         // A new leader does not know the true commit index until an entry of its own term commits (Raft §8).
-        if (self.must_renew(now) || self.reads.needs_round())
-            && self.raft.is_own_term_committed()
+        if self.raft.is_own_term_committed()
             && let Some(round) = self.reads.issue(now.boot_us)
         {
             self.activity.read_rounds += 1;

@@ -143,3 +143,18 @@ fn reads_that_wait_share_one_round() {
     assert!((1001..=2000).all(|id| trio.answers(id) == ["$-1"]));
     assert_eq!(trio.rounds(1) - before, 1);
 }
+
+#[test]
+fn a_lease_is_kept_for_ten_seconds_after_the_last_read() {
+    let mut trio = Trio::new();
+    trio.read(1, 1, b"k");
+    trio.tick(1);
+    let is_covered_after_a_second = |_: &u32| {
+        for _ in 0..10 {
+            trio.groups[0].keep_lease(trio.now);
+            trio.tick(10);
+        }
+        trio.groups[0].covers_reads(trio.now)
+    };
+    assert_eq!((0..20).take_while(is_covered_after_a_second).count(), 10);
+}

@@ -146,3 +146,20 @@ fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_repli
     let refused = group.apply(&[entry], ports).unwrap_err();
     assert!(refused.contains("it was written with draft 20"), "{refused}");
 }
+
+#[test]
+fn small_writes_to_distant_followers_wait_for_no_earlier_entry() {
+    for (round_trip_us, in_flight) in [(500, INFLIGHT_MAX), (10_000, 50)] {
+        let mut trio = Trio::new();
+        for id in 0..70 {
+            trio.write(1, id, &[b"k", b"v"], Command::Set);
+            trio.groups[0].propose(trio.now, &mut trio.ports[0]);
+            if id < 20 {
+                trio.now.boot_us += round_trip_us;
+                trio.groups[0].time_turn(trio.now);
+                trio.settle();
+            }
+        }
+        assert_eq!(trio.groups[0].inflight.len(), in_flight);
+    }
+}

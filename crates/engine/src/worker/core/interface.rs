@@ -60,7 +60,34 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Passes the pending frames for each worker of each node to `send`.
     pub fn send_raft_output(&mut self, mut send: impl FnMut(&NodeId, u16, &[u8])) {
-        self.inner.send_raft_output(&mut send);
+        self.send_ordinary_output(&mut send);
+        self.send_bulk_output(|node, worker, frames| {
+            if !frames.is_empty() {
+                send(node, worker, &std::mem::take(frames));
+            }
+            0
+        });
+    }
+
+    /// Like [`Self::send_raft_output`], without the frames that are meant for a second connection.
+    #[doc(hidden)]
+    pub fn send_ordinary_output(&mut self, mut send: impl FnMut(&NodeId, u16, &[u8])) {
+        self.inner.send_ordinary_output(&mut send);
+    }
+
+    /// Lets `send` take the frames for the second connections. It returns the bytes that it has taken and not yet sent.
+    #[doc(hidden)]
+    #[inline]
+    pub fn send_bulk_output(&mut self, mut send: impl FnMut(&NodeId, u16, &mut Vec<u8>) -> usize) {
+        if !self.inner.partitions.bulk.is_empty() {
+            self.inner.partitions.bulk.send(&mut send);
+        }
+    }
+
+    /// Reports that the second connection to a node's worker has broken, or cannot be opened.
+    #[doc(hidden)]
+    pub fn bulk_link_down(&mut self, node: &NodeId, worker: u16) {
+        self.inner.partitions.bulk.link_down(node, worker);
     }
 
     /// Takes the jobs for the shell's background threads.

@@ -10,6 +10,7 @@ use super::Core;
 use super::groups::Groups;
 use super::kept_replies::KeptReplies;
 use super::script_memory::ScriptMemory;
+use super::turn_budget::TurnBudget;
 use crate::clock::{Clock, Now};
 use crate::shard::Group;
 use crate::shard::limits::Limits;
@@ -20,8 +21,6 @@ use std::collections::VecDeque;
 const SHARE_US_MAX: u64 = 10_000;
 /// Most slices of one share that are too short for the clock to measure.
 const UNMEASURED_SLICES_MAX: usize = 15;
-/// The budget of all groups for applying entries in one turn, in slices. It is four times that of one group.
-const APPLIED_SLICES_MAX: usize = 256;
 
 /// The groups that have long work, served round-robin.
 #[derive(Debug, Default)]
@@ -31,8 +30,7 @@ pub(super) struct LongWork {
     paused_us: [Option<u64>; 2],
     /// The groups whose committed entries did not fit into a turn's budget for applying, oldest first and each once.
     pub(super) postponed: VecDeque<u16>,
-    /// Steps that applying has taken in this turn.
-    applied_steps: usize,
+    pub(super) budget: TurnBudget,
     pub(super) scripts: ScriptMemory,
 }
 
@@ -53,12 +51,6 @@ impl LongWork {
         self.scripts.update();
     }
 
-    /// Whether the turn's budget for applying is spent.
-    #[inline]
-    fn is_spent(&self, limits: &Limits) -> bool {
-        limits.turn_steps < self.applied_steps / APPLIED_SLICES_MAX
-    }
-
     /// Applies the committed entries that a group has taken, or postpones them. What does not finish is queued.
     #[inline]
     pub(super) fn apply_taken(
@@ -66,15 +58,19 @@ impl LongWork {
         group: &mut Group,
         ports: &mut PortTable,
         limits: &Limits,
+        clock: &dyn Clock,
     ) -> Result<(), String> {
         // A group that an ordinary slice has finished may still have its place among the postponed ones.
-        if self.is_spent(limits) && group.postpone_taken() && !self.postponed.contains(&group.id().0) {
+        if !self.budget.admits_applying(limits)
+            && group.postpone_taken()
+            && !self.postponed.contains(&group.id().0)
+        {
             self.postponed.push_back(group.id().0);
         }
         // Applying pauses before a script for which the worker lacks memory.
         group.admit_scripts(self.scripts.admits_new_runs());
         group.apply_taken(ports)?;
-        self.applied_steps = self.applied_steps.saturating_add(group.applied_steps());
+        self.budget.count_applied(group.applied_steps(), limits, clock);
         self.enqueue(group);
         Ok(())
     }
@@ -128,7 +124,7 @@ impl LongWork {
     /// Takes the next postponed group out of both queues, unless the turn's budget is spent.
     #[inline]
     fn take_postponed(&mut self, groups: &Groups, ports: &PortTable, limits: &Limits) -> Option<u16> {
-        while !self.is_spent(limits) {
+        while self.budget.admits_applying(limits) {
             let id = self.postponed.pop_front()?;
             // The group may have had a slice meanwhile, and so be finished or paused.
             if let Some(position) = self.groups.iter().position(|&queued| queued == id)
@@ -181,8 +177,8 @@ impl Core {
 
     /// Renews the budget for applying, and spends it on the postponed groups.
     #[inline]
-    pub(super) fn apply_postponed(&mut self, now: Now) -> anyhow::Result<()> {
-        self.partitions.long.applied_steps = 0;
+    pub(super) fn apply_postponed(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+        self.partitions.long.budget = TurnBudget::starting_at(now);
         let mut has_finished = false;
         while let Some(id) =
             self.partitions.long.take_postponed(&self.groups, &self.ports, &self.options.limits)
@@ -192,7 +188,7 @@ impl Core {
                 has_finished = true;
             }
             let steps = self.groups.get(id).map_or(0, Group::applied_steps);
-            self.partitions.long.applied_steps = self.partitions.long.applied_steps.saturating_add(steps);
+            self.partitions.long.budget.count_applied(steps, &self.options.limits, clock);
             self.partitions.long.forget_pauses_if_done();
         }
         if has_finished {
@@ -236,6 +232,7 @@ impl Core {
                 && (group.has_long_work()
                     || group.has_writes_behind_expiry()
                     || group.has_writes_waiting_for_memory()
+                    || group.raft().awaits_bulk()
                     || waits_for_long_read())
         };
         for group in self.groups.iter().filter(is_working) {

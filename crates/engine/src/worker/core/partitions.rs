@@ -1,7 +1,7 @@
 //! The state of a worker that is valid for only one count of partitions.
 
 use super::groups::Groups;
-use super::{digests, expiry, largest_keys, long, quarantine, replay, split};
+use super::{bulk, digests, expiry, largest_keys, long, quarantine, replay, split};
 use crate::worker::ports::PortTable;
 
 /// The parts that name partitions by their group ids. A split gives those ids to other partitions, so it replaces this whole
@@ -10,6 +10,7 @@ use crate::worker::ports::PortTable;
 pub(super) struct Partitions {
     pub(super) split: split::Split,
     pub(super) quarantine: quarantine::Quarantine,
+    pub(super) bulk: bulk::BulkLinks,
     pub(super) long: long::LongWork,
     pub(super) replays: replay::ReplayQueue,
     pub(super) expiry: expiry::ExpiryQueue,
@@ -28,6 +29,7 @@ impl Partitions {
         self.long.can_run(groups, ports)
             || !self.expiry.is_empty()
             || !self.replays.is_empty()
+            || self.bulk.wants_turn()
             || self.split.wants_turn()
     }
 }

@@ -73,11 +73,11 @@ impl Core {
                 self.drive(id, now)?;
             }
             // These entries are committed already, so their replies need not wait for this round's write.
-            self.apply_taken()?;
+            self.apply_taken(clock)?;
             self.write_log()?;
             self.clients.set_now(clock.now().boot_us);
             // The write may itself commit entries, as it does in a group with one replica.
-            self.apply_written(&driven[before..])?;
+            self.apply_written(&driven[before..], clock)?;
         }
         // Parts of multi-key reads that could not run before the rounds may be able to now.
         self.execute_uncovered(now);
@@ -87,9 +87,12 @@ impl Core {
     /// Runs one round of a group: proposes, sends, and stages its records for the log. Writes and applies nothing.
     pub(super) fn drive(&mut self, id: u16, now: Now) -> anyhow::Result<()> {
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
-        group.propose(now, &mut self.ports);
+        group.propose_if(|bytes| self.partitions.long.budget.admits_proposal(bytes), now, &mut self.ports);
         group.time_turn(now);
         let round = group.take_round(&mut self.ports);
+        while let Some(replica) = group.raft_mut().take_bulk_follower() {
+            self.partitions.bulk.add(group, replica, &self.ports, now);
+        }
         // Install an accepted snapshot first: its log record must precede the entries that follow the snapshot.
         if let Some((index, term)) = round.and_then(|round| round.snapshot) {
             self.install(id, index, term)?;
@@ -134,13 +137,13 @@ impl Core {
     }
 
     /// Applies at once, without another round, in those of `ids` whose only work is to apply what was just written.
-    fn apply_written(&mut self, ids: &[u16]) -> anyhow::Result<()> {
+    fn apply_written(&mut self, ids: &[u16], clock: &dyn Clock) -> anyhow::Result<()> {
         self.run_queue.skip_round(ids, |id| self.groups.get_mut(id).is_some_and(Group::take_committed));
-        self.apply_taken()
+        self.apply_taken(clock)
     }
 
     /// Applies the committed entries that the groups have taken from Raft.
-    pub(super) fn apply_taken(&mut self) -> anyhow::Result<()> {
+    pub(super) fn apply_taken(&mut self, clock: &dyn Clock) -> anyhow::Result<()> {
         let Some(mut taken) = self.run_queue.take_to_apply() else { return Ok(()) };
         for (position, &id) in taken.iter().enumerate() {
             if position.is_multiple_of(FETCH_GROUPS) {
@@ -152,7 +155,7 @@ impl Core {
             }
             self.partitions
                 .long
-                .apply_taken(group, &mut self.ports, &self.options.limits)
+                .apply_taken(group, &mut self.ports, &self.options.limits, clock)
                 .map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);

@@ -352,6 +352,11 @@ impl Core {
         let reader = Rc::new(LogReader { log: Rc::clone(&self.log), stored_id });
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         group.set_tiers(tiers);
+        // A change of the map must not wait behind clients' values.
+        if id != GroupId::META {
+            let groups = usize::from(map.partitions.get());
+            group.raft_mut().pace_bulk(super::bulk::small_bytes(&self.options.limits, groups));
+        }
         // The sole founder of a restarted group campaigns at once, since nobody else can be its first leader.
         let is_first = group.raft().is_singleton() && last_index == mark_index && spec.recovery.is_some();
         if group.awaits_first_leader() || is_first {

@@ -1,6 +1,7 @@
 //! Runs the workers of several nodes on one thread. The tests deliver messages and finish disk jobs by hand.
 
 mod bounds;
+mod bulk;
 mod clients;
 mod disk_space;
 mod durability;
