@@ -6,6 +6,9 @@
 # With --workspace, cargo reuses the build of the gate; a single package may have other features.
 tests() { cargo test --locked --workspace "$@"; }
 
+# Thousands of seeds repay an optimised build.
+simulate() { cargo test --locked --package ringfort-sim --profile sim "$@"; }
+
 # Runs the system tests of FILTER with the redis-server in the path, with Redis 8.8 and with Valkey 9.1.
 # The last two also get hash fields that expire.
 with_each_server() { # FILTER
@@ -18,17 +21,17 @@ with_each_server() { # FILTER
   done
 }
 
-# Runs a command with SEED, SEED + 1 and so on, and starts no new round after MINUTES.
+# Runs a command with SEED, SEED + 1 and so on, for at least ROUNDS rounds and at least MINUTES.
 # The clock starts after the first round, which may have to compile. The caller's `set -e` ends the loop at a failure.
-with_seeds() { # MINUTES COMMAND
-  local end=
+with_seeds() { # MINUTES ROUNDS COMMAND
+  local end='' percent=${BUDGET_PERCENT:-100}
   first_seed=$SEED
   trap 'echo ">> seeds $first_seed to $SEED"' EXIT
   while :; do
     echo "-- SEED=$SEED"
-    eval "$2"
-    end=${end:-$((SECONDS + $1 * 60 * ${BUDGET_PERCENT:-100} / 100))}
-    [ "$SECONDS" -lt "$end" ] || break
+    eval "$3"
+    end=${end:-$((SECONDS + $1 * 60 * percent / 100))}
+    [ "$SECONDS" -lt "$end" ] || [ $((SEED + 1 - first_seed)) -lt $(($2 * percent / 100)) ] || break
     SEED=$((SEED + 1))
   done
 }

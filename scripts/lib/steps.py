@@ -18,6 +18,7 @@ class Row(NamedTuple):
     needs: Sequence[str] = ()
     programs: Sequence[str] = ()
     minutes: int | None = None
+    rounds: int = 1
     concurrent: bool = False
 
     @property
@@ -25,7 +26,7 @@ class Row(NamedTuple):
         return self.name.partition("/")[0]
 
     def command(self) -> list[str]:
-        text = self.run if self.minutes is None else f"with_seeds {self.minutes} {shlex.quote(self.run)}"
+        text = self.run if self.minutes is None else f"with_seeds {self.minutes} {self.rounds} {shlex.quote(self.run)}"
         return ["bash", "-euo", "pipefail", "-c", f". scripts/lib/rows.sh\n{text}"]
 
 

@@ -95,6 +95,11 @@ class ReleaseCheck(unittest.TestCase):
         self.assertIn("seeds 5 to 7", self.output)
         self.assertEqual(self.check(BUDGET_PERCENT="0"), (0, ["step"]))
 
+    def test_a_random_row_has_its_rounds_although_its_time_is_over(self) -> None:
+        self.add_step("step", keys="minutes = 0\nrounds = 4")
+        self.assertEqual(self.check(), (0, ["step"] * 4))
+        self.assertEqual(self.check(BUDGET_PERCENT="0"), (0, ["step"]))
+
     def test_the_real_steps_name_scripts_that_exist(self) -> None:
         for row in read_rows(SCRIPTS / "checks/steps.toml"):
             for path in re.findall(r"\b(?:scripts|tests)/[\w/-]+", row.run):
