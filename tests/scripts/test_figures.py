@@ -44,7 +44,9 @@ class Figures(unittest.TestCase):
 
     def test_work_fails_for_a_case_that_always_misses_and_for_an_early_end(self) -> None:
         head = "MISS    5.9 s  while true do  end\n"
-        ok, miss = (f"{head}{label:5}        100         20    4.10        20  Many: get @string\n2 misses\n" for label in ("ok", "MISS"))
-        for outputs, code in ([ok], 0), ([miss, miss, ok], 0), ([miss, miss, miss, ok], 1), ([ok.removesuffix("2 misses\n")], 1):
-            path = f"{self.stand_in('cargo', outputs)}:{os.environ['PATH']}"
-            self.assertEqual(self.exit_code([SCRIPTS / "checks/work"], PATH=path), code)
+        case = "        100         20    4.10        20  Many: get @string\n"
+        ok, miss, uncounted = (f"{head}{label:5}{case}{count} misses\n" for label, count in (("ok", 1), ("MISS", 2), ("ok", 2)))
+        early = ok.removesuffix("1 misses\n")
+        for outputs, code in ([ok], 0), ([miss, miss, ok], 0), ([miss, miss, miss, ok], 1), ([early], 1), ([uncounted], 1):
+            folder = self.stand_in("ringfort-measure", outputs)
+            self.assertEqual(self.exit_code([SCRIPTS / "checks/work"], RINGFORT_BIN=str(folder)), code)
