@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 import time
 import urllib.request
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
@@ -190,6 +191,13 @@ class Cluster:
     def replicas(self, node: str, question: str = "NODE") -> list[Any]:
         """What a node says about each of its replicas of partitions."""
         return [group for group in self.ask(node, question)["groups"] if group.get("partition") is not None]
+
+    def terms(self) -> Counter[int]:
+        """The highest term of each partition on any node."""
+        terms: Counter[int] = Counter()
+        for node in self.nodes:
+            terms |= Counter({replica["partition"]: replica["term"] for replica in self.replicas(node)})
+        return terms
 
     def metric(self, node: str, name: str) -> int:
         """The sum of a node's series of one metric."""
