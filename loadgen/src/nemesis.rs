@@ -25,10 +25,21 @@ use tokio::time::{sleep, timeout};
 use cluster::{Cluster, call, process_id};
 use schedule::{Action, Endpoint, Fault, Schedule};
 
+pub(crate) use schedule::Slowdown;
 pub use schedule::{Kind, ProxyFault};
 
 /// Extra time that each fsync takes on a slow disk, in milliseconds.
 const SYNC_LONGER_MS: &str = "2000";
+/// The same for a lagging disk. No single sync then takes long enough for a timeout.
+const SYNC_LAG_MS: &str = "100";
+/// A starved process is stopped for this long at a time, well below an election timeout.
+const STARVED_PAUSE: Duration = Duration::from_millis(80);
+/// How long a starved process runs between two pauses.
+const STARVED_RUN: Duration = Duration::from_millis(20);
+/// Packets are lost by cuts of so many milliseconds, which TCP repairs before a link times out.
+const LOSS_CUT_MS: &str = "8";
+/// Time between those cuts. It does not divide TCP's timeout of 200 ms, or a resent packet would be lost again.
+const LOSS_INTERVAL: Duration = Duration::from_millis(75);
 /// How long the cluster may take to become healthy after a fault.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 /// How long a healthy cluster may keep what transactions have left behind. A decision is dropped after ten seconds.
@@ -51,6 +62,7 @@ pub struct Options {
 #[derive(Debug)]
 pub(crate) struct Scope {
     pub(crate) proxy_faults: Vec<ProxyFault>,
+    pub(crate) slowdowns: Vec<Slowdown>,
     /// Whether to verify at the end that transactions have left nothing behind.
     pub(crate) has_transactions: bool,
 }
@@ -175,20 +187,19 @@ impl Nemesis {
             ));
         }
         // Fail now, rather than at the first fault, if a process was started without `--faults`.
-        if options.kinds.iter().any(|kind| kind.needs_faults()) {
-            let endpoints = (0..cluster.nodes.len()).map(Endpoint::Node).chain([Endpoint::Proxy]);
-            for address in endpoints.filter_map(|endpoint| cluster.address(endpoint)) {
+        let of_slowdowns = scope.slowdowns.iter().map(|slowdown| slowdown.kind());
+        if options.kinds.iter().copied().chain(of_slowdowns).any(Kind::needs_faults) {
+            for (_, address) in cluster.endpoints() {
                 let result = call(address, &["RINGFORT", "FAULT"]).await;
                 result.map_err(|error| {
-                    format!(
-                        "{address}: {error} (partition, disk-full and disk-slow need 'ringfort up --faults')"
-                    )
+                    format!("{address}: {error} (faults of links and disks need 'ringfort up --faults')")
                 })?;
             }
         }
         let names = cluster.nodes.iter().map(|node| node.id.clone()).collect();
         let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every)
-            .with_proxy_faults(scope.proxy_faults);
+            .with_proxy_faults(scope.proxy_faults)
+            .with_slowdowns(scope.slowdowns);
         let (stop, stopped) = oneshot::channel();
         let (report_out, report) = oneshot::channel();
         let run = Run {
@@ -304,8 +315,7 @@ impl Run {
             }
             Action::Cut(cuts) => {
                 for &(at, from) in cuts {
-                    let Some(address) = self.cluster.address(at) else { continue };
-                    call(address, &["RINGFORT", "FAULT", "CUT", self.cluster.name(from), &limit]).await?;
+                    self.cluster.cut(at, from, &limit).await?;
                 }
                 let is_over = timeout(fault.length, stopped).await.is_ok();
                 self.heal().await?;
@@ -319,9 +329,20 @@ impl Run {
                 self.heal().await?;
                 return Ok(is_over);
             }
-            Action::DiskSlow(node) => {
+            Action::Slow(node, Slowdown::Starve) => {
+                let pid = self.process(Endpoint::Node(*node)).await?;
+                let _paused = Paused::new(pid, fault.length)?;
+                return repeat(fault.length, stopped, async || starve(pid).await).await;
+            }
+            Action::Slow(node, Slowdown::PacketLoss) => {
+                let node = Endpoint::Node(*node);
+                return repeat(fault.length, stopped, async || self.lose_packets(node).await).await;
+            }
+            Action::DiskSlow(node) | Action::Slow(node, Slowdown::DiskLag) => {
+                let longer =
+                    if matches!(fault.action, Action::Slow(..)) { SYNC_LAG_MS } else { SYNC_LONGER_MS };
                 if let Some(node) = self.cluster.nodes.get(*node) {
-                    call(&node.client, &["RINGFORT", "FAULT", "DISK-SLOW", SYNC_LONGER_MS, &limit]).await?;
+                    call(&node.client, &["RINGFORT", "FAULT", "DISK-SLOW", longer, &limit]).await?;
                 }
                 let is_over = timeout(fault.length, stopped).await.is_ok();
                 self.heal().await?;
@@ -331,9 +352,18 @@ impl Run {
         Ok(false)
     }
 
+    /// Cuts each link of a node for a moment, and waits until that is due again.
+    async fn lose_packets(&self, node: Endpoint) -> io::Result<()> {
+        for (other, _) in self.cluster.endpoints().filter(|(other, _)| *other != node) {
+            self.cluster.cut(node, other, LOSS_CUT_MS).await?;
+            self.cluster.cut(other, node, LOSS_CUT_MS).await?;
+        }
+        sleep(LOSS_INTERVAL).await;
+        Ok(())
+    }
+
     async fn heal(&self) -> io::Result<()> {
-        let endpoints = (0..self.cluster.nodes.len()).map(Endpoint::Node).chain([Endpoint::Proxy]);
-        for address in endpoints.filter_map(|endpoint| self.cluster.address(endpoint)) {
+        for (_, address) in self.cluster.endpoints() {
             call(address, &["RINGFORT", "FAULT", "HEAL"]).await?;
         }
         Ok(())
@@ -425,6 +455,32 @@ impl Run {
             let _ = writeln!(io::stderr(), "{:6.1} s  nemesis: {text}", self.start.elapsed().as_secs_f64());
         }
     }
+}
+
+/// Repeats `step` for `length`. Returns whether the check ended in the meantime.
+async fn repeat(
+    length: Duration,
+    stopped: &mut oneshot::Receiver<()>,
+    step: impl AsyncFn() -> io::Result<()>,
+) -> io::Result<bool> {
+    let mut end = core::pin::pin!(timeout(length, stopped));
+    loop {
+        tokio::select! {
+            // The end comes first: after it, the helper of a paused process may no longer be there to resume it.
+            biased;
+            result = &mut end => return Ok(result.is_ok()),
+            result = step() => result?,
+        }
+    }
+}
+
+/// Stops a process for a moment, and lets it run for a shorter one.
+async fn starve(pid: Pid) -> io::Result<()> {
+    kill_process(pid, Signal::STOP)?;
+    sleep(STARVED_PAUSE).await;
+    kill_process(pid, Signal::CONT)?;
+    sleep(STARVED_RUN).await;
+    Ok(())
 }
 
 fn millis(time: Duration) -> String {

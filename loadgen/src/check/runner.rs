@@ -17,7 +17,7 @@ use super::{
     verify,
 };
 use crate::conn::Conn;
-use crate::nemesis::{self, Nemesis, ProxyFault};
+use crate::nemesis::{self, Nemesis, ProxyFault, Slowdown};
 use crate::routes::Routes;
 
 /// Everything that configures a check. A new option belongs here, because the public [`Options`] cannot grow.
@@ -27,6 +27,7 @@ pub(crate) struct Check {
     has_transactions: bool,
     deliveries: Vec<Delivery>,
     proxy_faults: Vec<ProxyFault>,
+    slowdowns: Vec<Slowdown>,
     locking: Option<Locking>,
     has_leader_writes: bool,
 }
@@ -39,6 +40,7 @@ impl Check {
             has_transactions: false,
             deliveries: Vec::new(),
             proxy_faults: Vec::new(),
+            slowdowns: Vec::new(),
             locking: None,
             has_leader_writes: false,
         }
@@ -57,6 +59,11 @@ impl Check {
     /// Sets the faults that the nemesis also injects into the first target, a proxy that something restarts.
     pub(crate) fn with_proxy_faults(self, proxy_faults: Vec<ProxyFault>) -> Self {
         Self { proxy_faults, ..self }
+    }
+
+    /// Sets the ways in which the nemesis also slows a node down.
+    pub(crate) fn with_slowdowns(self, slowdowns: Vec<Slowdown>) -> Self {
+        Self { slowdowns, ..self }
     }
 
     /// Sets the way to lock that is checked. Its clients need targets that serve every key.
@@ -108,6 +115,7 @@ impl Check {
             "the rate must be above 0".to_owned()
         } else if options.nemesis.as_ref().is_some_and(|nemesis| nemesis.kinds.is_empty())
             && self.proxy_faults.is_empty()
+            && self.slowdowns.is_empty()
         {
             "a nemesis needs at least one kind of fault".to_owned()
         } else if options.nemesis.is_none() && !self.proxy_faults.is_empty() {
@@ -161,6 +169,7 @@ async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings,
             let (target, start) = (&options.targets[0], shared.borrow().start);
             let scope = nemesis::Scope {
                 proxy_faults: check.proxy_faults.clone(),
+                slowdowns: check.slowdowns.clone(),
                 has_transactions: check.has_transactions || check.locking.is_some(),
             };
             let started = Nemesis::start(target, nemesis, scope, options.seed, start, options.progress).await;

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::check::{Check, Delivery, Findings, Locking, Options, Report, Transactions};
-use crate::nemesis::{self, Kind, ProxyFault, Row};
+use crate::nemesis::{self, Kind, ProxyFault, Row, Slowdown};
 use crate::terminal::escape;
 use ringfort_resp::internal::ErrorClass;
 use tokio::signal::unix::{SignalKind, signal};
@@ -82,8 +82,8 @@ pub(super) struct Args {
     #[arg(long)]
     leader_writes: bool,
     /// Inject faults into a cluster started with 'ringfort up' on this machine: kill, pause, stop, transfer, partition,
-    /// disk-full, disk-slow; on all nodes at once: kill-all, pause-all, disk-full-all; on the proxy: kill-proxy,
-    /// pause-proxy. Partitions and disk faults need 'up --faults'
+    /// disk-full, disk-slow, disk-lag, starve, packet-loss; on all nodes at once: kill-all, pause-all, disk-full-all;
+    /// on the proxy: kill-proxy, pause-proxy. Faults of links and disks need 'up --faults'
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     nemesis: Vec<Fault>,
     /// Time between faults
@@ -113,15 +113,18 @@ pub(super) struct Args {
 enum Fault {
     OfNodes(Kind),
     OfProxy(ProxyFault),
+    Slow(Slowdown),
 }
 
 impl FromStr for Fault {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let names = ProxyFault::ALL.map(|fault| proxy_fault_name(fault.kind()));
+        let slow = Slowdown::ALL.map(|(name, slowdown)| (name.to_owned(), Self::Slow(slowdown)));
+        let of_proxy = ProxyFault::ALL.map(|fault| (proxy_fault_name(fault.kind()), Self::OfProxy(fault)));
+        let (names, faults): (Vec<_>, Vec<_>) = of_proxy.into_iter().chain(slow).unzip();
         match names.iter().position(|name| name == text) {
-            Some(n) => Ok(Self::OfProxy(ProxyFault::ALL[n])),
+            Some(n) => Ok(faults[n]),
             None => text
                 .parse()
                 .map(Self::OfNodes)
@@ -216,11 +219,12 @@ async fn shutdown_signal() {
 
 impl Args {
     fn into_check(self) -> Check {
-        let (mut kinds, mut proxy_faults) = (Vec::new(), Vec::new());
+        let (mut kinds, mut proxy_faults, mut slowdowns) = (Vec::new(), Vec::new(), Vec::new());
         for fault in &self.nemesis {
             match *fault {
                 Fault::OfNodes(kind) => kinds.push(kind),
                 Fault::OfProxy(fault) => proxy_faults.push(fault),
+                Fault::Slow(slowdown) => slowdowns.push(slowdown),
             }
         }
         let options = Options {
@@ -243,6 +247,7 @@ impl Args {
             .with_transactions(self.transactions)
             .with_deliveries(self.deliveries)
             .with_proxy_faults(proxy_faults)
+            .with_slowdowns(slowdowns)
             .with_locking(self.locks)
             .with_leader_writes(self.leader_writes)
     }

@@ -144,6 +144,18 @@ impl Cluster {
         Some((partition, self.nodes.iter().find(|node| node.id == *id)?))
     }
 
+    /// Each node and the proxy under test, with its client address.
+    pub(super) fn endpoints(&self) -> impl Iterator<Item = (Endpoint, &str)> {
+        let endpoints = (0..self.nodes.len()).map(Endpoint::Node).chain([Endpoint::Proxy]);
+        endpoints.filter_map(|endpoint| Some((endpoint, self.address(endpoint)?)))
+    }
+
+    /// Drops all that `from` sends to `at`, for so many milliseconds.
+    pub(super) async fn cut(&self, at: Endpoint, from: Endpoint, millis: &str) -> io::Result<()> {
+        let Some(address) = self.address(at) else { return Ok(()) };
+        call(address, &["RINGFORT", "FAULT", "CUT", self.name(from), millis]).await.map(drop)
+    }
+
     /// The client address of an endpoint, to which fault commands are sent.
     pub(super) fn address(&self, endpoint: Endpoint) -> Option<&str> {
         match endpoint {
@@ -153,7 +165,7 @@ impl Cluster {
     }
 
     /// The name by which `RINGFORT FAULT CUT` refers to an endpoint.
-    pub(super) fn name(&self, endpoint: Endpoint) -> &str {
+    fn name(&self, endpoint: Endpoint) -> &str {
         match endpoint {
             Endpoint::Node(n) => self.nodes.get(n).map_or("", |node| &node.id),
             Endpoint::Proxy => "proxy",

@@ -121,6 +121,37 @@ impl ProxyFault {
     }
 }
 
+/// A fault under which a node keeps working, but slowly. These are not variants of [`Kind`], which cannot grow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Slowdown {
+    DiskLag,
+    Starve,
+    PacketLoss,
+}
+
+impl Slowdown {
+    /// Each slowdown, with its name on the command line.
+    pub(crate) const ALL: [(&str, Self); 3] =
+        [("disk-lag", Self::DiskLag), ("starve", Self::Starve), ("packet-loss", Self::PacketLoss)];
+
+    /// The kind of which this is a milder form, and under which a report lists it.
+    pub(super) const fn kind(self) -> Kind {
+        match self {
+            Self::DiskLag => Kind::DiskSlow,
+            Self::Starve => Kind::Pause,
+            Self::PacketLoss => Kind::Partition,
+        }
+    }
+
+    fn text(self, node: &str) -> String {
+        match self {
+            Self::DiskLag => format!("the disk of {node} lags"),
+            Self::Starve => format!("starve {node} of CPU time"),
+            Self::PacketLoss => format!("{node} loses packets"),
+        }
+    }
+}
+
 /// One end of a network link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Endpoint {
@@ -140,6 +171,7 @@ pub(super) enum Action {
     Cut(Vec<(Endpoint, Endpoint)>),
     DiskFull(Vec<usize>),
     DiskSlow(usize),
+    Slow(usize, Slowdown),
     Stop(usize),
     /// Pairs of a partition and the replica that is to lead it, each modulo the available choices.
     Transfer(Vec<(u16, usize)>),
@@ -162,6 +194,7 @@ pub(super) struct Schedule {
     rng: Rng,
     kinds: Vec<Kind>,
     proxy_faults: Vec<ProxyFault>,
+    slowdowns: Vec<Slowdown>,
     names: Vec<String>,
     has_proxy: bool,
     length_max: Duration,
@@ -181,6 +214,7 @@ impl Schedule {
             rng: Rng::new(seed, u64::MAX - 1),
             kinds: kinds.to_vec(),
             proxy_faults: Vec::new(),
+            slowdowns: Vec::new(),
             names,
             has_proxy,
             length_max,
@@ -192,14 +226,24 @@ impl Schedule {
         Self { proxy_faults, ..self }
     }
 
+    /// Adds slowdowns. Each is drawn as often as each other kind.
+    pub(super) fn with_slowdowns(self, slowdowns: Vec<Slowdown>) -> Self {
+        Self { slowdowns, ..self }
+    }
+
     pub(super) fn next(&mut self) -> Fault {
-        let drawn = self.rng.index(self.kinds.len() + self.proxy_faults.len());
-        let of_proxy = drawn.checked_sub(self.kinds.len()).map(|n| self.proxy_faults[n]);
-        let kind = of_proxy.map_or_else(|| self.kinds[drawn], ProxyFault::kind);
+        let first_slowdown = self.kinds.len() + self.proxy_faults.len();
+        let drawn = self.rng.index(first_slowdown + self.slowdowns.len());
         let node = self.rng.index(self.names.len());
         let name = self.names[node].clone();
         let spread = self.length_max.saturating_sub(LENGTH_MIN);
         let length = LENGTH_MIN + spread.mul_f64(self.rng.unit());
+        if let Some(slowdown) = drawn.checked_sub(first_slowdown).map(|n| self.slowdowns[n]) {
+            let text = format!("{} for {:.1} s", slowdown.text(&name), length.as_secs_f64());
+            return Fault { kind: slowdown.kind(), text, action: Action::Slow(node, slowdown), length };
+        }
+        let of_proxy = drawn.checked_sub(self.kinds.len()).map(|n| self.proxy_faults[n]);
+        let kind = of_proxy.map_or_else(|| self.kinds[drawn], ProxyFault::kind);
         let all = || (0..self.names.len()).collect::<Vec<_>>();
         let (action, text) = match kind {
             Kind::Kill => (Action::Kill(vec![node]), format!("kill {name}")),
@@ -310,7 +354,9 @@ mod tests {
                     assert!(!cuts.is_empty() && (0..3).any(spares), "{cuts:?}");
                 }
                 Action::DiskSlow(_) | Action::Stop(_) => {}
-                Action::Transfer(_) | Action::Proxy(_) => panic!("nobody asked for {fault:?}"),
+                Action::Transfer(_) | Action::Proxy(_) | Action::Slow(..) => {
+                    panic!("nobody asked for {fault:?}")
+                }
             }
         }
         // Each node has 5 simple faults and 5 shapes of partition, and there are 6 ordered pairs for bridges.
@@ -326,6 +372,22 @@ mod tests {
             let expected = ["kill the proxy", "pause the proxy for 0.5 s", "stop n1"];
             assert_eq!(Vec::from_iter(texts), expected[..2 + kinds.len()]);
         }
+    }
+
+    #[test]
+    fn slowdowns_come_among_the_other_faults() {
+        let mut schedule = Schedule::new(1, &[Kind::Stop], vec!["n1".to_owned()], true, Duration::ZERO)
+            .with_proxy_faults(vec![ProxyFault::Kill])
+            .with_slowdowns(Slowdown::ALL.map(|(_, slowdown)| slowdown).into());
+        let texts: std::collections::BTreeSet<_> = (0..100).map(|_| schedule.next().text).collect();
+        let expected = [
+            "kill the proxy",
+            "n1 loses packets for 0.5 s",
+            "starve n1 of CPU time for 0.5 s",
+            "stop n1",
+            "the disk of n1 lags for 0.5 s",
+        ];
+        assert_eq!(Vec::from_iter(texts), expected);
     }
 
     #[test]
