@@ -49,3 +49,29 @@ pub fn preallocate(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     // On macOS, rustix's `fallocate` also sets the size, which could cut off records of a log.
     Err(io::ErrorKind::Unsupported.into())
 }
+
+/// Sends the changed pages of a file to the device, and waits for it. On Linux this makes nothing durable: it skips the file
+/// system's journal and the device's cache, for which the syncs of other files would have to wait.
+pub(crate) fn write_back(file: &File) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    if !ringfort_resp::internal::is_portable() {
+        use std::os::fd::{AsFd as _, BorrowedFd};
+        /// `SYNC_FILE_RANGE_WAIT_BEFORE`, `_WRITE` and `_WAIT_AFTER`.
+        const WRITE_AND_WAIT: u32 = 1 | 2 | 4;
+        // SAFETY: This is the signature in glibc and musl, and the call touches no memory of the process.
+        #[expect(unsafe_code, reason = "neither rustix nor nix wraps this system call")]
+        unsafe extern "C" {
+            safe fn sync_file_range(file: BorrowedFd<'_>, offset: i64, bytes: i64, flags: u32) -> i32;
+        }
+        // A length of 0 means the rest of the file.
+        if sync_file_range(file.as_fd(), 0, 0, WRITE_AND_WAIT) == 0 {
+            return Ok(());
+        }
+        // A sandbox may refuse the call. Any other error must be returned, because no later sync reports it again.
+        let error = io::Error::last_os_error();
+        if !matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::PermissionDenied) {
+            return Err(error);
+        }
+    }
+    file.sync_data()
+}

@@ -108,6 +108,15 @@ pub trait DiskFile: Clone + fmt::Debug + Send + 'static {
     /// # Errors
     /// Any error of the operating system. It is then unknown what is durable, and a later success proves nothing.
     fn sync(&self) -> io::Result<()>;
+
+    /// Waits until the device has taken what was written, so that a later sync is short. Nothing need be durable.
+    ///
+    /// # Errors
+    /// As for [`Self::sync`].
+    #[doc(hidden)]
+    fn write_back(&self) -> io::Result<()> {
+        self.sync()
+    }
 }
 
 /// Maximum number of files queued for deletion in the background. Beyond that, the caller deletes the file itself.
@@ -334,6 +343,10 @@ impl DiskFile for FsFile {
     fn sync(&self) -> io::Result<()> {
         faults::hold_sync();
         note_sync("sync", &self.path, || self.file.sync_data()).at("sync", &self.path)
+    }
+
+    fn write_back(&self) -> io::Result<()> {
+        crate::platform::write_back(&self.file).at("write out", &self.path)
     }
 }
 

@@ -93,4 +93,5 @@ through_dyn! {AnyFile, impl DiskFile for DynFile {
     fn truncate(&self, bytes: u64) -> Result<()>;
     fn reserve(&self, offset: u64, bytes: u64);
     fn sync(&self) -> Result<()>;
+    fn write_back(&self) -> Result<()>;
 }}

@@ -57,6 +57,9 @@ pub const CHUNK_BYTES_MAX: usize = 1 << 30;
 /// Maximum size of the membership in a header.
 pub const CONF_BYTES_MAX: usize = 1 << 20;
 
+/// A snapshot goes to the device in pieces of this size, because the log's syncs queue behind each. One takes 8 ms at 125 MB/s.
+const WRITE_BACK_BYTES: u64 = 1 << 20;
+
 const MAGIC: &[u8; 8] = b"RFSNAPSH";
 const FORMAT_VERSION: u16 = 1;
 const FIXED_HEADER_BYTES: usize = 40;
@@ -347,7 +350,21 @@ struct Output<D: Disk> {
 }
 
 impl<D: Disk> Output<D> {
-    fn append(&mut self, bytes: &[u8]) -> Result<(), LogError> {
+    fn append(&mut self, mut bytes: &[u8]) -> Result<(), LogError> {
+        while !bytes.is_empty() {
+            let room = (WRITE_BACK_BYTES - self.bytes % WRITE_BACK_BYTES) as usize;
+            let (piece, rest) = bytes.split_at(room.min(bytes.len()));
+            self.write(piece)?;
+            if piece.len() == room {
+                self.file.write_back().map_err(|error| LogError::io("write out", &self.name, error))?;
+            }
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::append`], but never waits for the device.
+    fn write(&mut self, bytes: &[u8]) -> Result<(), LogError> {
         let write = |bytes: &[u8]| self.file.write_at(self.bytes, bytes);
         let written = failpoint::torn(Point::SnapshotWriteTorn, bytes, write);
         written.map_err(|error| LogError::io("write", &self.name, error))?;
@@ -409,7 +426,7 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Errors
     /// [`LogError::Full`] or [`LogError::Io`]. The file is then removed.
     pub fn finish(mut self) -> Result<SnapshotJob<D>, LogError> {
-        self.output.append(&self.totals.encode())?;
+        self.output.write(&self.totals.encode())?;
         Ok(SnapshotJob { output: self.output, header: self.header })
     }
 

@@ -13,6 +13,7 @@
 use super::disk_space::GRACE_TICKS;
 use super::{Core, HOUSEKEEPING_TICKS};
 use crate::shard::Group;
+use ringfort_wire::ClusterMap;
 
 /// A file system frees nothing less than a block.
 const GAIN_BYTES_MIN: u64 = 4096;
@@ -22,6 +23,10 @@ const SNAPSHOT_GAIN_BYTES_MIN: u64 = 1024;
 const WRITTEN_PER_FREED: u64 = 16;
 /// A full compaction with a small gain waits this many times as long as the last one took. It may rewrite all data.
 const REST_FACTOR: u64 = 4;
+/// The replicas' thresholds for a snapshot are spread over this many percent below the nominal one.
+const SPREAD_PERCENT: usize = 30;
+/// The distance between the thresholds of consecutive groups. It has no common factor with the spread, so all values occur.
+const GROUP_STEP_PERCENT: usize = 7;
 
 /// The state of a worker's full compactions.
 #[derive(Debug, Default)]
@@ -58,8 +63,9 @@ impl Core {
         for group in self.groups.iter() {
             let id = group.id().0;
             let bytes = self.log.borrow().group_bytes(self.stored_id(id));
+            let percent = self.ports.map.as_ref().map_or(100, |map| threshold_percent(map, group));
             // A snapshot that does not fit would take the reserve again and again.
-            if group.is_compaction_due(bytes, self.options.compact_bytes_min)
+            if group.is_compaction_due(bytes * 100 / percent, self.options.compact_bytes_min)
                 && self.disk_space.can_compact(group.next_snapshot().bytes)
             {
                 self.snapshots.request(id);
@@ -210,4 +216,16 @@ impl Core {
             && self.is_copying_worthwhile()
             && !self.log_writer.is_maintenance_paused(self.time.ticks())
     }
+}
+
+/// The part of the nominal size at which a replica compacts its log.
+///
+/// The logs of a group's replicas grow together, and under an even load those of all groups do. With one threshold, all disks
+/// would be busy with snapshots at once, and no majority would be quick.
+fn threshold_percent(map: &ClusterMap, group: &Group) -> u64 {
+    let seats = map.group(group.id()).map_or(&[][..], |spec| &spec.seats);
+    let rank = seats.iter().position(|seat| seat.replica == group.raft().replica());
+    let by_rank = rank.map_or(0, |rank| rank * SPREAD_PERCENT / seats.len());
+    let by_group = usize::from(group.id().0) * GROUP_STEP_PERCENT;
+    (100 - (by_rank + by_group) % SPREAD_PERCENT) as u64
 }
