@@ -53,6 +53,7 @@ pub use ringfort_resolver::{
 pub mod internal {
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
+    pub use crate::logging::output::LogDeferral;
     pub use crate::logging::target::LogTarget;
     pub use crate::platform::{can_cut, limit_unacknowledged, sysctl};
     pub use tracing;

@@ -5,6 +5,7 @@
 //!
 //! A JSON line is one object with `timestamp`, `level`, `target` (the module), `message`, and the fields of the event.
 
+pub(crate) mod output;
 pub(crate) mod target;
 
 use parking_lot::Mutex;
@@ -12,7 +13,6 @@ use std::fs::File;
 use std::io::IsTerminal as _;
 use std::sync::OnceLock;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
@@ -81,11 +81,9 @@ pub fn start(format: Format, levels: &str) -> Result<(), String> {
     let is_coloured = FILE.get().is_none()
         && std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    let writer = FILE
-        .get()
-        .map_or_else(|| BoxMakeWriter::new(std::io::stderr), |file| BoxMakeWriter::new(move || file));
     // Turn off internal errors: reporting a failed write panics if stderr is gone, as after `kill -9` of the parent.
-    let lines = fmt::layer().with_writer(writer).with_ansi(is_coloured).log_internal_errors(false);
+    let lines =
+        fmt::layer().with_writer(|| &output::OUTPUT).with_ansi(is_coloured).log_internal_errors(false);
     let lines = match format {
         Format::Text => lines.boxed(),
         Format::Json => {
