@@ -630,8 +630,6 @@ impl Control {
         self.shared.set_kept(kept.epoch);
         loop {
             self.shared.newer_than(kept.epoch).await;
-            // Storing blocks this thread, so first let it answer the nodes and proxies that wait for the map.
-            tokio::task::yield_now().await;
             let Some(map) = self.shared.map() else { return };
             if map.node(&self.node).is_none() && kept.node(&self.node).is_some() {
                 tracing::info!(node = %self.node, "this node has left the cluster: it can be stopped");
@@ -639,7 +637,7 @@ impl Control {
             if map.splits() != kept.splits() {
                 SplitPoint::Decided.pass();
             }
-            match self.folder.keep_map(&map) {
+            match self.folder.keep_map_in_background(&map).await {
                 Ok(()) => {
                     kept = map;
                     self.shared.set_kept(kept.epoch);

@@ -24,6 +24,7 @@ use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LastStop, LogError, LogOptions, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
+use parking_lot::Mutex;
 use ringfort_engine::internal::OfflineLog;
 use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions};
 use ringfort_engine::internal::names::{is_recordings, is_segment, parse_snapshot_name};
@@ -34,6 +35,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::thread::JoinHandle;
 
 /// Suffix of the boot file after a planned stop.
 const CLEAN: &str = " clean";
@@ -61,7 +63,15 @@ pub(super) struct Folder {
     identity: Identity,
     /// The machine's current boot id, or `None` if the system does not expose it.
     boot_id: Option<String>,
+    /// The thread that stored a map last, and may still be doing so.
+    map_thread: Mutex<Option<JoinHandle<()>>>,
     lock: File,
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        self.join_map_thread();
+    }
 }
 
 /// Returns the cluster map in the data folder at `path`, or `None` if it is missing or unreadable.
@@ -154,7 +164,8 @@ impl Folder {
         );
         // A folder that this build cannot use must be refused before anything in it changes.
         read_map(path)?;
-        let mut folder = Self { path: path.to_owned(), identity, boot_id, lock };
+        let mut folder =
+            Self { path: path.to_owned(), identity, boot_id, map_thread: Mutex::default(), lock };
         folder.adjust_ballast();
         if folder.identity.workers != workers {
             let divided =
@@ -217,7 +228,25 @@ impl Folder {
     /// # Errors
     /// The write or the sync failed.
     pub(super) fn keep_map(&self, map: &ClusterMap) -> anyhow::Result<()> {
+        self.join_map_thread();
         write_durably(&self.path, MAP_FILE, &map.to_json())
+    }
+
+    /// Like [`Self::keep_map`], but a stalled disk does not block the calling thread, which also accepts the clients.
+    pub(super) async fn keep_map_in_background(&self, map: &ClusterMap) -> anyhow::Result<()> {
+        self.join_map_thread();
+        let (path, json) = (self.path.clone(), map.to_json());
+        let (sender, result) = tokio::sync::oneshot::channel();
+        let store = move || drop(sender.send(write_durably(&path, MAP_FILE, &json)));
+        *self.map_thread.lock() = Some(std::thread::Builder::new().name("map".to_owned()).spawn(store)?);
+        result.await?
+    }
+
+    /// Waits for a map that is being stored, so that it cannot replace a newer one or be written without the lock.
+    fn join_map_thread(&self) {
+        if let Some(thread) = self.map_thread.lock().take() {
+            let _ = thread.join();
+        }
     }
 
     /// Whether replicas have run on these logs before.
