@@ -27,11 +27,13 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Now {
-        Now {
-            boot_us: scaled(crate::platform::time_since_boot(), 1_000_000),
-            wall_ms: scaled(clock_gettime(ClockId::Realtime), 1_000),
-        }
+        Now { boot_us: boot_us(), wall_ms: scaled(clock_gettime(ClockId::Realtime), 1_000) }
     }
+}
+
+/// [`Now::boot_us`] alone, which costs half as much.
+pub(crate) fn boot_us() -> u64 {
+    scaled(crate::platform::time_since_boot(), 1_000_000)
 }
 
 /// The CPU time that the calling thread has used, in µs.

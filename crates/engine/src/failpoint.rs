@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | `NAME=crash` | the process kills itself with SIGKILL when it reaches the step |
 //! | `NAME=eio`, `NAME=enospc`, `NAME=eacces` | the step fails with that error every time it is reached |
+//! | `NAME=hang` | the step blocks until the line is changed or removed; not for steps that tear a write |
 //! | `limit.NAME=N` | overrides a constant ([`limit`]); sizes are read only at startup |
 //! | `limit.election_ticks=N` | a replica gives up on its leader, or a leader on its quorum, after N ticks at the earliest |
 //! | `limit.return_ticks=N` | leadership returns to the preferred replica after N ticks |
@@ -272,6 +273,7 @@ mod armed {
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub(super) enum Action {
         Crash,
+        Hang,
         Fail(Errno),
     }
 
@@ -299,6 +301,7 @@ mod armed {
                 let name = names().find(|known| *known == name).ok_or_else(bad)?;
                 let action = match value {
                     "crash" => Action::Crash,
+                    "hang" if !name.ends_with(".torn") => Action::Hang,
                     "eio" => Action::Fail(Errno::IO),
                     "enospc" => Action::Fail(Errno::NOSPC),
                     "eacces" => Action::Fail(Errno::ACCESS),
@@ -396,6 +399,12 @@ mod armed {
                 loop {
                     std::thread::park();
                 }
+            }
+            Action::Hang => {
+                while watched.settings.lock().actions.get(name) == Some(&Action::Hang) {
+                    std::thread::park_timeout(Duration::from_millis(POLL_MS));
+                }
+                hit_by_name(name)
             }
             Action::Fail(errno) => Err(errno.into()),
         }

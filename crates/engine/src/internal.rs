@@ -1,5 +1,6 @@
 //! Items for the other crates of Ringfort. They are not offered to other programs.
 
+pub use crate::log::append::AppendThread;
 pub use crate::log::offline::OfflineLog;
 pub use crate::log::read_only::{ReadOnlyDisk, ReadOnlyFile};
 pub use crate::platform::preallocate;

@@ -19,5 +19,7 @@ mod snapshot;
 #[cfg(debug_assertions)]
 mod splits;
 #[cfg(debug_assertions)]
+mod stalls;
+#[cfg(debug_assertions)]
 mod transactions;
 mod volumes;

@@ -5,7 +5,7 @@
 //! ([`SyncJob`]). An index in memory locates each group's live records.
 //!
 //! The module knows nothing of Raft's rules: entries, hard states, snapshot points and identities are just data to it.
-//! [`Log`] reads no clock, starts no thread and uses no randomness.
+//! [`Log`] starts no thread and uses no randomness. A worker lends it a clock and a thread against stalls (`append.rs`).
 //!
 //! # Files
 //! Segments are named `log-<sequence>.seg`. The sequence has ten decimal digits and counts from 1 without gaps. Only
@@ -80,6 +80,7 @@
 //! There are no per-group files, no compression, no cache of recent entries (the caller has one), and no retry after a
 //! failed sync.
 
+pub(crate) mod append;
 #[cfg(test)]
 mod crash_tests;
 mod disk;
@@ -116,12 +117,14 @@ pub use mem_disk::{CrashImage, MemDisk, MemFile};
 pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
 pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
+pub(crate) use snapshot::WRITE_OUT;
 pub use snapshot::{
     CHUNK_BYTES_MAX, CONF_BYTES_MAX, IncomingSnapshot, SnapshotFiles, SnapshotHeader, SnapshotJob,
     SnapshotReader, SnapshotWriter,
 };
 pub use sync::SyncJob;
 
+use append::{Append, Appender, RECORDS_START};
 use index::{Group, Index, Location};
 use names::{segment_name, segment_sequence};
 use record::{
@@ -272,6 +275,8 @@ pub struct Log<D: Disk> {
     is_broken: bool,
     shared: Arc<Shared>,
     rewrite: Rewrite,
+    /// `None` if every append runs on the calling thread.
+    appender: Option<Appender<D::File>>,
 }
 
 /// An open segment file that is still part of the log.
@@ -309,6 +314,7 @@ impl<D: Disk> Log<D> {
             is_broken: false,
             shared: Arc::new(Shared::new(recovery.written)),
             rewrite: Rewrite::default(),
+            appender: None,
         };
         Ok((log, recovered))
     }
@@ -439,15 +445,13 @@ impl<D: Disk> Log<D> {
     /// the node must stop.
     pub fn write(&mut self) -> Result<u64, LogError> {
         self.check_usable()?;
-        if self.staged_records == 0 {
+        if !self.poll_append()? || self.staged_records == 0 {
             return Ok(self.written);
         }
-        let records_bytes = self.staging.len() - SEGMENT_HEADER_BYTES - WRITE_HEADER_BYTES;
-        let added = (records_bytes + WRITE_HEADER_BYTES) as u64;
-        // A write never spans segments. `start` is the offset in `staging` from which to write: only a new segment
-        // includes the segment header.
+        let added = (self.staging.len() - SEGMENT_HEADER_BYTES) as u64;
+        // A write never spans segments.
         let current = self.segments.last_key_value().map(|(&sequence, segment)| (sequence, segment.bytes));
-        let (sequence, old_bytes, start) = match current {
+        let (sequence, offset, start) = match current {
             Some((sequence, bytes))
                 if bytes + added <= self.options.segment_bytes && !self.rewrite.is_sealed(sequence) =>
             {
@@ -458,28 +462,12 @@ impl<D: Disk> Log<D> {
                 (last.checked_add(1).ok_or(LogError::Failed)?, 0, 0)
             }
         };
-        let is_new = start == 0;
-        let records_at = old_bytes + (WRITE_HEADER_BYTES + SEGMENT_HEADER_BYTES - start) as u64;
-        let write = self.written + 1;
-        self.fill_write_header(sequence, records_at, write, records_bytes);
-        // Update the state in memory only after the write has succeeded, so that a failed write can be retried and the
-        // index never points at bytes that are not in the file.
-        let segment = if is_new {
-            let header =
-                SegmentHeader { feature_level: self.options.feature_level, sequence, first_write: write };
-            self.staging[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
-            let file = self.create_segment(sequence, start)?;
-            let segment = Segment { file, bytes: 0, first_write: write, last_write: write };
-            self.segments.entry(sequence).or_insert(segment)
-        } else {
-            self.append_segment(sequence, old_bytes, start)?
-        };
-        segment.bytes = records_at + records_bytes as u64;
-        segment.last_write = write;
-        self.written = write;
-        self.index_staged(sequence, records_at);
-        self.drop_staged();
-        Ok(write)
+        let append =
+            Append { sequence, offset, start, end: self.staging.len(), records: self.staged_records };
+        let synced = self.shared.synced();
+        self.fill_headers(append, synced);
+        self.append(append, synced)?;
+        Ok(self.written)
     }
 
     /// Returns a job that makes all writes so far durable and deletes retired segments. Returns `None` if earlier jobs
@@ -489,7 +477,11 @@ impl<D: Disk> Log<D> {
     /// The job reports errors when it runs. After a failed job the log accepts nothing more.
     #[must_use]
     pub fn sync_job(&mut self) -> Option<SyncJob<D>> {
-        self.shared.take_request(self.written).map(|synced| self.job_from(synced))
+        let synced = self.shared.take_request(self.written)?;
+        if let Some(appender) = &mut self.appender {
+            appender.sync_started(self.written);
+        }
+        Some(self.job_from(synced))
     }
 
     /// Returns the final job for a planned shutdown. It succeeds only if every write is durable, including those
@@ -515,6 +507,11 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn has_staged(&self) -> bool {
         self.staged_records > 0
+    }
+
+    /// The size of the staged records.
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.staging.len() - RECORDS_START
     }
 
     /// Returns the number of the last write.
@@ -686,63 +683,30 @@ impl<D: Disk> Log<D> {
         *self.staged_ranges.get_or_default(group) = (self.stagings, mark, last);
     }
 
-    fn fill_write_header(&mut self, sequence: u32, records_at: u64, write: u64, records_bytes: usize) {
+    fn fill_headers(&mut self, append: Append, synced: u64) {
+        let (sequence, write) = (append.sequence, self.written + 1);
+        if append.start == 0 {
+            let header =
+                SegmentHeader { feature_level: self.options.feature_level, sequence, first_write: write };
+            self.staging[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
+        }
         let header = WriteHeader {
-            records_bytes: u32::try_from(records_bytes).expect("bounded by WRITE_BYTES_MAX"),
-            records: self.staged_records,
+            records_bytes: u32::try_from(append.end - RECORDS_START).expect("bounded by WRITE_BYTES_MAX"),
+            records: append.records,
             write,
             // Recovery uses this number to tell damage to a durable write from a torn tail.
-            synced: self.shared.synced(),
+            synced,
         };
-        let header = header.encode(sequence, records_at - WRITE_HEADER_BYTES as u64);
-        self.staging[SEGMENT_HEADER_BYTES..][..WRITE_HEADER_BYTES].copy_from_slice(&header);
+        let header = header.encode(sequence, append.offset_of(SEGMENT_HEADER_BYTES));
+        self.staging[SEGMENT_HEADER_BYTES..RECORDS_START].copy_from_slice(&header);
     }
 
-    fn create_segment(&mut self, sequence: u32, start: usize) -> Result<D::File, LogError> {
-        let name = segment_name(sequence);
-        let created = failpoint::hit(Point::LogSegmentCreate).and_then(|()| self.disk.create(&name));
-        let file = created.map_err(|error| LogError::io("create", &name, error))?;
-        let bytes = &self.staging[start..];
-        let written = failpoint::torn(Point::LogSegmentTorn, bytes, |bytes| file.write_at(0, bytes))
-            .and_then(|()| failpoint::hit(Point::LogSegmentWritten));
-        if let Err(error) = written {
-            // Remove the partial segment. If that fails too, the files no longer match the state in memory, so accept
-            // nothing more.
-            if self.disk.remove(&name).is_err() {
-                self.is_broken = true;
-            }
-            return Err(LogError::io("write", name, error));
-        }
-        Ok(file)
-    }
-
-    fn append_segment(
-        &mut self,
-        sequence: u32,
-        old_bytes: u64,
-        start: usize,
-    ) -> Result<&mut Segment<D::File>, LogError> {
-        let segment = self.segments.get_mut(&sequence).ok_or(LogError::Failed)?;
-        let bytes = &self.staging[start..];
-        let write = |bytes: &[u8]| segment.file.write_at(old_bytes, bytes);
-        let written = failpoint::hit(Point::LogAppend)
-            .and_then(|()| failpoint::torn(Point::LogAppendTorn, bytes, write))
-            .and_then(|()| failpoint::hit(Point::LogAppended));
-        if let Err(error) = written {
-            // Truncate the partial write. If that fails too, its bytes could outlast a shorter retry or be recovered as
-            // a valid write, so accept nothing more.
-            if segment.file.truncate(old_bytes).is_err() {
-                self.is_broken = true;
-            }
-            return Err(LogError::io("write", segment_name(sequence), error));
-        }
-        Ok(segment)
-    }
-
-    /// Adds the staged records, which were just written at `records_at`, to the index.
-    fn index_staged(&mut self, segment: u32, records_at: u64) {
-        let mut rest = &self.staging[SEGMENT_HEADER_BYTES + WRITE_HEADER_BYTES..];
-        let mut offset = u32::try_from(records_at).expect("bounded by SEGMENT_BYTES_MAX");
+    /// Adds the staged records that `append` has just written to the index.
+    fn index_staged(&mut self, append: Append) {
+        let segment = append.sequence;
+        let mut rest = &self.staging[RECORDS_START..append.end];
+        let mut offset =
+            u32::try_from(append.offset_of(RECORDS_START)).expect("bounded by SEGMENT_BYTES_MAX");
         while !rest.is_empty() {
             // Skip the checksum: these bytes were just encoded and never left memory.
             let framed = record::parse(rest).expect("the log encoded this record itself");

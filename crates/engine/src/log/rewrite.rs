@@ -133,7 +133,10 @@ impl<D: Disk> Log<D> {
             // The newest segment is never deleted, and there is nothing to copy into a newer one. The log has no group, so
             // this record changes nothing.
             self.stage_remove_group(0)?;
-            self.write().inspect_err(|_| self.drop_staged())?;
+            self.write_or_drop()?;
+            if self.has_staged() {
+                return Ok(());
+            }
         }
         match std::mem::take(&mut self.rewrite.step) {
             Step::Read(read) => {
@@ -322,14 +325,12 @@ impl<D: Disk> Log<D> {
                 self.staged_records += 1;
             }
         }
-        let passed = failpoint::hit(Point::LogRewrite);
-        let written =
-            passed.map_err(|error| LogError::io("write", "the log", error)).and_then(|()| self.write());
-        // Leave no copies staged: they could be stale by the time of the caller's next write.
-        if written.is_err() {
+        // Leave no copies staged after a failure: they could be stale by the time of the caller's next write.
+        if let Err(error) = failpoint::hit(Point::LogRewrite) {
             self.drop_staged();
+            return Err(LogError::io("write", "the log", error));
         }
-        written?;
+        self.write_or_drop()?;
         failpoint::pass(Point::LogRewritten);
         Ok(())
     }

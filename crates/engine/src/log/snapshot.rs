@@ -60,6 +60,9 @@ pub const CONF_BYTES_MAX: usize = 1 << 20;
 /// A snapshot goes to the device in pieces of this size, because the log's syncs queue behind each. One takes 8 ms at 125 MB/s.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 
+/// The action in the error of a snapshot that the device has not taken. Only that file is lost.
+pub(crate) const WRITE_OUT: &str = "write out";
+
 const MAGIC: &[u8; 8] = b"RFSNAPSH";
 const FORMAT_VERSION: u16 = 1;
 const FIXED_HEADER_BYTES: usize = 40;
@@ -356,7 +359,7 @@ impl<D: Disk> Output<D> {
             let (piece, rest) = bytes.split_at(room.min(bytes.len()));
             self.write(piece)?;
             if piece.len() == room {
-                self.file.write_back().map_err(|error| LogError::io("write out", &self.name, error))?;
+                self.file.write_back().map_err(|error| LogError::io(WRITE_OUT, &self.name, error))?;
             }
             bytes = rest;
         }
@@ -515,7 +518,7 @@ impl<D: Disk> SnapshotJob<D> {
         let synced = failpoint::hit(Point::SnapshotSync).and_then(|()| file.sync());
         // Unlike a failed sync of the log, this is no worse than a failed write: the file is dropped, and the next
         // attempt writes a new one.
-        synced.map_err(|error| LogError::io("write out", name, error))?;
+        synced.map_err(|error| LogError::io(WRITE_OUT, name, error))?;
         let target = snapshot_name(self.header.group, self.header.index);
         let renamed = failpoint::hit(Point::SnapshotRename).and_then(|()| disk.rename(name, &target));
         renamed.map_err(|error| LogError::io("rename", name, error))?;

@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | [`election_safety`], [`leader_append_only`], [`log_matching`], [`leader_completeness`], [`state_machine_safety`], [`equal_states`] | Raft (Ongaro and Ousterhout 2014), figure 3 |
 //! | [`ordered_indices`], [`growing_state`], [`one_vote`] | Raft, figure 2 |
-//! | [`kept_promise`] | Raft, figure 2: "updated on stable storage before responding to RPCs" |
+//! | [`kept_promise`], `written_before_acknowledged` | Raft, figure 2: "updated on stable storage before responding to RPCs" |
 //! | [`synced_under_fsync`] | our own: `docs/internals/durability.md` |
 //! | [`commit_quorum`] | Raft §5.3, §5.4.2; of a joint configuration: Ongaro's thesis, 4.3 |
 //! | [`legal_change`] | Ongaro's thesis, 4.1 and 4.3; our own rule of epochs ([`super::membership`]) |
@@ -77,6 +77,7 @@ pub use reads::current_read;
 pub mod internal {
     pub use super::bulk::{steady_terms, within_window};
     pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
+    pub use super::durability::written_before_acknowledged;
     pub use super::following::{
         complete_import, known_history, one_side_writes, source_resumes, whole_batches,
     };

@@ -81,6 +81,7 @@ mod snapshots;
 mod split;
 mod split_decision;
 mod split_ports;
+mod stalls;
 mod start;
 mod stats;
 mod time;
@@ -320,7 +321,7 @@ impl Core {
         }
         if message.is_append() {
             if !self.can_append(bytes.len()) {
-                return Ok(()); // the disk is full; the leader will resend
+                return Ok(()); // the disk is full or stalled; the leader will resend
             }
             self.disk_space.count_append(bytes.len());
         }
@@ -328,7 +329,7 @@ impl Core {
             // The disk may have filled up since the last report to the leader. A campaign that cannot be stored would only
             // depose a leader that still serves reads.
             self.check_disk_space();
-            if !self.has_reserve_for(0) {
+            if !self.has_reserve_for(0) || self.cannot_write() {
                 return Ok(());
             }
         }
@@ -528,7 +529,7 @@ impl Core {
     }
 
     fn last_sync(&mut self) -> SyncJob<DynDisk> {
-        if let Err(error) = self.record_commits() {
+        if let Err(error) = self.write_last_records() {
             ringfort_net::event!(WARN, %error, "the last commit indexes are not written to the log");
         }
         self.log.borrow_mut().last_sync_job()
@@ -545,7 +546,7 @@ impl Core {
                 self.release();
                 self.finish_removals()?;
                 // Writes that were made during this sync need another one.
-                if self.log_writer.awaits_sync() {
+                if self.log_writer.awaits_sync(self.log.borrow().written()) {
                     self.sync();
                 }
             }
@@ -584,6 +585,7 @@ impl Core {
         if self.time.is_every(DISK_SPACE_TICKS) || self.disk_space.is_low() || self.compaction.is_running() {
             self.check_disk_space();
         }
+        self.health.set_append_pending(self.is_append_late());
         let lacks_space = self.disk_space.is_low() || self.log_writer.is_failing();
         let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
         self.health.check_sync_time(self.time.ticks(), self.durability.is_fsync());
@@ -630,11 +632,11 @@ impl Core {
         self.tick_split()?;
         self.retry_founders()?;
         self.remove_ended()?;
-        // Retry a write that found the disk full. There may be no round that would do so.
-        if self.log_writer.is_failing() {
+        // Retry a write that found the disk full, or take the result of a late one. There may be no round that would do so.
+        if self.log_writer.is_failing() || self.is_append_late() {
             self.write_log()?;
         }
-        if (self.leaving.is_some() || self.log_writer.is_failing()) && self.time.is_every(HAND_OVER_TICKS) {
+        if (self.leaving.is_some() || self.cannot_write()) && self.time.is_every(HAND_OVER_TICKS) {
             self.hand_over();
         }
         // An idle worker's status rarely changes, so it is published less often.

@@ -26,7 +26,7 @@ use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError};
 use crate::platform::Alarm;
 use links::Connection;
-use ringfort_net::internal::OutgoingLink;
+use ringfort_net::internal::{LogDeferral, OutgoingLink};
 use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
 use ringfort_ring::NodeId;
@@ -91,6 +91,9 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     let (syncs, sync_thread) = job_thread(format!("log-{worker}"), &inbox)?;
     // Snapshots may be large: the log's syncs, for which writes wait, must not queue behind them.
     let (snapshots, snapshot_thread) = job_thread(format!("snapshot-{worker}"), &inbox)?;
+    // Appends must not queue behind a sync either: under `buffered`, writes go on while it hangs.
+    let (appends, append_thread) = threads::append_thread(format!("append-{worker}"))?;
+    core.set_append_thread(appends);
     let transfers = snapshots::Transfers::start(worker)?;
     let (core, pace) = (Rc::new(RefCell::new(core)), Rc::default());
     let clients = Sockets::new(Rc::clone(&core), Arc::clone(&inbox.turns), Rc::clone(&pace));
@@ -128,7 +131,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     // Drop the shell, and the tasks that hold it, before joining: the job threads end when their senders are gone.
     drop(shell);
     drop(runtime);
-    let _ = (sync_thread.join(), snapshot_thread.join());
+    let _ = (sync_thread.join(), snapshot_thread.join(), append_thread.join());
     result.map_err(|error| first_cause(error, &inbox))?;
     // Check for a failed sync before the final one, which might succeed although data was lost.
     late_failure(&inbox)?;
@@ -205,6 +208,7 @@ impl Shell {
         let _timers = runtime.enter();
         let (mut alarm, mut alarm_us) = (Alarm::new()?, 0);
         let mut load = load::Load::default();
+        let mut log_deferral = LogDeferral::default();
         let mut proxy = proxy::HostedProxy::default();
         self.inbox.turns.run(runtime, LocalSet::new(), |cx| {
             self.clients.receive();
@@ -225,6 +229,16 @@ impl Shell {
             if next_us != alarm_us || alarm_us <= now.boot_us || alarm.is_spent() {
                 alarm.set(next_us, cx)?;
                 alarm_us = next_us;
+                // The process's log may be a file on the same disk.
+                let is_suspect = core.is_disk_suspect();
+                if log_deferral.set(is_suspect) {
+                    ringfort_net::event!(
+                        DEBUG,
+                        is_suspect,
+                        worker = self.worker,
+                        "the appends change their thread"
+                    );
+                }
                 self.follow_peers();
                 self.follow_hub();
                 if let Some(percent) = load.sample(now.boot_us, crate::clock::thread_cpu_us) {

@@ -218,3 +218,28 @@ fn works_in_a_folder() {
     assert_eq!(files.current().collect::<Vec<_>>(), [(3, 20)]);
     assert_eq!(read_all(&mut files.open(3).unwrap().unwrap()).unwrap(), chunks(20));
 }
+
+#[test]
+fn written_and_received_snapshots_reach_the_device_in_pieces() {
+    let disk = MemDisk::new();
+    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let data = vec![7; 5 * WRITE_BACK_BYTES as usize / 2];
+    let on_device = |name: &str| {
+        disk.sync_folder().unwrap();
+        disk.synced().open(name).unwrap().bytes().unwrap()
+    };
+    let mut writer = files.create(header(3, 10)).unwrap();
+    writer.chunk(&data).unwrap();
+    assert_eq!(on_device(&writer.output.name), 2 * WRITE_BACK_BYTES);
+    writer.finish().unwrap().run().unwrap();
+    files.complete(3, 10).unwrap();
+
+    let mut incoming = files.create_incoming(3).unwrap();
+    raw(&files, 3).chunks(50_000).for_each(|piece| incoming.write(piece, |_| {}).unwrap());
+    assert_eq!(on_device(&incoming.output.name), 2 * WRITE_BACK_BYTES);
+    drop(incoming);
+
+    disk.fail_sync_after(1);
+    assert!(!files.create(header(3, 20)).unwrap().chunk(&data).unwrap_err().is_failed_sync());
+    assert_eq!(disk.list().unwrap(), ["snap-3-10.snap"]);
+}

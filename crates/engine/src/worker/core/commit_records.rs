@@ -47,11 +47,10 @@ impl Core {
         if !log.has_staged() {
             return Ok(());
         }
-        match log.write() {
+        match log.write_or_drop() {
             // No round waits for these records, so they must not make the log count as failing.
-            Err(LogError::Full { .. }) => log.drop_staged(),
-            written => _ = written?,
+            Err(LogError::Full { .. }) => Ok(()),
+            written => written,
         }
-        Ok(())
     }
 }

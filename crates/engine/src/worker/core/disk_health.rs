@@ -33,7 +33,7 @@ pub(super) struct DiskHealth {
 }
 
 impl DiskHealth {
-    /// Records whether an append waits on another thread. Call it when one is handed out, and when it has returned.
+    /// Records whether an append waits on another thread. Every tick calls this, so a repeated `true` continues the same wait.
     pub(super) fn set_append_pending(&mut self, is_pending: bool) {
         self.is_append_pending = is_pending;
     }

@@ -157,6 +157,7 @@ impl Core {
     #[inline]
     pub(super) fn can_append(&self, bytes: usize) -> bool {
         !self.log_writer.is_failing()
+            && self.can_stage(bytes)
             && (bytes <= SMALL_APPEND_BYTES || bytes as u64 <= self.disk_space.append_bytes_left)
     }
 

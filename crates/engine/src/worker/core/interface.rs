@@ -179,6 +179,16 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     forward! {
+        /// Lets `thread` append to the log while the disk is suspect. Without one, a stalled disk blocks the turns.
+        #[doc(hidden)]
+        pub fn set_append_thread(&mut self, thread: Box<dyn crate::internal::AppendThread>);
+
+        /// Whether a file operation would probably block now.
+        pub(crate) fn is_disk_stalled(&self) -> bool;
+
+        /// Whether the disk is stalled, or may stall again soon.
+        pub(crate) fn is_disk_suspect(&self) -> bool;
+
         // Turns and time.
 
         /// Whether a turn would have work to do.

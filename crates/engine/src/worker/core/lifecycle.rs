@@ -37,7 +37,7 @@ pub(super) struct Removal {
     pub(super) keeps_snapshot: bool,
     /// Epoch of the map that must be in the data folder before the log is removed. `None` once the removal is staged.
     awaits_epoch: Option<u64>,
-    /// Number of the write that must be durable. `None` until the removal has reached the file.
+    /// Number of the write that must be durable. `None` until the append of the removal has started.
     write: Option<u64>,
 }
 
@@ -105,9 +105,9 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Records that the staged removals have reached the file with write number `write`.
+    /// Records that write number `write` carries the staged removals.
     #[inline]
-    pub(super) fn write_succeeded(&mut self, write: u64) {
+    pub(super) fn assign_write(&mut self, write: u64) {
         for removal in self.removals.iter_mut().filter(|removal| removal.awaits_epoch.is_none()) {
             removal.write.get_or_insert(write);
         }

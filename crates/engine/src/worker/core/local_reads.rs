@@ -285,7 +285,8 @@ impl Core {
         };
         let LocalReads { open, requests, now, .. } = &mut self.local_reads;
         if !group.raft().is_leader() {
-            if !requests.want(group, &self.ports, now.boot_us) {
+            // A replica applies only what it has written, so asking for the leader's index would waste a round trip.
+            if self.log.borrow().is_append_late() || !requests.want(group, &self.ports, now.boot_us) {
                 return false;
             }
             open.awaited_groups.push(id);

@@ -37,7 +37,7 @@ pub(super) struct LogWriter {
 struct PendingRound {
     group: u16,
     number: u64,
-    /// Number of the write that must be durable. `None` until the records have reached the file.
+    /// Number of the write that must be durable. `None` until the append of the records has started.
     write: Option<u64>,
 }
 
@@ -67,10 +67,15 @@ impl LogWriter {
         self.is_failing && ticks < self.write_again_at
     }
 
-    /// Records that all staged records have reached the file with write number `write`.
+    /// Records that a write has reached the file.
     #[inline]
-    pub(super) fn write_succeeded(&mut self, write: u64) {
+    pub(super) fn write_succeeded(&mut self) {
         self.is_failing = false;
+    }
+
+    /// Records that write number `write` carries all staged records.
+    #[inline]
+    pub(super) fn assign_write(&mut self, write: u64) {
         for pending in &mut self.pending {
             pending.write.get_or_insert(write);
         }
@@ -84,14 +89,21 @@ impl LogWriter {
 
     /// Passes the group and number of each round that is durable enough to `persisted`, and forgets the round.
     ///
-    /// `synced` is the number of the last synced write. Without `is_fsync`, only the meta group waits for a sync.
+    /// `written` and `synced` are the numbers of the last write in the file and of the last synced one.
+    /// Without `is_fsync`, only the meta group waits for a sync.
     #[inline]
-    pub(super) fn release(&mut self, synced: u64, is_fsync: bool, mut persisted: impl FnMut(u16, u64)) {
+    pub(super) fn release(
+        &mut self,
+        written: u64,
+        synced: u64,
+        is_fsync: bool,
+        mut persisted: impl FnMut(u16, u64),
+    ) {
         let mut blocked: Vec<u16> = Vec::new();
         for _ in 0..self.pending.len() {
             let Some(pending) = self.pending.pop_front() else { break };
             let needs_sync = is_fsync || pending.group == GroupId::META.0;
-            let is_durable = pending.write.is_some_and(|w| !needs_sync || w <= synced);
+            let is_durable = pending.write.is_some_and(|w| w <= if needs_sync { synced } else { written });
             // Releasing a round releases the group's earlier rounds too, so it must not overtake one that still waits.
             if !is_durable || blocked.contains(&pending.group) {
                 blocked.push(pending.group);
@@ -102,10 +114,10 @@ impl LogWriter {
         }
     }
 
-    /// Whether a round has reached the file and waits for a sync.
+    /// Whether a round has reached the file, whose last write is number `written`, and waits for a sync.
     #[inline]
-    pub(super) fn awaits_sync(&self) -> bool {
-        self.pending.iter().any(|pending| pending.write.is_some())
+    pub(super) fn awaits_sync(&self, written: u64) -> bool {
+        self.pending.iter().any(|pending| pending.write.is_some_and(|write| write <= written))
     }
 
     /// Starts a sync. Returns `None` if one is in flight or nothing needs syncing.

@@ -60,7 +60,7 @@ struct QuarantinedReplica {
     identity: Identity,
     /// Term and index of the replica's last entry.
     end: (u64, u64),
-    /// Number of the write that must be durable before the quarantine is reported. `None` until it has reached the file.
+    /// Number of the write that must be durable before the quarantine is reported. `None` until its append has started.
     write: Option<u64>,
 }
 
@@ -87,9 +87,9 @@ impl Quarantine {
         self.recovery_sources.push_back(group);
     }
 
-    /// Records that the staged identities have reached the file with write number `write`.
+    /// Records that write number `write` carries the staged identities.
     #[inline]
-    pub(super) fn write_succeeded(&mut self, write: u64) {
+    pub(super) fn assign_write(&mut self, write: u64) {
         for replica in self.replicas.values_mut() {
             replica.write.get_or_insert(write);
         }
@@ -301,6 +301,7 @@ impl Core {
         !self.partitions.quarantine.recovery_sources.is_empty()
             && self.partitions.quarantine.sources_epoch <= self.shared.kept_epoch()
             && !self.log_writer.is_failing()
+            && !self.is_disk_stalled()
             && self.partitions.quarantine.recover_again_at <= self.time.ticks()
     }
 
@@ -323,7 +324,7 @@ impl Core {
         }
         // Write the replica's staged records first, because the conversion reads them from the log.
         self.write_log()?;
-        if self.log_writer.is_failing() {
+        if self.log.borrow().has_staged() {
             return Ok(());
         }
         if self.is_unsaved_child(id) && !self.want_first_state(id) {

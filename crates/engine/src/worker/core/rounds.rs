@@ -200,12 +200,22 @@ impl Core {
         if !self.log.borrow().has_staged() || self.log_writer.is_backing_off(self.time.ticks()) {
             return Ok(());
         }
+        let before = self.log.borrow().written();
         let written = self.log.borrow_mut().write();
         match written {
+            Ok(write) if !self.log.borrow().has_staged() => {
+                self.log_writer.write_succeeded();
+                self.assign_write(write);
+            }
+            // The append is late. If it fails, the next write has the same number and carries its records too.
             Ok(write) => {
-                self.log_writer.write_succeeded(write);
-                self.lifecycle.write_succeeded(write);
-                self.partitions.quarantine.write_succeeded(write);
+                if self.log.borrow().is_all_in_flight() {
+                    self.assign_write(write + 1);
+                }
+                if write == before {
+                    return Ok(());
+                }
+                self.log_writer.write_succeeded();
             }
             // Nothing is acknowledged. The records stay staged and are retried, and other nodes may lead meanwhile.
             Err(LogError::Full { file }) => {
@@ -217,14 +227,17 @@ impl Core {
                     );
                     self.hand_over();
                 }
-                return Ok(());
+                // A late append may have succeeded just before this one.
+                if self.log.borrow().written() == before {
+                    return Ok(());
+                }
             }
             Err(error) => return Err(error.into()),
         }
         self.release();
         let synced = self.log.borrow().synced();
         // Sync only if something waits for it. Otherwise housekeeping syncs once a second.
-        if self.log_writer.awaits_sync()
+        if self.log_writer.awaits_sync(self.log.borrow().written())
             || self.lifecycle.awaits_sync()
             || self.partitions.quarantine.awaits_sync(synced)
         {
@@ -233,10 +246,18 @@ impl Core {
         Ok(())
     }
 
+    /// Records that all that has been staged so far is in the file once write number `write` is.
+    #[inline]
+    fn assign_write(&mut self, write: u64) {
+        self.log_writer.assign_write(write);
+        self.lifecycle.assign_write(write);
+        self.partitions.quarantine.assign_write(write);
+    }
+
     /// Notifies the groups of the rounds that are now as durable as their mode requires.
     pub(super) fn release(&mut self) {
-        let synced = self.log.borrow().synced();
-        self.log_writer.release(synced, self.durability.is_fsync(), |id, number| {
+        let (written, synced) = (self.log.borrow().written(), self.log.borrow().synced());
+        self.log_writer.release(written, synced, self.durability.is_fsync(), |id, number| {
             if let Some(group) = self.groups.get_mut(id) {
                 group.persisted(number, &mut self.ports);
                 if group.has_work() {

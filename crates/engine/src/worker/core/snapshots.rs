@@ -12,7 +12,7 @@ use super::{Core, Job, WorkerOptions, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
     Cast, Disk, DynDisk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob,
-    SnapshotPoint, SnapshotReader, SnapshotWriter, parse_stored_id,
+    SnapshotPoint, SnapshotReader, SnapshotWriter, WRITE_OUT, parse_stored_id,
 };
 use crate::shard::machine::MachineRestorer;
 use crate::shard::membership::Membership;
@@ -159,8 +159,8 @@ impl Snapshots {
         self.wanted.contains(&group)
     }
 
-    /// Whether a turn could start a snapshot or read its next piece. `is_paused` says whether a group waits for a link:
-    /// such a group cannot start a snapshot, and turns that ask it again and again would only burn CPU time.
+    /// Whether a turn could start a snapshot or read its next piece. `is_paused` says whether a group waits for a link
+    /// or the disk: such a group cannot start a snapshot, and turns that ask it again and again would only burn CPU time.
     #[inline]
     fn has_work(&self, is_paused: impl Fn(u16) -> bool) -> bool {
         match &self.building {
@@ -247,6 +247,12 @@ impl Snapshots {
                 if let Some(group) = groups.get_mut(building.group) {
                     group.snapshot_abort();
                 }
+                // As after a failure of the file's last sync, the log is still complete.
+                if matches!(error, LogError::Io { action: WRITE_OUT, .. }) {
+                    let (group, error) = (building.group, cause(&error));
+                    ringfort_net::event!(WARN, group, error, "a snapshot could not be made durable");
+                    return Ok(());
+                }
                 return ignore_disk_full(error);
             }
         }
@@ -280,6 +286,11 @@ impl Core {
     pub(super) fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend<DynDisk>> {
         let mut out = Vec::new();
         for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
+            // Opening the file could block the worker. Raft asks again after the next heartbeat.
+            if self.is_disk_stalled() {
+                self.snapshot_sent(group, message.to(), false);
+                continue;
+            }
             let incarnation = self.groups.get(group.0).map_or(0, Group::incarnation);
             match self.snapshots.files.open(self.stored_id(group.0)) {
                 Ok(Some(reader)) if Some(reader.header().index) == message.snapshot_index() => {
@@ -422,6 +433,10 @@ impl Core {
 
     /// Starts a snapshot of the next waiting group. Returns whether one was started.
     fn begin_snapshot(&mut self) -> Result<bool, LogError> {
+        // Creating the file would block the worker on a stalled disk.
+        if self.snapshots.wanted.is_empty() || self.is_disk_stalled() {
+            return Ok(false);
+        }
         let Some(id) = self.snapshots.wanted.pop_front() else { return Ok(false) };
         let stored = self.stored_id(id);
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
@@ -527,7 +542,10 @@ impl Core {
     }
 
     pub(super) fn has_background_work(&self) -> bool {
-        let is_paused = |id| self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports));
+        let is_paused = |id| {
+            self.is_disk_stalled()
+                || self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports))
+        };
         self.snapshots.has_work(is_paused) || self.can_recover() || self.partitions.digests.has_work()
     }
 

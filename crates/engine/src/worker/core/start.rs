@@ -229,15 +229,19 @@ impl Core {
         job.map_or(Ok(()), |job| job.run().map_err(anyhow::Error::from))
     }
 
-    /// Starts the only founder of a group whose data has all been given up. On a full disk, it starts once there is room.
+    /// Starts the only founder of a group whose data has all been given up. On a full or stalled disk, it starts later.
     fn start_empty_incarnation(&mut self, map: &ClusterMap, id: GroupId, replica: u64) -> anyhow::Result<()> {
+        if self.is_disk_stalled() {
+            self.lifecycle.retry_at = Some(self.time.ticks() + 1);
+            return Ok(());
+        }
         if let Err(error) = self.stage_next_incarnation(map, id, None) {
             self.lifecycle.retry_at = Some(self.time.ticks() + WRITE_RETRY_TICKS);
             return Ok(super::ignore_disk_full(error.downcast()?)?);
         }
         let written = self.log.borrow_mut().write();
-        if let Err(error) = written {
-            super::ignore_disk_full(error)?;
+        written.map(drop).or_else(super::ignore_disk_full)?;
+        if self.log.borrow().has_staged() {
             // The records stay staged, and the founder starts in `finish_removals` once they are durable.
             self.lifecycle.replace(self.stored_id(id.0));
             return self.write_log();

@@ -15,6 +15,7 @@ mod scans;
 mod settings_report;
 mod split_elections;
 mod split_ports;
+mod stalls;
 
 use super::*;
 use crate::clock::Clock;

@@ -197,6 +197,7 @@ impl Core {
             || self.leaving.is_some()
             || self.partitions.split.is_active(self.time.ticks())
             || self.log_writer.is_failing()
+            || self.is_append_late()
             || self.disk_space.is_low()
             || self.compaction.is_running()
             || self.health.is_slow()

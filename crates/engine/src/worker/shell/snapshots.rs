@@ -8,6 +8,8 @@ use super::Shell;
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError, SnapshotReader};
+use crate::shard::raft::TICK_MS;
+use anyhow::Context as _;
 use ringfort_net::link::{DetachedLink, Link};
 use ringfort_net::peer::is_refusal;
 use ringfort_wire::frame::{self, Kind, Reader, put_bytes};
@@ -130,6 +132,14 @@ impl Shell {
         anyhow::ensure!(kind == Kind::SnapshotBegin, "a snapshot must begin with its announcement");
         let mut r = Reader::new(&body, "announcement of a snapshot");
         let (group, incarnation, message) = (r.u16()?, r.u32()?, r.bytes()?);
+        // The worker creates the file itself, which would block it on a stalled disk.
+        let is_disk_stalled = || self.core.borrow().is_disk_stalled();
+        let recovered = async {
+            while is_disk_stalled() {
+                tokio::time::sleep(Duration::from_millis(TICK_MS)).await;
+            }
+        };
+        tokio::time::timeout(SNAPSHOT_TIMEOUT, recovered).await.context("the disk is stalled")?;
         let receive = self.core.borrow_mut().receive_snapshot(group, incarnation, message)?;
         let Some(receive) = receive else { return Ok(()) };
         let stream = stream.detach()?;

@@ -6,6 +6,8 @@ use super::super::core::Job;
 use super::{Inbox, Input};
 use crate::clock::{Clock as _, SystemClock};
 use crate::log::FsDisk;
+use crate::log::append::AppendThread;
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +21,7 @@ const STEP_PAUSE: Duration = Duration::from_millis(1);
 pub(super) fn job_thread(
     name: String,
     inbox: &Arc<Inbox>,
-) -> io::Result<(crossbeam::channel::Sender<Job<FsDisk>>, std::thread::JoinHandle<()>)> {
+) -> io::Result<(Sender<Job<FsDisk>>, std::thread::JoinHandle<()>)> {
     let (sender, queue) = crossbeam::channel::unbounded::<Job<FsDisk>>();
     let inbox = Arc::clone(inbox);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
@@ -36,4 +38,41 @@ pub(super) fn job_thread(
         }
     })?;
     Ok((sender, thread))
+}
+
+/// Starts the thread that appends to a log on a suspect disk. It runs until the returned handle is dropped.
+pub(super) fn append_thread(
+    name: String,
+) -> io::Result<(Box<dyn AppendThread>, std::thread::JoinHandle<()>)> {
+    let (appends, queue) = crossbeam::channel::bounded::<Box<dyn FnOnce() + Send>>(1);
+    let (report, ended) = crossbeam::channel::bounded(1);
+    let thread = std::thread::Builder::new().name(name).spawn(move || {
+        for append in queue {
+            append();
+            let _ = report.send(());
+        }
+    })?;
+    Ok((Box::new(AppendChannels { appends, ended }), thread))
+}
+
+#[derive(Debug)]
+struct AppendChannels {
+    appends: Sender<Box<dyn FnOnce() + Send>>,
+    ended: Receiver<()>,
+}
+
+impl AppendThread for AppendChannels {
+    fn now_us(&self) -> u64 {
+        crate::clock::boot_us()
+    }
+
+    fn start(&mut self, append: Box<dyn FnOnce() + Send>) {
+        // If the thread has died, the append ends without a result, and the log fails.
+        let _ = self.appends.send(append);
+    }
+
+    fn wait(&mut self, timeout_us: Option<u64>) -> bool {
+        let timeout = timeout_us.map_or(Duration::MAX, Duration::from_micros);
+        self.ended.recv_timeout(timeout) != Err(RecvTimeoutError::Timeout)
+    }
 }

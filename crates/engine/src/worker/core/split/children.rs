@@ -69,7 +69,7 @@ impl Core {
             && self.snapshots.files().index_of(stored) == 0
     }
 
-    /// Whether the log does not show the children's founders yet, because the disk is full.
+    /// Whether the log does not show the children's founders yet, because the disk is full or stalled.
     pub(in crate::worker::core) fn is_founding_children(&self) -> bool {
         self.partitions.split.children.founding_write.is_some_and(|write| self.log.borrow().written() < write)
     }
@@ -101,7 +101,7 @@ impl Core {
                     )?;
                     log.stage_mark(stored, &SnapshotPoint { index, term: CHILD_TERM, conf }, false)?;
                     log.stage_hard_state(stored, &HardState { term: CHILD_TERM, vote: 0, commit: index })?;
-                    children.founding_write = Some(log.written() + 1);
+                    children.founding_write = Some(log.next_write());
                     true
                 }
                 _ => false,
