@@ -200,6 +200,7 @@ fn seeds() {
         ("a read that a proxy's node declined", |report| report.local_reads_declined),
         ("both outcomes of a local MGET", |report| report.local_mgets.min(report.local_mgets_declined)),
         ("a worker that came to rest", |report| report.rests),
+        ("a late append", |report| report.late_appends),
         ("an answered part of a bundle", |report| report.parts_answered),
         ("a declined part of a bundle", |report| report.parts_declined),
         ("a change of leader in the middle of a long command", |report| report.busy_changes),

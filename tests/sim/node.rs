@@ -1,7 +1,7 @@
 //! A simulated node: the production worker cores, with in-memory disks and inaccurate clocks.
 
 use crate::options::Options;
-use crate::world::Step;
+use crate::world::{Appends, Step};
 use ringfort_engine::clock::{Clock, Now};
 use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
 use ringfort_engine::shard::Group;
@@ -92,6 +92,7 @@ pub(crate) enum Death {
 /// One worker of a node.
 pub(crate) struct Worker {
     pub(crate) disk: MemDisk,
+    pub(crate) appends: Appends,
     pub(crate) core: Option<WorkerCore<MemDisk>>,
     /// Jobs queued for the log thread, oldest first.
     pub(crate) jobs: VecDeque<Job<MemDisk>>,
@@ -140,6 +141,7 @@ impl Node {
     pub(crate) fn new(number: usize, options: &Options, clocks: Clocks, map: &ClusterMap) -> Self {
         let worker = || Worker {
             disk: MemDisk::new(),
+            appends: Appends::new(0),
             core: None,
             jobs: VecDeque::new(),
             is_job_running: false,
@@ -201,7 +203,9 @@ impl Node {
                 disk_free_min: DISK_FREE_MIN,
                 limits: Limits { feature_level: self.level, ..options.limits },
             };
-            worker.core = Some(WorkerCore::new(start, Arc::clone(&shared), map, worker.disk.clone())?);
+            worker.appends = Appends::new(start.seed);
+            let core = WorkerCore::new(start, Arc::clone(&shared), map, worker.disk.clone())?;
+            worker.core.insert(core).set_append_thread(Box::new(worker.appends.clone()));
         }
         self.is_up = true;
         self.has_lived = true;

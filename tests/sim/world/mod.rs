@@ -1,6 +1,7 @@
 //! The simulated world: a queue of timed events, drawn from the seed and handled in order on one thread.
 
 mod accepted;
+mod appends;
 mod backups;
 mod bulk;
 mod caches;
@@ -40,6 +41,7 @@ mod splits;
 mod upgrades;
 
 pub(crate) use accepted::ACCEPTED_SEEDS;
+pub(crate) use appends::Appends;
 pub(crate) use backups::{BACKUP_SEEDS, is_in as has_backups};
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;

@@ -134,6 +134,7 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, node: usize, worker: usize) -> Result<(), String> {
+        self.advance_appends(node, worker)?;
         let state = &mut self.nodes[node];
         let now = state.clocks.now(self.now);
         let Some(core) = &mut state.workers[worker].core else { return Ok(()) };

@@ -100,6 +100,8 @@ pub(crate) struct Report {
     pub(crate) parts_declined: u64,
     /// Times that a worker went idle for more than one tick.
     pub(crate) rests: u64,
+    /// Appends for which their worker did not wait.
+    pub(crate) late_appends: u64,
     /// Jobs delivered to blocking commands.
     pub(crate) jobs: u64,
     /// Cuts of backups that needed a pause of commits.
@@ -215,6 +217,7 @@ impl Report {
             ("parts_answered", self.parts_answered),
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
+            ("late_appends", self.late_appends),
             ("jobs", self.jobs),
             ("paused_cuts", self.paused_cuts),
             ("pinned_snapshots", self.pinned_snapshots),
@@ -337,6 +340,7 @@ impl Report {
         self.parts_answered += other.parts_answered;
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;
+        self.late_appends += other.late_appends;
         self.jobs += other.jobs;
         self.paused_cuts += other.paused_cuts;
         self.pinned_snapshots += other.pinned_snapshots;
