@@ -55,6 +55,7 @@ pub mod internal {
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
     pub use crate::logging::output::LogDeferral;
     pub use crate::logging::target::LogTarget;
+    pub use crate::platform::tcp::SentSegments;
     pub use crate::platform::{can_cut, limit_unacknowledged, sysctl};
     pub use tracing;
 

@@ -59,13 +59,14 @@ pub fn expect_node(ack: &HelloAck, node: &NodeId) -> io::Result<()> {
     }
 }
 
-/// Sets `TCP_NODELAY` and keepalive, as both ends of a link do. Without keepalive, a node would keep the links of
+/// Sets `TCP_NODELAY`, short timers and keepalive, as both ends of a link do. Without keepalive, a node would keep the links of
 /// machines that have lost power forever.
 ///
 /// # Errors
 /// The socket is no longer usable.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    crate::platform::tcp::shorten_timers(stream);
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(LINK_KEEPALIVE)
         .with_interval(LINK_KEEPALIVE_INTERVAL)

@@ -3,6 +3,7 @@
 #[cfg_attr(not(target_os = "linux"), path = "platform/no_filters.rs")]
 mod filters;
 mod memory;
+pub(crate) mod tcp;
 
 use core::net::SocketAddr;
 use core::time::Duration;

@@ -7,6 +7,7 @@
 //! what is unanswered.
 
 use super::Link;
+use crate::platform::tcp::SentSegments;
 use core::cell::{Cell, RefCell};
 use core::future::poll_fn;
 use core::task::{Context, Poll, ready};
@@ -66,6 +67,8 @@ pub struct OutgoingLink {
     wake: Notify,
     is_ended: Cell<bool>,
     kept_bytes: usize,
+    /// The connection's counters when they were last taken.
+    segments: Cell<SentSegments>,
 }
 
 impl OutgoingLink {
@@ -77,6 +80,7 @@ impl OutgoingLink {
             wake: Notify::new(),
             is_ended: Cell::new(false),
             kept_bytes,
+            segments: Cell::default(),
         }
     }
 
@@ -135,6 +139,12 @@ impl OutgoingLink {
         self.stream.borrow().is_some().then(|| self.output.borrow().unsent().len())
     }
 
+    /// Returns what became of the segments since the last call, by a system call. `None` if that is not known.
+    pub fn take_sent_segments(&self) -> Option<SentSegments> {
+        let total = SentSegments::of(self.stream.borrow().as_ref()?.tcp())?;
+        Some(total.since(self.segments.replace(total)))
+    }
+
     /// Ends the link for good.
     pub fn end(&self) {
         self.is_ended.set(true);
@@ -165,6 +175,7 @@ impl OutgoingLink {
                     error = crate::platform::peer_unreachable(stream.tcp()) => error,
                 };
                 self.stream.take();
+                self.segments.take();
                 // Leftover output may start in the middle of a frame, so it must not go out on the next connection.
                 self.output.borrow_mut().clear(self.kept_bytes);
                 handler.down(id, &error);
