@@ -91,6 +91,19 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is so slow that other nodes lead. Check it, or replace the node."
 
+      - alert: RingfortNodeSlow
+        expr: max_over_time(ringfort_node_slow[1m]) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is slow because of its {{ $labels.reason }}. Check the machine, or replace the node."
+
+      - alert: RingfortWritesNotSynced
+        expr: ringfort_unsynced_age_seconds > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has writes that are not synced after {{ $value | humanizeDuration }}. Check its disk."
+
       - alert: RingfortOutOfMemory
         expr: ringfort_out_of_memory == 1
         for: 1m

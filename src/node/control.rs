@@ -253,7 +253,11 @@ impl Control {
                 FrameKind::PageReport => self.metrics.put_report(&mut out),
                 FrameKind::ProxyReady => {
                     let is_ready = self.metrics.proxy_not_ready().is_none();
-                    put_frame(&mut out, FrameKind::ProxyReady, |o| o.push(is_ready.into()));
+                    // Version 0.4.0 asks with an empty body, and would take a 2 for "not ready".
+                    let is_slow = is_ready && !body.is_empty() && self.shared.health.slow_reason().is_some();
+                    put_frame(&mut out, FrameKind::ProxyReady, |o| {
+                        o.push(if is_slow { 2 } else { is_ready.into() })
+                    });
                 }
                 FrameKind::MapGet => {
                     let mut r = frame::Reader::new(&body, "question for the map");

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use ringfort_engine::internal::feed_reports::FeedStatus;
 use ringfort_engine::internal::import_reports::ImportStatus;
 use ringfort_engine::internal::totals::Totals;
+use ringfort_engine::internal::{NodeHealth, SlowReason};
 use ringfort_net::http::{Response, health};
 use ringfort_net::internal::LeaderContact;
 use ringfort_net::tls::{self, Tls};
@@ -150,6 +151,7 @@ impl Metrics {
             u8::from(shared.is_out_of_memory()),
         );
         write_workers(&shared.worker_statuses(), &mut out);
+        write_health(&shared.health, &mut out);
         out.family(
             "ringfort_snapshot_bytes_total",
             Kind::Counter,
@@ -362,6 +364,23 @@ fn write_transactions(stats: &PartitionStats, out: &mut Exposition) {
         "ringfort_transaction_finisher_deliveries_total",
         "Committed transactions that finishers here delivered, once for each partition.",
         stats.finisher_deliveries,
+    );
+}
+
+fn write_health(health: &NodeHealth, out: &mut Exposition) {
+    out.family(
+        "ringfort_node_slow",
+        Kind::Gauge,
+        "1 when the node is slow for this reason (cpu, disk or network), else 0.",
+    );
+    for reason in SlowReason::ALL {
+        out.sample(&[("reason", reason.as_str())], u8::from(health.slow_reason() == Some(reason)));
+    }
+    out.single(
+        "ringfort_unsynced_age_seconds",
+        Kind::Gauge,
+        "Age of the oldest write to the log that is not synced.",
+        health.unsynced_ms(SystemClock.now().boot_us) as f64 / 1e3,
     );
 }
 

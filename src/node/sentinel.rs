@@ -20,7 +20,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::config::NodeConfig;
 use crate::worker::shared::NodeState;
 use connection::{Connection, Step};
-use masters::{Masters, View};
+use masters::{Masters, Readiness, View};
 use peers::Peers;
 use ringfort_net::stream::{ClientSocket, ClientStream};
 use ringfort_net::tls::Tls;
@@ -95,11 +95,16 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
     loop {
         tokio::time::sleep(POLL).await;
         let Some(map) = shared.map().filter(|_| shared.state() != NodeState::Loading) else { continue };
+        let own = match (metrics.proxy_not_ready(), shared.health.slow_reason()) {
+            (Some(_), _) => Readiness::Down,
+            (None, Some(_)) => Readiness::Slow,
+            (None, None) => Readiness::Fit,
+        };
         let view = masters.update(
             &map,
             |partition| shared.leaders.of(partition, &map),
             |node| {
-                if *node == shared.node { metrics.proxy_not_ready().is_none() } else { peers.is_ready(node) }
+                if *node == shared.node { own } else { peers.readiness(node) }
             },
             SystemClock.now().boot_us,
         );

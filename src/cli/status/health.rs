@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::merge::{NodeState, NodeStatus, PartitionStatus};
 use crate::meta::partitions_named;
 use crate::shard::scripts::LongScript;
+use ringfort_engine::internal::UNSYNCED_MS_MAX;
 use ringfort_ring::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
@@ -209,6 +210,21 @@ pub(super) fn problems(
             problems.push(format!(
                 "the disk of {} is slow: a sync took longer than half a second, so other nodes take over the affected partitions where they can",
                 node.id
+            ));
+        } else if let Some(reason) = &node.slow_reason {
+            let cause = match reason.as_str() {
+                "cpu" => "it waits for a CPU",
+                "disk" => "it waits for its disk",
+                "network" => "its network loses packets",
+                other => other,
+            };
+            problems.push(format!("{} is slow: {cause}, so fitter nodes lead where they can", node.id));
+        }
+        if let Some(ms) = node.unsynced_ms.filter(|ms| *ms >= UNSYNCED_MS_MAX) {
+            problems.push(format!(
+                "the disk of {} has not synced the writes of the last {} s: a power cut would lose them there",
+                node.id,
+                ms / 1000
             ));
         }
     }

@@ -145,6 +145,10 @@ pub(super) struct NodeAnswer {
     /// Whether the node's disk is so slow that other nodes should lead. An older node does not report it.
     #[serde(default)]
     is_disk_slow: bool,
+    #[serde(default)]
+    slow_reason: Option<String>,
+    #[serde(default)]
+    unsynced_ms: Option<u64>,
     /// The node's Ringfort version. 0.1.0 does not report it, hence the default.
     #[serde(default = "first_version")]
     version: String,
@@ -327,6 +331,12 @@ pub(in crate::cli) struct NodeStatus {
     pub(in crate::cli) is_disk_full: bool,
     /// Whether the node's disk is so slow that other nodes should lead.
     pub(in crate::cli) is_disk_slow: bool,
+    /// What the node waits for, if it is slow: `cpu`, `disk` or `network`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::cli) slow_reason: Option<String>,
+    /// The age of the node's oldest write that is not synced. An older node does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::cli) unsynced_ms: Option<u64>,
     /// The node's Ringfort version, or `None` if it is down.
     pub(in crate::cli) version: Option<String>,
     /// The newest feature level that the node supports, or `None` if it is down.
@@ -494,6 +504,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             is_replaced: node.is_down,
             is_disk_full: answer.as_ref().is_ok_and(|answer| answer.is_disk_full),
             is_disk_slow: answer.as_ref().is_ok_and(|answer| answer.is_disk_slow),
+            slow_reason: answer.as_ref().ok().and_then(|answer| answer.slow_reason.clone()),
+            unsynced_ms: answer.as_ref().ok().and_then(|answer| answer.unsynced_ms),
             version: answer.as_ref().ok().map(|answer| answer.version.clone()),
             feature_level: answer.as_ref().ok().map(|answer| answer.feature_level),
             proxy_level: answer.as_ref().ok().and_then(|answer| answer.proxy_level),

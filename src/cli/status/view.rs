@@ -140,6 +140,7 @@ fn state(node: &NodeStatus) -> Cell {
     };
     match node.state {
         NodeState::Up if node.drained => Cell::painted(Paint::Yellow, "drained"),
+        NodeState::Up if node.slow_reason.is_some() => Cell::painted(Paint::Yellow, "slow"),
         state => Cell::painted(paint, state.as_str()),
     }
 }

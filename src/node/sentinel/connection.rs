@@ -267,7 +267,7 @@ fn instance(name: &str, (host, port): HostPort<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::addresses::tests::{id, map_with};
-    use super::super::masters::Masters;
+    use super::super::masters::{Masters, Readiness};
     use super::*;
 
     /// Returns n1's views while the given nodes lead everything, one after the other. Node 0 stands for no leader.
@@ -276,9 +276,9 @@ mod tests {
         map.name = "mymaster".to_owned();
         leaders.map(|n| {
             let leader = Some(id(n)).filter(|_| n != 0);
-            masters.update(&map, |_| leader.as_ref(), |_| true, now_us);
+            masters.update(&map, |_| leader.as_ref(), |_| Readiness::Fit, now_us);
             now_us += 1_000_000;
-            Rc::new(masters.update(&map, |_| leader.as_ref(), |_| true, now_us).clone())
+            Rc::new(masters.update(&map, |_| leader.as_ref(), |_| Readiness::Fit, now_us).clone())
         })
     }
 

@@ -27,6 +27,14 @@ const FORMER_US: u64 = 2_000_000;
 /// Maximum number of names that are taken from the setting.
 const SENTINEL_NAMES_MAX: usize = 16;
 
+/// Whether a node's proxy is known to serve, and how well.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Readiness {
+    Fit,
+    Slow,
+    Down,
+}
+
 /// All that a node's Sentinel port tells its clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct View {
@@ -36,7 +44,7 @@ pub(super) struct View {
     pub(super) others: Table,
     /// The nodes that are master of no name, which may include this one.
     pub(super) replicas: Table,
-    /// The nodes whose proxies are not ready.
+    /// The nodes whose proxies are not ready, and the slow replicas while there is a fit one.
     pub(super) down: BTreeSet<NodeId>,
     /// This node's id.
     pub(super) own_id: String,
@@ -93,12 +101,12 @@ impl Masters {
         Self { own, epoch: 0, splits: 0, split_end_us: 0, table: Table::new(), names: BTreeMap::new(), view }
     }
 
-    /// Chooses the masters again, and returns the resulting view. `is_ready` says whether a node's proxy is known to serve.
+    /// Chooses the masters again, and returns the resulting view.
     pub(super) fn update<'a>(
         &mut self,
         map: &ClusterMap,
         leader_of: impl Fn(PartitionId) -> Option<&'a NodeId>,
-        is_ready: impl Fn(&NodeId) -> bool,
+        readiness: impl Fn(&NodeId) -> Readiness,
         now_us: u64,
     ) -> &View {
         if self.epoch != map.epoch {
@@ -110,8 +118,9 @@ impl Masters {
         let count = map.partitions.get();
         // If no leader has a Sentinel port, any other node will do that reaches one.
         let has_leader = map.partitions.iter().any(|partition| leader_of(partition).is_some());
+        let first = |wanted| self.table.iter().find(|(node, _)| has_leader && readiness(node) == wanted);
         let fallback =
-            self.table.iter().find(|(node, _)| has_leader && is_ready(node)).map(|(_, addresses)| addresses);
+            first(Readiness::Fit).or_else(|| first(Readiness::Slow)).map(|(_, addresses)| addresses);
         for (name, leaderless_us) in &mut self.names {
             let first = partition_of(name, map).0;
             // Leaders without a Sentinel port are left out. `None` stands for a partition without a leader.
@@ -152,7 +161,11 @@ impl Masters {
             let View { masters, replicas, down, .. } = &mut self.view;
             replicas.clone_from(&self.table);
             replicas.retain(|_, addresses| masters.values().all(|master| master.addresses != *addresses));
-            *down = self.table.keys().filter(|node| !is_ready(node)).cloned().collect();
+            *down = self.table.keys().filter(|node| readiness(node) == Readiness::Down).cloned().collect();
+            // Some clients fail without any replica, so a slow one is better than none.
+            if replicas.keys().any(|node| readiness(node) == Readiness::Fit) {
+                down.extend(replicas.keys().filter(|node| readiness(node) == Readiness::Slow).cloned());
+            }
         }
         &self.view
     }
@@ -210,7 +223,8 @@ mod tests {
             ([0, 1, 2, 3].map(id), map.partitions.of(ringfort_testing::slot_of(b"mymaster")));
         let leader_of =
             |p| Some(if p == partition { home } else { rest }).filter(|n| *n != 0).map(|n| &ids[n]);
-        let master = masters.update(map, leader_of, |_| true, now_ms * 1000).masters.get("mymaster")?;
+        let master =
+            masters.update(map, leader_of, |_| Readiness::Fit, now_ms * 1000).masters.get("mymaster")?;
         Some(master.addresses.proxy(false)?.0.to_owned()).filter(|_| !master.is_down)
     }
 
@@ -261,6 +275,20 @@ mod tests {
             assert_eq!(host(&mut masters, &map, [0, 0], 100).as_deref(), Some("h1"));
             assert_eq!(host(&mut masters, &map, [0, 0], 300).as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn a_fit_node_is_preferred_to_a_slow_one() {
+        let view = |ports, slow: &[usize]| {
+            let is_slow = |node: &NodeId| slow.iter().any(|n| id(*n) == *node);
+            let readiness = |node: &NodeId| if is_slow(node) { Readiness::Slow } else { Readiness::Fit };
+            let leader = id(3);
+            Masters::new(id(1)).update(&map_with(ports), |_| Some(&leader), readiness, 0).clone()
+        };
+        assert_eq!(view(3, &[1, 3]).down, [id(1)].into());
+        assert!(view(3, &[1, 2]).down.is_empty());
+        assert_eq!(view(2, &[1]).masters["mymaster"].addresses.proxy(false).unwrap().0, "h2");
+        assert!(view(2, &[1, 2]).has_masters());
     }
 
     #[test]

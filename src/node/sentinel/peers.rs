@@ -3,6 +3,7 @@
 //! Announcements show only that leaders are alive, and a node that is named as a replica may lead nothing.
 
 use super::addresses::Table;
+use super::masters::Readiness;
 use crate::node::control::Control;
 use ringfort_ring::NodeId;
 use ringfort_wire::internal::{FrameKind, put_frame};
@@ -24,7 +25,7 @@ pub(super) const DOWN_AFTER: Duration = Duration::from_secs(2);
 pub(super) struct Peers(BTreeMap<NodeId, Peer>);
 
 struct Peer {
-    is_ready: Rc<Cell<bool>>,
+    readiness: Rc<Cell<Readiness>>,
     task: JoinHandle<()>,
 }
 
@@ -40,35 +41,39 @@ impl Peers {
         self.0.retain(|node, _| table.contains_key(node));
         for node in table.keys() {
             self.0.entry(node.clone()).or_insert_with(|| {
-                let is_ready = Rc::new(Cell::new(false));
-                let task = spawn_local(watch(Rc::clone(control), node.clone(), Rc::clone(&is_ready)));
-                Peer { is_ready, task }
+                let readiness = Rc::new(Cell::new(Readiness::Down));
+                let task = spawn_local(watch(Rc::clone(control), node.clone(), Rc::clone(&readiness)));
+                Peer { readiness, task }
             });
         }
     }
 
-    pub(super) fn is_ready(&self, node: &NodeId) -> bool {
-        self.0.get(node).is_some_and(|peer| peer.is_ready.get())
+    pub(super) fn readiness(&self, node: &NodeId) -> Readiness {
+        self.0.get(node).map_or(Readiness::Down, |peer| peer.readiness.get())
     }
 }
 
-async fn watch(control: Rc<Control>, node: NodeId, is_ready: Rc<Cell<bool>>) {
+async fn watch(control: Rc<Control>, node: NodeId, readiness: Rc<Cell<Readiness>>) {
     loop {
-        keep_asking(&control, &node, &is_ready).await;
-        is_ready.set(false);
+        keep_asking(&control, &node, &readiness).await;
+        readiness.set(Readiness::Down);
         sleep(QUERY_PAUSE).await;
     }
 }
 
 /// Returns when the link fails.
-async fn keep_asking(control: &Control, node: &NodeId, is_ready: &Cell<bool>) -> Option<Infallible> {
+async fn keep_asking(control: &Control, node: &NodeId, readiness: &Cell<Readiness>) -> Option<Infallible> {
     let (mut link, _) = control.connect(&*control.shared.map()?, node).await.ok()?;
     loop {
         let mut bytes = Vec::new();
-        put_frame(&mut bytes, FrameKind::ProxyReady, |_| {});
+        put_frame(&mut bytes, FrameKind::ProxyReady, |body| body.push(1));
         link.write_all(&bytes).await.ok()?;
         let kind = timeout(DOWN_AFTER, link.read_control_frame(&mut bytes)).await.ok()?.ok()?;
-        is_ready.set(kind == FrameKind::ProxyReady && bytes == [1]);
+        readiness.set(match (kind, &bytes[..]) {
+            (FrameKind::ProxyReady, [1]) => Readiness::Fit,
+            (FrameKind::ProxyReady, [2]) => Readiness::Slow,
+            _ => Readiness::Down,
+        });
         sleep(QUERY_PAUSE).await;
     }
 }

@@ -201,3 +201,21 @@ fn a_leader_whose_disk_stalls_hands_over_and_loses_nothing() {
     cluster.wait_until_equal();
     assert_eq!(cluster.client().call("GET k"), "$5\r\nafter\r\n");
 }
+
+#[test]
+fn syncs_that_hang_under_buffered_are_reported() {
+    let mut cluster = prepared(Options { counts_lost_time: true, ..Options::one_node() });
+    assert!(cluster.node_client(0).call("RINGFORT FAULT DISK-SLOW 600000 600000").starts_with('$'));
+    assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
+    cluster.node(0).wait_until_it_says("writes are not synced to the disk");
+    cluster.node(0).wait_until_it_says("this node is slow");
+    eventually("status names the disk", START, || {
+        let status = cluster.status();
+        assert_eq!(status["nodes"][0]["is_disk_slow"], false);
+        contains(status["problems"].to_string(), "n1 is slow: it waits for its disk")?;
+        contains(status["problems"].to_string(), "the disk of n1 has not synced the writes of the last")
+    });
+    assert!(cluster.node_client(0).call("RINGFORT FAULT HEAL").starts_with('$'));
+    assert_eq!(cluster.client().call("CONFIG SET leave-slow-nodes no"), "+OK\r\n");
+    eventually("no problem is left", START, || equals(cluster.status()["problems"].to_string(), "[]"));
+}

@@ -52,6 +52,8 @@ pub(crate) struct Options {
     pub(crate) failpoints: bool,
     /// Whether the standalone proxy allows a request 30 s instead of 5 s, which a busy machine may need for a large one.
     pub(crate) has_slow_requests: bool,
+    /// Whether the nodes count lost time, as in production. A busy machine can then make any of them slow.
+    pub(crate) counts_lost_time: bool,
 }
 
 impl Options {
@@ -76,6 +78,7 @@ impl Default for Options {
             move_rate: "64mb",
             failpoints: false,
             has_slow_requests: false,
+            counts_lost_time: false,
         }
     }
 }
@@ -379,6 +382,9 @@ impl Cluster {
         #[cfg(debug_assertions)]
         if self.options.failpoints {
             return Process::start_with_failpoints(&args, &log, &self.control_path(n));
+        }
+        if self.options.counts_lost_time {
+            return Process::start_counting_lost_time(&args, &log);
         }
         match &self.timers {
             Some(timers) => Process::start_with_timers(&args, &log, timers),

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+const IGNORE_LOST_TIME: &str = "RINGFORT_IGNORE_LOST_TIME";
+
 /// A running `ringfort` whose output goes to a file. Dropping it kills the process. With `--parent-pipe` the process
 /// also exits if the test itself dies, because that closes its standard input.
 pub(crate) struct Process {
@@ -45,9 +47,17 @@ impl Process {
         process
     }
 
+    pub(super) fn start_counting_lost_time(args: &[&str], log: &Path) -> Self {
+        Self::spawn(Command::new(Self::binary()).args(args).env(IGNORE_LOST_TIME, "0"), log)
+    }
+
     /// Starts any command, appending its output to `log`.
     pub(crate) fn spawn(command: &mut Command, log: &Path) -> Self {
         let open = || File::options().create(true).append(true).open(log).expect("a log file");
+        // The tests overload their machine and pause nodes, after which leaders would stay away for half a minute.
+        if command.get_envs().all(|(name, _)| name != IGNORE_LOST_TIME) {
+            command.env(IGNORE_LOST_TIME, "1");
+        }
         let child =
             command.stdin(Stdio::piped()).stdout(open()).stderr(open()).spawn().expect("the binary runs");
         Self { child, log: log.to_owned(), timers: None }

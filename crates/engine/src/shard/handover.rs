@@ -1,6 +1,7 @@
 //! Leadership transfer (Ongaro's thesis, 3.10). A leader transfers when an operator asks, when it must leave or stop,
-//! when its disk is degraded or its node drained, or when another replica is preferred.
+//! when its node is slow, cannot write or is drained, or when another replica is preferred.
 
+use super::fitness::{Fitness, SlowPredecessors};
 use super::memory::Change;
 use super::raft::{Follower, Raft, TICK_MS};
 use super::{Access, Group, Origin, Ports};
@@ -10,6 +11,9 @@ use ringfort_wire::request::Status;
 
 /// Longest that a former leader waits for its transferee to commit the entries that were in flight (2 s).
 const HANDED_OVER_TICKS: u64 = 2000 / TICK_MS;
+/// How long a leader whose disk stalls waits before it settles for a slow follower (0.5 s). If the followers' disks stall too,
+/// they report that meanwhile.
+const STALLED_TICKS: u64 = 500 / TICK_MS;
 
 /// Who leads as far as a replica knows, and the timers that space its transfers out.
 #[derive(Debug, Default)]
@@ -28,6 +32,9 @@ pub(super) struct Leadership {
     transferee: Option<u64>,
     /// Ticks for which a leader that has handed over still expects to apply its entries in flight.
     handed_over_ticks: u64,
+    /// Ticks for which this leader's disk has counted as stalling.
+    stalled_ticks: u64,
+    slow_predecessors: SlowPredecessors,
 }
 
 impl Leadership {
@@ -37,6 +44,15 @@ impl Leadership {
 
     pub(super) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
         self.tiers = tiers;
+    }
+
+    pub(super) fn tiers(&self) -> &[(u64, Tier)] {
+        &self.tiers
+    }
+
+    /// Lets an operator's choice of a leader take effect, whatever this leader has concluded.
+    pub(super) fn forget_slow_predecessors(&mut self) {
+        self.slow_predecessors = SlowPredecessors::default();
     }
 
     #[inline]
@@ -53,6 +69,7 @@ impl Leadership {
     pub(super) fn follow(&mut self, leader: u64) -> Option<u64> {
         (leader != self.known_leader).then(|| {
             self.transferee = None;
+            self.slow_predecessors = SlowPredecessors::after(self.known_leader);
             std::mem::replace(&mut self.known_leader, leader)
         })
     }
@@ -64,8 +81,11 @@ impl Leadership {
 
     #[inline]
     pub(super) fn tick(&mut self, ticks: u64, raft: &Raft) {
+        let is_stalled = raft.fitness() == Fitness::DiskStalls && raft.is_leader();
+        self.stalled_ticks = if is_stalled { self.stalled_ticks + ticks } else { 0 };
         if raft.is_leader() {
             self.led_ticks += ticks;
+            self.slow_predecessors.tick(ticks, raft);
             self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
         } else {
             (self.led_ticks, self.hand_overs, self.retry_ticks) = (0, 0, 0);
@@ -86,12 +106,31 @@ impl Leadership {
         left != 0
     }
 
+    fn is_drained(&self, replica: u64) -> bool {
+        self.tier_of(replica) == Tier::Drained
+    }
+
     fn tier_of(&self, replica: u64) -> Tier {
         self.tiers.iter().find(|(other, _)| *other == replica).map(|(_, tier)| *tier).unwrap_or_default()
     }
 }
 
 impl Group {
+    /// Sets the fitness of this replica's node.
+    pub(crate) fn set_fitness(&mut self, of_node: Fitness) {
+        let follows_drained =
+            || !self.raft.is_leader() && self.leadership.is_drained(self.leadership.known_leader);
+        let fitness = match of_node {
+            _ if self.is_lagging() => Fitness::CannotWrite,
+            // A drained leader hands over only to a fit replica, also in version 0.4.0. Slowness must not hold up its upgrade.
+            Fitness::Slow if follows_drained() && !self.leadership.is_drained(self.raft.replica()) => {
+                Fitness::NearlySlow
+            }
+            other => other,
+        };
+        self.raft.set_fitness(fitness);
+    }
+
     /// Whether a follower is a voter that responds, needs no snapshot, and is close to the end of the log.
     pub(super) fn could_lead(&self, follower: &Follower) -> bool {
         let last = self.raft.last_index();
@@ -104,7 +143,7 @@ impl Group {
     /// The transferee must be a voter that responds, needs no snapshot, and is close to the end of the log. No transfer
     /// starts during a membership change, because a replica does not campaign until it has applied the change.
     pub fn transfer(&mut self, replica: Option<u64>) -> bool {
-        self.transfer_to(|transferee| replica.is_none_or(|replica| transferee.replica == replica))
+        self.transfer_to(|_, transferee| replica.is_none_or(|replica| transferee == replica))
     }
 
     /// Starts a transfer to any eligible follower, for a leader that must stop. Returns whether one started.
@@ -117,7 +156,7 @@ impl Group {
         for follower in self.raft.followers().iter().filter(|follower| follower.is_replicating) {
             self.raft.send_commit(follower.replica);
         }
-        self.transfer_now(|_| true)
+        self.transfer_now(|_, _| true)
     }
 
     /// Like [`Group::hand_over`], for a leader that cannot write its log. It stays if its followers may be no better off: an
@@ -125,7 +164,7 @@ impl Group {
     pub(crate) fn hand_over_from_full_disk(&mut self) -> bool {
         // If the followers have committed what this replica cannot store, they can write, and it can serve no read.
         let is_behind = self.raft.applied_index() < self.raft.commit_index();
-        self.transfer_now(|transferee| transferee.is_fit || is_behind)
+        self.transfer_now(|group, transferee| group.raft.fitness_of(transferee).can_write() || is_behind)
     }
 
     /// Keeps a leader from transferring because of its disk for the next `ticks`.
@@ -133,12 +172,32 @@ impl Group {
         self.leadership.retry_ticks = self.leadership.retry_ticks.max(ticks);
     }
 
-    /// Starts a transfer to a follower that is known to be healthy, unless the last attempt is too recent. A lagging leader
-    /// does not wait for a possible membership change to end: it has applied nothing of its term, and will not soon.
+    /// Starts a transfer from a leader that is not fit to a follower that is better off.
+    pub(super) fn transfer_to_fitter(&mut self) {
+        if !self.raft.fitness().can_write() && !self.is_lagging() {
+            self.transfer_unless_recent(|group, transferee| group.raft.fitness_of(transferee).can_write());
+        } else if self.is_lagging() || self.leadership.stalled_ticks > STALLED_TICKS {
+            self.transfer_to_healthy();
+        } else if self.leadership.slow_predecessors.allows_another_move() {
+            self.transfer_unless_recent(|group, transferee| {
+                group.raft.fitness_of(transferee) == Fitness::Fit
+                    && !group.leadership.slow_predecessors.contains(transferee)
+                    && !group.leadership.is_drained(transferee)
+            });
+        }
+    }
+
+    /// Starts a transfer to a follower whose disk is known to be neither full nor stalling.
     pub(super) fn transfer_to_healthy(&mut self) {
+        self.transfer_unless_recent(|group, transferee| group.raft.fitness_of(transferee) >= Fitness::Slow);
+    }
+
+    /// Starts a transfer, unless the last attempt is too recent. A lagging leader does not wait for a possible membership
+    /// change to end: it has applied nothing of its term, and will not soon.
+    fn transfer_unless_recent(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) {
         if self.leadership.retry_ticks == 0
             && (self.is_lagging() || !self.raft.is_changing())
-            && self.transfer_now(|transferee| transferee.is_fit)
+            && self.transfer_now(is_transferee)
         {
             self.leadership.retry_ticks = self.limits.return_ticks;
         }
@@ -159,13 +218,13 @@ impl Group {
     }
 
     /// Starts a transfer to a follower that `is_transferee` accepts, unless the membership is changing.
-    fn transfer_to(&mut self, is_transferee: impl Fn(&Follower) -> bool) -> bool {
+    fn transfer_to(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) -> bool {
         !self.raft.is_changing() && self.transfer_now(is_transferee)
     }
 
-    /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers a healthy disk, then the lowest
+    /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers the best grade of fitness, then the lowest
     /// tier, then the longest log.
-    fn transfer_now(&mut self, is_transferee: impl Fn(&Follower) -> bool) -> bool {
+    fn transfer_now(&mut self, is_transferee: impl Fn(&Self, u64) -> bool) -> bool {
         if !self.raft.is_leader() || self.raft.is_transferring() {
             return false;
         }
@@ -173,8 +232,15 @@ impl Group {
             .raft
             .followers()
             .into_iter()
-            .filter(|f| is_transferee(f) && self.could_lead(f))
-            .max_by_key(|f| (f.is_fit, Reverse(self.leadership.tier_of(f.replica)), f.match_index));
+            .filter(|f| self.could_lead(f) && self.raft.fitness_of(f.replica) != Fitness::Starting)
+            .filter(|f| is_transferee(self, f.replica))
+            .max_by_key(|f| {
+                (
+                    self.raft.fitness_of(f.replica).grade(),
+                    Reverse(self.leadership.tier_of(f.replica)),
+                    f.match_index,
+                )
+            });
         let Some(target) = target else { return false };
         // The transferee's election bypasses the voters' timers, and may succeed arbitrarily late. So give up the lease
         // for the rest of the term.
@@ -192,7 +258,7 @@ impl Group {
             && self.leadership.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)
             && self.is_lease_usable()
             // The next leader would have to restart the catch-up of a learner.
-            && (!self.is_seeding() || self.leadership.tier_of(self.raft.replica()) == Tier::Drained)
+            && (!self.is_seeding() || self.leadership.is_drained(self.raft.replica()))
             && (self.transfer_back(|transferee| transferee == preferred) || self.transfer_to_lower_tier());
         if begins {
             // Writes stall until the transfer ends. Back off, so that a transferee with a full disk, which can never
@@ -210,12 +276,14 @@ impl Group {
         self.transfer_back(|transferee| lower.contains(&transferee))
     }
 
-    /// Starts a transfer, but not from a healthy replica to a possibly degraded one, which would have to pass
-    /// leadership on again.
+    /// Starts a transfer, but not to a less fit replica, which would have to pass leadership on again.
     fn transfer_back(&mut self, is_transferee: impl Fn(u64) -> bool) -> bool {
-        let is_disk_degraded = self.raft.is_disk_degraded();
-        self.transfer_to(|transferee| {
-            is_transferee(transferee.replica) && (transferee.is_fit || is_disk_degraded)
+        let (own, is_drained) = (self.raft.fitness(), self.leadership.is_drained(self.raft.replica()));
+        let needed = if is_drained { own.min(Fitness::NearlySlow) } else { own };
+        self.transfer_to(|group, transferee| {
+            is_transferee(transferee)
+                && group.raft.fitness_of(transferee) >= needed
+                && (is_drained || !group.leadership.slow_predecessors.contains(transferee))
         })
     }
 

@@ -39,6 +39,7 @@
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
+//! | `slow_node_leads_nothing`, `few_useless_moves`, `rarer_relapses`, `no_ignored_transfer` | our own: `docs/internals/slow-nodes.md` |
 //! | `one_owner`, `whole_children`, `durable_child`, `split_ends` | our own: `docs/internals/splits.md` |
 //! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
@@ -49,6 +50,7 @@ mod backups;
 mod bulk;
 mod distributed;
 mod durability;
+mod fitness;
 mod following;
 mod leaders;
 mod locks;
@@ -78,6 +80,9 @@ pub mod internal {
     pub use super::bulk::{steady_terms, within_window};
     pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
     pub use super::durability::written_before_acknowledged;
+    pub use super::fitness::{
+        few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing,
+    };
     pub use super::following::{
         complete_import, known_history, one_side_writes, source_resumes, whole_batches,
     };

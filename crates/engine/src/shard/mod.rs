@@ -22,6 +22,7 @@ pub(crate) mod backpressure;
 pub mod backup;
 mod expiry;
 pub mod fast_path;
+pub(crate) mod fitness;
 mod following;
 pub(crate) mod functions;
 mod handover;
@@ -35,6 +36,7 @@ pub mod membership;
 pub mod memory;
 mod prefetch;
 pub mod raft;
+pub(crate) mod rank;
 pub mod reads;
 pub(crate) mod recording;
 mod replay;
@@ -57,6 +59,7 @@ mod writes;
 
 use crate::clock::Now;
 use crate::log::LogEntry;
+use fitness::Fitness;
 use lease::Lease;
 use limits::Limits;
 use machine::PartitionMachine;
@@ -479,14 +482,17 @@ impl Group {
 
     /// Updates the group's view of the cluster map.
     pub fn set_seats(&mut self, seats: Seats) {
-        self.raft.set_rank_among(seats.rank, seats.wanted.len());
-        self.set_tiers(seats.tiers());
+        if seats.preferred != self.seats.preferred {
+            self.leadership.forget_slow_predecessors();
+        }
         self.seats = seats;
+        self.set_tiers(self.seats.tiers());
     }
 
     /// Sets the tier of each replica, until the next call of [`Self::set_seats`].
     pub(crate) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
         self.leadership.set_tiers(tiers);
+        self.update_rank();
     }
 
     /// On the leader, takes the next step towards the membership that the map wants, and returns that step. See
@@ -584,9 +590,9 @@ impl Group {
         }
         self.send_heartbeats(ports);
         self.leadership.tick(ticks, &self.raft);
-        // A leader with a full or slow disk holds up the whole group, so it tries to transfer leadership.
-        if self.raft.is_disk_degraded() {
-            self.transfer_to_healthy();
+        // A leader that is slow or cannot write holds up the whole group, so it tries to transfer leadership.
+        if !self.raft.fitness().is_fit() && self.raft.is_leader() {
+            self.transfer_to_fitter();
         }
         if self.leadership.age_transfer(ticks, &self.raft) {
             self.give_up_proposals(ports);
@@ -600,7 +606,7 @@ impl Group {
     /// A degraded leader transfers leadership to a follower that is known to be healthy, and other leaders avoid a
     /// degraded replica as transferee.
     pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
-        self.raft.set_disk_degraded(is_disk_degraded || self.is_lagging());
+        self.set_fitness(if is_disk_degraded { Fitness::CannotWrite } else { Fitness::Fit });
     }
 
     /// Handles a message from a peer. Returns whether the group has work to do.
@@ -698,6 +704,7 @@ impl Group {
         let has_handed_over = led_term == 0 && self.leadership.transferee().is_some();
         if let Some(previous) = self.raft.leader().and_then(|leader| self.leadership.follow(leader)) {
             self.activity.leader_changes += u64::from(previous != 0);
+            self.update_rank();
             // The previous leader will not answer this follower's pending ReadIndex requests.
             self.reads.forget_inflight_rounds();
         }

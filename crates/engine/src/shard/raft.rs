@@ -16,6 +16,7 @@
 mod bulk;
 mod convert;
 mod fast_path;
+mod fitness;
 mod members;
 mod message;
 mod replay;
@@ -24,6 +25,7 @@ mod state;
 mod storage;
 mod timing;
 
+use super::fitness::Fitness;
 use super::limits::Limits;
 use super::membership::{Change, Membership};
 use crate::log::{HardState, LogEntry};
@@ -152,13 +154,11 @@ pub struct Raft {
     /// Whether a round has been tried since the last tick or message. This prevents a busy loop while committed entries
     /// cannot be read, when the crate always reports work.
     is_waiting: bool,
-    /// Whether this node's disk lacks room, or is slow.
-    is_disk_degraded: bool,
+    fitness: Fitness,
     /// See [`Raft::set_memory_figures`].
     memory_figures: (u64, u64),
-    /// For each replica, the term in which its last heartbeat response reported a healthy disk; 0 if it reported a
-    /// degraded one.
-    healthy_disk_terms: BTreeMap<u64, u64>,
+    /// For each replica, the term of its last heartbeat response, and the fitness that it reported.
+    reported_fitness: BTreeMap<u64, (u64, Fitness)>,
     /// Index of a snapshot that was accepted and is not durable yet. Until then nothing is applied after it, and the
     /// crate must not campaign: it would look for membership changes in a part of the log that is gone.
     installing: Option<u64>,
@@ -258,9 +258,9 @@ impl Raft {
             hard_state: start.hard_state,
             recently_active: Vec::new(),
             is_waiting: false,
-            is_disk_degraded: false,
+            fitness: Fitness::Fit,
             memory_figures: (0, 0),
-            healthy_disk_terms: BTreeMap::new(),
+            reported_fitness: BTreeMap::new(),
             installing: None,
             is_replaying: false,
             #[cfg(debug_assertions)]
@@ -285,8 +285,7 @@ impl Raft {
             return;
         }
         // Ignore a leadership transfer while this replica must not campaign.
-        let cannot_lead = self.installing.is_some() || self.is_replaying;
-        if (self.silent_ticks > 0 || cannot_lead) && kind == MessageType::MsgTimeoutNow {
+        if kind == MessageType::MsgTimeoutNow && self.ignores_transfers() {
             return;
         }
         if message.0.term > self.term() && is_answer(kind) && self.has_recent_leader() {
@@ -298,7 +297,7 @@ impl Raft {
             // This log has lost entries that it had acknowledged. The crate would panic on a commit index past its end.
             return;
         }
-        self.record_disk_health(&mut message);
+        self.record_fitness(&mut message);
         self.is_waiting = false;
         // The decoder rejects local message types. Responses from non-members are ignored.
         debug_assert!(!raft::raw_node::is_local_msg(kind));
@@ -318,29 +317,14 @@ impl Raft {
     ///
     /// They could also go through a [`Ready`], at several times the cost.
     pub fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
-        let (is_fit, figures) = (!self.is_disk_degraded, self.memory_figures);
+        let (fitness, figures) = (self.fitness_to_report(), self.memory_figures);
         let raft = &mut self.engine;
         let is_held = (raft.term, raft.vote) == (self.hard_state.term, self.hard_state.vote);
         let count = if is_held && raft.msgs.iter().all(message::is_heartbeat) { raft.msgs.len() } else { 0 };
         raft.msgs.drain(..count).map(move |mut message| {
-            message::set_reports(&mut message, is_fit, figures);
+            message::set_reports(&mut message, fitness, figures);
             Message(message)
         })
-    }
-
-    /// Records the disk health that a heartbeat response reports, and strips it before the crate sees the message.
-    fn record_disk_health(&mut self, message: &mut Message) {
-        if let Some(is_fit) = message.take_disk_healthy()
-            && message.0.term == self.term()
-            && self.engine.prs().get(message.from()).is_some()
-        {
-            self.healthy_disk_terms.insert(message.from(), if is_fit { message.0.term } else { 0 });
-        }
-    }
-
-    /// Sets whether this node's disk is full or slow. Heartbeat responses report it to the leader.
-    pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
-        self.is_disk_degraded = is_disk_degraded;
     }
 
     /// Sets the number that this replica's appends and heartbeats carry, and the number that its responses to them
@@ -353,11 +337,6 @@ impl Raft {
     pub(super) fn ping(&mut self) {
         self.engine.ping();
         self.is_waiting = false;
-    }
-
-    /// Whether this node's disk lacks room, or is slow.
-    pub fn is_disk_degraded(&self) -> bool {
-        self.is_disk_degraded
     }
 
     /// Whether this follower received a message from its leader so recently that the leader's lease may rely on it.
@@ -467,6 +446,8 @@ impl Raft {
     /// Reports that the link to a peer broke, so that the peer is probed before more entries are sent.
     pub fn report_unreachable(&mut self, replica: u64) {
         self.recently_active.retain(|&other| other != replica);
+        // The peer may come back as a new process, for which its last report does not hold.
+        self.reported_fitness.insert(replica, (self.term(), Fitness::Starting));
         self.step_local(MessageType::MsgUnreachable, replica, false);
     }
 

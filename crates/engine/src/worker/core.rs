@@ -54,6 +54,7 @@ mod feeds;
 mod fence;
 mod finisher_log;
 mod groups;
+mod health;
 mod hubs;
 mod interface;
 mod jobs;
@@ -66,6 +67,7 @@ mod local_hub;
 mod local_reads;
 mod log_writer;
 mod long;
+mod lost_time;
 mod members;
 mod meta;
 mod partitions;
@@ -108,6 +110,7 @@ use super::shared::{Shared, View};
 use super::status::{DatabaseSizes, WorkerStatus};
 use crate::clock::{Clock, Now};
 use crate::log::{DynDisk, Log, LogEntry, LogError, LogOptions, SyncJob};
+use crate::shard::fitness::Fitness;
 use crate::shard::limits::Limits;
 use crate::shard::raft::{EntryReader, FastMessage, Message, TICK_MS};
 use crate::shard::reads::ExecutedReads;
@@ -213,7 +216,7 @@ struct Core {
     // The disk.
     log: Rc<RefCell<Log<DynDisk>>>,
     log_writer: LogWriter,
-    health: disk_health::DiskHealth,
+    health: health::Health,
     disk_space: disk_space::DiskSpace,
     compaction: compaction::Compaction,
     durability: durability::Durability,
@@ -542,7 +545,7 @@ impl Core {
                 // succeed without them.
                 result?;
                 self.log_writer.sync_finished();
-                self.health.sync_finished();
+                self.health.disk.sync_finished();
                 self.release();
                 self.finish_removals()?;
                 // Writes that were made during this sync need another one.
@@ -585,15 +588,15 @@ impl Core {
         if self.time.is_every(DISK_SPACE_TICKS) || self.disk_space.is_low() || self.compaction.is_running() {
             self.check_disk_space();
         }
-        self.health.set_append_pending(self.is_append_late());
+        self.health.disk.set_append_pending(self.is_append_late());
         let lacks_space = self.disk_space.is_low() || self.log_writer.is_failing();
         let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
-        self.health.check_sync_time(self.time.ticks(), self.durability.is_fsync());
-        let is_disk_degraded = lacks_space || self.health.is_slow();
+        let by_speed = self.update_health(ticks, now);
+        let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed };
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
-            group.set_disk_degraded(is_disk_degraded);
+            group.set_fitness(fitness);
             group.refuse_tried_writes(write_refusal);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
             is_busy |= group.age_acceptance(ticks, now);
@@ -613,7 +616,7 @@ impl Core {
                 if !self.log_writer.is_failing() {
                     self.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map.following()));
                 }
-                if !is_disk_degraded {
+                if fitness.can_write() {
                     scans::follow_level(group, self.shared.level(), &mut self.ports);
                 }
                 is_busy |= group.has_proposable();
@@ -727,7 +730,7 @@ impl Core {
             proxy_level: links.values().map(|link| link.level).min(),
             link_requests: links.values().map(|link| link.unanswered as u64).sum(),
             is_disk_full: self.is_disk_full(),
-            is_disk_slow: self.health.is_slow(),
+            is_disk_slow: self.health.disk.is_slow(),
             ..self.stats.counters().clone()
         };
         self.shared.publish_worker(self.options.worker, status);

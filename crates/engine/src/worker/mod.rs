@@ -13,6 +13,7 @@ mod hubs;
 pub(crate) mod import_reports;
 mod largest_keys;
 pub(crate) mod leaders;
+pub(crate) mod node_health;
 mod out_of_memory;
 mod ports;
 pub(crate) mod recording;

@@ -3,6 +3,7 @@
 
 use super::largest_keys::Searches;
 use super::leaders::Leaders;
+use super::node_health::NodeHealth;
 use super::splits::NodeSplits;
 use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
@@ -151,6 +152,8 @@ pub struct Shared {
     pub commands_per_s: AtomicU64,
     /// For each worker, the share of a CPU that it used in the last minute.
     pub(super) busy_percents: Vec<AtomicU8>,
+    #[doc(hidden)]
+    pub health: NodeHealth,
     /// Seconds since the node started.
     pub uptime_s: AtomicU64,
     /// The process's resource usage.
@@ -238,6 +241,7 @@ impl Shared {
             largest_keys: Searches::new(workers),
             feeds: super::recording::SharedFeeds::new(workers),
             commands_per_s: AtomicU64::new(0),
+            health: NodeHealth::new(workers),
             busy_percents: (0..workers).map(|_| AtomicU8::new(0)).collect(),
             uptime_s: AtomicU64::new(0),
             usage: Mutex::default(),
@@ -783,6 +787,11 @@ impl View {
             "leader_acknowledged": self.leader_acknowledged_json(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,
         });
+        let now_us = workers.iter().map(|worker| worker.published_us).max().unwrap_or(0);
+        json["unsynced_ms"] = self.shared.health.unsynced_ms(now_us).into();
+        if let Some(reason) = self.shared.health.slow_reason() {
+            json["slow_reason"] = reason.as_str().into();
+        }
         if let Some(map) = &self.map {
             json["cluster_id"] = format!("{:032x}", map.cluster_id).into();
         }

@@ -11,6 +11,7 @@ mod inbox;
 #[doc(hidden)]
 pub(crate) mod links;
 mod load;
+mod packet_loss;
 mod peers;
 mod proxy;
 pub(crate) mod refusals;
@@ -42,6 +43,8 @@ use threads::job_thread;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
+/// With this variable set to 1, one node acts as under `leave-slow-nodes no`, at any feature level.
+const IGNORE_LOST_TIME: &str = "RINGFORT_IGNORE_LOST_TIME";
 /// Most bytes read from one link at a time, so that no link starves the others.
 const READ_BYTES: usize = 64 << 10;
 /// After a read of this many bytes, more input is probably waiting. With TLS, a read never fills its buffer.
@@ -81,6 +84,9 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     let mut core =
         WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk.clone())?;
     core.enable_timings();
+    if std::env::var_os(IGNORE_LOST_TIME).is_none_or(|value| value != "1") {
+        core.count_lost_time(crate::clock::thread_cpu_us);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let worker = options.core.worker;
     let inbox = Arc::clone(&options.inboxes[usize::from(worker)]);
@@ -209,6 +215,7 @@ impl Shell {
         let (mut alarm, mut alarm_us) = (Alarm::new()?, 0);
         let mut load = load::Load::default();
         let mut log_deferral = LogDeferral::default();
+        let mut sample_links_us = 0;
         let mut proxy = proxy::HostedProxy::default();
         self.inbox.turns.run(runtime, LocalSet::new(), |cx| {
             self.clients.receive();
@@ -223,6 +230,10 @@ impl Shell {
             // The peers come first: they work on their messages while the proxy answers its clients.
             self.flush();
             self.proxy_send(&mut proxy, cx);
+            if now.boot_us >= sample_links_us {
+                sample_links_us = now.boot_us + packet_loss::SAMPLE_US;
+                self.sample_packet_loss();
+            }
             let core = self.core.borrow();
             let next_us = core.next_tick_us();
             // Re-arm the alarm if the deadline has moved or passed, and use the occasion to open missing links.

@@ -103,7 +103,8 @@ frame_kinds! {
     ProbeAck = 41,
     /// Where the logs of a node's groups end, or the request for that.
     LogEnds = 45,
-    /// Whether a node's proxy is ready, as one byte that is 1 or 0, or the empty request for that.
+    /// Whether a node's proxy is ready, as one byte that is 1 or 0, or the request for that. If the request is not empty, a
+    /// node that is ready but slow answers 2.
     ProxyReady = 46,
     /// A proxy's worker has no request open, and sends none until the split attempt with this number has ended.
     Quiet = 47,

@@ -154,6 +154,15 @@ pub static ALL: &[Setting] = &[
     fixed("lazyfree-lazy-server-del", "no", NO_PART),
     fixed("lazyfree-lazy-user-del", "no", NO_PART),
     fixed("lazyfree-lazy-user-flush", "no", NO_PART),
+    Setting {
+        level: level::internal::SLOW_NODES,
+        ..own(
+            "leave-slow-nodes",
+            Kind::Bool,
+            "yes",
+            "Whether leaders leave a node that waits for its CPU, disk or network.",
+        )
+    },
     own(
         "lfu-decay-time",
         Kind::Integer { min: 0, max: 2_147_483_647 },

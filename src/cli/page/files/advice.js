@@ -59,6 +59,8 @@ function remedy(cluster, text) {
     [/^the memory of /, "Delete keys, or raise the limit if the machines have the memory:", redis("config set maxmemory BYTES")],
     [/^the disk of .* is full/, "Free disk space on that machine. To see what is full:", "df -h"],
     [/^the disk of (\S+) is slow/, "Until the disk is mended, keep the node from leading:", ringfort(`drain ${text.split(" ")[3]}`)],
+    [/^the disk of \S+ has not synced/, "Check the disk of that machine:", "iostat -x 1"],
+    [/^\S+ is slow: /, "Check the load, the disk and the network of that machine. The node leads again once it is calm:", watch],
     [/^script .*SCRIPT KILL/, "End the script through a proxy, or on its leader:", "redis-cli script kill"],
     [/^script /, "To end such scripts sooner, lower their budget. It is now:", redis("config get script-units")],
     [/^stuck slot /, "Bring back the nodes of the home partition, and the slot frees itself:", watch],

@@ -50,7 +50,8 @@ export function moves({ status, moves }) {
 export function nodes({ status, evicts }) {
   const number = (name) => (node) => (node[name] === null ? "–" : grouped(node[name]));
   const state = (node) => {
-    const word = node.state === "up" && node.drained ? "drained" : node.state;
+    const whileUp = node.drained ? "drained" : node.slow_reason ? "slow" : "up";
+    const word = node.state === "up" ? whileUp : node.state;
     return html("span", { up: "", down: "danger" }[word] ?? "warning", word);
   };
   const memory = (node) => {

@@ -1,7 +1,7 @@
 //! Messages between the replicas of a group, and their codec.
 
-use super::Membership;
 use super::convert::{conf_state, entry_kind, to_raft};
+use super::{Fitness, Membership};
 use crate::log::LogEntry;
 use crate::shard::invariants::Promise;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ pub struct Message(pub(super) eraftpb::Message);
 /// | --- | --- | --- |
 /// | 0 | 1 | message type |
 /// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term |
-/// | 73 | 1 | bit 0: reject (of the answer to a heartbeat: the sender's disk lacks room), bit 1: a snapshot's metadata follows the context |
+/// | 73 | 1 | bit 0: reject (of the answer to a heartbeat: the sender is not fit, and the reject hint has its grade), bit 1: a snapshot's metadata follows the context |
 /// | 74 | 4 + n | context |
 /// | .. | 16 + 4 + n | snapshot: index, term, its [`Membership`] |
 /// | .. | 4 | count of entries |
@@ -96,9 +96,10 @@ impl Message {
         self.is_heartbeat_response() && self.0.context.is_empty()
     }
 
-    /// Takes the sender's disk health out of a heartbeat response; `None` for other messages.
-    pub(super) fn take_disk_healthy(&mut self) -> Option<bool> {
-        self.is_heartbeat_response().then(|| !std::mem::take(&mut self.0.reject))
+    /// Takes the sender's fitness out of a heartbeat response; `None` for other messages.
+    pub(super) fn take_fitness(&mut self) -> Option<Fitness> {
+        self.is_heartbeat_response()
+            .then(|| Fitness::decode(!std::mem::take(&mut self.0.reject), self.0.reject_hint))
     }
 
     /// The sender, whether the message is a response, and its [memory figure](super::Raft::set_memory_figures). `None`
@@ -233,17 +234,21 @@ pub(super) fn is_heartbeat(message: &eraftpb::Message) -> bool {
     matches!(message.get_msg_type(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
 }
 
-/// Stores the sender's disk health and memory figures in fields that the engine does not use in these messages.
+/// Stores the sender's fitness and memory figures in fields that the engine does not use in these messages.
 #[inline]
 pub(super) fn set_reports(
     message: &mut eraftpb::Message,
-    is_fit: bool,
+    fitness: Fitness,
     (as_leader, as_follower): (u64, u64),
 ) {
     match message.get_msg_type() {
         MessageType::MsgAppend | MessageType::MsgHeartbeat => message.commit_term = as_leader,
         MessageType::MsgAppendResponse => message.commit_term = as_follower,
-        MessageType::MsgHeartbeatResponse => (message.reject, message.commit_term) = (!is_fit, as_follower),
+        MessageType::MsgHeartbeatResponse => {
+            message.reject = !fitness.is_fit();
+            message.reject_hint = fitness as u64;
+            message.commit_term = as_follower;
+        }
         _ => {}
     }
 }

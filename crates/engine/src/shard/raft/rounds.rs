@@ -265,8 +265,9 @@ impl Raft {
     /// Takes the messages of the round that was just taken.
     pub(crate) fn take_messages(&mut self) -> impl Iterator<Item = Message> {
         self.drop_overtaking_appends();
+        let fitness = self.fitness_to_report();
         for message in &mut self.engine.msgs {
-            message::set_reports(message, !self.is_disk_degraded, self.memory_figures);
+            message::set_reports(message, fitness, self.memory_figures);
         }
         self.engine.msgs.drain(..).map(Message)
     }

@@ -19,7 +19,7 @@ pub struct Follower {
     pub is_replicating: bool,
     /// Whether it is a voter. In a joint configuration, only the new voters count.
     pub is_voter: bool,
-    /// Whether its last heartbeat response in this term reported a healthy disk.
+    /// Whether its last heartbeat response in this term reported that it is fit to lead.
     pub is_fit: bool,
 }
 
@@ -137,7 +137,7 @@ impl Raft {
                     raft::ProgressState::Snapshot => false,
                 },
                 is_voter: self.membership.voters.contains(&replica),
-                is_fit: self.healthy_disk_terms.get(&replica) == Some(&self.term()),
+                is_fit: self.fitness_of(replica).is_fit(),
             })
             .collect();
         all.sort_unstable_by_key(|f| f.replica);

@@ -33,6 +33,16 @@ pub(in crate::shard) fn start(replica: u64, voters: &[u64]) -> Start {
 }
 
 #[test]
+fn a_transfer_to_a_restarted_voter_is_a_violation() {
+    use crate::shard::invariants::internal::no_ignored_transfer;
+    let transfer = Message(eraftpb::Message { msg_type: MessageType::MsgTimeoutNow, ..Default::default() });
+    for is_restart in [false, true] {
+        let raft = Raft::new(Start { is_restart, ..start(1, &[1, 2]) }, Rc::new(NoDisk)).unwrap();
+        assert_eq!(no_ignored_transfer(&raft, &transfer).is_err(), is_restart);
+    }
+}
+
+#[test]
 fn single_voter_commits_once_persisted() {
     let mut raft = Raft::new(start(1, &[1]), Rc::new(NoDisk)).unwrap();
     raft.campaign();
@@ -224,7 +234,10 @@ fn an_answer_to_a_heartbeat_needs_no_ready_once_the_log_holds_the_term() {
     raft.set_disk_degraded(true);
     raft.step(from_leader(MessageType::MsgHeartbeat));
     let mut answers: Vec<_> = raft.take_heartbeats().collect();
-    assert_eq!(answers.iter_mut().map(Message::take_disk_healthy).collect::<Vec<_>>(), [Some(false)]);
+    assert_eq!(
+        answers.iter_mut().map(Message::take_fitness).collect::<Vec<_>>(),
+        [Some(Fitness::CannotWrite)]
+    );
     assert!(!raft.has_ready());
     raft.step(from_leader(MessageType::MsgHeartbeat));
     raft.step(from_leader(MessageType::MsgAppend));

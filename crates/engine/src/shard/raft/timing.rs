@@ -7,7 +7,7 @@ use raft::StateRole;
 const QUIESCENT_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
 
 /// The first tick and the length of each rank's window for campaigning, in a group of up to three replicas.
-const WINDOWS_OF_THREE: [(usize, usize); 3] = [(43, 7), (53, 7), (63, 8)];
+const WINDOWS_OF_THREE: [(usize, usize); 3] = [(43, 3), (53, 7), (63, 8)];
 /// The windows of a larger group. They lie within the same time, so that it fails over as quickly.
 const WINDOWS_OF_FIVE: [(usize, usize); 5] = [(43, 4), (49, 4), (55, 4), (61, 4), (67, 4)];
 

@@ -124,3 +124,69 @@ fn without_the_preferred_replica_a_transfer_goes_only_to_a_lower_tier() {
         assert_eq!(trio.groups[leader].raft().term(), term + transfers);
     }
 }
+
+impl Trio {
+    /// Gives the nodes this fitness for `ticks`, and returns the position of the leader afterwards.
+    fn leader_with(&mut self, fitness: [Fitness; 3], ticks: u64) -> usize {
+        for _ in 0..ticks {
+            self.groups.iter_mut().zip(fitness).for_each(|(group, fitness)| group.set_fitness(fitness));
+            self.preferring(1);
+        }
+        self.groups.iter().position(|group| group.raft().is_leader()).unwrap()
+    }
+}
+
+#[test]
+fn a_leader_leaves_only_for_a_better_grade() {
+    use Fitness::{CannotWrite, DiskStalls, Fit, NearlySlow, Slow};
+    for (fitness, leader) in [
+        ([CannotWrite, CannotWrite, Slow], 2),
+        ([CannotWrite, Slow, Fit], 2),
+        ([CannotWrite, CannotWrite, DiskStalls], 2),
+        ([DiskStalls, DiskStalls, Slow], 2),
+        ([DiskStalls; 3], 0),
+        ([Slow, Slow, Fit], 2),
+        ([Slow, Slow, NearlySlow], 0),
+        ([NearlySlow, Fit, Fit], 0),
+    ] {
+        assert_eq!(Trio::new().leader_with(fitness, 2 * RETURN_TICKS), leader, "{fitness:?}");
+    }
+}
+
+#[test]
+fn a_drained_leader_hands_over_to_a_slow_replica_for_good() {
+    let mut trio = Trio::new();
+    for group in &mut trio.groups {
+        group.set_seats(Seats { preferred: 2, drained: vec![1], ..group.seats.clone() });
+    }
+    let term = trio.groups[0].raft().term();
+    assert_eq!(trio.leader_with([Fitness::Fit, Fitness::Slow, Fitness::Slow], 3 * RETURN_TICKS), 1);
+    assert_eq!(trio.groups[1].raft().term(), term + 1);
+}
+
+#[test]
+fn slowness_that_follows_the_leadership_moves_it_twice() {
+    use Fitness::{Fit, Slow};
+    let mut trio = Trio::with_tiers([0, 1, 2]);
+    assert_eq!(trio.leader_with([Slow, Fit, Fit], 100), 1);
+    assert_eq!(trio.leader_with([Slow, Slow, Fit], 100), 2);
+    assert_eq!(trio.leader_with([Slow, Slow, Slow], RETURN_TICKS), 2);
+    assert_eq!(
+        trio.leader_with([Fit, Fit, Slow], 2 * RETURN_TICKS),
+        2,
+        "they are fit because they do not lead"
+    );
+    assert_eq!(trio.leader_with([Fit; 3], 5 * RETURN_TICKS), 0, "the load has ended");
+}
+
+#[test]
+fn a_slow_leader_gives_up_its_lease_before_it_hands_over() {
+    let mut trio = Trio::with_tiers([0, 1, 2]);
+    let leader = &mut trio.groups[0];
+    let term = leader.raft().term();
+    leader.lease.confirm(term, 1);
+    assert!(leader.lease.covers(term, 2));
+    leader.set_fitness(Fitness::Slow);
+    leader.transfer_to_fitter();
+    assert!(leader.raft().is_transferring() && !leader.lease.covers(term, 2));
+}

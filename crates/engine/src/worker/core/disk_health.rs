@@ -1,87 +1,133 @@
-//! Detects a disk so slow that another node should lead: a sync that writes wait for has been in flight too long.
+//! Times the syncs and appends that other threads do for a worker.
 //!
-//! A stalled disk reports no error. Heartbeats continue, so nobody would elect another leader, and every write to the
-//! partitions led here would wait. Time is counted in ticks, so that a pause of the whole process is not blamed on the
-//! disk. But a slow disk also stalls the worker's own writes, again and again, and a stalled worker drops ticks. So a part
-//! of each stall counts too.
+//! Time is counted in ticks, so that a pause of the whole process is not blamed on the disk. But a slow disk also stalls the
+//! worker's own writes, again and again, and a stalled worker drops ticks. So a part of each stall counts too.
 
+use crate::shard::fitness::Fitness;
 use crate::shard::raft::TICK_MS;
+use crate::worker::node_health::UNSYNCED_MS_MAX;
 
 /// Longest that a sync may take. A healthy disk needs a tenth of this even when busy, and in twice this time another
 /// leader could have served the clients.
-pub(super) const SLOW_MS: u64 = 500;
-/// How long the disk counts as slow after a slow sync. A disk that has stalled is likely to stall again.
-const COOLDOWN_MS: u64 = 10_000;
-
+const SLOW_MS: u64 = 500;
 const SLOW_TICKS: u64 = SLOW_MS / TICK_MS;
-const COOLDOWN_TICKS: u64 = COOLDOWN_MS / TICK_MS;
+/// How long the disk counts as slow after a slow sync (10 s). A disk that has stalled is likely to stall again.
+const COOLDOWN_TICKS: u64 = 10_000 / TICK_MS;
+/// Clients may wait so long for a sync or an append before the time counts as lost (20 ms).
+const USUAL_TICKS: u64 = 20 / TICK_MS;
 /// Most dropped ticks that count for one stall. The worker learns of a quick sync's end within three turns, however long
 /// those are, so three stalls must stay well below the limit.
 const STALL_TICKS_MAX: u64 = SLOW_TICKS / 5;
 
-/// Times the syncs of one log.
+/// Times the work on one log.
 #[derive(Debug, Default)]
 pub(super) struct DiskHealth {
-    /// Tick at which the sync in flight started.
-    since: Option<u64>,
-    /// The dropped ticks that count towards that sync.
-    dropped: u64,
-    /// Tick until which the disk counts as slow.
-    slow_until: u64,
-    is_slow: bool,
-    is_append_pending: bool,
+    sync: Option<Wait>,
+    append: Option<Wait>,
+    /// Ticks for which the disk still counts as slow because of a sync, and of an append.
+    slow_ticks: u64,
+    slow_append_ticks: u64,
+    /// The time of the oldest write that the sync in flight covers, and of the oldest one after those.
+    syncing_since_us: Option<u64>,
+    written_since_us: Option<u64>,
+    has_reported_unsynced: bool,
+}
+
+/// The age of a job in flight.
+#[derive(Debug, Clone, Copy, Default)]
+struct Wait {
+    ticks: u64,
+    /// The ticks that were on time. After a late one, the job's result may just not have been read yet.
+    punctual_ticks: u64,
 }
 
 impl DiskHealth {
-    /// Records whether an append waits on another thread. Every tick calls this, so a repeated `true` continues the same wait.
-    pub(super) fn set_append_pending(&mut self, is_pending: bool) {
-        self.is_append_pending = is_pending;
+    #[inline]
+    pub(super) fn written(&mut self, now_us: u64) {
+        // The writes before the first turn have no time, and none of them is a client's.
+        if self.written_since_us.is_none() && now_us != 0 {
+            self.written_since_us = Some(now_us);
+        }
     }
 
-    /// Updates [`Self::is_slow`]; called at every tick. A slow sync counts only if acknowledgements wait for the disk.
-    pub(super) fn check_sync_time(&mut self, ticks: u64, is_fsync: bool) {
-        match self.update(ticks, is_fsync || self.is_append_pending) {
-            Some(true) => ringfort_net::event!(
+    pub(super) fn sync_started(&mut self) {
+        self.sync = Some(Wait::default());
+        self.syncing_since_us = self.written_since_us.take();
+    }
+
+    pub(super) fn sync_finished(&mut self) {
+        self.sync = None;
+        self.syncing_since_us = None;
+    }
+
+    /// Records whether an append waits on another thread. Every tick calls this, so a repeated `true` continues the same wait.
+    pub(super) fn set_append_pending(&mut self, is_pending: bool) {
+        self.append = is_pending.then(|| self.append.unwrap_or_default());
+    }
+
+    /// Lets `ticks` pass, which came `late_us` late. A sync makes the disk slow only if acknowledgements wait for it.
+    pub(super) fn tick(&mut self, ticks: u64, late_us: u64, is_fsync: bool) {
+        let (was_slow, dropped) = (self.is_slow(), late_us / 1000 / TICK_MS);
+        for wait in self.sync.iter_mut().chain(&mut self.append) {
+            wait.ticks += ticks + dropped.min(STALL_TICKS_MAX);
+            wait.punctual_ticks += if dropped == 0 { ticks } else { 0 };
+        }
+        let limit = || crate::failpoint::limit("slow_sync_ticks", SLOW_TICKS);
+        let cool = |left: u64, wait: Option<Wait>| match wait {
+            Some(wait) if wait.ticks > limit() => COOLDOWN_TICKS,
+            _ => left.saturating_sub(ticks),
+        };
+        self.slow_append_ticks = cool(self.slow_append_ticks, self.append);
+        self.slow_ticks = if is_fsync { cool(self.slow_ticks, self.sync) } else { 0 };
+        match (was_slow, self.is_slow()) {
+            (false, true) => ringfort_net::event!(
                 WARN,
                 longest_ms = SLOW_MS,
                 "the disk is slow, a sync takes too long: other nodes lead until it recovers"
             ),
-            Some(false) => ringfort_net::event!(INFO, "the disk is no longer slow"),
-            None => {}
+            (true, false) => ringfort_net::event!(INFO, "the disk is no longer slow"),
+            _ => {}
         }
     }
 
-    /// Records the start of a sync.
-    pub(super) fn sync_started(&mut self, ticks: u64) {
-        self.since = Some(ticks);
-        self.dropped = 0;
+    /// How much of the last `ticks` counts as lost.
+    pub(super) fn lost_us(&self, ticks: u64, is_sync_awaited: bool) -> u64 {
+        let beyond =
+            |wait: Option<Wait>, usual| wait.map_or(0, |wait| wait.punctual_ticks.saturating_sub(usual));
+        let of_sync = beyond(self.sync, if is_sync_awaited { USUAL_TICKS } else { SLOW_TICKS });
+        of_sync.max(beyond(self.append, USUAL_TICKS)).min(ticks) * TICK_MS * 1000
     }
 
-    /// Records a stall after which the worker has dropped so many ticks.
-    pub(super) fn count_stall(&mut self, dropped: u64) {
-        self.dropped += dropped.min(STALL_TICKS_MAX);
-    }
-
-    /// Records the end of the sync.
-    pub(super) fn sync_finished(&mut self) {
-        self.since = None;
-    }
-
-    /// Updates whether the disk is slow, and returns the new value if it has changed. Call it at every tick. Unless
-    /// `is_waited_for`, no sync counts as slow.
-    pub(super) fn update(&mut self, ticks: u64, is_waited_for: bool) -> Option<bool> {
-        let limit = || crate::failpoint::limit("slow_sync_ticks", SLOW_TICKS);
-        if self.since.is_some_and(|since| ticks + self.dropped > since + limit()) {
-            self.slow_until = ticks + COOLDOWN_TICKS;
-        }
-        let is_slow = is_waited_for && ticks < self.slow_until;
-        let was_slow = core::mem::replace(&mut self.is_slow, is_slow);
-        (is_slow != was_slow).then_some(is_slow)
-    }
-
-    /// Whether the disk was slow at the last update.
+    /// Whether a sync for which acknowledgements wait has lately taken over [`SLOW_MS`].
     pub(super) fn is_slow(&self) -> bool {
-        self.is_slow
+        self.slow_ticks > 0
+    }
+
+    /// The fitness that single syncs and appends allow, whether or not lost time is counted.
+    pub(super) fn fitness(&self) -> Fitness {
+        if self.is_slow() || self.slow_append_ticks > 0 { Fitness::DiskStalls } else { Fitness::Fit }
+    }
+
+    /// When the oldest write that is not synced was made.
+    pub(super) fn unsynced_since_us(&self) -> Option<u64> {
+        self.syncing_since_us.or(self.written_since_us)
+    }
+
+    /// Logs when that write becomes too old, and when that has ended.
+    pub(super) fn report_unsynced(&mut self, now_us: u64) {
+        let age_ms = self.unsynced_since_us().map_or(0, |us| now_us.saturating_sub(us) / 1000);
+        let is_old = age_ms >= UNSYNCED_MS_MAX;
+        match (std::mem::replace(&mut self.has_reported_unsynced, is_old), is_old) {
+            (false, true) => {
+                ringfort_net::event!(
+                    WARN,
+                    age_ms,
+                    "writes are not synced to the disk: a power cut would lose them here"
+                );
+            }
+            (true, false) => ringfort_net::event!(INFO, "writes are synced again"),
+            _ => {}
+        }
     }
 }
 
@@ -89,24 +135,28 @@ impl DiskHealth {
 mod tests {
     use super::*;
 
+    fn is_slow_after(disk: &mut DiskHealth, ticks: u64, is_fsync: bool) -> bool {
+        disk.tick(ticks, 0, is_fsync);
+        disk.is_slow()
+    }
+
     #[test]
     fn a_sync_that_takes_long_makes_the_disk_slow_until_none_has_for_a_while() {
         let mut disk = DiskHealth::default();
-        disk.sync_started(7);
-        assert_eq!(disk.update(7 + SLOW_TICKS, true), None);
-        assert_eq!(disk.update(8 + SLOW_TICKS, true), Some(true));
+        disk.sync_started();
+        assert!(!is_slow_after(&mut disk, SLOW_TICKS, true));
+        assert!(is_slow_after(&mut disk, 1, true));
         disk.sync_finished();
-        let cooled = 8 + SLOW_TICKS + COOLDOWN_TICKS;
-        assert_eq!((disk.update(cooled - 1, true), disk.is_slow()), (None, true));
-        disk.sync_started(cooled - 1);
-        assert_eq!((disk.update(cooled, true), disk.is_slow()), (Some(false), false));
+        assert!(is_slow_after(&mut disk, COOLDOWN_TICKS - 1, true));
+        disk.sync_started();
+        assert!(!is_slow_after(&mut disk, 1, true));
     }
 
     #[test]
     fn a_sync_that_nobody_waits_for_may_take_long() {
         let mut disk = DiskHealth::default();
-        disk.sync_started(0);
-        assert_eq!((disk.update(2 * SLOW_TICKS, false), disk.is_slow()), (None, false));
-        assert_eq!(disk.update(2 * SLOW_TICKS, true), Some(true));
+        disk.sync_started();
+        assert!(!is_slow_after(&mut disk, 2 * SLOW_TICKS, false));
+        assert!(is_slow_after(&mut disk, 0, true));
     }
 }

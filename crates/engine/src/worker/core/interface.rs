@@ -231,6 +231,12 @@ impl<D: Disk> WorkerCore<D> {
         pub fn next_tick_us(&self) -> u64 => time.next_tick_us;
         /// Lets the worker report timings. They are off at first, because a simulated clock makes every request look slow.
         pub fn enable_timings(&mut self) => stats.enable_timings;
+        /// Lets the worker count the time that it loses. `cpu_clock` reads the CPU time of its thread, µs.
+        #[doc(hidden)]
+        pub fn count_lost_time(&mut self, cpu_clock: fn() -> u64) => health.count_lost_time;
+        /// Records time that the links to most peers have lost to retransmissions.
+        #[doc(hidden)]
+        pub fn count_retransmissions(&mut self, lost_us: u64) => health.count_retransmissions;
 
         // Peers and the other workers.
 

@@ -29,6 +29,7 @@ impl Core {
         self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
+        self.health.follow_map(&map);
         self.feeds.follow_map(&map, self.time.ticks());
         self.durability.follow_map(&map, self.shared.kept_epoch());
         self.budget.follow_map(&map, &self.options.node, self.shared.workers);

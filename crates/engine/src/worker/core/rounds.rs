@@ -74,8 +74,11 @@ impl Core {
             }
             // These entries are committed already, so their replies need not wait for this round's write.
             self.apply_taken(clock)?;
+            let start_us = if self.health.times_closely(now) { clock.now().boot_us } else { now.boot_us };
             self.write_log()?;
-            self.clients.set_now(clock.now().boot_us);
+            let end_us = clock.now().boot_us;
+            self.health.count_append(start_us, end_us);
+            self.clients.set_now(end_us);
             // The write may itself commit entries, as it does in a group with one replica.
             self.apply_written(&driven[before..], clock)?;
         }
@@ -234,6 +237,7 @@ impl Core {
             }
             Err(error) => return Err(error.into()),
         }
+        self.health.disk.written(self.ports.now_us);
         self.release();
         let synced = self.log.borrow().synced();
         // Sync only if something waits for it. Otherwise housekeeping syncs once a second.
@@ -270,7 +274,7 @@ impl Core {
     /// Queues a sync for the log thread, unless one is in flight or nothing needs syncing.
     pub(super) fn sync(&mut self) {
         if let Some(job) = self.log_writer.start_sync(&mut self.log.borrow_mut()) {
-            self.health.sync_started(self.time.ticks());
+            self.health.disk.sync_started();
             self.jobs.push(Job::Sync(job));
         }
     }

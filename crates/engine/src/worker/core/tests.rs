@@ -13,6 +13,7 @@ mod many;
 mod replay;
 mod scans;
 mod settings_report;
+mod slow_nodes;
 mod split_elections;
 mod split_ports;
 mod stalls;
@@ -401,7 +402,7 @@ fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
     for pause in 1..=3 {
         cluster.nodes[0].pass_time(at(cluster.now_us + pause * 5_000_000));
     }
-    assert!(!cluster.nodes[0].inner.health.is_slow());
+    assert!(!cluster.nodes[0].inner.health.disk.is_slow());
 }
 
 #[test]

@@ -72,7 +72,7 @@ impl Time {
         self.ticks.is_multiple_of(ticks)
     }
 
-    /// Returns the number of ticks to count at `now`, and of those that a stall has dropped. `None` if no tick is due.
+    /// Returns the number of ticks to count at `now`, and how late they are in µs. `None` if no tick is due.
     #[inline]
     fn take_due_ticks(&mut self, now: Now) -> Option<(u64, u64)> {
         if self.ticked_us == 0 {
@@ -89,11 +89,12 @@ impl Time {
         );
         // After a stall, drop the missed ticks. Catching up would fire election timeouts before the waiting messages
         // are read.
+        let late_us = now.boot_us - (self.ticked_us + ticks * TICK_US);
         let is_late = ticks < passed;
         self.ticked_us = if is_late { now.boot_us } else { self.ticked_us + ticks * TICK_US };
         self.since_beat += passed;
         self.since_report += passed;
-        Some((ticks, passed - ticks))
+        Some((ticks, late_us))
     }
 
     /// Aligns an idle worker's wake-ups with multiples of the idle interval on the wall clock. Workers whose clocks
@@ -176,8 +177,8 @@ impl Time {
 
 impl Core {
     pub(super) fn pass_time(&mut self, now: Now) -> bool {
-        let Some((ticks, dropped)) = self.time.take_due_ticks(now) else { return false };
-        self.health.count_stall(dropped);
+        let Some((ticks, late_us)) = self.time.take_due_ticks(now) else { return false };
+        self.health.count_delay(late_us);
         if let Err(error) = self.tick(ticks, now) {
             self.time.fail(error);
         }
@@ -200,7 +201,7 @@ impl Core {
             || self.is_append_late()
             || self.disk_space.is_low()
             || self.compaction.is_running()
-            || self.health.is_slow()
+            || self.health.needs_ticks()
             || self.lifecycle.is_starting()
             || self.has_background_work()
             || !self.partitions.quarantine.is_empty()

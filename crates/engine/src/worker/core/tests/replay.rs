@@ -85,7 +85,11 @@ fn a_replica_that_replays_redirects_votes_and_appends_but_does_not_lead() {
     assert!(cluster.call(old, "DBSIZE").starts_with(':'));
     // Not even a leadership transfer makes the replaying replica lead.
     let replica = cluster.slow_group(old).raft().replica();
-    assert!(cluster.nodes[new].inner.groups.get_mut(group().0).unwrap().transfer(Some(replica)));
+    let leader = cluster.nodes[new].inner.groups.get_mut(group().0).unwrap();
+    assert!(!leader.transfer(Some(replica)), "the replica has reported that it would ignore it");
+    // A leader of version 0.4.0 does not understand that report.
+    leader.raft_mut().transfer_leader(replica);
+    assert!(leader.raft().is_transferring());
     cluster.run(100_000, |_| false);
     assert_eq!(cluster.leader_of("k"), Some(new));
 

@@ -1,0 +1,59 @@
+//! The order in which the voters of a group campaign.
+
+use super::Group;
+use ringfort_cluster::internal::leaders::Tier;
+use ringfort_wire::GroupId;
+
+impl Group {
+    /// Ranks this replica with the last leader at the end. An election means that this leader is gone, so nobody waits for it.
+    pub(super) fn update_rank(&mut self) {
+        let (seats, leader) = (&self.seats, self.leadership.known_leader());
+        let rank = if leader == self.raft.replica() {
+            seats.wanted.len().saturating_sub(1)
+        } else {
+            let of_leader =
+                campaign_rank(self.id, &seats.wanted, seats.preferred, self.leadership.tiers(), leader);
+            seats.rank - usize::from(of_leader < seats.rank)
+        };
+        self.raft.set_rank_among(rank, seats.wanted.len());
+    }
+}
+
+/// A replica's position in the order in which a group's voters campaign.
+///
+/// The preferred leader comes first, and the others by tier. The order within a tier differs from group to group, so
+/// that a dead node's leaderships spread over the tier's nodes.
+pub(crate) fn campaign_rank(
+    group: GroupId,
+    voters: &[u64],
+    preferred: u64,
+    tiers: &[(u64, Tier)],
+    replica: u64,
+) -> usize {
+    let mut order = voters.to_vec();
+    order.sort_by_key(|&v| {
+        let mut key = [0u8; 10];
+        key[..2].copy_from_slice(&group.0.to_le_bytes());
+        key[2..].copy_from_slice(&v.to_le_bytes());
+        let tier = tiers.iter().find(|(replica, _)| *replica == v).map(|(_, tier)| *tier);
+        (v != preferred, tier, twox_hash::XxHash3_64::oneshot(&key))
+    });
+    // A leaving replica is not among the voters, and comes last.
+    order.iter().position(|&v| v == replica).unwrap_or(order.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_groups_campaign_in_the_order_of_the_tiers() {
+        let tiers = [(1, Tier::Listed(2)), (2, Tier::Listed(0)), (3, Tier::Listed(1))];
+        for group in (0..=16).map(GroupId) {
+            assert_eq!(
+                [1, 2, 3].map(|replica| campaign_rank(group, &[1, 2, 3], 2, &tiers, replica)),
+                [2, 0, 1]
+            );
+        }
+    }
+}

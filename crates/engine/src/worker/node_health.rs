@@ -1,0 +1,85 @@
+//! The health of a node, joined from the reports of its workers. They share a machine, so a node is slow if any worker is.
+
+use crate::shard::fitness::Fitness;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+
+/// The age from which writes that are not synced are reported as a problem. A sync normally starts within a second.
+pub const UNSYNCED_MS_MAX: u64 = 5_000;
+
+/// What a slow node waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SlowReason {
+    /// A worker was due and did not run.
+    Cpu = 1,
+    /// Writes or syncs of the log took long.
+    Disk = 2,
+    /// Packets to most peers were lost.
+    Network = 3,
+}
+
+impl SlowReason {
+    /// Every reason.
+    pub const ALL: [Self; 3] = [Self::Cpu, Self::Disk, Self::Network];
+
+    /// The name in JSON, metrics and the log.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Cpu => "cpu",
+            Self::Disk => "disk",
+            Self::Network => "network",
+        }
+    }
+}
+
+/// The last report of each worker.
+#[derive(Debug)]
+pub struct NodeHealth(Vec<Report>);
+
+#[derive(Debug, Default)]
+struct Report {
+    /// The number of a [`SlowReason`], or 0.
+    reason: AtomicU8,
+    is_losing_time: AtomicBool,
+    /// When the oldest write that is not synced was made, µs since boot; or 0.
+    unsynced_since_us: AtomicU64,
+}
+
+impl NodeHealth {
+    pub(super) fn new(workers: u16) -> Self {
+        Self((0..workers).map(|_| Report::default()).collect())
+    }
+
+    /// Why the node is slow; `None` if it is not.
+    pub fn slow_reason(&self) -> Option<SlowReason> {
+        let number = self.0.iter().map(|report| report.reason.load(Relaxed)).max()?;
+        SlowReason::ALL.into_iter().find(|reason| *reason as u8 == number)
+    }
+
+    /// The age of the oldest write that is not synced; 0 if there is none.
+    pub fn unsynced_ms(&self, now_us: u64) -> u64 {
+        let times = self.0.iter().map(|report| report.unsynced_since_us.load(Relaxed));
+        times.filter(|us| *us != 0).min().map_or(0, |us| now_us.saturating_sub(us) / 1000)
+    }
+
+    pub(super) fn fitness(&self) -> Fitness {
+        match self.slow_reason() {
+            Some(_) => Fitness::Slow,
+            None if self.0.iter().any(|report| report.is_losing_time.load(Relaxed)) => Fitness::NearlySlow,
+            None => Fitness::Fit,
+        }
+    }
+
+    pub(super) fn publish(
+        &self,
+        worker: u16,
+        reason: Option<SlowReason>,
+        is_losing_time: bool,
+        unsynced_since_us: Option<u64>,
+    ) {
+        let report = &self.0[usize::from(worker)];
+        report.reason.store(reason.map_or(0, |reason| reason as u8), Relaxed);
+        report.is_losing_time.store(is_losing_time, Relaxed);
+        report.unsynced_since_us.store(unsynced_since_us.unwrap_or(0), Relaxed);
+    }
+}
