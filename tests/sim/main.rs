@@ -92,7 +92,10 @@ fn fault_seconds() -> Option<u64> {
 fn options_of(seed: u64) -> Options {
     let mut options = Options::of(seed);
     // These changes take many steps, each of which waits for a healthy moment.
-    let needs_time = options.is_upgrading || options.changes_durability() || options.changes_members();
+    let needs_time = options.is_upgrading
+        || options.changes_durability()
+        || options.changes_members()
+        || world::slow_nodes::has_scenario(seed);
     if let Some(seconds) = fault_seconds().filter(|_| !needs_time) {
         options.faults_us = options.faults_us.min(seconds * options::SECOND);
     }
@@ -426,6 +429,13 @@ fn changing_leaders() {
         7,
         &[("the loss of a node that led every group", |report| report.sole_leaders_lost)],
     );
+}
+
+/// Nodes are slow, in each scenario of `world/slow_nodes.rs` in turn.
+#[test]
+fn slow_nodes() {
+    let five = |seed: u64| if seed % 7 == 3 { options::FIVE_BIT } else { 0 };
+    run_until_seen(seeds_of_mode(options::SLOW_NODES_BIT, 0).map(|seed| seed + five(seed)), 18, &[]);
 }
 
 /// The partitions split among the faults, in each mode in turn; see `world/splits.rs`.

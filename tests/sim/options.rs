@@ -38,6 +38,8 @@ pub(crate) const LEADERS_BIT: u64 = 1 << 28;
 pub(crate) const SPLIT_BIT: u64 = 1 << 27;
 /// The bit by which a seed of any range but that of upgrades has a feed.
 pub(crate) const FEED_BIT: u64 = 1 << 26;
+/// The bit by which a seed of the first range has slow nodes, and workers that count their lost time.
+pub(crate) const SLOW_NODES_BIT: u64 = 1 << 23;
 
 /// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
@@ -236,6 +238,9 @@ impl Options {
         }
         if options.has_five() {
             options.use_five_replicas();
+        }
+        if crate::world::slow_nodes::has_scenario(seed) {
+            return crate::world::slow_nodes::adjust(options);
         }
         if options.changes_durability() {
             // A machine may crash only while the cluster is whole, which `world/durability.rs` waits for.
@@ -617,7 +622,9 @@ impl Options {
             "[cluster]\nname = \"sim\"\npartitions = {PARTITIONS}\nreplicas = {}\ndurability = \"{durability}\"\n",
             self.replicas
         );
-        if self.changes_leaders() && !self.is_upgrading {
+        if self.changes_leaders() && !self.is_upgrading
+            || crate::world::slow_nodes::gathers_leaders(self.seed)
+        {
             toml += "leaders = \"auto\"\n";
         }
         toml += &format!("implied_tags = {:?}\n", self.implied_tags());

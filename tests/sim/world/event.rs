@@ -111,6 +111,8 @@ pub(super) enum Event {
     Grow,
     /// The leaders are compared with their tiers.
     LeaderCheck,
+    /// The slow nodes lose more time, and their leaders are checked.
+    SlowNodes,
     /// The power fails between two steps of a change of the durability.
     PowerLoss {
         node: usize,

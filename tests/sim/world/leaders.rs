@@ -108,7 +108,7 @@ impl World {
     }
 
     /// The node and the replica that lead a group in its latest term.
-    fn leading(&self, id: GroupId) -> Option<(usize, &Group)> {
+    pub(super) fn leading(&self, id: GroupId) -> Option<(usize, &Group)> {
         let workers = self
             .nodes
             .iter()

@@ -36,6 +36,7 @@ mod queues;
 mod report;
 mod requests;
 pub(crate) mod scripts;
+pub(crate) mod slow_nodes;
 mod snapshots;
 mod splits;
 mod upgrades;
@@ -140,6 +141,7 @@ pub(crate) struct World {
     /// Number of final checks that found the replicas not yet converged.
     checks: u32,
     leader_check: leaders::LeaderCheck,
+    slow_nodes: slow_nodes::SlowNodes,
     report: Report,
     pub(crate) trace: Trace,
 }
@@ -240,6 +242,7 @@ impl World {
             last_wiped: None,
             checks: 0,
             leader_check: Default::default(),
+            slow_nodes: Default::default(),
             report: Report::default(),
             trace: Trace::new(is_traced),
             options,
@@ -313,6 +316,9 @@ impl World {
         }
         if self.options.changes_durability() {
             self.after(SECOND, Event::Durability);
+        }
+        if slow_nodes::has_scenario(self.options.seed) {
+            self.after(slow_nodes::START_US, Event::SlowNodes);
         }
         if self.options.changes_leaders() {
             self.after(5 * SECOND, Event::Leaders);
@@ -491,6 +497,7 @@ impl World {
             | Event::SplitFault { .. }
             | Event::Grow
             | Event::LeaderCheck
+            | Event::SlowNodes
             | Event::PowerLoss { .. }
             | Event::ProxyMaps
             | Event::Upgrade
@@ -605,6 +612,7 @@ impl World {
             Event::SplitFault { node } => self.inject_during_split(node),
             Event::Grow => self.grow(),
             Event::LeaderCheck => self.check_leaders(),
+            Event::SlowNodes => self.slow_down_nodes(),
             Event::PowerLoss { node } => {
                 self.lose_power(node);
                 Ok(())

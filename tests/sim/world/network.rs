@@ -142,6 +142,9 @@ impl World {
                 {
                     core.handle_peer_frame(f.kind, f.body, now)
                         .map_err(|e| format!("a node sent a bad Raft frame: {e}"))?;
+                    if super::slow_nodes::has_scenario(self.options.seed) {
+                        super::slow_nodes::check_transfer(core, f.kind, f.body)?;
+                    }
                     rest = &rest[f.consumed..];
                 }
                 self.want_turn(to, worker);

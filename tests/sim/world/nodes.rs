@@ -49,6 +49,7 @@ impl World {
             self.after(200_000, Event::Start { node });
             return Ok(());
         }
+        self.count_lost_time(node);
         self.report.restarts += u64::from(!is_first);
         self.line(|| format!("n{} starts", node + 1));
         let life = self.nodes[node].life;
@@ -372,7 +373,7 @@ impl World {
         } else {
             self.rng.spread(50, self.options.sync_us)
         };
-        self.after(after, Event::JobRun { node, worker, life });
+        self.after(after + self.slow_nodes.job_delay_us(node), Event::JobRun { node, worker, life });
     }
 
     /// Runs the log thread's next job. The worker receives the result in a later event.
