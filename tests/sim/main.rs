@@ -197,7 +197,7 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
 
 #[test]
 fn seeds() {
-    let events: [Event; 17] = [
+    let events: [Event; 18] = [
         ("a read that a follower answered", |report| report.follower_reads),
         ("a follower's read for its node's proxy", |report| report.local_follower_reads),
         ("a read that a proxy's node declined", |report| report.local_reads_declined),
