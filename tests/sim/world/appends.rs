@@ -54,7 +54,9 @@ impl AppendThread for Appends {
     fn start(&mut self, append: Box<dyn FnOnce() + Send>) {
         let mut state = self.0.lock().unwrap();
         assert!(state.append.replace(append).is_none(), "two appends are in flight");
-        let takes_us = if state.is_slow { state.rng.spread(50, 2 * SECOND) } else { 0 };
+        // Most appends are only just late, so that many of them fit into one fault.
+        let longest_us = if state.rng.one_in(16) { 2 * SECOND } else { SECOND / 25 };
+        let takes_us = if state.is_slow { state.rng.below(longest_us) } else { 0 };
         state.writes_us = state.now_us + state.rng.below(takes_us + 1);
         state.returns_us = state.now_us + takes_us;
     }
