@@ -11,8 +11,10 @@ use ringfort_wire::request::Status;
 
 /// Longest that a former leader waits for its transferee to commit the entries that were in flight (2 s).
 const HANDED_OVER_TICKS: u64 = 2000 / TICK_MS;
-/// How long a leader whose disk stalls waits before it settles for a slow follower (0.5 s). If the followers' disks stall too,
-/// they report that meanwhile.
+/// How long a leader whose disk stalls waits for the next heartbeat responses (80 ms). If the followers' disks stall too, a
+/// transfer would only add a slow election.
+const REPORT_TICKS: u64 = 80 / TICK_MS;
+/// How long it waits before it settles for a slow follower, whose disk may be about to stall (0.5 s).
 const STALLED_TICKS: u64 = 500 / TICK_MS;
 
 /// Who leads as far as a replica knows, and the timers that space its transfers out.
@@ -178,7 +180,9 @@ impl Group {
             self.transfer_unless_recent(|group, transferee| group.raft.fitness_of(transferee).can_write());
         } else if self.is_lagging() || self.leadership.stalled_ticks > STALLED_TICKS {
             self.transfer_to_healthy();
-        } else if self.leadership.slow_predecessors.allows_another_move() {
+        } else if !(1..=REPORT_TICKS).contains(&self.leadership.stalled_ticks)
+            && self.leadership.slow_predecessors.allows_another_move()
+        {
             self.transfer_unless_recent(|group, transferee| {
                 group.raft.fitness_of(transferee) == Fitness::Fit
                     && !group.leadership.slow_predecessors.contains(transferee)
@@ -276,10 +280,10 @@ impl Group {
         self.transfer_back(|transferee| lower.contains(&transferee))
     }
 
-    /// Starts a transfer, but not to a less fit replica, which would have to pass leadership on again.
+    /// Starts a transfer, but not to a less fit replica, which would have to pass leadership on again, nor to a bad disk.
     fn transfer_back(&mut self, is_transferee: impl Fn(u64) -> bool) -> bool {
         let (own, is_drained) = (self.raft.fitness(), self.leadership.is_drained(self.raft.replica()));
-        let needed = if is_drained { own.min(Fitness::NearlySlow) } else { own };
+        let needed = if is_drained { own.min(Fitness::NearlySlow) } else { own.max(Fitness::Slow) };
         self.transfer_to(|group, transferee| {
             is_transferee(transferee)
                 && group.raft.fitness_of(transferee) >= needed

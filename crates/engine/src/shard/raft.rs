@@ -140,6 +140,9 @@ pub struct Raft {
     ranks: usize,
     /// This replica's election timeout in ticks, and the term for which it was drawn.
     timeout: (usize, u64),
+    /// The leader's rank, and the timeout that holds instead while a leader is known.
+    leader_rank: usize,
+    follower_timeout: usize,
     backoff: timing::Backoff,
     /// Ticks for which a restarted voter still ignores vote requests.
     silent_ticks: usize,
@@ -251,6 +254,8 @@ impl Raft {
             rank: start.rank,
             ranks: start.membership.voters.len(),
             timeout: (0, 0), // drawn below, whatever the term
+            leader_rank: usize::MAX,
+            follower_timeout: 0,
             backoff: timing::Backoff::default(),
             silent_ticks,
             membership: start.membership,

@@ -5,17 +5,13 @@ use ringfort_cluster::internal::leaders::Tier;
 use ringfort_wire::GroupId;
 
 impl Group {
-    /// Ranks this replica with the last leader at the end. An election means that this leader is gone, so nobody waits for it.
+    /// Passes the ranks of this replica and of its leader to the election timer.
     pub(super) fn update_rank(&mut self) {
         let (seats, leader) = (&self.seats, self.leadership.known_leader());
-        let rank = if leader == self.raft.replica() {
-            seats.wanted.len().saturating_sub(1)
-        } else {
-            let of_leader =
-                campaign_rank(self.id, &seats.wanted, seats.preferred, self.leadership.tiers(), leader);
-            seats.rank - usize::from(of_leader < seats.rank)
-        };
-        self.raft.set_rank_among(rank, seats.wanted.len());
+        let of_leader =
+            campaign_rank(self.id, &seats.wanted, seats.preferred, self.leadership.tiers(), leader);
+        self.raft.set_rank_among(seats.rank, seats.wanted.len());
+        self.raft.set_leader_rank(of_leader);
     }
 }
 

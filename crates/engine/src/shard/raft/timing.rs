@@ -7,9 +7,11 @@ use raft::StateRole;
 const QUIESCENT_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
 
 /// The first tick and the length of each rank's window for campaigning, in a group of up to three replicas.
-const WINDOWS_OF_THREE: [(usize, usize); 3] = [(43, 3), (53, 7), (63, 8)];
+const WINDOWS_OF_THREE: [(usize, usize); 3] = [(43, 7), (53, 7), (63, 8)];
 /// The windows of a larger group. They lie within the same time, so that it fails over as quickly.
 const WINDOWS_OF_FIVE: [(usize, usize); 5] = [(43, 4), (49, 4), (55, 4), (61, 4), (67, 4)];
+/// The length of the first window while a leader is known. Clients wait for the last of all groups, so it is short.
+const SUCCESSOR_WINDOW: usize = 3;
 
 /// How often an election's timeout may double. At eight times 700 ms, a vote may wait for two syncs of about 2 s.
 const DOUBLINGS_MAX: u32 = 3;
@@ -43,6 +45,8 @@ impl Raft {
     pub(super) fn set_timeout(&mut self) {
         let (timeout, term) = self.timeout;
         if term == self.engine.term {
+            // Repeated elections keep the longer timeouts, which votes that wait for slow disks need.
+            let timeout = if self.leader().is_some() { self.follower_timeout } else { timeout };
             self.engine.set_randomized_election_timeout(timeout);
         } else {
             self.backoff.elections = self.backoff.elections.saturating_add(1);
@@ -67,12 +71,21 @@ impl Raft {
         let timeout = first + draw % len;
         debug_assert!((ELECTION_TICKS_MIN..ELECTION_TICKS_MAX).contains(&timeout));
         self.timeout = (timeout, self.engine.term);
-        self.engine.set_randomized_election_timeout(timeout);
+        let rank = self.rank - usize::from(self.leader_rank < self.rank);
+        let (first, len) = windows[rank % windows.len()];
+        self.follower_timeout = first + draw % if rank == 0 { SUCCESSOR_WINDOW } else { len };
+        self.set_timeout();
     }
 
     /// Sets this replica's position in the order in which voters campaign.
     pub fn set_rank(&mut self, rank: usize) {
         self.rank = rank;
+        self.draw_timeout();
+    }
+
+    /// Sets the rank of the leader. The replicas behind it move up, so that nobody waits for a dead leader's turn.
+    pub(in crate::shard) fn set_leader_rank(&mut self, rank: usize) {
+        self.leader_rank = rank;
         self.draw_timeout();
     }
 
