@@ -258,6 +258,7 @@ impl World {
         let may_wait = crate::distributed::is_in(self.options.seed) || self.options.has_large_values;
         let has_waited = self.now - invoke > WAIT_US_MAX && !may_wait;
         if self.options.is_faultless
+            && !super::slow_nodes::has_scenario(self.options.seed)
             && invoke >= FIRST_US
             && !self.growth.is_restarting(invoke)
             && (has_failed || has_waited)
