@@ -1,16 +1,23 @@
 //! The `ringfort` binary: parses the arguments and runs one subcommand.
 
+#[cfg(target_os = "linux")]
+mod allocator;
+
 use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
+#[cfg(target_os = "linux")]
+use allocator::Allocator;
+#[cfg(not(target_os = "linux"))]
+use mimalloc::MiMalloc as Allocator;
 use ringfort::cli::{Cli, run};
 use rustix::process::{Resource, getrlimit};
 
 /// Each worker makes millions of small allocations per second on its own thread. The system allocator takes several
 /// times as long for that (`scripts/bench`).
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 /// The variable that makes the allocator map and unmap each of its pages by itself.
 const NO_ARENAS: &str = "MIMALLOC_DISALLOW_ARENA_ALLOC";

@@ -35,7 +35,7 @@ impl Engine {
                     Answered::Now => self.phase = Phase::Reading,
                     Answered::Later => return Step::Waiting,
                 },
-                Phase::Ending if core.heap.free_some_tables(self.baseline) => {
+                Phase::Ending if core.heap.free_some(self.baseline) => {
                     out.extend_from_slice(&self.reply);
                     self.phase = Phase::Ended;
                     return Step::Done;
