@@ -133,6 +133,8 @@ pub const DISK_FREE_MIN: u64 = 256 << 20;
 pub const COMPACT_BYTES_MIN: u64 = 64 << 20;
 /// Ticks between two rounds of housekeeping (1 s).
 const HOUSEKEEPING_TICKS: u64 = 1000 / TICK_MS;
+/// The age of a write at which its sync starts although no housekeeping is due.
+const SYNC_US_MAX: u64 = 1_100_000;
 /// Ticks between two campaigns of the first leader of a new group (30 ms).
 const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
 /// Ticks between two attempts to transfer leaderships (50 ms).
@@ -691,6 +693,9 @@ impl Core {
         if self.time.is_every(HOUSEKEEPING_TICKS) {
             self.stats.update_command_rate(now, &self.shared, self.options.worker);
             self.housekeeping()?;
+        } else if self.health.disk.unsynced_since_us().is_some_and(|us| us + SYNC_US_MAX < now.boot_us) {
+            // A worker with long turns counts few ticks, but what a power cut loses goes by the clock.
+            self.sync();
         }
         Ok(())
     }

@@ -31,6 +31,8 @@ pub(super) struct LongWork {
     /// The groups whose committed entries did not fit into a turn's budget for applying, oldest first and each once.
     pub(super) postponed: VecDeque<u16>,
     pub(super) budget: TurnBudget,
+    /// Whether postponed groups have taken the whole last turn. They then sit this one out.
+    owes_slices: bool,
     pub(super) scripts: ScriptMemory,
 }
 
@@ -140,8 +142,12 @@ impl LongWork {
 impl Core {
     /// Gives the ordinary long commands their share of this turn, and then the overdue scripts.
     pub(super) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+        if self.partitions.long.owes_slices {
+            return Ok(());
+        }
         let now = self.run_share(false, clock, now)?;
-        self.run_share(true, clock, now)?;
+        let now = self.run_share(true, clock, now)?;
+        self.partitions.long.budget.end_if_overrun(now);
         self.partitions.long.forget_pauses_if_done();
         Ok(())
     }
@@ -179,6 +185,10 @@ impl Core {
     #[inline]
     pub(super) fn apply_postponed(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         self.partitions.long.budget = TurnBudget::starting_at(now);
+        if std::mem::take(&mut self.partitions.long.owes_slices) || self.partitions.long.postponed.is_empty()
+        {
+            return Ok(());
+        }
         let mut has_finished = false;
         while let Some(id) =
             self.partitions.long.take_postponed(&self.groups, &self.ports, &self.options.limits)
@@ -194,6 +204,7 @@ impl Core {
         if has_finished {
             self.begin_long_reads(now);
         }
+        self.partitions.long.owes_slices = self.partitions.long.budget.end_if_overrun(clock.now());
         Ok(())
     }
 

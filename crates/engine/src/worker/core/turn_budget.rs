@@ -9,6 +9,8 @@ const APPLIED_SLICES_MAX: usize = 256;
 const TIMED_SLICES: usize = 8;
 /// The length of a turn from which such a group is the last that applies. Steps miss the cost of fresh memory.
 const TURN_US_MAX: u64 = 5_000;
+/// The length of a turn from which it begins no other kind of long work either. One command can take that long.
+const OVERRUN_US: u64 = 30_000;
 /// The budget for large proposals. It is in bytes, because their cost comes only with the round's write to the log.
 const PROPOSED_BYTES_MAX: usize = 4 << 20;
 
@@ -39,6 +41,15 @@ impl TurnBudget {
         let is_late =
             limits.turn_steps < steps / TIMED_SLICES && self.started_us + TURN_US_MAX < clock.now().boot_us;
         self.applied_steps = if is_late { usize::MAX } else { self.applied_steps.saturating_add(steps) };
+    }
+
+    /// Spends the rest of the budget if the turn is far too long at `now`, and returns whether it is.
+    pub(super) fn end_if_overrun(&mut self, now: Now) -> bool {
+        let is_overrun = self.started_us + OVERRUN_US < now.boot_us;
+        if is_overrun {
+            self.applied_steps = usize::MAX;
+        }
+        is_overrun
     }
 
     /// Whether another group may apply entries in this turn.
