@@ -10,11 +10,15 @@ use ringfort_engine::internal::UNSYNCED_MS_MAX;
 use ringfort_ring::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
+/// Ends the sentence on a slow node. The node stays slow for minutes after a pause, which must not hold up a script that waits
+/// for a healthy cluster.
+const SLOW_NODE: &str = "so fitter nodes lead where they can";
+
 /// The overall health of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(in crate::cli) enum Health {
-    /// There is no problem.
+    /// There is no problem other than slow nodes.
     Ok,
     /// Every partition has a leader, but there is some other problem.
     Degraded,
@@ -26,7 +30,7 @@ impl Health {
     pub(super) fn of(partitions: &[PartitionStatus], problems: &[String]) -> Self {
         if partitions.iter().any(|partition| partition.leader.is_none()) {
             Self::Down
-        } else if problems.is_empty() {
+        } else if problems.iter().all(|problem| problem.ends_with(SLOW_NODE)) {
             Self::Ok
         } else {
             Self::Degraded
@@ -218,7 +222,7 @@ pub(super) fn problems(
                 "network" => "its network loses packets",
                 other => other,
             };
-            problems.push(format!("{} is slow: {cause}, so fitter nodes lead where they can", node.id));
+            problems.push(format!("{} is slow: {cause}, {SLOW_NODE}", node.id));
         }
         if let Some(ms) = node.unsynced_ms.filter(|ms| *ms >= UNSYNCED_MS_MAX) {
             problems.push(format!(
