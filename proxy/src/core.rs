@@ -85,6 +85,8 @@ struct Client {
     is_touched: bool,
     /// Whether the client is in `Proxy::to_decode`.
     is_to_decode: bool,
+    /// Whether the client was the first to skip a turn, and so does not skip the next one.
+    is_next: bool,
 }
 
 impl Client {
@@ -96,7 +98,9 @@ impl Client {
     /// Whether the client's large values have to wait, because this turn has copied enough of them.
     #[inline]
     fn must_skip_turn(&self, upstream: &Upstream) -> bool {
-        TURN_WRITTEN_BYTES_MAX <= upstream.written_bytes && LARGE_INPUT_BYTES <= self.session.input_bytes()
+        TURN_WRITTEN_BYTES_MAX <= upstream.written_bytes
+            && LARGE_INPUT_BYTES <= self.session.input_bytes()
+            && !self.is_next
     }
 
     #[inline]
@@ -208,6 +212,7 @@ impl Proxy {
             keeps_output: false,
             is_touched: false,
             is_to_decode: false,
+            is_next: false,
         });
         if let Some(client) = self.clients.get_mut(id) {
             client.session.set_key(id);
@@ -672,6 +677,9 @@ impl Proxy {
             }
         }
         if core::mem::take(&mut self.upstream.written_bytes) >= TURN_WRITTEN_BYTES_MAX {
+            if let Some(first) = self.skipping.first().and_then(|id| self.clients.get_mut(*id)) {
+                first.is_next = true;
+            }
             self.to_decode.append(&mut self.skipping);
         }
         if is_quiescing {
@@ -772,7 +780,7 @@ impl Proxy {
         if client.must_skip_turn(&self.upstream) {
             return self.skipping.push(id);
         }
-        client.is_to_decode = false;
+        (client.is_to_decode, client.is_next) = (false, false);
         client.forget_answered_writes();
         self.upstream.import_mark = client.session.import_mark();
         while !client.is_blocked

@@ -46,7 +46,7 @@ pub(crate) use last_writes::LastWrites;
 
 use crate::limits::Limits;
 use backpressure::Backpressure;
-use overtaking::NUMBER_STEP;
+use overtaking::{NUMBER_STEP, has_overtaken};
 use ringfort_session::slab::Slab;
 use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
@@ -188,8 +188,6 @@ pub(crate) struct Lane<O> {
     /// Whether a write goes next when both writes and reads are queued.
     is_write_next: bool,
     next_number: WriteNumber,
-    /// The number of the last write that has [overtaken](overtaking) others.
-    last_overtaking: WriteNumber,
     next_seq: u64,
     /// Writes that have a seq, in order, starting with the oldest unanswered one.
     sent: VecDeque<Write<O>>,
@@ -241,7 +239,6 @@ impl<O> Default for Lane<O> {
             is_opening: false,
             is_write_next: true,
             next_number: NUMBER_STEP,
-            last_overtaking: 0,
             next_seq: 1,
             sent: VecDeque::new(),
             detached: detached::Detached::default(),
@@ -277,7 +274,12 @@ impl<O> Lane<O> {
 
     /// Queues a write. Returns its number, which later reads of the same client pass in their [`ReadOrder`].
     pub(crate) fn push_write(&mut self, call: Call<O>) -> WriteNumber {
-        let number = self.next_number;
+        self.push_write_at(0, call)
+    }
+
+    #[inline]
+    fn push_write_at(&mut self, offset: WriteNumber, call: Call<O>) -> WriteNumber {
+        let number = self.next_number + offset;
         self.next_number += NUMBER_STEP;
         self.queued_bytes += call.body.len();
         self.waiting.push_back((number, call));
@@ -465,6 +467,10 @@ impl<O> Lane<O> {
         }
         if !self.is_window_open() {
             return None;
+        }
+        if self.backpressure.was_full {
+            self.backpressure.was_full = false;
+            self.advance_lone_writes();
         }
         // First resend the writes that already have a seq: the partition executes seqs only in order.
         while self.cursor < self.sent.len() {
@@ -790,10 +796,13 @@ impl<O> Lane<O> {
             return expired;
         }
         // Writes that have a seq become skips, because removing one would leave a gap. Deadlines ascend, so the scan
-        // stops at the first one that is not due.
+        // stops at the first one that is not due, unless that write has overtaken others.
         for write in &mut self.sent {
             match &write.state {
                 WriteState::Open { call, .. } if !call.has_deadline() => continue,
+                WriteState::Open { call, .. } if now_us < call.deadline_us && has_overtaken(write.number) => {
+                    continue;
+                }
                 WriteState::Open { call, .. } if now_us < call.deadline_us => break,
                 WriteState::Open { .. } => {}
                 WriteState::Skipped | WriteState::Answered => continue,
@@ -808,8 +817,8 @@ impl<O> Lane<O> {
         expired.unknown.extend(self.detached.take_due(now_us));
         // Writes without a seq are certainly not executed. Step over those that have no deadline.
         let mut patient = 0;
-        while let Some((_, call)) = self.waiting.get(patient) {
-            if !call.has_deadline() {
+        while let Some((number, call)) = self.waiting.get(patient) {
+            if !call.has_deadline() || now_us < call.deadline_us && has_overtaken(*number) {
                 patient += 1;
             } else if call.deadline_us <= now_us {
                 self.queued_bytes -= call.body.len();

@@ -24,6 +24,8 @@ pub(super) struct Backpressure {
     answered: u64,
     /// No write is sent until the replies up to this seq have arrived.
     pub(super) awaited_seq: u64,
+    /// Whether no write has been sent since the session was full.
+    pub(super) was_full: bool,
     /// Number of rewinds. A write sent before the latest rewind is expected to be rejected with a gap.
     rewinds: u32,
     /// Whether a large reply has arrived that the partition still stores, because it has not been acknowledged.
@@ -38,6 +40,7 @@ impl Default for Backpressure {
             window: SESSION_WINDOW,
             answered: 0,
             awaited_seq: 0,
+            was_full: false,
             rewinds: 0,
             owes_acknowledgement: false,
             postponed_until_us: 0,
@@ -57,13 +60,6 @@ impl<O> Lane<O> {
         (self.cursor as u64) < self.backpressure.window && self.backpressure.awaited_seq <= self.acked()
     }
 
-    /// Whether writes wait because large replies have narrowed the window.
-    #[inline]
-    pub(crate) fn is_held_up(&self) -> bool {
-        let window = self.backpressure.window;
-        window < SESSION_WINDOW && window < (self.sent.len() + self.waiting.len()) as u64
-    }
-
     /// Handles the rejection of write `seq` because the partition stores too many bytes of unacknowledged replies.
     pub(crate) fn session_full(&mut self, seq: u64) {
         let Some(executed) = self.position(seq) else { return };
@@ -72,6 +68,7 @@ impl<O> Lane<O> {
         self.backpressure.answered = 0;
         // Resend only when the earlier replies are here, so that the write acknowledges them and frees their space.
         self.backpressure.awaited_seq = seq - 1;
+        self.backpressure.was_full = true;
         self.rewind(seq);
     }
 

@@ -3,54 +3,79 @@
 //! A session executes nothing behind a large reply until the lane has acknowledged it. In the order of arrival, a small
 //! write would wait for hundreds of such replies. The overtaken writes are unanswered and not executed, so either order
 //! is linearizable.
+//!
+//! Numbers still ascend along the lane, so a write that overtakes gets a lower one. Its client knows only the old number,
+//! which makes the client's reads wait for more writes than they need, but never for fewer.
 
 use super::{Call, Lane, Write, WriteNumber, WriteState};
 
-/// The difference between the numbers of two writes in a row. Writes that overtake get the numbers in between, so the
-/// pipelines keep one turn in this many.
-pub(super) const NUMBER_STEP: WriteNumber = 16;
+/// Each new write has a block of so many numbers. A number's offset in its block says how the write may move. With the
+/// offset 0 it keeps its place.
+pub(super) const NUMBER_STEP: WriteNumber = 256;
+/// A client's write that may be overtaken.
+const PIPELINED: WriteNumber = 1;
+/// A write that may also overtake, because its client has no earlier one in this lane.
+const LONE: WriteNumber = 2;
+/// The offsets from here on are for writes that have overtaken.
+const FIRST_OVERTAKING: WriteNumber = 3;
+
+/// Whether a write stands ahead of older ones, whose deadlines are earlier.
+pub(super) fn has_overtaken(number: WriteNumber) -> bool {
+    FIRST_OVERTAKING <= number % NUMBER_STEP
+}
+
+fn may_move<O>(number: WriteNumber, call: &Call<O>) -> bool {
+    // A write without a deadline may have been acknowledged to its client already.
+    matches!(number % NUMBER_STEP, PIPELINED | LONE) && call.has_deadline()
+}
 
 impl<O> Lane<O> {
-    /// Like [`Self::push_write`], for a client without an open write in this lane. The write goes ahead of the last queued
-    /// ones, as far as `may_overtake` accepts their recipients.
-    #[cold]
-    pub(crate) fn push_write_ahead(
-        &mut self,
-        call: Call<O>,
-        may_overtake: impl Fn(&O) -> bool,
-    ) -> WriteNumber {
-        let lowest = self.last_overtaking + 1;
-        // A write without a deadline may have been acknowledged to its client already.
-        let yields =
-            |number, call: &Call<O>| lowest < number && call.has_deadline() && may_overtake(&call.origin);
-        let position = match self.waiting.iter().rposition(|(number, call)| !yields(*number, call)) {
-            Some(last_ahead) => last_ahead + 1,
-            None => {
-                self.take_back_seqs(yields);
-                0
-            }
-        };
-        let Some(&(next, _)) = self.waiting.get(position) else { return self.push_write(call) };
-        self.last_overtaking = lowest.max(next + 1 - NUMBER_STEP);
-        self.queued_bytes += call.body.len();
-        self.waiting.insert(position, (self.last_overtaking, call));
-        self.last_overtaking
+    /// Like [`Self::push_write`], for a write that need only keep its order with those of its own client.
+    #[inline]
+    pub(crate) fn push_client_write(&mut self, call: Call<O>, is_lone: bool) -> WriteNumber {
+        self.push_write_at(if is_lone { LONE } else { PIPELINED }, call)
     }
 
-    /// Moves the last writes of `sent` back to `waiting`, if the partition has rejected all their copies.
-    fn take_back_seqs(&mut self, yields: impl Fn(WriteNumber, &Call<O>) -> bool) {
-        let is_rejected = |write: &mut Write<O>| matches!(&write.state, WriteState::Open { call, in_doubt: 0 } if yields(write.number, call));
+    /// Moves the lone writes right behind the first write that could be overtaken, so that the pipelines advance too.
+    #[cold]
+    pub(super) fn advance_lone_writes(&mut self) {
+        let is_lone = |number: &WriteNumber| number % NUMBER_STEP == LONE;
+        let rejected = self.sent.iter().skip(self.cursor).map(|write| &write.number);
+        if !rejected.chain(self.waiting.iter().map(|(number, _)| number)).skip(1).any(is_lone) {
+            return;
+        }
+        let last_fixed = self.waiting.iter().rposition(|(number, call)| !may_move(*number, call));
+        if last_fixed.is_none() && !self.take_back_seqs() {
+            return;
+        }
+        let movable = &mut self.waiting.make_contiguous()[last_fixed.map_or(0, |at| at + 1)..];
+        let Some(((first, _), rest)) = movable.split_first_mut() else { return };
+        let block = *first - *first % NUMBER_STEP;
+        let lone = rest.iter_mut().map(|(number, _)| number).filter(|number| is_lone(number));
+        lone.zip(FIRST_OVERTAKING..NUMBER_STEP).for_each(|(number, offset)| *number = block + offset);
+        rest.sort_by_key(|(number, _)| *number);
+    }
+
+    /// Moves the last writes of `sent` back to `waiting`. Returns `false`, and moves none, unless the partition has rejected
+    /// all their copies.
+    fn take_back_seqs(&mut self) -> bool {
+        let is_in_doubt = |write: &Write<O>| matches!(write.state, WriteState::Open { in_doubt: 1.., .. });
+        if self.sent.iter().skip(self.cursor).any(is_in_doubt) {
+            return false;
+        }
+        let is_movable = |write: &mut Write<O>| matches!(&write.state, WriteState::Open { call, .. } if may_move(write.number, call));
         let mut first = None;
         while self.cursor < self.sent.len()
             && let Some(Write { number, state: WriteState::Open { call, .. } }) =
-                self.sent.pop_back_if(is_rejected)
+                self.sent.pop_back_if(is_movable)
         {
             self.next_seq -= 1;
             self.queued_bytes += call.body.len();
             self.waiting.push_front((number, call));
             first = Some(number);
         }
-        // A read in flight names the seq of the write that it must see, and that seq now goes to another write.
+        // A read in flight names the seq of the write that it must see, and that seq may now go to another write.
         first.into_iter().for_each(|number| self.recall_reads_after(number));
+        true
     }
 }

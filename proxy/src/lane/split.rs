@@ -17,7 +17,6 @@ impl<O> Lane<O> {
     pub(crate) fn child(&self) -> Self {
         let mut child = Self {
             next_number: self.next_number,
-            last_overtaking: self.last_overtaking,
             last_read: self.last_read,
             awaits_parent: true,
             ..Self::default()

@@ -155,50 +155,53 @@ fn a_full_session_waits_for_its_replies_and_then_widens_its_window() {
     assert_eq!(send(&mut lane).len(), 8);
 }
 
-/// A lane whose writes from the second on were rejected because of the first one's large reply, except those `in_doubt`.
-fn held_up_lane(writes: u64, in_doubt: &[u64]) -> Lane<u64> {
-    let mut lane = open_lane(writes);
-    lane.push_read(call(99), after(2));
+/// A lane with pipelined (`p`), lone (`l`) and fixed (`f`) writes, each due later than the last, and a read behind the third.
+/// The first one's large reply has arrived. The others were rejected, except the one `in_doubt`.
+fn held_up_lane(kinds: &str, in_doubt: u64) -> Lane<u64> {
+    let mut lane = Lane::default();
+    lane.opened(SESSION);
+    for (origin, kind) in (1..).zip(kinds.chars()) {
+        let write = Call { deadline_us: 100 + origin, ..call(origin) };
+        let after =
+            if kind == 'f' { lane.push_write(write) } else { lane.push_client_write(write, kind == 'l') };
+        if origin == 3 {
+            lane.push_read(Call { deadline_us: 200, ..call(99) }, ReadOrder { after, connection: 1 });
+        }
+    }
     send(&mut lane);
-    (2..=writes).filter(|seq| !in_doubt.contains(seq)).for_each(|seq| lane.disown(SESSION, seq));
+    (2..=kinds.len() as u64).filter(|seq| *seq != in_doubt).for_each(|seq| lane.disown(SESSION, seq));
     lane.session_full(2);
-    assert!(lane.is_held_up());
+    lane.settle(SESSION, 1);
     lane
-}
-
-fn order_of_execution(lane: &mut Lane<u64>) -> Vec<u64> {
-    let answer = |seq| {
-        send(lane);
-        lane.settle(SESSION, seq).map(|call| call.origin)
-    };
-    (1..).map_while(answer).collect()
 }
 
 #[test]
 fn a_lone_write_overtakes_only_rejected_writes_that_may_yield() {
-    for (in_doubt, firm, order) in
-        [(0, 0, [1, 10, 11, 2, 3, 4]), (3, 0, [1, 2, 3, 10, 11, 4]), (0, 2, [1, 2, 10, 11, 3, 4])]
+    for (kinds, in_doubt, order) in
+        [("lpplpl", 0, [2, 4, 6, 3, 5]), ("lpplpl", 3, [2, 3, 4, 5, 6]), ("lpfppl", 0, [2, 3, 4, 6, 5])]
     {
-        let mut lane = held_up_lane(4, &[in_doubt]);
-        (10..=11).for_each(|origin| _ = lane.push_write_ahead(call(origin), |other| *other != firm));
-        assert_eq!(order_of_execution(&mut lane), order);
+        let mut lane = held_up_lane(kinds, in_doubt);
+        let executed = [2, 3, 4, 5, 6].map(|seq| {
+            send(&mut lane);
+            lane.settle(SESSION, seq).unwrap().origin
+        });
+        assert_eq!(executed, order);
     }
 }
 
 #[test]
-fn overtaken_writes_keep_their_share_of_turns() {
-    let mut lane = held_up_lane(3, &[]);
-    (100..150).for_each(|origin| _ = lane.push_write_ahead(call(origin), |_| true));
-    let order = order_of_execution(&mut lane);
-    assert_eq!([order[0], order[16], order[32]], [1, 2, 3]);
+fn overtaken_writes_keep_their_deadlines() {
+    let mut lane = held_up_lane("lppll", 0);
+    send(&mut lane);
+    assert_eq!(Vec::from_iter(lane.expire(103).not_executed.iter().map(|call| call.origin)), [3]);
 }
 
 #[test]
 fn a_read_names_the_new_seq_of_its_overtaken_write() {
-    let mut lane = held_up_lane(2, &[]);
-    lane.push_write_ahead(call(10), |_| true);
-    lane.settle(SESSION, 1);
-    assert_eq!(send(&mut lane).last(), Some(&(RequestKind::Read, 3, 0)));
+    let mut lane = held_up_lane("lppl", 0);
+    send(&mut lane);
+    lane.settle(SESSION, 2);
+    assert_eq!(send(&mut lane).last(), Some(&(RequestKind::Read, 4, 0)));
 }
 
 #[test]

@@ -25,11 +25,6 @@ impl Sender<'_> {
     }
 }
 
-/// Whether a write is a client's own command. The steps of transactions and the hub's commands keep their places.
-fn is_clients_command(origin: &Origin) -> bool {
-    matches!(origin, Origin::Whole { client, .. } if *client != HUB_CLIENT)
-}
-
 impl Upstream {
     /// Registers a new client, before its first command.
     pub(crate) fn add_client(&mut self, client: u64) {
@@ -204,10 +199,7 @@ impl Upstream {
         }
         if command.spec.is_write {
             self.written_bytes += call.body.len();
-            let number = match lane.is_held_up() && !lane.has_open_write(sender.last_writes.get(p)) {
-                true => lane.push_write_ahead(call, is_clients_command),
-                false => lane.push_write(call),
-            };
+            let number = lane.push_client_write(call, sender.last_writes.get(p) == 0);
             sender.last_writes.insert(p, number);
         } else {
             lane.push_read(call, sender.order(p));
