@@ -33,7 +33,7 @@ use ringfort_net::sockets::Sockets;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaAnswer, PeerSecret};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -120,6 +120,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
         worker,
         peers: RefCell::new(BTreeMap::new()),
         bulk_peers: RefCell::default(),
+        without_bulk_link: RefCell::default(),
         read_buffer: RefCell::new(vec![0; READ_BYTES].into()),
         hub_links: RefCell::default(),
         pace,
@@ -198,6 +199,8 @@ struct Shell {
     worker: u16,
     peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
     bulk_peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
+    /// The peers' workers whose bulk takes the first connection for now, because no second one could be opened.
+    without_bulk_link: RefCell<BTreeSet<(NodeId, u16)>>,
     /// The read buffer that all outgoing links share.
     read_buffer: RefCell<Box<[u8]>>,
     links: RefCell<BTreeMap<u64, Rc<Connection>>>,

@@ -136,9 +136,12 @@ impl Raft {
         }
     }
 
-    /// Whether uncommitted entries may wait only because they are still on their way to a follower.
+    /// Whether uncommitted entries may wait only because they are still on their way to a voter.
     pub(crate) fn awaits_bulk(&self) -> bool {
-        let is_receiving = |&replica: &u64| self.bulk_progress(replica).is_some_and(|at| !at.is_probing);
+        let is_receiving = |replica: &u64| {
+            !self.membership.learners.contains(replica)
+                && self.bulk_progress(*replica).is_some_and(|at| !at.is_probing)
+        };
         self.commit_index() < self.last_index() && self.bulk.replicas.iter().any(is_receiving)
     }
 

@@ -237,7 +237,9 @@ impl Core {
             }
             Err(error) => return Err(error.into()),
         }
-        self.health.disk.written(self.ports.now_us);
+        if before < self.log.borrow().written() {
+            self.health.disk.written(self.ports.now_us);
+        }
         self.release();
         let synced = self.log.borrow().synced();
         // Sync only if something waits for it. Otherwise housekeeping syncs once a second.
