@@ -11,7 +11,12 @@ const WRITES_HANG: &str = "log.sync=hang\nlog.append=hang\ncluster.json.rename=h
 
 fn wait_until_it_hangs(cluster: &Cluster, n: usize, step: &str) {
     let hits = cluster.control_path(n).with_added_extension("hits");
-    eventually(step, START, || contains(fs::read_to_string(&hits).unwrap(), &format!("{step}!")));
+    eventually(step, START, || {
+        contains(
+            fs::read_to_string(&hits).expect("the file of failpoints can be written"),
+            &format!("{step}!"),
+        )
+    });
 }
 
 #[test]

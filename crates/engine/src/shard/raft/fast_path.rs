@@ -204,6 +204,10 @@ impl Raft {
         if !self.is_leader() || self.is_transferring() || self.engine.should_bcast_commit() {
             return false;
         }
+        // The acknowledgement of bulk needs a turn, which frees the window.
+        if self.bulk.contains(message.from) {
+            return false;
+        }
         // Once a follower has been sent everything, its acknowledgement cannot cause another message.
         let is_current = |follower: &&mut Progress| expects(follower, last + 1) && message.index <= last;
         let Some(follower) = self.engine.mut_prs().get_mut(message.from).filter(is_current) else {
