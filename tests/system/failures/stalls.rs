@@ -13,7 +13,7 @@ fn wait_until_it_hangs(cluster: &Cluster, n: usize, step: &str) {
     let hits = cluster.control_path(n).with_added_extension("hits");
     eventually(step, START, || {
         contains(
-            fs::read_to_string(&hits).expect("the file of failpoints can be written"),
+            fs::read_to_string(&hits).expect("the node records the steps it reaches"),
             &format!("{step}!"),
         )
     });
