@@ -30,7 +30,7 @@ pub use schedule::{Kind, ProxyFault};
 
 /// Extra time that each fsync takes on a slow disk, in milliseconds.
 const SYNC_LONGER_MS: &str = "2000";
-/// The same for a lagging disk. No single sync then takes long enough for a timeout.
+/// Extra time that each fsync takes on a lagging disk, in milliseconds. No single sync then reaches a timeout.
 const SYNC_LAG_MS: &str = "100";
 /// A starved process is stopped for this long at a time, well below an election timeout.
 const STARVED_PAUSE: Duration = Duration::from_millis(80);

@@ -66,6 +66,7 @@ async fn keep_asking(control: &Control, node: &NodeId, readiness: &Cell<Readines
     let (mut link, _) = control.connect(&*control.shared.map()?, node).await.ok()?;
     loop {
         let mut bytes = Vec::new();
+        // A request with a body allows the answer 2, "ready but slow".
         put_frame(&mut bytes, FrameKind::ProxyReady, |body| body.push(1));
         link.write_all(&bytes).await.ok()?;
         let kind = timeout(DOWN_AFTER, link.read_control_frame(&mut bytes)).await.ok()?.ok()?;

@@ -16,13 +16,13 @@ const DOUBT_TICKS_MAX: u64 = 600_000 / TICK_MS;
 pub(crate) enum Fitness {
     /// The replica would ignore a transfer: it has just restarted, replays its log or installs a snapshot.
     Starting = 1,
-    /// Its disk is full, or it is behind in applying its log.
+    /// The node's disk is full, or the replica is behind in applying its log.
     CannotWrite = 2,
-    /// It is slow, and a single sync or append has taken over half a second.
+    /// A single sync or append of the log has lately taken over half a second.
     DiskStalls = 3,
-    /// Its node has lost too much time lately.
+    /// The node has lately waited too long for a CPU, its disk or lost packets.
     Slow = 4,
-    /// It is fit, but its node is losing time, so that a slow leader would gain little by it.
+    /// The replica is fit, but its node is losing time, so that a slow leader would gain little by it.
     NearlySlow = 5,
     Fit = 6,
 }

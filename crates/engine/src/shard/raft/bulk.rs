@@ -17,7 +17,7 @@ pub(super) struct BulkFollowers {
     /// About the most bytes in flight to a follower in ordinary messages.
     small_bytes: usize,
     replicas: Vec<u64>,
-    /// Those of `replicas` that the worker does not know yet.
+    /// The bulk followers that the worker has not queued on a link yet.
     new: Vec<u64>,
 }
 
