@@ -5,6 +5,7 @@
 //! - [`serial`] decides whether a history of transactions on lists is strictly serializable.
 //! - [`nemesis`] injects faults during a check: it kills and pauses nodes, cuts links and fills disks.
 //! - [`load`] fills a server with keys, or sends a mix of commands and measures latency in a closed or an open loop.
+//! - `replay` sends a cache trace, and counts the misses.
 //! - [`compare`] sends the same load to several servers in turn.
 //! - [`report`] renders the results of [`load`] or [`compare`] as one HTML file.
 //! - [`cli`] is the command line, and [`terminal`] escapes what it prints of a server.
@@ -23,6 +24,7 @@ pub mod linear;
 pub mod load;
 pub mod nemesis;
 mod platform;
+mod replay;
 pub mod reply;
 pub mod report;
 pub mod rng;
@@ -36,4 +38,5 @@ pub use ringfort_client::{terminal, tls};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::cli::embedded::{ConfigTarget, Tool};
+    pub use crate::replay::ReplaySummary;
 }

@@ -29,6 +29,11 @@ pub(crate) fn needs_password(address: &str) -> bool {
     matches!(call(address, &[b"ECHO", b"ringfort"]), Some(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth)
 }
 
+/// Whether the server says that it has keys.
+pub(crate) fn has_keys(address: &str) -> bool {
+    matches!(call(address, &[b"DBSIZE"]), Some(Value::Integer(1..)))
+}
+
 fn version_in(info: &str) -> Option<String> {
     VERSIONS.iter().find_map(|(field, name)| {
         info.lines().find_map(|line| line.strip_prefix(field)).map(|version| format!("{name} {version}"))

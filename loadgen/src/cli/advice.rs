@@ -33,7 +33,8 @@ pub(super) fn after_run(program: &str, options: &Options, counts: &Counts) -> Ve
         return lines;
     }
     lines.extend(remedy);
-    if counts.reads.have_mostly_missed() {
+    let is_cache = matches!(&options.workload.commands, Commands::Mix(mix) if mix.has_write_on_miss());
+    if counts.reads.have_mostly_missed() && !is_cache {
         lines.push(
             "most reads found nothing, and a miss is cheaper than a hit; write the keys first with:"
                 .to_owned(),

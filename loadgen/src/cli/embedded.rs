@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
 
-use super::{Command, check, compare, load};
+use super::{Command, check, compare, load, replay};
 use crate::tls;
 
 const CHECK_EXAMPLES: &str = "\
@@ -28,11 +28,16 @@ const COMPARE_EXAMPLES: &str = "\
 Examples:
   ringfort bench compare --a ringfort=127.0.0.1:6379 --b redis=127.0.0.1:6380";
 
+const REPLAY_EXAMPLES: &str = "\
+Examples:
+  ringfort bench replay --at 127.0.0.1:6379 trace.txt
+  zstdcat cluster52.0.zst | head -n 4000000 | ringfort bench replay --at 127.0.0.1:6379 --warmup 1000000";
+
 /// The arguments of `ringfort check`.
 #[derive(Debug)]
 pub struct Check(Tool);
 
-/// The arguments of `ringfort bench`: those of `run`, or the subcommand `fill` or `compare`.
+/// The arguments of `ringfort bench`: those of `run`, or the subcommand `fill`, `compare` or `replay`.
 #[derive(Debug)]
 pub struct Bench(Tool);
 
@@ -70,6 +75,7 @@ impl Tool {
         let (tls, is_cluster) = match &*self.command {
             Command::Fill(args) => (&args.clients.tls, args.cluster),
             Command::Run(args) => (&args.load.clients.tls, args.load.cluster),
+            Command::Replay(args) => (&args.tls, args.cluster),
             Command::Check(args) => (&args.tls, args.cluster),
             _ => return None,
         };
@@ -81,6 +87,7 @@ impl Tool {
         match &mut *self.command {
             Command::Fill(args) => args.target = addresses.into_iter().next(),
             Command::Run(args) => args.target = addresses.into_iter().next(),
+            Command::Replay(args) => args.target = addresses.into_iter().next(),
             Command::Check(args) => args.target = addresses,
             _ => {}
         }
@@ -161,6 +168,11 @@ impl Args for Bench {
             )
             .subcommand(
                 compare::Args::augment_args(clap::Command::new("compare")).after_help(COMPARE_EXAMPLES),
+            )
+            .subcommand(
+                replay::Args::augment_args(clap::Command::new("replay"))
+                    .arg(config_flag())
+                    .after_help(REPLAY_EXAMPLES),
             )
             .args_conflicts_with_subcommands(true)
             .subcommand_negates_reqs(true)

@@ -93,6 +93,9 @@ pub(super) struct Load {
     /// Send N commands of the mix between MULTI and EXEC. Such a transaction counts as one operation
     #[arg(long, value_name = "N", conflicts_with = "workload", value_parser = clap::value_parser!(u16).range(1..))]
     transaction: Option<u16>,
+    /// Use the server as a cache: SET each key that a GET of the mix has missed. Both count as one operation
+    #[arg(long, conflicts_with_all = ["workload", "transaction"])]
+    write_on_miss: bool,
     /// Write one row per interval to FILE: CSV if its name ends in .csv, otherwise JSON lines. Without FILE, print CSV
     /// after the summary
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDOUT)]
@@ -258,7 +261,10 @@ impl Load {
         options.workload.commands = match self.workload {
             Some(letter) => Commands::Ycsb(Ycsb { letter, form }),
             None => Commands::Mix(
-                self.mix.with_elements(elements).in_transactions_of(self.transaction.unwrap_or(0)),
+                self.mix
+                    .with_elements(elements)
+                    .in_transactions_of(self.transaction.unwrap_or(0))
+                    .with_write_on_miss(self.write_on_miss),
             ),
         };
         options.workload.distribution = self.distribution;

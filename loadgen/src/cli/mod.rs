@@ -6,6 +6,7 @@ mod compare;
 pub(crate) mod embedded;
 mod load;
 mod manual;
+mod replay;
 
 pub use embedded::{Bench, Check};
 
@@ -40,6 +41,7 @@ enum Command {
     Fill(load::FillArgs),
     Run(load::RunArgs),
     Compare(compare::Args),
+    Replay(replay::Args),
     Check(check::Args),
     Completions(manual::CompletionsArgs),
     Man(manual::ManArgs),
@@ -61,6 +63,7 @@ impl Command {
             Self::Fill(args) => load::fill(args),
             Self::Run(args) => load::run(program, args),
             Self::Compare(args) => compare::main(program, args),
+            Self::Replay(args) => replay::main(args),
             Self::Check(args) => check::main(args),
             Self::Completions(args) => manual::completions(args),
             Self::Man(args) => manual::man(args),
@@ -72,6 +75,7 @@ impl Command {
             Self::Fill(args) => install_targets(args.target.iter_mut().collect(), &args.clients.tls),
             Self::Run(args) => install_targets(args.target.iter_mut().collect(), &args.load.clients.tls),
             Self::Compare(args) => args.install_targets(),
+            Self::Replay(args) => install_targets(args.target.iter_mut().collect(), &args.tls),
             Self::Check(args) => install_targets(args.target.iter_mut().collect(), &args.tls),
             Self::Completions(_) | Self::Man(_) => Ok(()),
         }

@@ -71,7 +71,9 @@ impl InFlight {
                 self.error.get_or_insert_with(|| String::from_utf8_lossy(text).into_owned());
             }
             match step {
-                Step::Read | Step::Update(_) | Step::ReadAll => counts.reads.count(reply),
+                Step::Read | Step::ReadOrWrite(_) | Step::Update(_) | Step::ReadAll => {
+                    counts.reads.count(reply)
+                }
                 Step::ReadMany => count_elements(reply, &mut counts.reads),
                 Step::Last | Step::More | Step::Inserted(_) => {}
             }
@@ -80,7 +82,8 @@ impl InFlight {
                     self.has_failed |= is_error;
                     continue;
                 }
-                Step::Update(key) if !is_error => {
+                Step::ReadOrWrite(_) if !Reads::is_miss(reply) => {}
+                Step::ReadOrWrite(key) | Step::Update(key) if !is_error => {
                     generator.update(key, out);
                     // Keep the due time, so that the latency covers both the read and the write.
                     self.add(Op::ONE_COMMAND, due_ns);
@@ -94,7 +97,12 @@ impl InFlight {
                     }
                 }
                 Step::Inserted(number) => generator.finish_insert(number),
-                Step::Last | Step::Read | Step::ReadMany | Step::Update(_) | Step::ReadAll => {}
+                Step::Last
+                | Step::Read
+                | Step::ReadMany
+                | Step::ReadOrWrite(_)
+                | Step::Update(_)
+                | Step::ReadAll => {}
             }
             if due_ns != began_ns {
                 counts.record(now_ns.saturating_sub(began_ns), std::mem::take(&mut ended));

@@ -28,7 +28,7 @@ use keys::Records;
 use node_binding::NodeBinding;
 use stats::{Counts, Latency, Point, SharedCounts};
 use timeline::{Row, RowBuilder};
-use workload::{Generator, KEYS_MAX, Workload};
+use workload::{Commands, Generator, KEYS_MAX, Workload};
 
 /// Shortest interval of a timeline.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -159,6 +159,8 @@ impl Options {
             "MGET and MSET need at least one key"
         } else if self.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
             "the rate must be above 0"
+        } else if matches!(&self.workload.commands, Commands::Mix(mix) if mix.has_unwritten_misses()) {
+            "--write-on-miss needs a mix whose only read is get"
         } else if self.burst == 0 {
             "a burst must have at least one request"
         } else if self.interval < INTERVAL_MIN {

@@ -144,11 +144,16 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Counts a reply, which is a miss if it is nil, an empty array, or the 0 of SISMEMBER.
+    /// Whether a reply is nil, an empty array, or the 0 of SISMEMBER.
+    pub(super) fn is_miss(reply: &[u8]) -> bool {
+        matches!(reply, [b'$' | b'*', b'-', ..] | [b'*' | b':', b'0', ..] | [b'_', ..])
+    }
+
+    /// Counts a reply as a hit or a miss, unless it is an error.
     pub(super) fn count(&mut self, reply: &[u8]) {
         match reply {
             [b'-', ..] => {}
-            [b'$' | b'*', b'-', ..] | [b'*' | b':', b'0', ..] | [b'_', ..] => self.misses += 1,
+            _ if Self::is_miss(reply) => self.misses += 1,
             _ => self.hits += 1,
         }
     }

@@ -118,12 +118,19 @@ pub struct Mix {
     elements: u32,
     /// Number of commands between MULTI and EXEC; 0 sends single commands.
     transaction_commands: u16,
+    /// Whether a GET that misses is followed by a SET of its key.
+    has_write_on_miss: bool,
 }
 
 impl Mix {
     /// Creates a mix that contains only `verb`.
     pub fn only(verb: Verb) -> Self {
-        Self { weights: vec![(verb, 1)], elements: ELEMENTS, transaction_commands: 0 }
+        Self {
+            weights: vec![(verb, 1)],
+            elements: ELEMENTS,
+            transaction_commands: 0,
+            has_write_on_miss: false,
+        }
     }
 
     /// Sets the number of distinct elements per collection, clamped to `1..=ELEMENTS_MAX`.
@@ -136,6 +143,21 @@ impl Mix {
     #[must_use]
     pub(crate) fn in_transactions_of(self, commands: u16) -> Self {
         Self { transaction_commands: commands, ..self }
+    }
+
+    #[must_use]
+    pub(crate) fn with_write_on_miss(self, has_write_on_miss: bool) -> Self {
+        Self { has_write_on_miss, ..self }
+    }
+
+    pub(crate) fn has_write_on_miss(&self) -> bool {
+        self.has_write_on_miss
+    }
+
+    /// Whether the mix should write after a miss, but has a read for which it cannot.
+    pub(super) fn has_unwritten_misses(&self) -> bool {
+        self.has_write_on_miss
+            && self.weights.iter().any(|&(verb, _)| verb != Verb::Get && verb.type_read().is_some())
     }
 
     /// The number of distinct elements per collection.
@@ -174,7 +196,7 @@ impl FromStr for Mix {
         if sum == 0 || sum > WEIGHTS_MAX {
             return Err(format!("the weights' sum must be from 1 to {WEIGHTS_MAX}"));
         }
-        Ok(Self { weights: parts, elements: ELEMENTS, transaction_commands: 0 })
+        Ok(Self { weights: parts, elements: ELEMENTS, transaction_commands: 0, has_write_on_miss: false })
     }
 }
 
@@ -183,6 +205,9 @@ impl fmt::Display for Mix {
         for (n, (verb, weight)) in self.weights.iter().enumerate() {
             let name = VERBS.iter().find(|(_, known)| known == verb).map_or("", |(name, _)| name);
             write!(f, "{}{name}={weight}", if n > 0 { "," } else { "" })?;
+        }
+        if self.has_write_on_miss {
+            f.write_str(" with a write on miss")?;
         }
         if self.transaction_commands > 0 {
             write!(f, " in transactions of {}", self.transaction_commands)?;
@@ -272,6 +297,8 @@ pub(super) enum Step {
     Inserted(u64),
     /// The record with this number has been read, and must now be written ([`Generator::update`]).
     Update(u64),
+    /// The key with this number has been read, and must be written if it is missing ([`Generator::update`]).
+    ReadOrWrite(u64),
     /// The reply lists the keys of a scan, whose records must now be read ([`Generator::read_all`]).
     ReadAll,
 }
@@ -299,6 +326,8 @@ enum Source {
         /// Each template with its cumulative weight, and the reply to expect.
         templates: Vec<(u64, Template, Op)>,
         weights: u64,
+        /// The SET that follows a miss, if one does.
+        write_on_miss: Option<Template>,
     },
     Ycsb(Box<ycsb::Source>),
 }
@@ -315,7 +344,9 @@ impl Generator {
                     weights += weight;
                     (weights, template(verb, workload, mix.elements), verb.op())
                 });
-                Source::Mix { templates: templates.collect(), weights }
+                let write_on_miss =
+                    mix.has_write_on_miss.then(|| template(Verb::Set, workload, mix.elements));
+                Source::Mix { templates: templates.collect(), weights, write_on_miss }
             }
             Commands::Ycsb(ycsb) => Source::Ycsb(Box::new(ycsb::Source::new(*ycsb, workload))),
         };
@@ -347,11 +378,16 @@ impl Generator {
 
     fn next_plain(&mut self, out: &mut Vec<u8>) -> Op {
         match &self.source {
-            Source::Mix { templates, weights } => {
+            Source::Mix { templates, weights, write_on_miss } => {
                 let ticket = if templates.len() > 1 { self.rng.below(*weights) } else { 0 };
                 let Some((_, template, op)) = templates.iter().find(|(end, ..)| ticket < *end) else {
                     return Op::ONE_COMMAND;
                 };
+                if write_on_miss.is_some() && *op == Op::ONE_READ {
+                    let key = self.chooser.choose(&mut self.rng);
+                    template.write(out, || key);
+                    return Op { more: 0, last: Step::ReadOrWrite(key) };
+                }
                 template.write(out, || self.chooser.choose(&mut self.rng));
                 template.choose_element(out, &mut self.rng);
                 *op
@@ -386,10 +422,12 @@ impl Generator {
         }
     }
 
-    /// Appends the write of a read-modify-write.
+    /// Appends the write of a read-modify-write, or the write that follows a miss.
     pub(super) fn update(&mut self, key: u64, out: &mut Vec<u8>) {
-        if let Source::Ycsb(source) = &self.source {
-            source.update(&mut self.rng, key, out);
+        match &self.source {
+            Source::Ycsb(source) => source.update(&mut self.rng, key, out),
+            Source::Mix { write_on_miss: Some(set), .. } => set.write(out, || key),
+            Source::Mix { .. } => {}
         }
     }
 

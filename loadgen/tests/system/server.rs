@@ -124,7 +124,7 @@ fn route(args: &[Vec<u8>], own: usize, addresses: &[String; 2]) -> Option<Answer
         });
         return Some(Answer::Reply(format!("*2\r\n{}", ranges.collect::<String>()).into_bytes()));
     }
-    let slot = slot_of(&args[1]);
+    let slot = slot_of(args.get(1)?);
     let of = usize::from(slot.0 / (SLOTS / 2));
     (of != own).then(|| Answer::Reply(format!("-MOVED {} {}\r\n", slot.0, addresses[of]).into_bytes()))
 }
@@ -198,6 +198,9 @@ impl Data {
             } else {
                 error.into_bytes()
             });
+        }
+        if args[0] == b"DBSIZE" {
+            return Answer::Reply(format!(":{}\r\n", self.values.len()).into_bytes());
         }
         let key = &args[1];
         if args[0] == b"GET" {

@@ -206,6 +206,11 @@ fn the_one_binary_fills_measures_and_checks() {
     let run = |args: &str| ends(&mut home.ringfort(&format!("{args} --target {at} --keys 100")), 0);
     run("bench fill");
     assert_eq!(home.call(26379, "DBSIZE"), ":100\r\n");
+    let folder = ringfort_testing::TempFolder::new();
+    let trace = folder.write("trace", "a 10\nb 10\na 10\n");
+    assert!(
+        ends(home.ringfort(&format!("bench replay --at {at}")).arg(trace), 0).contains("hits 1, misses 2")
+    );
     assert!(run("bench --duration 1s --rate 200").contains(&format!("-> {at}")));
     assert!(run("check --duration 1s --rate 200").contains("lost 0, stale 0, duplicated 0"));
     assert!(ends(&mut home.ringfort("bench"), 2).contains("--target"));

@@ -4,6 +4,7 @@ use super::json::Fields;
 use super::list::List;
 use ringfort_loadgen::check;
 use ringfort_loadgen::compare::{Comparison, Figures, Outcome, Ratio, Spread};
+use ringfort_loadgen::internal::ReplaySummary;
 use ringfort_loadgen::load::Summary;
 use ringfort_loadgen::load::stats::{Latency, Point};
 use ringfort_loadgen::load::timeline::{self, Origin, Row};
@@ -24,6 +25,9 @@ pub(super) fn add(list: &mut List) {
     Fields::of([json(&comparison(full))]).add_to(list, "ringfort-loadgen compare --json");
     Fields::of([json(&checked()), json(&check::Report::default())])
         .add_to(list, "ringfort-loadgen check --json");
+    let replay = ReplaySummary { first_error: Some("ERR".to_owned()), ..ReplaySummary::default() };
+    Fields::of([json(&replay), json(&ReplaySummary::default())])
+        .add_to(list, "ringfort-loadgen replay --json");
     add_timeline(list);
 }
 

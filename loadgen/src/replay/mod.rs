@@ -1,0 +1,276 @@
+//! Replays a cache trace as an application would send it, with a write after each miss, and counts the misses.
+//!
+//! Requests go out in batches, so the write that follows a miss is one batch late. Two rules keep each key's requests in
+//! the order of the trace all the same:
+//!
+//! - If a key misses twice in a batch, the second read does not count, and is sent again after the write.
+//! - A batch ends before a write to a key that the batch reads.
+
+mod lines;
+#[cfg(test)]
+mod tests;
+mod trace;
+
+pub(crate) use lines::Input;
+pub(crate) use trace::Trace;
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::io;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use ringfort_resp::internal::ErrorClass;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::conn::Conn;
+use crate::encode;
+use crate::reply::Reply;
+use crate::rng::Rng;
+use crate::routes::Routes;
+use trace::{Operation, Request};
+
+/// Maximum size of a batch of several requests. The batch must fit into the sockets' buffers, because no reply is read
+/// while it is sent, and a server may stop reading until its replies are read.
+const BATCH_BYTES_MAX: usize = 64 * 1024;
+/// An upper bound for the bytes of a command beside its key and value.
+const FRAMING_BYTES: usize = 72;
+/// Timeout for connecting, for sending a batch and for each reply.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// Number of redirections after which a request counts as an error.
+const REDIRECTS_MAX: u8 = 5;
+
+#[derive(Debug)]
+pub(crate) struct Options {
+    pub(crate) target: String,
+    pub(crate) is_cluster: bool,
+    /// Maximum number of commands in a batch.
+    pub(crate) pipeline: usize,
+    /// Number of requests at the start whose hits and misses do not count.
+    pub(crate) warmup: u64,
+    /// Maximum number of requests per second.
+    pub(crate) rate: Option<NonZeroU32>,
+}
+
+/// The results of a replay.
+#[derive(Debug, Default, Serialize)]
+pub struct ReplaySummary {
+    /// Requests taken from the trace, the warm-up included.
+    pub requests: u64,
+    /// Reads after the warm-up that found their key.
+    pub hits: u64,
+    /// Reads after the warm-up that did not find their key.
+    pub misses: u64,
+    /// The sum of the sizes that the trace states for the hits.
+    pub hit_bytes: u64,
+    /// The sum of the sizes that the trace states for the misses.
+    pub missed_bytes: u64,
+    /// Error replies, also in the warm-up.
+    pub errors: u64,
+    /// The first error reply.
+    pub first_error: Option<String>,
+    /// Duration in seconds.
+    pub seconds: f64,
+}
+
+/// Why a replay stopped before the end of its trace.
+#[derive(Debug)]
+pub(crate) enum ReplayError {
+    Trace(io::Error),
+    Connect(io::Error),
+    Server(io::Error),
+}
+
+/// A request that has not been answered yet.
+struct Pending {
+    request: Request,
+    is_warmup: bool,
+    redirects: u8,
+}
+
+pub(crate) struct Replay<'a> {
+    options: &'a Options,
+    trace: Trace,
+    /// The requests that precede the rest of the trace: at most those of one batch, and one more.
+    queue: VecDeque<Pending>,
+    /// The slot map, which is empty unless the target is a cluster.
+    routes: Routes,
+    conns: BTreeMap<String, Conn>,
+    rng: Rng,
+    summary: ReplaySummary,
+}
+
+impl<'a> Replay<'a> {
+    pub(crate) fn new(options: &'a Options, trace: Trace) -> Self {
+        Self {
+            options,
+            trace,
+            queue: VecDeque::new(),
+            routes: Routes::default(),
+            conns: BTreeMap::new(),
+            rng: Rng::new(1, 0),
+            summary: ReplaySummary::default(),
+        }
+    }
+
+    /// Replays the whole trace, and calls `progress` after each batch. It blocks its runtime while it reads the trace.
+    pub(crate) async fn run(
+        mut self,
+        mut progress: impl FnMut(&ReplaySummary),
+    ) -> Result<ReplaySummary, ReplayError> {
+        let target = &self.options.target;
+        self.conn(target).await.map_err(ReplayError::Connect)?;
+        if self.options.is_cluster {
+            self.routes = self.routes.renewed(target).await.map_err(ReplayError::Connect)?;
+        }
+        let start = Instant::now();
+        loop {
+            let batch = self.take_batch().map_err(ReplayError::Trace)?;
+            if batch.is_empty() {
+                return Ok(self.summary);
+            }
+            if let Some(rate) = self.options.rate {
+                let due = Duration::from_secs(self.summary.requests) / rate.get();
+                std::thread::sleep(due.saturating_sub(start.elapsed()));
+            }
+            let addresses = self.send(&batch).await.map_err(ReplayError::Server)?;
+            self.receive(batch, addresses).await.map_err(ReplayError::Server)?;
+            self.summary.seconds = start.elapsed().as_secs_f64();
+            progress(&self.summary);
+        }
+    }
+
+    fn take_batch(&mut self) -> io::Result<Vec<Pending>> {
+        let mut batch: Vec<Pending> = Vec::new();
+        let mut bytes = 0;
+        while batch.len() < self.options.pipeline {
+            let Some(pending) = self.take_request()? else { break };
+            let Request { key, value_bytes, .. } = &pending.request;
+            bytes += FRAMING_BYTES + key.len() + if pending.is_read() { 0 } else { *value_bytes as usize };
+            let may_set_key =
+                |other: &Pending| other.request.operation == Operation::GetOrSet && other.request.key == *key;
+            let must_wait = !pending.is_read() && batch.iter().any(may_set_key);
+            if must_wait || (bytes > BATCH_BYTES_MAX && !batch.is_empty()) {
+                self.queue.push_front(pending);
+                break;
+            }
+            batch.push(pending);
+        }
+        Ok(batch)
+    }
+
+    fn take_request(&mut self) -> io::Result<Option<Pending>> {
+        if let Some(pending) = self.queue.pop_front() {
+            return Ok(Some(pending));
+        }
+        let Some(request) = self.trace.read()? else { return Ok(None) };
+        self.summary.requests += 1;
+        Ok(Some(Pending { request, is_warmup: self.summary.requests <= self.options.warmup, redirects: 0 }))
+    }
+
+    /// Sends each request to its server, and returns the address of each request.
+    async fn send(&mut self, batch: &[Pending]) -> io::Result<Vec<String>> {
+        let address_of = |key| self.routes.of_key(key).unwrap_or(&self.options.target).to_owned();
+        let addresses: Vec<_> = batch.iter().map(|pending| address_of(&pending.request.key)).collect();
+        let mut commands: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
+        for (pending, address) in batch.iter().zip(&addresses) {
+            encode_request(&pending.request, &mut self.rng, commands.entry(address).or_default());
+        }
+        for (address, out) in commands {
+            self.conn(address).await?.send(&out, Instant::now() + WAIT_MAX).await?;
+        }
+        Ok(addresses)
+    }
+
+    /// Counts the replies to a batch, and queues the requests that they make necessary.
+    async fn receive(&mut self, batch: Vec<Pending>, addresses: Vec<String>) -> io::Result<()> {
+        let mut follow_ups = VecDeque::new();
+        let mut keys_to_set = HashSet::new();
+        for (mut pending, address) in batch.into_iter().zip(addresses) {
+            match self.conn(&address).await?.reply(Instant::now() + WAIT_MAX).await? {
+                Reply::Error(text) => {
+                    let text = String::from_utf8_lossy(text).into_owned();
+                    follow_ups.extend(self.handle_error(pending, text)?);
+                }
+                _ if !pending.is_read() => {}
+                Reply::Null if keys_to_set.contains(&pending.request.key) => follow_ups.push_back(pending),
+                Reply::Null => {
+                    pending.count(&mut self.summary.misses, &mut self.summary.missed_bytes);
+                    if pending.request.operation == Operation::GetOrSet {
+                        keys_to_set.insert(pending.request.key.clone());
+                        pending.request.operation = Operation::Set;
+                        follow_ups.push_back(pending);
+                    }
+                }
+                _ => pending.count(&mut self.summary.hits, &mut self.summary.hit_bytes),
+            }
+        }
+        follow_ups.append(&mut self.queue);
+        self.queue = follow_ups;
+        Ok(())
+    }
+
+    /// Returns the request if it must be sent again. Fails if the rest of the trace would get the same error.
+    fn handle_error(&mut self, pending: Pending, text: String) -> io::Result<Option<Pending>> {
+        match ErrorClass::of_text(&text) {
+            ErrorClass::NoAuth | ErrorClass::Denied => Err(io::Error::other(text)),
+            ErrorClass::Moved if !self.options.is_cluster => Err(io::Error::other(text)),
+            ErrorClass::Moved if pending.redirects < REDIRECTS_MAX && self.routes.learn(text.as_bytes()) => {
+                Ok(Some(Pending { redirects: pending.redirects + 1, ..pending }))
+            }
+            _ => {
+                self.summary.errors += 1;
+                self.summary.first_error.get_or_insert(text);
+                Ok(None)
+            }
+        }
+    }
+
+    async fn conn(&mut self, address: &str) -> io::Result<&mut Conn> {
+        if !self.conns.contains_key(address) {
+            self.conns.insert(address.to_owned(), Conn::connect(address, WAIT_MAX).await?);
+        }
+        Ok(self.conns.get_mut(address).expect("a missing connection has been inserted"))
+    }
+}
+
+impl Pending {
+    fn is_read(&self) -> bool {
+        matches!(self.request.operation, Operation::Get | Operation::GetOrSet)
+    }
+
+    fn count(&self, reads: &mut u64, bytes: &mut u64) {
+        if !self.is_warmup {
+            *reads += 1;
+            *bytes += u64::from(self.request.value_bytes);
+        }
+    }
+}
+
+fn encode_request(
+    Request { operation, key, value_bytes, ttl_s }: &Request,
+    rng: &mut Rng,
+    out: &mut Vec<u8>,
+) {
+    let (name, flags): (&[u8], &[&[u8]]) = match operation {
+        Operation::Get | Operation::GetOrSet => return encode::command(out, &[b"GET", key]),
+        Operation::Delete => return encode::command(out, &[b"DEL", key]),
+        Operation::Set => (b"SET", &[]),
+        Operation::Add => (b"SET", &[b"NX"]),
+        Operation::Replace => (b"SET", &[b"XX"]),
+        Operation::Append => (b"APPEND", &[]),
+        // INCR would fail, because the values are not numbers.
+        Operation::Increment => (b"SET", &[b"XX", b"KEEPTTL"]),
+    };
+    // Each value is random, so that a server gains nothing by compressing or sharing values.
+    let mut value = vec![0; *value_bytes as usize];
+    for chunk in value.chunks_mut(8) {
+        chunk.copy_from_slice(&rng.next_u64().to_le_bytes()[..chunk.len()]);
+    }
+    let ttl = ttl_s.to_string();
+    let mut args = [&[name, key, &value], flags].concat();
+    if *ttl_s > 0 && !matches!(operation, Operation::Append | Operation::Increment) {
+        args.extend([b"EX".as_slice(), ttl.as_bytes()]);
+    }
+    encode::command(out, &args);
+}

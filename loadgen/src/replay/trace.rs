@@ -1,0 +1,225 @@
+//! Parses a cache trace, which has one request on each line.
+//!
+//! | form | columns |
+//! | --- | --- |
+//! | plain | key, bytes of the value |
+//! | Twitter's (Yang et al., OSDI 2020) | time, key, bytes of the key, bytes of the value, client, operation, TTL |
+//!
+//! The first request fixes the form and the separator, so that a damaged line cannot pass for one of another form.
+
+use std::io;
+
+use super::lines::{Input, Lines};
+
+/// The largest value that Redis accepts.
+const VALUE_BYTES_MAX: u32 = 512 * 1024 * 1024;
+/// The separators, in the order in which they are tried. A space stands for any run of spaces or tabs.
+const SEPARATORS: [u8; 4] = *b";|, ";
+/// How much of a bad line or field an error shows.
+const SHOWN_BYTES_MAX: usize = 100;
+const PLAIN_COLUMNS: &str = "KEY BYTES";
+const TWITTER_COLUMNS: &str = "TIME,KEY,KEY_BYTES,VALUE_BYTES,CLIENT,OPERATION,TTL";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Request {
+    pub(super) operation: Operation,
+    pub(super) key: Vec<u8>,
+    pub(super) value_bytes: u32,
+    /// The time to live of what is written; 0 means none.
+    pub(super) ttl_s: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    /// A read that is followed by a write if it misses.
+    GetOrSet,
+    /// A read that found nothing when it was recorded, so that there is no value to write.
+    Get,
+    Set,
+    Add,
+    Replace,
+    Append,
+    Increment,
+    Delete,
+}
+
+pub(crate) struct Trace {
+    lines: Lines,
+    line_number: u64,
+    layout: Option<Layout>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Layout {
+    is_twitter: bool,
+    separator: u8,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BadLine {
+    #[error("expected {PLAIN_COLUMNS} or {TWITTER_COLUMNS}; a comment starts with #")]
+    UnknownForm,
+    #[error("expected {0}, with the separator of the first request")]
+    Columns(&'static str),
+    #[error("the key is empty")]
+    EmptyKey,
+    #[error("the {name} {text:?} is not a whole number from 0 to {max}, in plain digits")]
+    Number { name: &'static str, text: String, max: u32 },
+    #[error("{0:?} is not get, gets, set, add, replace, cas, append, prepend, incr, decr or delete")]
+    Operation(String),
+}
+
+impl Trace {
+    pub(crate) fn new(input: Input) -> io::Result<Self> {
+        Ok(Self { lines: Lines::new(input)?, line_number: 0, layout: None })
+    }
+
+    /// Returns the next request, or `None` after the last one. An error names its line.
+    pub(super) fn read(&mut self) -> io::Result<Option<Request>> {
+        self.read_request().map_err(|error| io::Error::other(format!("line {}: {error}", self.line_number)))
+    }
+
+    fn read_request(&mut self) -> io::Result<Option<Request>> {
+        loop {
+            self.line_number += 1;
+            let Some(line) = self.lines.read()? else { return Ok(None) };
+            // Files that were joined have byte-order marks and headers in the middle.
+            let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
+            if line.starts_with(b"# ") || line.iter().all(|byte| b";|, \t\"\x1a".contains(byte)) {
+                continue;
+            }
+            match self.layout.map_or_else(|| self.parse_first(line), |layout| layout.parse(line)) {
+                Ok(request) => return Ok(Some(request)),
+                // A key may start with #, so such a line is a comment only if it is no request.
+                Err(_) if line.starts_with(b"#") || Layout::all().any(|layout| layout.is_header(line)) => {}
+                Err(error) => return Err(io::Error::other(format!("{:?}: {error}", shown(line)))),
+            }
+        }
+    }
+
+    fn parse_first(&mut self, line: &[u8]) -> Result<Request, BadLine> {
+        let mut problem = None;
+        for layout in Layout::all() {
+            match layout.parse(line) {
+                Ok(request) if !line.starts_with(b"\"") && layout.may_have_split_a_number(&request.key) => {}
+                Ok(request) => {
+                    self.layout = Some(layout);
+                    return Ok(request);
+                }
+                Err(BadLine::Columns(_)) => {}
+                // Any two words look like the plain form, so the line may as well be a title.
+                Err(_) if !layout.is_twitter && !line.iter().any(u8::is_ascii_digit) => {}
+                Err(error) => problem = problem.or(Some(error)),
+            }
+        }
+        Err(problem.unwrap_or(BadLine::UnknownForm))
+    }
+}
+
+impl Layout {
+    fn all() -> impl Iterator<Item = Self> {
+        [true, false]
+            .into_iter()
+            .flat_map(|is_twitter| SEPARATORS.map(|separator| Self { is_twitter, separator }))
+    }
+
+    fn parse(self, line: &[u8]) -> Result<Request, BadLine> {
+        let request = match (self.is_twitter, &self.split(line)[..]) {
+            (false, [key, size]) => Request {
+                operation: Operation::GetOrSet,
+                key: key.clone(),
+                value_bytes: number("size", size, VALUE_BYTES_MAX)?,
+                ttl_s: 0,
+            },
+            // Twitter's form has no quotes, so a key with commas spans several fields.
+            (true, [_time, parts @ .., key_size, size, _client, name, ttl]) if !parts.is_empty() => {
+                let key = parts.join(&self.separator);
+                let has_stated_size = key.len() == number("key size", key_size, u32::MAX)? as usize;
+                // An added column of row numbers would make the time a part of each key.
+                if parts.len() > 1 && !has_stated_size && parts[0].iter().all(u8::is_ascii_digit) {
+                    return Err(BadLine::Columns(TWITTER_COLUMNS));
+                }
+                let value_bytes = number("value size", size, VALUE_BYTES_MAX)?;
+                let operation = operation(name, value_bytes)?;
+                Request { operation, key, value_bytes, ttl_s: number("TTL", ttl, u32::MAX)? }
+            }
+            (false, _) => return Err(BadLine::Columns(PLAIN_COLUMNS)),
+            (true, _) => return Err(BadLine::Columns(TWITTER_COLUMNS)),
+        };
+        if request.key.is_empty() { Err(BadLine::EmptyKey) } else { Ok(request) }
+    }
+
+    /// Whether `key` may come from a line such as `home 1,500`, whose comma is no separator.
+    fn may_have_split_a_number(self, key: &[u8]) -> bool {
+        let before_digits = key.iter().rfind(|byte| !byte.is_ascii_digit());
+        !self.is_twitter && self.separator == b',' && before_digits.is_some_and(|byte| b" \t;".contains(byte))
+    }
+
+    /// Whether `line` names the columns in their right order, or is Excel's hint at the separator.
+    fn is_header(self, line: &[u8]) -> bool {
+        let has = |field: &[u8], word: &str| shown(field).to_lowercase().contains(word);
+        match (self.is_twitter, &self.split(line)[..]) {
+            (true, [_, key, _, _, _, _, _]) if !has(key, "key") && !has(key, "obj") => false,
+            (false, [_, size]) | (true, [_, _, _, size, _, _, _]) => {
+                ["size", "bytes", "len"].iter().any(|word| has(size, word))
+                    && !has(size, "key")
+                    && !line.iter().any(u8::is_ascii_digit)
+            }
+            (_, fields) => fields == [b"sep="],
+        }
+    }
+
+    /// Splits a line into trimmed fields, with the quoting of CSV. Empty fields at the end are dropped.
+    fn split(self, line: &[u8]) -> Vec<Vec<u8>> {
+        let separator = if self.separator == b' ' && line.contains(&b'\t') { b'\t' } else { self.separator };
+        let mut fields = Vec::new();
+        let mut rest = line;
+        while !rest.is_empty() {
+            let (mut field, after) = unquote(rest).unwrap_or_else(|| (Vec::new(), rest));
+            let end = memchr::memchr(separator, after).unwrap_or(after.len());
+            field.extend_from_slice(after[..end].trim_ascii_end());
+            fields.push(field);
+            rest = after.get(end + 1..).unwrap_or_default().trim_ascii_start();
+        }
+        while fields.pop_if(|field| field.is_empty()).is_some() {}
+        fields
+    }
+}
+
+/// Returns the content of the quoted field at the start of `text`, and what follows it. Two quotes stand for one.
+fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+    let mut rest = text.strip_prefix(b"\"")?;
+    let mut field = Vec::new();
+    loop {
+        let end = memchr::memchr(b'"', rest)?;
+        field.extend_from_slice(&rest[..end]);
+        let Some(more) = rest[end + 1..].strip_prefix(b"\"") else { return Some((field, &rest[end + 1..])) };
+        field.push(b'"');
+        rest = more;
+    }
+}
+
+fn operation(name: &[u8], value_bytes: u32) -> Result<Operation, BadLine> {
+    Ok(match &name.to_ascii_lowercase()[..] {
+        b"get" | b"gets" if value_bytes == 0 => Operation::Get,
+        b"get" | b"gets" => Operation::GetOrSet,
+        b"set" => Operation::Set,
+        b"add" => Operation::Add,
+        b"replace" | b"cas" => Operation::Replace,
+        b"append" | b"prepend" => Operation::Append,
+        b"incr" | b"decr" => Operation::Increment,
+        b"delete" => Operation::Delete,
+        _ => return Err(BadLine::Operation(shown(name))),
+    })
+}
+
+/// Parses a whole number. It accepts the `1.0` and `1.00` of spreadsheets, but not `1.000`, which may mean a thousand.
+fn number(name: &'static str, field: &[u8], max: u32) -> Result<u32, BadLine> {
+    let digits = field.strip_suffix(b".0").or_else(|| field.strip_suffix(b".00")).unwrap_or(field);
+    let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok());
+    number.filter(|&number| number <= max).ok_or_else(|| BadLine::Number { name, text: shown(field), max })
+}
+
+fn shown(text: &[u8]) -> String {
+    String::from_utf8_lossy(&text[..text.len().min(SHOWN_BYTES_MAX)]).into_owned()
+}
