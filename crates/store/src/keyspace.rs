@@ -50,10 +50,7 @@ use crate::{
         slots::{HashRanges, RecordPosition, SlotTables},
         undo::Undo,
     },
-    record::{
-        Content, EXPIRY_MS_MAX, Kind, Name, Record, arena::DefragMode, hash_key, overwrite,
-        packed::reserve_more, set_expiry,
-    },
+    record::{Content, EXPIRY_MS_MAX, Kind, Name, Record, arena::DefragMode, hash_key},
     snapshot::Snapshot,
     task::{BYTES_PER_STEP, CHANGE, LOOKUP, WRITE, work::WorkCounters},
     types::{
@@ -367,10 +364,12 @@ impl Store {
     }
 
     /// Does up to `max` small steps of freeing garbage, such as flushed tables, and of defragmenting sparse pages.
-    /// Returns whether work remains. A worker calls this when it is idle; writes also do a few steps. It has no
+    /// Returns whether work remains. A worker calls this between commands; writes also do a few steps. It has no
     /// observable effect.
     pub fn reclaim(&mut self, max: usize) -> bool {
-        let defrag = |stripe: &mut Stripe| (0..max).all(|_| stripe.tables.defrag(DefragMode::Idle));
+        let defrag = |Stripe { tables, .. }: &mut Stripe| {
+            tables.compact() || (0..max).all(|_| tables.defrag(DefragMode::Idle))
+        };
         self.garbage.step_when_idle(max) || self.databases.stripes_mut().any(defrag)
     }
 
@@ -666,10 +665,7 @@ impl Store {
     pub(crate) fn append(&mut self, place: KeyPlace, key: &[u8], suffix: &[u8]) {
         self.changes.push_written(place.name(key));
         self.update(place, key, 0..0, |tables, at, mark| {
-            tables.change(at, mark, |body| {
-                reserve_more(body, suffix.len());
-                body.extend_from_slice(suffix);
-            });
+            tables.overwrite(at, mark, tables.record(at).stored().len(), suffix);
         });
     }
 
@@ -678,7 +674,7 @@ impl Store {
     pub(crate) fn overwrite(&mut self, place: KeyPlace, key: &[u8], offset: usize, patch: &[u8]) {
         self.changes.push_written(place.name(key));
         self.update(place, key, offset..offset + patch.len(), |tables, at, mark| {
-            tables.change(at, mark, |body| overwrite(body, offset, patch));
+            tables.overwrite(at, mark, offset, patch);
         });
     }
 
@@ -687,7 +683,7 @@ impl Store {
         let event = if expires_at_ms.is_some() { Event::Expire } else { Event::Persist };
         self.changes.push(event, place.name(key));
         self.update(place, key, 0..0, |tables, at, mark| {
-            tables.change(at, mark, |body| set_expiry(body, expires_at_ms));
+            tables.set_expiry(at, mark, expires_at_ms);
         });
     }
 

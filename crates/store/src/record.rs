@@ -1,7 +1,7 @@
 //! A record: one key with its expiry and value, in one contiguous piece of memory.
 
 pub(crate) mod arena;
-pub(crate) mod packed;
+pub(crate) mod heap;
 pub(crate) mod varint;
 
 use core::cell::Cell;
@@ -11,7 +11,6 @@ use twox_hash::XxHash3_64;
 
 use crate::{
     KEY_BYTES_MAX, VALUE_BYTES_MAX,
-    record::packed::{Packed, SHARED_BYTES_MIN, lengthen, reserve_more},
     types::{
         Hash, List, Set, SortedSet,
         compact::Run,
@@ -62,6 +61,12 @@ const FLAG_EXPIRY_FIELD: u8 = 1 << 6;
 /// A value of at least this many bytes always has the expiry field, so that EXPIRE and PERSIST need not move the value.
 /// That costs at most 0.2 % of its memory.
 const KEPT_FIELD_VALUE_BYTES: usize = 4096;
+
+/// Minimum length of a body that is shared with replies, instead of being copied into them.
+pub(crate) const SHARED_BYTES_MIN: usize = 64 << 10;
+
+/// Such a body keeps spare capacity of up to its length divided by this, so that growing byte by byte rarely copies it.
+pub(crate) const SPARE_RATIO: usize = 8;
 
 /// Maximum size of the header that precedes the key in a body.
 const HEAD_BYTES_MAX: usize = 1 + 2 + 8;
@@ -175,8 +180,8 @@ pub(crate) struct WrongType;
 pub(crate) struct Record<'a> {
     mark: &'a Cell<u32>,
     body: &'a [u8],
-    /// The owner of the body, if it has its own allocation outside the arena.
-    packed: Option<&'a Packed>,
+    /// The owner of the body, if it has its own allocation.
+    shared: Option<&'a Arc<Vec<u8>>>,
     /// The large collections of the record's database.
     larges: &'a LargeSlab,
 }
@@ -336,6 +341,12 @@ fn logical_bytes(content_len: usize, expires_at_ms: Option<u64>) -> u64 {
 }
 
 impl Header {
+    /// Like [`head`], for this header of `body` with another expiry.
+    fn with_expiry(&self, body: &[u8], expires_at_ms: Option<u64>) -> ([u8; HEAD_BYTES_MAX], usize) {
+        let kind = body[0] & (KIND_BITS | FLAG_LARGE);
+        head(kind, self.value_start - self.key_start, body.len() - self.value_start, expires_at_ms)
+    }
+
     #[inline]
     fn of(body: &[u8]) -> Self {
         let (key_len, at) = if body[0] & FLAG_LONG_KEY == 0 {
@@ -360,12 +371,12 @@ impl<'a> Record<'a> {
     /// The record with this body and mark.
     #[inline]
     pub(crate) fn new(mark: &'a Cell<u32>, body: &'a [u8], larges: &'a LargeSlab) -> Self {
-        Self { mark, body, packed: None, larges }
+        Self { mark, body, shared: None, larges }
     }
 
     /// A record whose body has its own allocation.
-    pub(crate) fn of_packed(packed: &'a Packed, larges: &'a LargeSlab) -> Self {
-        Self { mark: packed.tag_cell(), body: packed, packed: Some(packed), larges }
+    pub(crate) fn of_shared(mark: &'a Cell<u32>, body: &'a Arc<Vec<u8>>, larges: &'a LargeSlab) -> Self {
+        Self { mark, body, shared: Some(body), larges }
     }
 
     /// The record's usage mark.
@@ -416,7 +427,7 @@ impl<'a> Record<'a> {
 
     /// Offset of the value in the body.
     #[inline]
-    fn value_start(self) -> usize {
+    pub(crate) fn value_start(self) -> usize {
         Header::of(self.body).value_start
     }
 
@@ -490,26 +501,20 @@ impl<'a> Record<'a> {
         &self.body[self.value_start()..]
     }
 
-    /// Whether the body has its own allocation outside the arena.
-    #[inline]
-    pub(crate) fn is_boxed(self) -> bool {
-        self.packed.is_some()
-    }
-
     /// The bytes that a change in place would copy first, because they are currently shared.
     #[inline]
     pub(crate) fn copy_on_write_bytes(self) -> usize {
-        self.packed.filter(|packed| packed.has_other_owner()).map_or(0, |packed| packed.len())
+        self.shared.filter(|body| Arc::strong_count(body) > 1).map_or(0, |body| body.len())
     }
 
     /// Shares the whole body without copying it; `None` if it is too short for that.
-    pub(crate) fn shared_body(self) -> Option<Packed> {
-        self.packed?.shared_clone()
+    pub(crate) fn shared_body(self) -> Option<Arc<Vec<u8>>> {
+        self.shared.cloned()
     }
 
     /// Shares the value without copying it; `None` unless it is a large string.
     pub(crate) fn large_value(self) -> Option<LargeValue> {
-        let record = self.packed?.share()?;
+        let record = self.shared_body()?;
         self.string().ok()?;
         let large = LargeValue { record, start: self.value_start() };
         (SHARED_BYTES_MIN <= large.as_ref().len()).then_some(large)
@@ -579,9 +584,18 @@ pub(crate) fn overwrite(body: &mut Vec<u8>, offset: usize, patch: &[u8]) {
     let start = Header::of(body).value_start + offset;
     let end = start + patch.len();
     if body.len() < end {
-        lengthen(body, end - body.len());
+        reserve_more(body, end - body.len());
+        body.resize(end, 0);
     }
     body[start..end].copy_from_slice(patch);
+}
+
+/// Reserves `more` bytes in a body. A long one gets spare capacity, so that growing takes amortised O(`more`).
+fn reserve_more(body: &mut Vec<u8>, more: usize) {
+    let len = body.len() + more;
+    if body.capacity() < len {
+        body.reserve_exact(more + if len < SHARED_BYTES_MIN { 0 } else { len / SPARE_RATIO });
+    }
 }
 
 /// The expiry in a body.
@@ -592,8 +606,7 @@ pub(crate) fn expiry_of(body: &[u8]) -> Option<u64> {
 /// Changes the expiry in a body. A long value is not moved, except once if it has grown from a short one.
 pub(crate) fn set_expiry(body: &mut Vec<u8>, expires_at_ms: Option<u64>) {
     let header = Header::of(body);
-    let (kind, key_len) = (body[0] & (KIND_BITS | FLAG_LARGE), header.value_start - header.key_start);
-    let (head, head_len) = head(kind, key_len, body.len() - header.value_start, expires_at_ms);
+    let (head, head_len) = header.with_expiry(body, expires_at_ms);
     reserve_more(body, head_len.saturating_sub(header.key_start));
     if head_len != header.key_start {
         let old_len = body.len();
@@ -603,6 +616,17 @@ pub(crate) fn set_expiry(body: &mut Vec<u8>, expires_at_ms: Option<u64>) {
         body.truncate(new_len);
     }
     body[..head_len].copy_from_slice(&head[..head_len]);
+}
+
+/// Like [`set_expiry`], unless the body's length would change. Returns whether it has set the expiry.
+pub(crate) fn try_set_expiry(body: &mut [u8], expires_at_ms: Option<u64>) -> bool {
+    let header = Header::of(body);
+    let (head, head_len) = header.with_expiry(body, expires_at_ms);
+    let fits = head_len == header.key_start;
+    if fits {
+        body[..head_len].copy_from_slice(&head[..head_len]);
+    }
+    fits
 }
 
 #[cfg(test)]
@@ -616,11 +640,11 @@ mod tests {
         body
     }
 
-    /// Calls `check` on the record of a body, both in its arena form and in its packed form.
+    /// Calls `check` on the record of a body, both in its arena form and in its shared form.
     fn with_record(body: &[u8], check: impl Fn(Record<'_>)) {
         let larges = LargeSlab::default();
         check(Record::new(&Cell::new(0), body, &larges));
-        check(Record::of_packed(&Packed::new(body.into(), 0), &larges));
+        check(Record::of_shared(&Cell::new(0), &Arc::new(body.into()), &larges));
     }
 
     #[test]

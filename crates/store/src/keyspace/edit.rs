@@ -3,10 +3,7 @@
 //! The code here handles what all such commands share: the type check, conversion between the compact and the large
 //! form, deletion of a collection that has become empty, keyspace events, and the counting of work.
 //!
-//! A large collection is changed in place, and so is a compact one [whose record has its own allocation](in_record). A
-//! record in the arena is at most 1 KiB long, and is changed in a copy.
-
-mod in_record;
+//! A large collection is changed in place, and a compact one in a copy.
 
 use crate::{
     Event, Store,
@@ -89,20 +86,14 @@ impl Store {
         pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let (thresholds, mut taken_at) = (*self.thresholds(), None);
+        let thresholds = *self.thresholds();
         let (mut collection, expires_at_ms, (old_len, old_bytes)) = match at {
             None => (C::new(thresholds, core::mem::take(&mut self.memory)), None, (0, 0)),
             Some(at) => {
                 let memory = core::mem::take(&mut self.memory);
                 let record = self.record(place, at);
                 let (kind, expires_at_ms) = (record.kind(), record.expires_at_ms());
-                // The undo log must save the old value, but only if the command turns out to change it.
-                let run = if record.is_boxed() && !self.undo.is_recording() {
-                    (self.memory, taken_at) = (memory, Some(at));
-                    self.take_run(place, at)
-                } else {
-                    RunBuf::of(Run::new(record.stored()), memory)
-                };
+                let run = RunBuf::of(Run::new(record.stored()), memory);
                 let size = (run.as_run().len(), run.as_run().bytes_len());
                 (C::open(kind, Form::Compact(run), thresholds), expires_at_ms, size)
             }
@@ -125,24 +116,15 @@ impl Store {
                 self.changes.push(Event::Del, place.name(key));
             }
         }
-        match (collection.close(), taken_at) {
-            ((kind, Form::Compact(run)), Some(at)) if run.as_run().len() != 0 => {
-                self.return_run(place, at, key, (kind, run));
-                if is_changed {
-                    self.count_change(place, key);
-                }
+        let (kind, form) = collection.close();
+        if is_changed {
+            if let Form::Large(_) = form {
+                // The collection has outgrown its compact form, and all its old entries were inserted into a tree.
+                self.count_work(old_len * SEARCH / 2);
             }
-            ((kind, form), _) if is_changed => {
-                if let Form::Large(_) = form {
-                    // The collection has outgrown its compact form, and all its old entries were inserted into a tree.
-                    self.count_work(old_len * SEARCH / 2);
-                }
-                self.put_form(place, at, key, (kind, form), expires_at_ms);
-            }
-            ((_, form), _) => {
-                debug_assert!(taken_at.is_none(), "an unchanged collection is still compact, and not empty");
-                self.keep(form);
-            }
+            self.put_form(place, at, key, (kind, form), expires_at_ms);
+        } else {
+            self.keep(form);
         }
         done
     }
@@ -232,5 +214,7 @@ impl Store {
     }
 }
 
+#[cfg(test)]
+mod long_tests;
 #[cfg(test)]
 mod tests;

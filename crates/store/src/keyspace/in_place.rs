@@ -3,11 +3,7 @@
 use core::ops::Range;
 
 use super::{KeyPlace, Store};
-use crate::{
-    error::CommandError,
-    keyspace::slots::RecordPosition,
-    record::{Content, packed::lengthen},
-};
+use crate::{error::CommandError, keyspace::slots::RecordPosition, record::Content};
 
 /// The result of looking up a string for a write; the key need not exist. Valid until the store changes.
 #[derive(Debug, Clone, Copy)]
@@ -64,9 +60,7 @@ impl Store {
         };
         let len = self.record(place, at).stored().len();
         if len < len_min {
-            self.update(place, key, 0..0, |tables, at, mark| {
-                tables.change(at, mark, |body| lengthen(body, len_min - len))
-            });
+            self.update(place, key, 0..0, |tables, at, mark| tables.overwrite(at, mark, len_min, &[]));
             // Growing may have moved the record.
             at = self.find_at(place, key).expect("its key is the same");
         }

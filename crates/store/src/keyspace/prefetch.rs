@@ -2,7 +2,7 @@
 
 use super::{KeyLocation, KeyPlace, Store};
 use crate::{
-    record::arena::prefetch_bytes,
+    record::arena::{BODY_BYTES_MAX, prefetch_bytes},
     tree::UpcomingLookups,
     types::{
         element::Element,
@@ -66,7 +66,7 @@ impl Store {
         let table = self.databases.table_of(place);
         let record = (table < tables.slots_len()).then(|| tables.first_match(table, place.hash))??;
         // The flags of a boxed record are not cached yet, and reading them would wait for memory.
-        if record.is_boxed() || !record.is_large() {
+        if record.body().len() > BODY_BYTES_MAX || !record.is_large() {
             prefetch_bytes(record.body().as_ptr(), record.body().len().min(COMPACT_BYTES_MAX));
             return None;
         }

@@ -1,8 +1,8 @@
 //! Frees flushed tables, deleted large collections, undo logs, drafts and the output of aborted snapshots incrementally.
 //!
 //! FLUSHALL of a million keys must not free a hundred megabytes inside one `apply`, and neither must DEL of a set with
-//! a million members. Such garbage is moved here. Each later `apply` frees a little of it, and an idle worker frees
-//! more.
+//! a million members. Such garbage is moved here. Each later `apply` frees a little of it, and the worker frees
+//! more in each tick.
 
 use std::collections::VecDeque;
 
@@ -98,8 +98,8 @@ impl Reclaim {
         self.queue.is_empty() && self.larges.is_empty()
     }
 
-    /// Frees up to `max` pieces, and returns whether any remain. A piece is a leaf of a large collection, a long
-    /// record, a directory, a buffer of a snapshot, or a 256 KiB chunk of short records. One call frees at most one chunk.
+    /// Frees up to `max` pieces, and returns whether any remain. A piece is a leaf of a large collection, a
+    /// directory, a buffer of a snapshot, or a chunk: 256 KiB of records. One call frees at most one chunk.
     pub(crate) fn step(&mut self, max: usize) -> bool {
         // A log has a share of its own, so that logs and other garbage never keep each other from being freed.
         let is_log_left = self.step_log(max);

@@ -46,7 +46,7 @@ impl Store {
             let table = self.databases.table_of(place);
             let stripe = self.databases.open(place);
             stripe.recount(&mut self.totals, Totals::NONE, Totals::of(record));
-            stripe.tables.insert_packed(table, place.hash, body);
+            stripe.tables.insert_shared(table, place.hash, record.mark(), body);
             stripe.counts.add(table);
         } else {
             let (kind, value) = (record.kind(), record.stored());

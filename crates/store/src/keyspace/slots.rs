@@ -18,12 +18,13 @@
 //!
 //! Segments are ordered by hash, and SCAN relies on that order.
 //!
-//! A record of up to 1018 bytes is stored in the [`Arena`], a longer one in an allocation of its own. Each record has
+//! A record of up to 1018 bytes is stored in the [`Arena`], a longer one in [`BoxedRecords`]. Each record has
 //! exactly one reference, so a pass over the segments can defragment the arena ([`SlotTables::defrag`]).
 //!
 //! A directory never grows beyond one entry per [`KEYS_PER_ENTRY_MIN`] keys. Keys with an improbably long common hash
 //! prefix share a segment with more buckets instead, and a lookup among them takes linear time.
 
+mod boxed;
 mod directory;
 pub(crate) mod due;
 mod invariants;
@@ -34,6 +35,8 @@ mod slab;
 mod tests;
 mod walks;
 
+use std::sync::Arc;
+
 use crate::{
     PrefetchStage,
     keyspace::{
@@ -41,20 +44,21 @@ use crate::{
         expiry::{Bounds, NEVER},
     },
     record::{
-        Content, Record,
+        Content, Record, SPARE_RATIO,
         arena::{Arena, DefragMode, RUN_MAX, Ref, prefetch},
-        expiry_of,
-        packed::Packed,
+        expiry_of, overwrite, set_expiry, try_set_expiry,
     },
     types::large::{Large, LargeSlab},
 };
+use boxed::BoxedRecords;
+pub(crate) use boxed::TakenBody;
 use directory::Slot;
 pub(crate) use ranges::{HashRange, HashRanges};
 pub(crate) use slab::Slab;
 
 /// No segment or run.
 const NONE: u32 = u32::MAX;
-/// Set in a reference to a record or run that has its own allocation outside the arena.
+/// Set in a reference to a record or run that is outside the arena.
 const BOXED: u32 = 1 << 31;
 /// Keys per bucket after a segment is rebuilt. A segment grows above [`FULL`] and shrinks below [`SPARSE`].
 const USUAL: u32 = 8;
@@ -86,7 +90,7 @@ pub(crate) struct SlotTables {
     free_segments: Vec<u32>,
     arena: Arena,
     /// Records that are too long for the arena.
-    boxed: Slab<Packed>,
+    boxed: BoxedRecords,
     larges: LargeSlab,
     /// Runs that are too long for the arena.
     long_runs: Slab<Box<[Bucket]>>,
@@ -164,7 +168,7 @@ impl SlotTables {
             segments: Vec::new(),
             free_segments: Vec::new(),
             arena: Arena::default(),
-            boxed: Slab::default(),
+            boxed: BoxedRecords::default(),
             larges: LargeSlab::default(),
             long_runs: Slab::default(),
             hash,
@@ -293,14 +297,14 @@ impl SlotTables {
 
     /// Inserts a record. Its key must not exist yet.
     pub(crate) fn insert(&mut self, slot: usize, hash: u64, mark: u32, content: Content<'_>) {
-        let item = self.new_item(mark, content.body_len(), |body| content.write(body));
+        let item = self.new_item(mark, content.body_len(), 0, |body| content.write(body));
         self.insert_item(slot, hash, item, content.expires_at_ms);
     }
 
     /// Like [`SlotTables::insert`], for the finished body of a long record.
-    pub(crate) fn insert_packed(&mut self, slot: usize, hash: u64, body: Packed) {
+    pub(crate) fn insert_shared(&mut self, slot: usize, hash: u64, mark: u32, body: Arc<Vec<u8>>) {
         let expires_at_ms = expiry_of(&body);
-        let item = BOXED | self.boxed.insert(body);
+        let item = BOXED | self.boxed.insert_shared(mark, body);
         self.insert_item(slot, hash, item, expires_at_ms);
     }
 
@@ -337,21 +341,41 @@ impl SlotTables {
         self.expiries.lower(at.segment, content.expires_at_ms.unwrap_or(NEVER));
     }
 
-    /// Changes the body of a record, but not its key.
+    /// Changes the body of a record, but not its key. A body below 64 KiB is changed in a copy.
     pub(crate) fn change(&mut self, at: RecordPosition, mark: u32, change: impl FnOnce(&mut Vec<u8>)) {
-        if at.item & BOXED == 0 {
-            let mut body = self.record(at).body().to_vec();
-            change(&mut body);
-            self.replace_body(at, mark, body.len(), |to| to.copy_from_slice(&body));
-            self.expiries.lower(at.segment, expiry_of(&body).unwrap_or(NEVER));
-            return;
+        if let Some(body) = at.boxed().and_then(|id| self.boxed.own_body_mut(id)) {
+            change(body);
+            body.shrink_to(body.len() + body.len() / SPARE_RATIO);
+            self.expiries.lower(at.segment, expiry_of(body).unwrap_or(NEVER));
+            return self.record(at).set_mark(mark);
         }
-        // A boxed record may be long, so change it in place. It is copied only if a reply still shares it.
-        let packed = core::mem::take(self.boxed.get_mut(at.item & !BOXED));
-        let mut body = packed.into_vec();
+        let mut body = self.record(at).body().to_vec();
         change(&mut body);
+        self.replace_body(at, mark, body.len(), |to| to.copy_from_slice(&body));
         self.expiries.lower(at.segment, expiry_of(&body).unwrap_or(NEVER));
-        *self.boxed.get_mut(at.item & !BOXED) = Packed::new(body, mark);
+    }
+
+    /// Overwrites a value from `offset` on, padding it with zero bytes if it is shorter. A long value is rarely copied.
+    pub(crate) fn overwrite(&mut self, at: RecordPosition, mark: u32, offset: usize, patch: &[u8]) {
+        if let Some(id) = at.boxed() {
+            let old_len = self.record(at).body().len();
+            let start = self.record(at).value_start() + offset;
+            if let Some(body) = self.boxed.try_resize(id, mark, old_len.max(start + patch.len())) {
+                // The added bytes may be those of a deleted record.
+                body[old_len..].fill(0);
+                return body[start..][..patch.len()].copy_from_slice(patch);
+            }
+        }
+        self.change(at, mark, |body| overwrite(body, offset, patch));
+    }
+
+    /// Sets or clears the expiry of a record.
+    pub(crate) fn set_expiry(&mut self, at: RecordPosition, mark: u32, expires_at_ms: Option<u64>) {
+        if !try_set_expiry(self.body_mut(at), expires_at_ms) {
+            return self.change(at, mark, |body| set_expiry(body, expires_at_ms));
+        }
+        self.record(at).set_mark(mark);
+        self.expiries.lower(at.segment, expires_at_ms.unwrap_or(NEVER));
     }
 
     /// The body of a record, for changing its value in place.
@@ -360,23 +384,17 @@ impl SlotTables {
         if at.item & BOXED == 0 {
             self.arena.body_mut(Ref::from_number(at.item))
         } else {
-            self.boxed.get_mut(at.item & !BOXED).make_mut()
+            self.boxed.body_mut(at.item & !BOXED)
         }
     }
 
-    /// Takes the allocation of a long record that is about to be changed or removed, and leaves the record with an
-    /// empty value. Returns `None`, and changes nothing, for a record in the arena.
-    pub(crate) fn take_boxed(&mut self, at: RecordPosition) -> Option<Packed> {
-        let record = (at.item & BOXED != 0).then(|| self.record(at))?;
-        let head = &record.body()[..record.body().len() - record.stored().len()];
-        let emptied = Packed::new(head.to_vec(), record.mark());
-        Some(core::mem::replace(self.boxed.get_mut(at.item & !BOXED), emptied))
-    }
-
-    /// Gives a record the body that [`SlotTables::take_boxed`] took from it. Only the value may have changed.
-    pub(crate) fn return_boxed(&mut self, at: RecordPosition, body: Vec<u8>) {
-        let packed = self.boxed.get_mut(at.item & !BOXED);
-        *packed = Packed::new(body, packed.tag());
+    /// Takes the body of a long record that is about to be replaced or removed, and leaves the record with an empty value.
+    /// Returns `None`, and changes nothing, for a record in the arena.
+    pub(crate) fn take_boxed(&mut self, at: RecordPosition) -> Option<TakenBody> {
+        let id = at.boxed()?;
+        let record = self.record(at);
+        let emptied = record.body()[..record.value_start()].to_vec();
+        Some(self.boxed.take_body(id, emptied))
     }
 
     /// Stores a large collection, and returns the number by which its record will refer to it.
@@ -455,12 +473,19 @@ impl SlotTables {
         self.defrag_phase.is_some()
     }
 
+    /// Compacts up to one chunk of the long records. Returns whether work may remain.
+    pub(crate) fn compact(&mut self) -> bool {
+        self.boxed.compact(DefragMode::Idle)
+    }
+
     /// Frees about `max` pieces of tables that are no longer in use. Returns whether any remain.
     pub(crate) fn free_step(&mut self, max: usize) -> bool {
+        if self.boxed.free_step() {
+            return true;
+        }
         for _ in 0..max {
             let directory = || self.slots.pop().map(|slot| slot.directory);
-            let is_freed = self.boxed.items.pop().is_some()
-                || self.long_runs.items.pop().is_some()
+            let is_freed = self.long_runs.items.pop().is_some()
                 || core::iter::from_fn(directory).any(|directory| directory.is_some());
             if !is_freed {
                 // Freeing a chunk is expensive, so it ends this call.
@@ -510,21 +535,22 @@ impl SlotTables {
             let (mark, body) = self.arena.record(Ref::from_number(item));
             Record::new(mark, body, &self.larges)
         } else {
-            Record::of_packed(self.boxed.get(item & !BOXED), &self.larges)
+            self.boxed.get(item & !BOXED, &self.larges)
         }
     }
 
-    /// Allocates and writes a record, in the arena if it fits. Returns its reference.
-    fn new_item(&mut self, mark: u32, body_len: usize, write: impl FnOnce(&mut [u8])) -> u32 {
+    /// Allocates and writes a record, in the arena if it fits. Returns its reference. `old_len` is the length of the
+    /// body that it replaces, or 0.
+    fn new_item(&mut self, mark: u32, body_len: usize, old_len: usize, write: impl FnOnce(&mut [u8])) -> u32 {
         match self.arena.alloc_record(body_len) {
             Some(object) => {
                 self.arena.write(object, mark, body_len, write);
                 object.number()
             }
             None => {
-                let mut body = vec![0; body_len];
-                write(&mut body);
-                self.boxed.insert(Packed::new(body, mark)) | BOXED
+                let id = self.boxed.insert(mark, body_len, old_len);
+                write(self.boxed.body_mut(id));
+                id | BOXED
             }
         }
     }
@@ -548,7 +574,11 @@ impl SlotTables {
             self.arena.write(Ref::from_number(at.item), mark, body_len, write);
             return;
         }
-        let new = self.new_item(mark, body_len, write);
+        if let Some(body) = at.boxed().and_then(|id| self.boxed.try_resize(id, mark, body_len)) {
+            return write(body);
+        }
+        let old_len = at.boxed().map_or(0, |_| self.record(at).body().len());
+        let new = self.new_item(mark, body_len, old_len, write);
         self.run_mut(at.segment)[at.bucket as usize].set_item(at.cell as usize, new);
         self.free_item(at.item);
     }
@@ -573,6 +603,14 @@ impl SlotTables {
         } else {
             self.long_runs.get_mut(segment.run & !BOXED)
         }
+    }
+}
+
+impl RecordPosition {
+    /// The record's number among the boxed ones; `None` if it is in the arena.
+    #[inline]
+    fn boxed(self) -> Option<u32> {
+        (self.item & BOXED != 0).then_some(self.item & !BOXED)
     }
 }
 

@@ -27,7 +27,7 @@ use crate::keyspace::bucket::Bucket;
 const PAGE_BYTES: usize = 4096;
 /// Pages of a chunk.
 const CHUNK_PAGES: usize = if cfg!(test) { 16 } else { 64 };
-const CHUNK_BYTES: usize = CHUNK_PAGES * PAGE_BYTES;
+pub(crate) const CHUNK_BYTES: usize = CHUNK_PAGES * PAGE_BYTES;
 /// Alignment of objects, and the unit in which references count.
 const UNIT: usize = 8;
 const PAGE_UNITS: u32 = (PAGE_BYTES / UNIT) as u32;
@@ -97,12 +97,12 @@ impl Ref {
     }
 }
 
-/// The share of free space at which defragmentation starts.
+/// Decides the share of free space at which defragmentation starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DefragMode {
-    /// While commands are running: one sixth.
+    /// While commands are running: one sixth of an arena.
     Busy,
-    /// While the worker is idle: one part in 32.
+    /// While the worker is idle: one part in 32 of an arena.
     Idle,
 }
 
@@ -613,18 +613,35 @@ pub(crate) fn prefetch_bytes(start: *const u8, len: usize) {
     }
 }
 
+/// Returns the memory of the kernel's pages that lie wholly within `bytes`. They may read as zero afterwards.
+pub(crate) fn release_pages_in(bytes: &mut [u8]) {
+    let page_bytes = page_size::get();
+    let start = bytes.as_ptr().align_offset(page_bytes).min(bytes.len());
+    let len = (bytes.len() - start) / page_bytes * page_bytes;
+    let pages = &mut bytes[start..start + len];
+    if cfg!(miri) {
+        return pages.fill(0);
+    }
+    // SAFETY: nobody else uses the pages, and zeros are valid bytes. The call is only a hint, so it may fail.
+    let _ = unsafe {
+        rustix::mm::madvise(pages.as_mut_ptr().cast(), len, crate::platform::unused_pages_advice())
+    };
+}
+
 /// A mapping of [`CHUNK_BYTES`] zeroed bytes. Each page consumes memory only once it is written.
 #[derive(Debug)]
-struct Chunk {
+pub(super) struct Chunk {
     start: NonNull<u8>,
 }
 
 // SAFETY: a chunk is the sole owner of its memory.
 unsafe impl Send for Chunk {}
+// SAFETY: a shared chunk gives out only its address.
+unsafe impl Sync for Chunk {}
 
 #[cfg(not(miri))]
 impl Chunk {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
         // SAFETY: a new mapping at an address that the system chooses touches no other memory.
         let start = unsafe {
@@ -639,17 +656,6 @@ impl Chunk {
         // Fail like any other allocation.
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
     }
-
-    /// Returns the memory of `count` pages, which make up whole pages of the kernel. They may read as zero afterwards.
-    fn release_pages(&mut self, first: usize, count: usize) {
-        assert!(first + count <= CHUNK_PAGES, "the pages lie in their chunk");
-        let start = self.start.as_ptr().wrapping_add(first * PAGE_BYTES);
-        // SAFETY: the pages belong to this chunk, and `&mut self` excludes other access. The call is only a hint, so
-        // its failure does not matter.
-        let _ = unsafe {
-            rustix::mm::madvise(start.cast(), count * PAGE_BYTES, crate::platform::unused_pages_advice())
-        };
-    }
 }
 
 #[cfg(not(miri))]
@@ -663,15 +669,10 @@ impl Drop for Chunk {
 /// Miri does not support these mappings, so chunks come from the global allocator there.
 #[cfg(miri)]
 impl Chunk {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         // SAFETY: the layout's size is not zero.
         let start = NonNull::new(unsafe { std::alloc::alloc_zeroed(Self::LAYOUT) });
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
-    }
-
-    fn release_pages(&mut self, first: usize, count: usize) {
-        // SAFETY: the pages are this chunk's, and `&mut self` excludes all others.
-        unsafe { self.start.as_ptr().add(first * PAGE_BYTES).write_bytes(0, count * PAGE_BYTES) };
     }
 }
 
@@ -688,6 +689,17 @@ impl Chunk {
         Ok(layout) => layout,
         Err(_) => panic!("sizes are powers of two"),
     };
+
+    pub(super) fn as_ptr(&self) -> *mut u8 {
+        self.start.as_ptr()
+    }
+
+    /// Returns the memory of `count` pages, which make up whole pages of the kernel. They may read as zero afterwards.
+    fn release_pages(&mut self, first: usize, count: usize) {
+        // SAFETY: the chunk is initialised, and `&mut self` excludes other access.
+        let bytes = unsafe { core::slice::from_raw_parts_mut(self.as_ptr(), CHUNK_BYTES) };
+        release_pages_in(&mut bytes[first * PAGE_BYTES..][..count * PAGE_BYTES]);
+    }
 }
 
 #[cfg(test)]

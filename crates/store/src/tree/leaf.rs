@@ -3,7 +3,7 @@
 use core::{fmt, ops::Range};
 use std::sync::Arc;
 
-use crate::record::{arena::prefetch_bytes, packed::size_class};
+use crate::record::arena::prefetch_bytes;
 
 /// Size of the reference counts that an `Arc` stores in front of the bytes.
 const ARC_HEADER_BYTES: usize = 16;
@@ -118,6 +118,13 @@ fn room_for(len: usize) -> usize {
     let block =
         if CLASSED_BYTES_MAX < bytes { bytes.next_multiple_of(LONG_STEP_BYTES) } else { size_class(bytes) };
     block - ARC_HEADER_BYTES
+}
+
+/// The size of the block that an allocation takes. Both mimalloc and jemalloc have four size classes
+/// per doubling.
+#[inline]
+fn size_class(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
 #[cfg(test)]

@@ -11,10 +11,7 @@
 
 use core::ops::Range;
 
-use crate::{
-    record::packed::size_class,
-    types::element::{Element, Malformed, check, skip},
-};
+use crate::types::element::{Element, Malformed, check, skip};
 
 /// Size of the entry count at the start of a run.
 const HEAD_BYTES: usize = 2;
@@ -33,8 +30,6 @@ pub(crate) struct Run<'a>(&'a [u8]);
 #[derive(Debug, Clone)]
 pub(crate) struct RunBuf {
     bytes: Vec<u8>,
-    /// Offset of the run in `bytes`. Above 0 only if `bytes` is the body of a record, whose header and key come first.
-    start: usize,
 }
 
 /// An iterator over encoded elements.
@@ -163,12 +158,7 @@ impl RunBuf {
     pub(crate) fn of(run: Run<'_>, mut memory: Vec<u8>) -> Self {
         memory.clear();
         memory.extend_from_slice(run.0);
-        Self { bytes: memory, start: 0 }
-    }
-
-    /// Takes over the body of a record, in order to change its value in place. The value begins at offset `start`.
-    pub(crate) fn in_body(body: Vec<u8>, start: usize) -> Self {
-        Self { bytes: body, start }
+        Self { bytes: memory }
     }
 
     /// A read-only view.
@@ -180,17 +170,7 @@ impl RunBuf {
     /// The encoded run, including the header.
     #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
-        &self.bytes[self.start..]
-    }
-
-    /// Size of the buffer's allocation, in bytes.
-    pub(crate) fn capacity(&self) -> usize {
-        self.bytes.capacity()
-    }
-
-    /// Length of the record's body that holds the run; `None` unless the run is from [`RunBuf::in_body`].
-    pub(crate) fn body_len(&self) -> Option<usize> {
-        (self.start != 0).then_some(self.bytes.len())
+        &self.bytes
     }
 
     /// Returns the whole buffer.
@@ -226,7 +206,7 @@ impl RunBuf {
         let run = self.as_run();
         let start = run.skip_elements(HEAD_BYTES, numbers.start);
         let end = run.skip_elements(start, numbers.len());
-        self.bytes.truncate(self.start + end);
+        self.bytes.truncate(end);
         self.splice(HEAD_BYTES..start, &[]);
         self.set_len(numbers.len());
     }
@@ -243,7 +223,6 @@ impl RunBuf {
     #[inline(always)]
     fn splice(&mut self, old: Range<usize>, entry: &[Element<'_>]) {
         let len = entry.iter().map(Element::encoded_len).sum::<usize>();
-        let old = self.start + old.start..self.start + old.end;
         if len != old.len() {
             self.move_tail(old.end, old.start + len);
         }
@@ -253,16 +232,6 @@ impl RunBuf {
     /// Moves the end of the buffer from offset `from` to offset `to`, which lengthens or shortens the buffer.
     fn move_tail(&mut self, from: usize, to: usize) {
         let (end, new_end) = (self.bytes.len(), self.bytes.len() + to - from);
-        if self.start != 0 && new_end > self.bytes.capacity() {
-            // A body goes back into the store, so it must not double. It is not reallocated either: bodies that stay in
-            // their blocks while others move on leave the allocator's pages half empty, at up to 10 % more memory.
-            let mut body = Vec::with_capacity(size_class(new_end));
-            body.extend_from_slice(&self.bytes[..from]);
-            body.resize(to, 0);
-            body.extend_from_slice(&self.bytes[from..]);
-            self.bytes = body;
-            return;
-        }
         if new_end > end {
             self.bytes.resize(new_end, 0);
         }
@@ -275,7 +244,7 @@ impl RunBuf {
     #[inline]
     fn set_len(&mut self, len: usize) {
         debug_assert!(len <= ENTRIES_MAX, "a collection becomes large before");
-        self.bytes[self.start..][..HEAD_BYTES].copy_from_slice(&(len as u16).to_le_bytes());
+        self.bytes[..HEAD_BYTES].copy_from_slice(&(len as u16).to_le_bytes());
     }
 }
 
@@ -293,9 +262,8 @@ mod tests {
         #[test]
         fn holds_what_a_list_holds(
             ops in prop::collection::vec((0_u8..5, 0_usize..20, "[a-z0-9]{0,300}"), 0..40),
-            start in 0_usize..3,
         ) {
-            let mut run = RunBuf::in_body([&[7; 2][..start], Run::EMPTY.0].concat(), start);
+            let mut run = RunBuf::new(Vec::new());
             let mut model: Vec<String> = Vec::new();
             for (op, n, text) in &ops {
                 let n = n % (model.len() + 1);
@@ -338,7 +306,6 @@ mod tests {
                 prop_assert_eq!(run.as_run().element(at), element(text));
             }
             prop_assert_eq!(run.as_run().find(element("never added"), 1), None);
-            prop_assert_eq!(&run.into_memory()[..start], &[7; 2][..start]);
         }
     }
 

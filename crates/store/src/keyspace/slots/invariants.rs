@@ -25,6 +25,7 @@ impl SlotTables {
     /// If an invariant does not hold.
     pub(crate) fn check_invariants(&self) {
         self.arena.check_invariants();
+        self.boxed.check_invariants();
         self.expiries.check_invariants();
         self.field_expiries.check_invariants();
         let timed = self.larges.items.iter().flatten().filter_map(|large| large.timed_hash());

@@ -1,4 +1,4 @@
-//! Storage for objects that do not fit into the arena. Each has its own allocation, and is referred to by number.
+//! Storage for objects that do not fit into the arena. Each is referred to by number.
 
 use super::BOXED;
 
@@ -19,6 +19,11 @@ impl<T> Slab<T> {
     /// Number of values.
     pub(super) fn len(&self) -> usize {
         self.items.len() - self.free.len()
+    }
+
+    /// The number that the next value gets.
+    pub(super) fn next_id(&self) -> u32 {
+        self.free.last().map_or(self.items.len() as u32, |id| *id)
     }
 
     /// Stores a value, and returns its number, which is below 2^31.

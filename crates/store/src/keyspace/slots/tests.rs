@@ -66,7 +66,7 @@ impl World {
 
     fn append(&mut self, slot: usize, key: &[u8], suffix: &[u8]) {
         if let Some(at) = self.find(slot, key) {
-            self.tables.change(at, 2, |body| body.extend_from_slice(suffix));
+            self.tables.overwrite(at, 2, self.tables.record(at).stored().len(), suffix);
             self.model.get_mut(&(slot, key.to_vec())).unwrap().0.extend_from_slice(suffix);
         }
     }
@@ -148,7 +148,8 @@ enum Op {
 
 fn ops() -> impl Strategy<Value = Vec<Op>> {
     let (slot, key) = (0..SLOTS_LEN, 0_u16..600);
-    let len = || prop_oneof![6 => 0_usize..80, 1 => 900_usize..1100, 1 => Just(70_000)];
+    let len =
+        || prop_oneof![6 => 0_usize..80, 1 => 900_usize..1100, 1 => 1100_usize..66_000, 1 => Just(70_000)];
     let op = prop_oneof![
         6 => (slot.clone(), key.clone(), len(), prop::option::of(0..1_u64 << 63))
             .prop_map(|(slot, key, len, expiry)| Op::Put { slot, key, len, expiry }),
@@ -185,7 +186,7 @@ proptest! {
                 }
                 Op::Defrag { is_idle, steps } => {
                     let mode = if is_idle { DefragMode::Idle } else { DefragMode::Busy };
-                    let _ = (0..steps).all(|_| world.tables.defrag(mode));
+                    let _ = (0..steps).all(|_| world.tables.compact() || world.tables.defrag(mode));
                 }
             }
             world.check();

@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, btree_set};
 
 use crate::{
     LargeValue,
-    keyspace::{KeyPlace, expiry::NEVER, reclaim::Reclaim},
-    record::{Kind, Record, packed::Packed},
+    keyspace::{KeyPlace, expiry::NEVER, reclaim::Reclaim, slots::TakenBody},
+    record::{Kind, Record},
     types::large::{Large, LargeGarbage},
 };
 
@@ -76,7 +76,7 @@ pub(super) enum Old {
     /// A short string or a compact collection, whose value is the entry's saved bytes.
     Copied(Kind),
     /// The body of a long record that was replaced or removed. Its last `value_len` bytes are the value.
-    Moved { kind: Kind, value_len: u32, body: Box<Packed> },
+    Moved { kind: Kind, value_len: u32, body: Box<TakenBody> },
     /// A long string that was changed in place, for which the store has made itself a copy.
     Shared(Box<LargeValue>),
     /// A collection that shares its unchanged nodes with the store.

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     Store,
     keyspace::{KeyPlace, databases::Totals, slots::RecordPosition},
-    record::{Kind, arena::BODY_BYTES_MAX, packed::SHARED_BYTES_MIN},
+    record::{Kind, SHARED_BYTES_MIN, arena::BODY_BYTES_MAX},
     task::BYTES_PER_STEP,
 };
 
