@@ -2,6 +2,7 @@
 
 #[cfg(target_os = "linux")]
 mod allocator;
+mod purge;
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -28,6 +29,7 @@ const SMALL_ADDRESS_SPACE_BYTES: u64 = 4 << 30;
 fn main() -> ExitCode {
     fit_small_address_space();
     ringfort_script::abort_on_other_panics();
+    purge::start();
     run(Cli::of_process())
 }
 

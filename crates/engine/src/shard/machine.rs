@@ -773,7 +773,12 @@ impl PartitionMachine {
 
     /// Spends up to `steps` steps on freeing memory. Has no observable effect on the state.
     pub fn reclaim(&mut self, steps: usize) {
-        self.store.reclaim(steps);
+        self.reclaim_step(steps);
+    }
+
+    /// Like [`PartitionMachine::reclaim`], and returns whether work may remain.
+    pub(crate) fn reclaim_step(&mut self, steps: usize) -> bool {
+        self.store.reclaim(steps)
     }
 }
 

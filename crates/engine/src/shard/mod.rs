@@ -646,9 +646,13 @@ impl Group {
 
     /// Frees a bounded amount of the memory of deleted keys.
     pub fn reclaim(&mut self) {
-        if let Machine::Partition(machine) = &mut self.machine {
-            machine.reclaim(RECLAIM_STEPS);
-        }
+        self.reclaim_step();
+    }
+
+    /// Like [`Group::reclaim`], and returns whether work may remain.
+    pub(crate) fn reclaim_step(&mut self) -> bool {
+        let Machine::Partition(machine) = &mut self.machine else { return false };
+        machine.reclaim_step(RECLAIM_STEPS)
     }
 
     /// Bytes of replies that this replica keeps for its sessions.

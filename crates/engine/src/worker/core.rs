@@ -73,6 +73,7 @@ mod meta;
 mod partitions;
 mod quarantine;
 mod reads;
+mod reclaim;
 pub(crate) mod replay;
 mod rounds;
 mod run_queue;
@@ -451,6 +452,9 @@ impl Core {
         if self.partitions.digests.has_work() {
             self.partitions.digests.resume(&self.groups, &self.shared, self.options.worker);
         }
+        if self.partitions.reclaim.is_due() {
+            self.reclaim(clock);
+        }
         self.recover_next()
     }
 
@@ -595,6 +599,7 @@ impl Core {
         let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
         let by_speed = self.update_health(ticks, now);
         let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed };
+        self.partitions.reclaim.tick(self.time.is_every(EXPIRE_TICKS));
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
@@ -609,7 +614,6 @@ impl Core {
                 is_busy = true;
             }
             if let Some(limit) = &limit {
-                group.reclaim();
                 group.expire(now);
                 group.follow_limit(limit);
                 scripts.into_iter().for_each(|scripts| group.follow_script_settings(scripts));

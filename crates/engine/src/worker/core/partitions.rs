@@ -1,7 +1,7 @@
 //! The state of a worker that is valid for only one count of partitions.
 
 use super::groups::Groups;
-use super::{bulk, digests, expiry, largest_keys, long, quarantine, replay, split};
+use super::{bulk, digests, expiry, largest_keys, long, quarantine, reclaim, replay, split};
 use crate::worker::ports::PortTable;
 
 /// The parts that name partitions by their group ids. A split gives those ids to other partitions, so it replaces this whole
@@ -14,6 +14,7 @@ pub(super) struct Partitions {
     pub(super) long: long::LongWork,
     pub(super) replays: replay::ReplayQueue,
     pub(super) expiry: expiry::ExpiryQueue,
+    pub(super) reclaim: reclaim::ReclaimSchedule,
     pub(super) digests: digests::Digests,
     pub(super) key_search: largest_keys::Search,
 }
