@@ -11,6 +11,7 @@ mod key_history;
 mod leaders;
 mod lifecycle;
 mod listeners;
+pub(crate) mod memory;
 mod metrics;
 pub(crate) mod presence;
 mod readiness;

@@ -1,7 +1,8 @@
-//! Describes the nodes that have used up their memory budgets, and the unsharded databases. Does no I/O.
+//! Describes the nodes that have used up their budgets or lack the memory for them, and the unsharded databases. Does no I/O.
 
 use super::merge::{NodeStatus, Status};
 use crate::cli::terminal::output::{bytes, grouped};
+use crate::node::memory::unmet_need;
 use ringfort_ring::{NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +24,7 @@ pub(in crate::cli) struct DatabaseStatus {
     pub(super) leader: NodeId,
 }
 
-/// Returns a sentence for each full node, and then one for each unsharded database.
+/// Returns the warnings, a sentence for each full node, and then one for each unsharded database.
 pub(super) fn sentences(status: &Status) -> Vec<String> {
     let full = |node: &NodeStatus| {
         let (used, budget) = node.bytes.zip(node.budget_bytes).filter(|_| node.is_memory_full)?;
@@ -39,5 +40,21 @@ pub(super) fn sentences(status: &Status) -> Vec<String> {
             partition.0
         )
     };
-    status.nodes.iter().filter_map(full).chain(status.databases.iter().map(database)).collect()
+    let mut sentences = warnings(&status.nodes);
+    sentences.extend(status.nodes.iter().filter_map(full));
+    sentences.extend(status.databases.iter().map(database));
+    sentences
+}
+
+/// Names the nodes whose budgets do not fit their machines or containers.
+fn warnings(nodes: &[NodeStatus]) -> Vec<String> {
+    let warning = |node: &NodeStatus| {
+        let (budget, memory) = node.budget_bytes.zip(node.memory_bytes)?;
+        let [budget, need, memory] = [budget, unmet_need(budget, memory)?, memory].map(bytes);
+        Some([
+            format!("warning: {}'s share of maxmemory does not fit its machine or container", node.id),
+            format!("{budget} of data may need {need}, and it has {memory}: lower maxmemory"),
+        ])
+    };
+    nodes.iter().filter_map(warning).flatten().collect()
 }

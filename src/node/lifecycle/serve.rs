@@ -4,7 +4,7 @@ use super::stop::StopSignals;
 use super::workers::{Ended, Workers, end_error};
 use super::{ClientPorts, Node};
 use crate::node::control::Control;
-use crate::node::listeners;
+use crate::node::{listeners, memory};
 use crate::worker::shared::NodeState;
 use crate::worker::shell::Inbox;
 use anyhow::Context as _;
@@ -120,6 +120,7 @@ async fn give_proxy_its_map(control: &Control, proxy: Option<&Running>) {
 }
 
 pub(super) fn report_ready(Node { control, config, .. }: &Node) {
+    memory::watch_budget(Arc::clone(&control.shared));
     control.shared.set_state(NodeState::Up);
     let workers = control.shared.workers;
     let replaying = control.shared.leaders.replaying().len();
