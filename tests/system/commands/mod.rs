@@ -15,6 +15,7 @@ mod locks;
 mod long;
 mod memory;
 mod order;
+mod resident;
 mod roaming;
 mod scan;
 pub(crate) mod scripts;

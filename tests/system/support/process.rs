@@ -73,6 +73,11 @@ impl Process {
         self.memory("VmRSS:")
     }
 
+    /// Like [`Process::rss`], without the pages of the program's file.
+    pub(crate) fn anonymous_rss(&self) -> usize {
+        self.memory("RssAnon:")
+    }
+
     /// Returns the peak resident memory of the process, in bytes.
     pub(crate) fn peak_rss(&self) -> usize {
         self.memory("VmHWM:")

@@ -1,0 +1,83 @@
+//! A node's resident memory follows its data.
+
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
+
+const MIB: usize = 1 << 20;
+
+/// Sends the command `name` for each of the `keys`, with the arguments `rest`.
+fn call_each(client: &mut Client, name: &str, keys: impl Iterator<Item = usize>, rest: &[&[u8]]) {
+    let keys: Vec<_> = keys.map(|key| key.to_string()).collect();
+    for keys in keys.chunks(64) {
+        let commands = keys.iter().map(|key| encode(&[&[name.as_bytes(), key.as_bytes()], rest].concat()));
+        client.send(&commands.collect::<Vec<_>>().concat()).expect("sent");
+        keys.iter().for_each(|_| assert_ne!(client.try_reply().expect("a reply")[0], b'-'));
+    }
+}
+
+#[track_caller]
+fn wait_for_at_most(cluster: &mut Cluster, bytes: usize) {
+    // The portable advice leaves pages resident until memory is short.
+    if ringfort_resp::internal::is_portable() {
+        return;
+    }
+    eventually("less resident memory", START, || match cluster.node(0).anonymous_rss() {
+        resident if resident <= bytes => Ok(()),
+        resident => Err(format!("{} MiB instead of {}", resident / MIB, bytes / MIB)),
+    });
+}
+
+#[test]
+fn memory_returns_after_deletions_and_a_flush() {
+    let mut cluster = Cluster::one_node();
+    let mut client = cluster.client();
+    let empty = cluster.node(0).anonymous_rss();
+    call_each(&mut client, "SET", 0..8000, &[&[b'v'; 5000]]);
+    call_each(&mut client, "DEL", (0..8000).filter(|key| key % 10 != 0), &[]);
+    wait_for_at_most(&mut cluster, empty + 20 * MIB);
+    // The hashes are large collections, whose memory is the allocator's.
+    call_each(&mut client, "SET", 0..5000, &[&[b'v'; 5000]]);
+    call_each(&mut client, "HSET", 8000..13_000, &[b"field", &[b'v'; 5000]]);
+    assert_eq!(client.call("FLUSHALL"), "+OK\r\n");
+    wait_for_at_most(&mut cluster, empty + 20 * MIB);
+}
+
+#[test]
+fn memory_stays_near_the_limit_while_values_grow() {
+    const LIMIT: usize = 20 * MIB;
+    let mut cluster = Cluster::start(Options { maxmemory: LIMIT as u64, ..Options::one_node() });
+    let mut client = cluster.client();
+    assert_eq!(client.call("CONFIG SET maxmemory-policy volatile-random"), "+OK\r\n");
+    let empty = cluster.node(0).anonymous_rss();
+    let mut next = 0;
+    for len in [2400, 4800, 9600, 20_000] {
+        let value = vec![b'v'; len];
+        // One key in 16 cannot be evicted, and stays among the gaps that the others leave.
+        for _ in 0..LIMIT / len / 16 {
+            call_each(&mut client, "SET", next..next + 1, &[&value]);
+            call_each(&mut client, "SET", next + 1..next + 16, &[&value, b"EX", b"1000"]);
+            next += 16;
+        }
+    }
+    wait_for_at_most(&mut cluster, empty + LIMIT * 3 / 2 + 16 * MIB);
+}
+
+#[test]
+fn the_log_and_status_warn_of_a_share_that_does_not_fit() {
+    let mut cluster = Cluster::start(Options { maxmemory: 1 << 50, ..Options::one_node() });
+    cluster.node(0).wait_until_it_says("does not fit: 1073741824 MiB of data");
+    assert_eq!(cluster.client().call(&format!("CONFIG SET maxmemory {}", 1_u64 << 49)), "+OK\r\n");
+    cluster.node(0).wait_until_it_says("does not fit: 536870912 MiB of data");
+    let wait_for_warning = |is_expected| {
+        eventually("the status", START, || {
+            let output = cluster.tool("status").output().expect("it runs");
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            let has_warning = text.contains("share of maxmemory does not fit");
+            if output.status.success() && has_warning == is_expected { Ok(()) } else { Err(text) }
+        });
+    };
+    wait_for_warning(true);
+    assert_eq!(cluster.client().call("CONFIG SET maxmemory 1mb"), "+OK\r\n");
+    wait_for_warning(false);
+}
