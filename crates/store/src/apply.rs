@@ -276,7 +276,7 @@ impl Store {
             return Err(CommandError::Loading);
         }
         let mut is_use = commands::is_use(command);
-        let lookups = self.lookups();
+        let lookups = self.lookup_counts();
         loop {
             let mut reader = Reader::new(self, self.database, self.expiry_time_ms(), is_use)
                 .with_seed(ctx.seed)
@@ -292,7 +292,7 @@ impl Store {
             }
             // The repeated attempt must not count uses, hits and misses a second time.
             is_use = false;
-            self.set_lookups(lookups);
+            self.set_lookup_counts(lookups);
         }
     }
 }

@@ -1,25 +1,10 @@
 //! Chooses which keys to evict when a partition is full. The leader chooses and proposes them, and every replica
 //! deletes what the log says.
-//!
-//! The LRU and LFU policies are implemented by S3-FIFO (Yang et al., "FIFO queues are all you need for cache eviction",
-//! SOSP 2023), in a form that needs one to three bytes per key. Most keys are never requested again, so a new key must
-//! prove itself in a small queue of a tenth of the keys, and is evicted first otherwise.
-//!
-//! ```text
-//! added -> small queue (FIFO, a tenth of the keys) --- unused ---> evicted, remembered as a ghost
-//!             |                                                      | added again
-//!             +-- used, or was a ghost --> main set <----------------+ (through the small queue)
-//!                                             |
-//!                     a clock hand cycles over the tables and takes one use off each key; at zero: evicted
-//! ```
-//!
-//! There are two differences from the paper: the main set is not a queue but a walk over the segments, and a returning
-//! ghost passes through the small queue. `examples/eviction.rs` measures the miss rates of this and other policies.
 
-mod ghost_queue;
+pub(crate) mod clock;
+mod ghosts;
 pub(crate) mod growth;
 pub(crate) mod memory;
-mod small_queue;
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -28,7 +13,7 @@ use ringfort_ring::internal::ImpliedTags;
 
 use crate::{
     Policy, Store,
-    eviction::memory::{SAMPLES_MAX, USES_MAX, examined_mark, is_new, next_random, uses},
+    eviction::memory::{next_random, uses},
     keyspace::{
         changes::Event,
         databases::{NamedRecord, find_nth},
@@ -36,21 +21,8 @@ use crate::{
     },
     record::Name,
 };
-use ghost_queue::GhostQueue;
-pub(crate) use small_queue::SmallQueue;
+use clock::{HandMove, Passed};
 
-/// The small queue's target size is the number of keys divided by this.
-const SMALL_QUEUE_RATIO: usize = 10;
-/// Uses that promote a key from the small queue under LRU: one use shows that the key is in use now.
-const PROMOTION_USES_LRU: u32 = 1;
-/// Uses that promote a key under LFU: two uses show that it is used more often than others.
-const PROMOTION_USES_LFU: u32 = 2;
-/// Keys examined per victim, as a multiple of `maxmemory-samples`. After that, the least used of them is evicted.
-const EXAMINED_PER_SAMPLE: u32 = 16;
-/// Steps that [`Store::unused_keys`] may take for each key that it is to examine.
-const STEPS_PER_KEY: usize = 4;
-/// Further steps that it may take. The small queue keeps up to this many deleted keys, however few keys are left.
-const EMPTY_STEPS_MIN: usize = 64;
 /// Draws per victim under a random policy, before giving up. That finds a key that has not been chosen yet even if
 /// nearly all have.
 const RANDOM_DRAWS_MAX: usize = 256;
@@ -82,13 +54,10 @@ impl Victim {
 /// The state that a leader keeps between choices of victims. It is not replicated.
 #[derive(Debug, Default)]
 pub struct Evictor {
-    /// Sequence number of the next entry of the small queue to examine.
-    next: u64,
     /// The database and the stripe that the clock hand is in.
     stripe: (u8, usize),
     hand: ClockHand,
-    /// Keys that were recently evicted from the small queue.
-    ghosts: GhostQueue,
+    passed: Passed,
     /// Hashes of the victims that have been proposed but not deleted yet.
     chosen: HashSet<u64>,
     /// By database and offset of a stripe, the segment from which `volatile-random` last took a key with an expiry.
@@ -152,9 +121,13 @@ impl Store {
     pub fn evict<'a>(&mut self, name: impl Into<Name<'a>>, version: u64) -> bool {
         let name = name.into();
         let (Ok(place), false) = (self.locate(name), self.is_following(name.database)) else { return false };
-        self.find(place, name.key)
-            .is_some_and(|record| !record.is_lock() && record.version(name.database) == version)
-            && self.remove_as(Event::Evicted, place, name.key)
+        let Some(record) = self.find(place, name.key) else { return false };
+        if record.is_lock() || record.version(name.database) != version {
+            return false;
+        }
+        let (uses, keys) = (uses(record.mark()), self.candidates_len());
+        self.usage.ghosts.insert(place.name_hash(), uses, keys);
+        self.remove_as(Event::Evicted, place, name.key)
     }
 
     /// Chooses up to `max` keys, until they free `bytes` or no evictable key is left. A chosen key is not chosen again
@@ -206,22 +179,12 @@ impl Store {
     /// Examines the next `keys` keys, and chooses those that are unused. Under a policy that does not go by use, it
     /// chooses `keys` keys. As with [`Store::victims`], each must be passed to [`Evictor::forget`].
     pub fn unused_keys(&self, evictor: &mut Evictor, keys: usize) -> Vec<Victim> {
-        if !self.limit().policy.goes_by_use() {
-            return self.victims(evictor, u64::MAX, keys);
-        }
-        let (mut victims, mut left) = (Vec::new(), keys);
-        // A step that finds no key, as in the small queue for a deleted one, does not count, but such steps are bounded.
-        for _ in 0..keys.saturating_mul(STEPS_PER_KEY).saturating_add(EMPTY_STEPS_MIN) {
-            if left == 0 {
-                break;
-            }
-            let Some((priority, named)) = self.examine_next(evictor) else { continue };
-            left -= 1;
-            if priority == 0 {
-                victims.push(evictor.choose(named));
-            }
-        }
-        victims
+        let mean_bytes = self.mean_evictable_bytes(evictor).unwrap_or(0);
+        self.move_hand(
+            evictor,
+            &mut HandMove { keys, bytes: u64::MAX, mean_bytes, ..HandMove::default() },
+            keys,
+        )
     }
 
     fn victim<'a>(
@@ -234,123 +197,22 @@ impl Store {
             Policy::NoEviction => None,
             Policy::VolatileTtl => soonest.find(|next| !evictor.chosen.contains(&next.name().hash())),
             Policy::AllKeysRandom | Policy::VolatileRandom => (0..RANDOM_DRAWS_MAX)
-                .find_map(|_| self.draw(evictor).filter(|drawn| self.candidate(evictor, *drawn).is_some())),
-            Policy::AllKeysLru | Policy::AllKeysLfu | Policy::VolatileLru | Policy::VolatileLfu => {
-                self.unused(evictor)
-            }
+                .find_map(|_| self.draw(evictor).filter(|drawn| self.is_candidate(evictor, *drawn))),
+            Policy::AllKeysLru | Policy::AllKeysLfu | Policy::VolatileLru | Policy::VolatileLfu => self
+                .next_unused(
+                    evictor,
+                    &mut HandMove { keys: usize::MAX, is_forced: true, ..HandMove::default() },
+                ),
         }
     }
 
-    /// Chooses a victim under LRU or LFU: the first unused key, or else the least used of those examined.
-    fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<NamedRecord<'a>> {
-        let mut least: Option<(u32, NamedRecord<'a>)> = None;
-        for _ in 0..self.limit().samples.clamp(1, SAMPLES_MAX) * EXAMINED_PER_SAMPLE {
-            match self.examine_next(evictor) {
-                Some((0, record)) => return Some(record),
-                Some((uses, record)) if least.is_none_or(|(least, _)| uses < least) => {
-                    least = Some((uses, record));
-                }
-                _ => {}
-            }
-        }
-        least.map(|(_, record)| record)
-    }
-
-    /// Examines the oldest key of the small queue if that is too long, and otherwise the key at the clock hand.
-    fn examine_next(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
-        match self.next_queued(evictor) {
-            Some(place) => self.examine_queued(evictor, place),
-            None => self.examine_at_hand(evictor),
-        }
-    }
-
-    /// Takes the next packed place from the small queue, if the queue is above its target size.
-    fn next_queued(&self, evictor: &mut Evictor) -> Option<u64> {
-        if self.small_queue.len_from(evictor.next) * SMALL_QUEUE_RATIO <= self.candidates_len() {
-            return None;
-        }
-        let (number, place) = self.small_queue.next(evictor.next)?;
-        evictor.next = number + 1;
-        Some(place)
-    }
-
-    /// Evicts a key of the small queue or promotes it to the main set. Returns it with its priority, where 0 means
-    /// evict. `None` if the key is gone, already promoted or not evictable.
-    fn examine_queued(&self, evictor: &mut Evictor, place: u64) -> Option<(u32, NamedRecord<'_>)> {
-        let mut new = self.records_at(place).filter(|named| is_new(named.record.mark()));
-        let (named, hash) = new.find_map(|named| Some((named, self.candidate(evictor, named)?)))?;
-        let record = named.record;
-        let promotion_uses =
-            if self.limit().policy.is_lfu() { PROMOTION_USES_LFU } else { PROMOTION_USES_LRU };
-        let uses = uses(record.mark());
-        if uses < promotion_uses && !evictor.ghosts.remove(hash) {
-            evictor.ghosts.insert(hash, self.candidates_len());
-            return Some((0, named));
-        }
-        record.set_mark(examined_mark(record.mark(), 0));
-        Some((uses + 1, named))
-    }
-
-    /// Advances the clock hand, and takes one use off the key there. Returns the key with its priority, where 0 means
-    /// evict. `None` if there is no evictable key at the hand.
-    fn examine_at_hand(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
-        let named @ NamedRecord { record, .. } = self.walk(evictor)?;
-        if evictor.spares(named.name(), self.implied_tags()) {
-            // All keys of a segment are in one slot. They keep their uses, and a large slot is passed quickly.
-            evictor.hand.leave_segment();
-            return None;
-        }
-        let uses = uses(record.mark());
-        if is_new(record.mark()) {
-            // The key is still in the small queue, or was dropped from it unexamined. Spare it in this round: it joins
-            // the main set, and is examined when the hand comes again.
-            record.set_mark(examined_mark(record.mark(), uses));
-            return self.candidate(evictor, named).map(|_| (uses + USES_MAX, named));
-        }
-        record.set_mark(examined_mark(record.mark(), uses.saturating_sub(1)));
-        self.candidate(evictor, named).map(|_| (uses, named))
-    }
-
-    /// The hash of a key, if the policy may evict it, it is no lock, its slot is not spared, and it has not been chosen already.
-    fn candidate(&self, evictor: &Evictor, named: NamedRecord<'_>) -> Option<u64> {
-        let hash = named.name().hash();
-        let is_evictable = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
-        (is_evictable
+    /// Whether the policy may evict a key, it is no lock, its slot is not spared, and it has not been chosen already.
+    fn is_candidate(&self, evictor: &Evictor, named: NamedRecord<'_>) -> bool {
+        (!self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some())
             && !named.record.is_lock()
             && !self.is_following(named.database)
-            && !evictor.chosen.contains(&hash)
-            && !evictor.spares(named.name(), self.implied_tags()))
-        .then_some(hash)
-    }
-
-    /// The next key at the clock hand. The hand finishes one stripe before the next, so it visits all keys equally
-    /// often.
-    fn walk(&self, evictor: &mut Evictor) -> Option<NamedRecord<'_>> {
-        let (databases, policy) = (self.databases(), self.limit().policy);
-        let step = |Evictor { stripe: (database, stripe), hand, .. }: &mut Evictor| {
-            let record = databases.stripe(*database, *stripe)?.tables.walk(hand, policy.is_volatile())?;
-            Some(NamedRecord { database: *database, record })
-        };
-        let has_candidates = |&(database, stripe): &(u8, usize)| {
-            databases.stripe(database, stripe).is_some_and(|keys| keys.totals.candidates(policy) != 0)
-                && !self.is_following(database)
-        };
-        if has_candidates(&evictor.stripe) {
-            let next = step(evictor);
-            if !evictor.hand.has_wrapped {
-                return next;
-            }
-        }
-        let stripes = || {
-            databases
-                .iter()
-                .flat_map(|(database, keys)| (0..keys.stripes.len()).map(move |stripe| (database, stripe)))
-        };
-        let current = evictor.stripe;
-        evictor.stripe =
-            stripes().filter(|stripe| *stripe > current).chain(stripes()).find(has_candidates)?;
-        evictor.hand = ClockHand::default();
-        step(evictor)
+            && !evictor.chosen.contains(&named.name().hash())
+            && !evictor.spares(named.name(), self.implied_tags())
     }
 
     /// Draws a random key; under a volatile policy, a key with an expiry.
@@ -419,8 +281,8 @@ mod tests {
             let mut evictor = Evictor::new(1);
             let mut victims = session.store.victims(&mut evictor, u64::MAX, 9);
             assert_eq!(session.store.victims(&mut evictor, 1, 9), [], "none comes twice");
-            if let Some(used) = victims.get_mut(2..) {
-                used.sort_by(|a, b| a.key.cmp(&b.key));
+            if victims.len() == 4 {
+                victims.chunks_mut(2).for_each(|equally_used| equally_used.sort_by(|a, b| a.key.cmp(&b.key)));
             }
             assert_eq!(names(&victims), expected, "{policy:?}");
             let mut evictor = Evictor::new(1);
@@ -454,11 +316,11 @@ mod tests {
 
     #[test]
     fn a_new_key_stays_when_it_was_used() {
-        for (policy, expected) in [(Policy::AllKeysLru, "c"), (Policy::AllKeysLfu, "b")] {
+        for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
             let mut session = session(policy);
             session.script("SET a v -> +OK\nSET b v -> +OK\nSET c v -> +OK");
             session.read("MGET a a b");
-            assert_eq!(first(&session, &mut Evictor::new(1)).as_deref(), Some(expected), "{policy:?}");
+            assert_eq!(first(&session, &mut Evictor::new(1)).as_deref(), Some("c"), "{policy:?}");
         }
     }
 
@@ -466,14 +328,15 @@ mod tests {
     fn a_key_that_comes_back_soon_stays() {
         let mut session = session(Policy::AllKeysLru);
         let mut evictor = Evictor::new(1);
-        session.script("SET a v -> +OK\nSET b v -> +OK");
+        session.script("SET a v -> +OK");
         let victim = session.store.victims(&mut evictor, 1, 1).remove(0);
         assert_eq!(names(std::slice::from_ref(&victim)), ["a"]);
         assert!(session.store.evict(victim.name(), victim.digest));
         evictor.forget(victim.hash);
-        session.script("SET a v -> +OK\nSET c v -> +OK");
-        assert_eq!(first(&session, &mut evictor).as_deref(), Some("b"));
-        assert_eq!(first(&session, &mut evictor).as_deref(), Some("c"));
+        session.script("SET a v -> +OK\nSET b v -> +OK\nSET c v -> +OK");
+        let mut victims = session.store.victims(&mut evictor, u64::MAX, 2);
+        victims.sort_by(|a, b| a.key.cmp(&b.key));
+        assert_eq!(names(&victims), ["b", "c"]);
     }
 
     #[test]

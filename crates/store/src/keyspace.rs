@@ -2,7 +2,7 @@
 //!
 //! Each database has one hash table per slot ([`slots`]). A command computes a key's [`KeyPlace`], looks up its record,
 //! and changes it through the methods here. They keep everything in step that depends on the records: the totals, a
-//! running snapshot, the undo log, keyspace events, WATCH and the eviction queue.
+//! running snapshot, the undo log, keyspace events, WATCH and the usage marks.
 
 pub(crate) mod bucket;
 pub(crate) mod changes;
@@ -40,10 +40,10 @@ use crate::{
     ExpiredKey, KEY_BYTES_MAX, Limit, LockTokens, MemoryLimit, VALUE_BYTES_MAX,
     effects::EffectLog,
     error::CommandError,
-    eviction::{SmallQueue, memory::Usage},
+    eviction::memory::Usage,
     keyspace::{
         changes::{Changes, Event},
-        databases::{Databases, NamedRecord, Stripe, Totals},
+        databases::{Databases, Stripe, Totals},
         location::Located,
         lookups::Counters,
         reclaim::Reclaim,
@@ -89,7 +89,6 @@ pub struct Store {
     /// Sums over all databases.
     totals: Totals,
     pub(crate) usage: Usage,
-    pub(crate) small_queue: SmallQueue,
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) garbage: Reclaim,
     pub(crate) changes: Changes,
@@ -176,7 +175,6 @@ impl Store {
             databases: Databases::new(slots),
             totals: Totals::default(),
             usage: Usage::default(),
-            small_queue: SmallQueue::default(),
             snapshot: None,
             garbage: Reclaim::default(),
             changes: Changes::default(),
@@ -513,7 +511,7 @@ impl Store {
     /// Like [`Store::touch`], for a write that returns the value and therefore counts as a hit or a miss.
     pub(crate) fn touch_to_read(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<Record<'_>> {
         let at = self.touch_at(place, key, now_ms);
-        self.count_lookup(at.is_some());
+        self.count_lookup(place, at.is_some());
         at.map(|at| self.record(place, at))
     }
 
@@ -574,11 +572,7 @@ impl Store {
             stripe.tables.replace(at, self.usage.used_mark(mark, self.usage.log_time_ms), content);
         } else {
             stripe.recount(&mut self.totals, Totals::NONE, new);
-            let is_new = self.usage.limit.uses_small_queue(content.expires_at_ms);
-            if is_new {
-                self.small_queue.push(place, self.totals.candidates(self.usage.limit.policy));
-            }
-            stripe.tables.insert(table, place.hash, self.usage.new_mark(is_new), content);
+            stripe.tables.insert(table, place.hash, self.usage.new_mark(place.name_hash()), content);
             stripe.counts.add(table);
         }
         stripe.tables.defrag(DefragMode::Busy);
@@ -772,10 +766,10 @@ impl Store {
         if flushed.keys != 0 {
             self.changes.push_reset(number, false);
         }
-        // If most keys are gone, most entries of the small queue are stale, and eviction would look them up in vain.
+        // If most keys are gone, the evicted ones would be gone too.
         // A rollback would bring the keys back, though.
         if self.totals.keys <= flushed.keys && !self.is_undo_open() {
-            self.small_queue.clear();
+            self.usage.forget_evictions();
         }
         self.retire_database(number, Some(database));
     }
@@ -804,17 +798,6 @@ impl Store {
     /// Number of keys that the eviction policy may evict.
     pub(crate) fn candidates_len(&self) -> usize {
         self.totals.candidates(self.usage.limit.policy)
-    }
-
-    /// The records that match a [packed place](KeyPlace::packed). All databases are searched, because they may have
-    /// been swapped since the place was packed.
-    pub(crate) fn records_at(&self, packed: u64) -> impl Iterator<Item = NamedRecord<'_>> {
-        let slot = usize::from((packed >> 8) as u16);
-        self.databases.iter().filter_map(move |(database, keys)| {
-            let (tables, table) = keys.table(slot)?;
-            let record = tables.with_hash(table, packed, KeyPlace::PACKED)?;
-            Some(NamedRecord { database, record })
-        })
     }
 
     /// The records of a slot in no particular order; none for a slot of another partition.
@@ -881,12 +864,10 @@ impl Store {
 }
 
 impl KeyPlace {
-    /// The bits of the hash that [`KeyPlace::packed`] keeps. They include all bits that a table lookup uses.
-    const PACKED: u64 = !0xffff00;
-
-    /// Packs the place into 8 bytes. The database is dropped, and the table replaces 16 bits of the hash.
-    pub(crate) fn packed(self) -> u64 {
-        self.hash & Self::PACKED | u64::from(self.table) << 8
+    /// A hash of the key and its database.
+    #[inline]
+    pub(crate) fn name_hash(self) -> u64 {
+        self.hash.rotate_left(self.database.into())
     }
 
     /// The place of the same key in another database.

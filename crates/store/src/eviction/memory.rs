@@ -4,19 +4,24 @@ use core::cell::Cell;
 
 use ringfort_resp::level;
 
+use super::ghosts::Ghosts;
 use crate::Thresholds;
 
 /// Highest value of `maxmemory-samples` that has an effect.
 pub(crate) const SAMPLES_MAX: u32 = 64;
 
-/// Set in the usage mark of a record that entered the small queue and has not been promoted yet.
-const NEW: u32 = 1 << 31;
-/// One use, in the mark's count of uses since eviction last examined the record.
-const USE: u32 = 1 << 29;
-/// The value at which that count of uses saturates.
-pub(crate) const USES_MAX: u32 = 3;
+/// One idle turn in a usage mark.
+const IDLE_TURN: u32 = 1 << 27;
+/// The value at which the idle turns saturate.
+pub(super) const IDLE_TURNS_MAX: u32 = 31;
+/// One use in a usage mark.
+const USE: u32 = 1 << 24;
+/// The value at which the uses saturate.
+pub(super) const USES_MAX: u32 = 7;
 /// Mask of the mark's bits that hold the time of the last use, or Redis's LFU data.
 const TIME: u32 = USE - 1;
+/// The longest idle time that a mark can show. The remaining day is for uses by a clock that is ahead of ours.
+const IDLE_SECONDS_MAX: u32 = TIME - 86_400;
 /// Initial LFU counter of a record, so that a new key is not the first to be evicted.
 const LFU_NEW: u32 = 5;
 /// Maximum value of the LFU counter.
@@ -101,7 +106,7 @@ pub struct MemoryLimit {
     pub quota_bytes: u64,
     /// What happens when the quota is exceeded.
     pub policy: Policy,
-    /// `maxmemory-samples`: at most 16 times this many records are examined per victim. Values above 64 act as 64.
+    /// `maxmemory-samples`: at most 16 times this many records are examined per forced victim. Values above 64 act as 64.
     pub samples: u32,
     /// `lfu-log-factor`: the higher it is, the more uses it takes to increment a high LFU counter.
     pub lfu_log_factor: u32,
@@ -129,18 +134,6 @@ impl MemoryLimit {
     /// The quota of a partition whose node has no room for it at all. From
     /// [`level::BOUNDS`] on, even an empty partition exceeds it.
     pub const NO_ROOM: u64 = 1;
-
-    /// Whether a new record with this expiry enters the small queue, which only LRU and LFU policies with a quota use.
-    pub(crate) fn uses_small_queue(&self, expires_at_ms: Option<u64>) -> bool {
-        self.quota_bytes != 0
-            && match self.policy {
-                Policy::AllKeysLru | Policy::AllKeysLfu => true,
-                Policy::VolatileLru | Policy::VolatileLfu => expires_at_ms.is_some(),
-                Policy::NoEviction | Policy::AllKeysRandom | Policy::VolatileRandom | Policy::VolatileTtl => {
-                    false
-                }
-            }
-    }
 
     /// Encodes the limit, little endian: quota (8 bytes), policy (1), samples (4), LFU log factor (4), LFU decay time
     /// (4).
@@ -192,16 +185,18 @@ impl MemoryLimit {
 ///
 /// | bits | under an LFU policy | otherwise |
 /// | --- | --- | --- |
-/// | 31 | the record has not been promoted from the small queue | the same |
-/// | 29, 30 | uses since eviction last examined it, up to 3 | the same |
-/// | 24 to 28 | unused | time of the last use, seconds (29 bits, they wrap in 17 years) |
-/// | 8 to 23 | minutes of the last use (they wrap), as in Redis | |
+/// | 27 to 31 | turns of the [hand](super::clock) since the last use | the same |
+/// | 24 to 26 | uses | uses, of which one counts in each turn |
+/// | 8 to 23 | minutes of the last use (they wrap), as in Redis | seconds of the last use, in bits 0 to 23, as in Redis |
 /// | 0 to 7 | logarithmic count of uses, as in Redis | |
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     pub(crate) limit: MemoryLimit,
     /// Log time of the entry that is being applied.
     pub(crate) log_time_ms: u64,
+    pub(crate) ghosts: Ghosts,
+    /// Whether a hand has moved over the records, as it does on the leader of a full partition.
+    pub(super) has_hand: Cell<bool>,
     random: Cell<u64>,
 }
 
@@ -214,29 +209,42 @@ impl Usage {
         drawn
     }
 
-    /// The usage mark of a new record. `is_new`: the record enters the small queue.
-    pub(crate) fn new_mark(&self, is_new: bool) -> u32 {
+    /// Forgets the evicted keys and that a hand has turned, once the store is no longer a full cache.
+    pub(crate) fn forget_evictions(&mut self) {
+        self.ghosts = Ghosts::default();
+        self.has_hand.set(false);
+    }
+
+    /// The usage mark of a new record, whose name has this hash. An evicted key gets its uses back, and one more.
+    #[inline]
+    pub(crate) fn new_mark(&mut self, hash: u64) -> u32 {
         let time = if self.limit.policy.is_lfu() {
             lfu(self.log_time_ms, LFU_NEW)
         } else {
             used_at(self.log_time_ms)
         };
-        time | if is_new { NEW } else { 0 }
+        time | self.ghosts.remove(hash).map_or(0, |uses| (uses + 1).min(USES_MAX) * USE)
     }
 
     /// Returns the mark `old` updated for one more use.
     pub(crate) fn used_mark(&self, old: u32, now_ms: u64) -> u32 {
-        let uses = (uses(old) + 1).min(USES_MAX) * USE;
-        (old & NEW) | uses | self.used_time(old, now_ms)
+        let uses = if self.counts_use(old) { (uses(old) + 1).min(USES_MAX) } else { uses(old) };
+        (uses * USE) | self.used_time(old, now_ms)
+    }
+
+    /// Under LRU, uses in quick succession say little about later ones, so only the first one after the hand counts.
+    /// Without a hand a key's first use counts, or a hand that starts could not tell which keys are used at all.
+    #[inline]
+    fn counts_use(&self, mark: u32) -> bool {
+        self.limit.policy.is_lfu() || idle_turns(mark) != 0 || mark < USE && !self.has_hand.get()
     }
 
     /// Whether a mark has counted all the uses that it can, the last within the present second or, under LFU, minute.
     pub(crate) fn has_recent_uses(&self, mark: u32, now_ms: u64) -> bool {
-        uses(mark) == USES_MAX
-            && match self.limit.policy.is_lfu() {
-                true => minutes(now_ms).wrapping_sub(mark >> 8) & 0xffff == 0,
-                false => idle_seconds(mark, now_ms) == 0,
-            }
+        match self.limit.policy.is_lfu() {
+            true => uses(mark) == USES_MAX && minutes(now_ms).wrapping_sub(mark >> 8) & 0xffff == 0,
+            false => !self.counts_use(mark) && idle_seconds(mark, now_ms) == 0,
+        }
     }
 
     /// Returns the mark `old` updated with the IDLETIME or FREQ of a RESTORE. The policy decides which of them applies.
@@ -244,7 +252,8 @@ impl Usage {
         let time = match self.limit.policy.is_lfu() {
             true => lfu(self.log_time_ms, count.map_or(LFU_NEW, u32::from)),
             false => {
-                used_at(self.log_time_ms).wrapping_sub(idle_s.unwrap_or(0).min((TIME / 2).into()) as u32)
+                used_at(self.log_time_ms)
+                    .wrapping_sub(idle_s.unwrap_or(0).min(IDLE_SECONDS_MAX.into()) as u32)
                     & TIME
             }
         };
@@ -275,22 +284,22 @@ impl Usage {
 /// Seconds since the last use that a mark records; 0 if that use was stamped by a clock that is ahead of ours.
 pub(crate) fn idle_seconds(mark: u32, now_ms: u64) -> u32 {
     let seconds = used_at(now_ms).wrapping_sub(mark) & TIME;
-    if seconds <= TIME / 2 { seconds } else { 0 }
+    if seconds <= IDLE_SECONDS_MAX { seconds } else { 0 }
 }
 
-/// Whether a record with this mark has yet to be promoted from the small queue.
-pub(crate) fn is_new(mark: u32) -> bool {
-    mark & NEW != 0
-}
-
-/// The uses that a mark has counted since eviction last examined its record.
-pub(crate) fn uses(mark: u32) -> u32 {
+/// The uses that a mark has counted.
+pub(super) fn uses(mark: u32) -> u32 {
     mark / USE % (USES_MAX + 1)
 }
 
-/// Returns the mark `old` after eviction has examined the record: it is in the main set, with `uses` uses.
-pub(crate) fn examined_mark(old: u32, uses: u32) -> u32 {
-    (old & TIME) | (uses * USE)
+/// How often the hand has passed a record since its last use.
+pub(super) fn idle_turns(mark: u32) -> u32 {
+    mark / IDLE_TURN
+}
+
+/// Returns the mark `old` with more idle turns.
+pub(super) fn passed_mark(old: u32, turns: u32) -> u32 {
+    old.checked_add(turns * IDLE_TURN).unwrap_or(old)
 }
 
 /// Advances a SplitMix64 generator, and returns its next number.
@@ -380,8 +389,8 @@ mod tests {
 
     #[test]
     fn idle_time_is_that_since_the_last_use() {
-        let usage = usage(Policy::AllKeysLru);
-        let mark = usage.new_mark(true);
+        let mut usage = usage(Policy::AllKeysLru);
+        let mark = usage.new_mark(0);
         assert_eq!(idle_seconds(mark, NOW_MS + 12_345), 12);
         assert_eq!(idle_seconds(usage.used_mark(mark, NOW_MS + 9000), NOW_MS + 12_345), 3);
         assert_eq!(idle_seconds(mark, NOW_MS - 10_000), 0);
@@ -389,16 +398,23 @@ mod tests {
 
     #[test]
     fn eviction_counts_uses_for_itself() {
-        for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
-            let usage = usage(policy);
-            let mark = usage.new_mark(true);
-            assert_eq!((is_new(mark), uses(mark)), (true, 0));
-            let used = usage.used_mark(mark, NOW_MS);
-            assert_eq!((is_new(used), uses(used)), (true, 1));
-            let used = (0..9).fold(used, |mark, _| usage.used_mark(mark, NOW_MS + 7000));
-            assert_eq!((is_new(used), uses(used)), (true, USES_MAX));
-            let examined = examined_mark(used, 2);
-            assert_eq!((is_new(examined), uses(examined)), (false, 2));
+        for (policy, has_hand, counted) in [
+            (Policy::AllKeysLru, true, 0),
+            (Policy::AllKeysLru, false, 1),
+            (Policy::AllKeysLfu, true, USES_MAX),
+        ] {
+            let mut usage = usage(policy);
+            usage.has_hand.set(has_hand);
+            let mark = usage.new_mark(0);
+            assert_eq!((idle_turns(mark), uses(mark)), (0, 0));
+            let used = (0..9).fold(mark, |mark, _| usage.used_mark(mark, NOW_MS + 7000));
+            assert!(
+                usage.has_recent_uses(used, NOW_MS + 7000) && !usage.has_recent_uses(used, NOW_MS + 67_000)
+            );
+            let examined = (0..40).fold(used, |mark, _| passed_mark(mark, 1));
+            assert_eq!((idle_turns(examined), uses(examined)), (IDLE_TURNS_MAX, counted));
+            let again = usage.used_mark(examined, NOW_MS + 7000);
+            assert_eq!((idle_turns(again), uses(again)), (0, (counted + 1).min(USES_MAX)));
             assert_eq!(idle_seconds(examined, NOW_MS + 9000), idle_seconds(used, NOW_MS + 9000));
             assert_eq!(usage.lfu_count(examined, NOW_MS + 9000), usage.lfu_count(used, NOW_MS + 9000));
         }
@@ -406,8 +422,8 @@ mod tests {
 
     #[test]
     fn uses_are_counted_logarithmically_and_forgotten() {
-        let usage = usage(Policy::AllKeysLfu);
-        let mut mark = usage.new_mark(false);
+        let mut usage = usage(Policy::AllKeysLfu);
+        let mut mark = usage.new_mark(0);
         assert_eq!(usage.lfu_count(mark, NOW_MS), LFU_NEW);
         // Redis's documentation: with factor 10, 1000 uses give about 18, a million 255.
         for _ in 0..1000 {

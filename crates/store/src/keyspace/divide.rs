@@ -14,7 +14,7 @@ impl Store {
     /// Divides the slots into `factor` equal ranges, and returns their stores in order.
     ///
     /// A running snapshot is aborted. The first store takes over the garbage, and a defragmentation goes on in its stripe.
-    /// Eviction's queue of new keys is dropped, which leaves those keys to the clock hand.
+    /// The ghosts of evicted keys are dropped.
     ///
     /// # Panics
     /// If `factor` does not divide [`Store::stripes`], or the undo log is open.

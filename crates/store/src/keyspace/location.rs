@@ -149,14 +149,14 @@ impl Store {
         }
         self.count_key(key);
         let Some(record) = self.find(location.0, key) else {
-            self.count_lookup(false);
+            self.count_lookup(location.0, false);
             reply.null();
             return true;
         };
         match record.string() {
             Ok(value) if value.len() <= bytes_max && !record.is_expired(now_ms) => {
                 record.set_mark(self.usage.used_mark(record.mark(), now_ms));
-                self.count_lookup(true);
+                self.count_lookup(location.0, true);
                 self.count_bytes(value.len());
                 reply.bulk(value);
                 true

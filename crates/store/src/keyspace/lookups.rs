@@ -3,7 +3,7 @@
 
 use core::cell::Cell;
 
-use crate::Store;
+use super::{KeyPlace, Store};
 
 /// Keyspace hits and misses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,10 +14,20 @@ pub struct Lookups {
     pub misses: u64,
 }
 
+/// [`Lookups`], with the count for which that released struct has no field.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LookupCounts {
+    /// All hits and misses.
+    pub all: Lookups,
+    /// The misses of keys that were evicted recently.
+    pub evicted_misses: u64,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     hits: Cell<u64>,
     misses: Cell<u64>,
+    evicted_misses: Cell<u64>,
     pub(crate) expired: u64,
     pub(crate) expired_fields: u64,
     /// Fields that got an expiry, or came with one in a copied or restored hash.
@@ -53,16 +63,34 @@ impl Store {
         self.counters.misses.set(lookups.misses);
     }
 
+    /// Like [`Store::lookups`], with all counts.
+    #[doc(hidden)]
+    #[inline]
+    pub fn lookup_counts(&self) -> LookupCounts {
+        LookupCounts { all: self.lookups(), evicted_misses: self.counters.evicted_misses.get() }
+    }
+
+    /// Like [`Store::set_lookups`], with all counts.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_lookup_counts(&self, counts: LookupCounts) {
+        self.set_lookups(counts.all);
+        self.counters.evicted_misses.set(counts.evicted_misses);
+    }
+
     /// Number of keys that were removed because they expired.
     #[inline]
     pub fn expired_keys(&self) -> u64 {
         self.counters.expired
     }
 
-    #[inline]
-    pub(crate) fn count_lookup(&self, is_hit: bool) {
+    #[inline(always)]
+    pub(crate) fn count_lookup(&self, place: KeyPlace, is_hit: bool) {
         let counter = if is_hit { &self.counters.hits } else { &self.counters.misses };
         counter.set(counter.get().wrapping_add(1));
+        if !is_hit && self.usage.ghosts.contains(place.name_hash()) {
+            self.counters.evicted_misses.update(|misses| misses.wrapping_add(1));
+        }
     }
 }
 

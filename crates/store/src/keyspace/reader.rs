@@ -122,24 +122,25 @@ impl<'a> Reader<'a> {
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {
         let name = Name { key, database: self.database };
         self.store.count_key(key);
-        let Some(record) = self.store.find(self.store.locate(name)?, key) else {
-            self.store.count_lookup(false);
+        let place = self.store.locate(name)?;
+        let Some(record) = self.store.find(place, key) else {
+            self.store.count_lookup(place, false);
             return Ok(None);
         };
         match record.expires_at_ms() {
             Some(expires_at_ms) if expires_at_ms <= self.now_ms => {
-                self.store.count_lookup(false);
+                self.store.count_lookup(place, false);
                 if !self.hides_expired {
                     self.expired.push(ExpiredKey::new(name, expires_at_ms));
                 }
                 Ok(None)
             }
             _ if record.has_due_fields(self.now_ms) && self.must_hide(name, record) => {
-                self.store.count_lookup(false);
+                self.store.count_lookup(place, false);
                 Ok(None)
             }
             _ => {
-                self.store.count_lookup(true);
+                self.store.count_lookup(place, true);
                 if self.is_use {
                     record.set_mark(self.store.usage.used_mark(record.mark(), self.now_ms));
                 }

@@ -206,13 +206,6 @@ impl SlotTables {
         )
     }
 
-    /// Finds a record whose key's hash equals `hash` in the bits of `mask`. The mask must include the first 40 and the
-    /// last 8 bits.
-    pub(crate) fn with_hash(&self, slot: usize, hash: u64, mask: u64) -> Option<Record<'_>> {
-        let is_wanted = |at| (self.hash_of(self.record(at)) ^ hash) & mask == 0;
-        self.probe(slot, hash, is_wanted).map(|at| self.record(at))
-    }
-
     fn hash_of(&self, record: Record<'_>) -> u64 {
         (self.hash)(record.key())
     }

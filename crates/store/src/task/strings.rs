@@ -58,7 +58,7 @@ impl Store {
         for key in keys {
             let place = self.place(key)?;
             let at = self.touch_at(place, key, self.expiry_time_ms());
-            self.count_lookup(at.is_some());
+            self.count_lookup(place, at.is_some());
             at.into_iter().for_each(|at| self.count_use(self.record(place, at)));
         }
         self.compute(&[], args, reply, body, finish)

@@ -200,7 +200,7 @@ pub static ALL: &[Setting] = &[
         "maxmemory-samples",
         Kind::Integer { min: 1, max: 2_147_483_647 },
         "5",
-        "LRU and LFU examine at most 16 times this many keys per eviction. Values above 64 act as 64.",
+        "When all keys are in use, LRU and LFU evict one of 16 times this many. Values above 64 act as 64.",
     ),
     fixed("min-replicas-max-lag", "10", RAFT),
     fixed("min-replicas-to-write", "0", RAFT),

@@ -28,6 +28,10 @@ pub(crate) struct NodeMemory {
     stale_bytes: AtomicU64,
     /// Keys that the replicas have evicted, as leaders or as followers.
     evicted_keys: AtomicU64,
+    /// The keys that the policy may evict, in the replicas that know their size.
+    evictable_keys: AtomicU64,
+    /// Logical bytes of those keys.
+    evictable_bytes: AtomicU64,
 }
 
 /// What the cluster map says about a node's memory.
@@ -134,6 +138,8 @@ pub(super) struct Account {
     bytes: u64,
     stale_bytes: u64,
     evicted_keys: u64,
+    evictable_keys: u64,
+    evictable_bytes: u64,
     uncommitted_bytes: u64,
     is_waiting: bool,
 }
@@ -146,6 +152,8 @@ impl Account {
             bytes: 0,
             stale_bytes: 0,
             evicted_keys: 0,
+            evictable_keys: 0,
+            evictable_bytes: 0,
             uncommitted_bytes: 0,
             is_waiting: false,
         }
@@ -171,6 +179,17 @@ impl Account {
     pub(super) fn exchange_evicted_keys(&mut self, evicted_keys: u64) -> u64 {
         replace_part(&self.budget.node.evicted_keys, &mut self.evicted_keys, evicted_keys);
         self.budget.node.evicted_keys.load(Relaxed)
+    }
+
+    /// Publishes how many keys of this replica may be evicted, and their mean size.
+    pub(super) fn set_evictable(&mut self, keys: u64, mean_bytes: u64) {
+        replace_part(&self.budget.node.evictable_keys, &mut self.evictable_keys, keys);
+        replace_part(&self.budget.node.evictable_bytes, &mut self.evictable_bytes, keys * mean_bytes);
+    }
+
+    /// The mean size of the evictable keys on the node.
+    pub(super) fn mean_evictable_bytes(&self) -> u64 {
+        self.budget.node.evictable_bytes.load(Relaxed) / self.budget.node.evictable_keys.load(Relaxed).max(1)
     }
 
     /// The budget of a node, by this worker's map.
@@ -221,6 +240,7 @@ impl Account {
 impl Drop for Account {
     fn drop(&mut self) {
         self.set_bytes(0, false);
+        self.set_evictable(0, 0);
         self.set_uncommitted(0);
         self.stop_waiting();
     }

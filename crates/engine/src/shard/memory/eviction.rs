@@ -1,15 +1,16 @@
 //! Evicts under a node's budget, as one cache would.
 //!
-//! When a node lacks the fraction f of its bytes for its headroom, every partition on it examines the fraction f of its
-//! keys, and evicts the unused ones. The clock hands of all partitions then turn together, like the hand of one cache.
+//! When a node lacks the fraction f of its bytes for its headroom, every partition on it examines [`HAND_SPEED`] times
+//! that fraction of its keys, and evicts the unused ones, up to its part of what is lacking. The clock hands of all
+//! partitions then turn together, like the hand of one cache.
 //! So a partition that is written grows at the expense of the others, and a large key that is in use stays.
 
-use super::budget::Settings;
+use super::budget::{Account, Settings};
 use super::{Change, push_evictions};
 use crate::shard::raft::TICK_MS;
 use crate::shard::write_queue::Batch;
 use crate::shard::{Group, Machine, Origin};
-use ringfort_store::Policy;
+use ringfort_store::{Policy, internal::HandMove};
 use ringfort_wire::entry::EntryBuilder;
 
 /// The fixed-point unit in which parts of a key are carried from one move of the hand to the next.
@@ -18,10 +19,16 @@ const ONE_KEY: u64 = 1 << 20;
 const MOVE_RATIO_MIN: u64 = 8;
 /// Ticks between two moves of a hand while most of the headroom is still free (100 ms).
 const SLOW_TICKS: u64 = 100 / TICK_MS;
-/// Most keys that are examined for one entry, and that any partition may examine in a tick.
+/// Keys that LRU and LFU examine for each key that is to go. They need about 3 if nothing is read, and 10 in a busy
+/// cache. With a higher speed, the hand of a partition whose keys are in use would run ahead of the others.
+const HAND_SPEED: u128 = 4;
+/// Most victims in one entry, and the keys that any partition may examine in a tick.
 const ENTRY_KEYS_MAX: usize = 512;
-/// Most keys that the partitions of a node examine in a tick beyond that, divided by their sizes.
+/// Most keys that the partitions of a node examine in a tick beyond that, divided by their sizes, at a speed of 1.
 const TICK_KEYS_MAX: u128 = 8192;
+/// Ticks without room or progress after which all keys have their shortest life (50 ms). A hand that has just started
+/// might otherwise turn 31 times before it frees anything.
+const URGENT_TICKS: u64 = 50 / TICK_MS;
 /// Ticks without room or progress after which keys in use are evicted too (300 ms).
 const FORCE_TICKS: u64 = 300 / TICK_MS;
 /// Ticks without room or progress after which writes stop waiting for eviction (700 ms). By then a forced hand has
@@ -34,8 +41,10 @@ const REPORT_WAIT_TICKS: u64 = 200 / TICK_MS;
 /// How far a leader's clock hand is to move.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Hand {
-    /// Keys that are still to be examined in this tick.
-    due_keys: usize,
+    /// What is left of this tick's move.
+    due: HandMove,
+    /// The bytes that the node is to free by the next move.
+    lack: u64,
     /// The part of a key that earlier moves have left over, in units of `1 / ONE_KEY`.
     carry: u64,
     /// Ticks since the last move.
@@ -52,7 +61,7 @@ impl Hand {
 
     /// Drops the move that was planned.
     pub(super) fn stop(&mut self) {
-        (self.due_keys, self.entry_index) = (0, 0);
+        *self = Self::new(self.carry);
     }
 }
 
@@ -66,6 +75,8 @@ pub(super) struct Shortage {
     least_room: i64,
     /// The node's count of evictions at the last tick.
     evicted_keys: u64,
+    /// Whether all keys have their shortest life.
+    is_urgent: bool,
     /// Whether keys in use are evicted too.
     is_forced: bool,
     /// Whether the last writes found that eviction may have had nothing to choose from.
@@ -93,6 +104,7 @@ impl Shortage {
         } else if room < 0 {
             (self.ticks, self.least_room) = (self.ticks + ticks, self.least_room.min(room));
         }
+        self.is_urgent = room < 0 && self.ticks >= URGENT_TICKS;
         self.is_forced = room < 0 && (self.is_forced || FORCE_TICKS <= self.ticks);
     }
 }
@@ -102,6 +114,7 @@ impl Group {
     pub(in crate::shard) fn tick_memory(&mut self, ticks: u64) {
         self.age_reports(ticks);
         self.correct_account();
+        self.publish_evictable();
         let (settings, evicted_keys) = (self.budget(), self.machine.evicted_keys());
         let Some(account) = &mut self.memory.account else { return };
         let (evicted_keys, bytes) = (account.exchange_evicted_keys(evicted_keys), account.bytes());
@@ -115,23 +128,55 @@ impl Group {
         if 0 < lack {
             // Expired keys are deleted at every tick now, so that few are left when another partition evicts or refuses.
             self.request_expiry_search();
-            self.plan_move(&settings, lack.cast_unsigned(), bytes);
+            self.plan_move(&settings, lack.cast_unsigned(), bytes, ticks);
         }
     }
 
-    fn plan_move(&mut self, settings: &Settings, lack: u64, bytes: u64) {
-        let keys = self.store().map_or(0, |store| store.evictable_len()) as u128;
+    /// Publishes this replica's part of the mean size by which all hands of the node judge a key.
+    fn publish_evictable(&mut self) {
+        // Under a volatile policy only the hand measures the keys, and a former leader's figure would be outdated.
+        let store = self.store().filter(|store| {
+            store.evicts_by_use() && (self.raft.is_leader() || !store.limit().policy.is_volatile())
+        });
+        let (keys, mean_bytes) = store
+            .and_then(|store| {
+                Some((store.evictable_len(), store.mean_evictable_bytes(&self.memory.evictor)?))
+            })
+            .unwrap_or_default();
+        self.memory.account.iter_mut().for_each(|account| account.set_evictable(keys as u64, mean_bytes));
+    }
+
+    fn plan_move(&mut self, settings: &Settings, lack: u64, bytes: u64, ticks: u64) {
+        let Some(store) = self.store() else { return };
+        let (keys, speed) =
+            (store.evictable_len() as u128, if store.evicts_by_use() { HAND_SPEED } else { 1 });
         let hand = &mut self.memory.hand;
         // Until the last evictions are committed, the other leaders' may not have arrived either.
-        let is_early = hand.idle_ticks < SLOW_TICKS && lack <= settings.headroom() / 2;
-        if is_early || !settings.limit.policy.evicts() || self.raft.applied_index() < hand.entry_index {
+        if !settings.limit.policy.evicts() || self.raft.applied_index() < hand.entry_index {
+            return;
+        }
+        // Slow moves go by the mean lack. Otherwise a worker that always moves just after another would evict less.
+        let is_slow = lack <= settings.headroom() / 2;
+        hand.lack =
+            if is_slow { hand.lack + lack.div_ceil(SLOW_TICKS) * ticks.min(SLOW_TICKS) } else { lack };
+        if is_slow && hand.idle_ticks < SLOW_TICKS {
             return;
         }
         let node_bytes = u128::from(settings.bytes + lack.saturating_sub(settings.headroom()));
-        let lack = u128::from(lack).min(node_bytes.div_ceil(MOVE_RATIO_MIN.into()));
-        let parts = u128::from(hand.carry) + keys * u128::from(ONE_KEY) * lack / node_bytes;
-        let most = ENTRY_KEYS_MAX as u128 + TICK_KEYS_MAX * u128::from(bytes).min(node_bytes) / node_bytes;
-        hand.due_keys = (parts / u128::from(ONE_KEY)).min(most) as usize;
+        let (lack, bytes) = (u128::from(std::mem::take(&mut hand.lack)), u128::from(bytes).min(node_bytes));
+        let examined_bytes = (speed * lack).min(node_bytes.div_ceil(MOVE_RATIO_MIN.into()));
+        let parts = u128::from(hand.carry) + keys * u128::from(ONE_KEY) * examined_bytes / node_bytes;
+        let most = ENTRY_KEYS_MAX as u128 + speed * TICK_KEYS_MAX * bytes / node_bytes;
+        let mean_bytes = self.memory.account.as_ref().map_or(0, Account::mean_evictable_bytes);
+        hand.due = HandMove {
+            keys: (parts / u128::from(ONE_KEY)).min(most) as usize,
+            // Partitions of small keys make up for one whose large keys are in use.
+            bytes: (bytes.max(keys * u128::from(mean_bytes)) * lack).div_ceil(node_bytes) as u64,
+            mean_bytes,
+            headroom: Some(settings.headroom()),
+            is_urgent: self.memory.shortage.is_urgent,
+            is_forced: self.memory.shortage.is_forced,
+        };
         (hand.carry, hand.idle_ticks) = ((parts % u128::from(ONE_KEY)) as u64, 0);
     }
 
@@ -139,24 +184,29 @@ impl Group {
     #[inline]
     pub(in crate::shard) fn has_keys_to_examine(&self) -> bool {
         let hand = &self.memory.hand;
-        hand.due_keys != 0 && hand.entry_index <= self.raft.applied_index() && !self.is_busy()
+        hand.due.keys != 0
+            && hand.due.bytes != 0
+            && hand.entry_index <= self.raft.applied_index()
+            && !self.is_busy()
     }
 
     /// Moves the hand, and returns an entry that evicts the unused keys; `None` if there were none.
     #[cold]
     pub(in crate::shard) fn take_evictions(&mut self) -> Option<(Batch, Change)> {
         let room = self.room_for_eviction();
-        let is_lacking =
-            |settings: Settings| settings.limit.policy.evicts() && room < settings.headroom().cast_signed();
+        // A move goes on a little beyond the headroom, or the partitions that come last would always be spared.
+        let is_lacking = |settings: Settings| {
+            settings.limit.policy.evicts() && room < 2 * settings.headroom().cast_signed()
+        };
         let may_evict = self.budget().is_some_and(is_lacking) && !self.is_expiry_behind();
         let (memory, Machine::Partition(machine)) = (&mut self.memory, &self.machine) else { return None };
-        let keys = if may_evict { memory.hand.due_keys.min(ENTRY_KEYS_MAX) } else { 0 };
-        memory.hand.due_keys = if may_evict { memory.hand.due_keys - keys } else { 0 };
+        let due = &mut memory.hand.due;
+        if !may_evict {
+            due.keys = 0;
+            return None;
+        }
         memory.evictor.spare_slots(machine.queues().held_slots());
-        let victims = match memory.shortage.is_forced {
-            true => machine.store().victims(&mut memory.evictor, u64::MAX, keys),
-            false => machine.store().unused_keys(&mut memory.evictor, keys),
-        };
+        let victims = machine.store().move_hand(&mut memory.evictor, due, ENTRY_KEYS_MAX);
         if victims.is_empty() {
             return None;
         }

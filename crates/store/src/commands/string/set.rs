@@ -37,7 +37,7 @@ pub(crate) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
     let kept = if options.is_keepttl { old.and_then(Record::expires_at_ms) } else { None };
     // Reply before writing: GET needs the old value, and its WRONGTYPE error must leave the key unchanged.
     if options.is_get {
-        store.count_lookup(old.is_some());
+        store.count_lookup(place, old.is_some());
         write_string(old, reply)?;
     } else if is_allowed {
         reply.ok();

@@ -12,8 +12,8 @@ use crate::{
     },
 };
 
-/// Maximum number of cells that one call of [`SlotTables::walk`] examines.
-const WALK_CELLS: usize = 1024;
+/// Maximum number of buckets that one call of [`SlotTables::walk`] examines.
+const WALK_BUCKETS: usize = 1024;
 /// Maximum number of segments that one search for expired fields examines.
 const DUE_SEGMENTS_MAX: usize = 512;
 /// Maximum number of segments that one search for a key with an expiry examines.
@@ -101,9 +101,9 @@ impl SlotTables {
     }
 
     /// Advances the clock hand to the next record, cycling over all segments. With `of_expiring`, only keys with an
-    /// expiry count. Returns `None` if [`WALK_CELLS`] cells, or a search for the next segment, found no such record.
+    /// expiry count. Returns `None` if [`WALK_BUCKETS`] buckets, or a search for the next segment, found no such record.
     pub(crate) fn walk(&self, hand: &mut ClockHand, of_expiring: bool) -> Option<Record<'_>> {
-        for _ in 0..WALK_CELLS {
+        for _ in 0..WALK_BUCKETS {
             let run = self.segments.get(hand.segment as usize).map_or(&[][..], |segment| self.run(segment));
             let Some(bucket) = run.get(hand.cell as usize / CELLS) else {
                 let segment = if of_expiring {
@@ -115,15 +115,15 @@ impl SlotTables {
                     ClockHand { segment, cell: 0, has_wrapped: hand.has_wrapped || segment <= hand.segment };
                 continue;
             };
-            let i = hand.cell as usize % CELLS;
-            if i == 0 {
-                self.prefetch_records(bucket);
+            if hand.cell == 0 {
+                self.prefetch_segment(hand.segment);
             }
-            hand.cell += 1;
-            let record = bucket.cell(i).map(|cell| self.item(cell.item));
-            let record = record.filter(|record| !of_expiring || record.expires_at_ms().is_some());
-            if record.is_some() {
-                return record;
+            for i in hand.cell as usize % CELLS..CELLS {
+                hand.cell += 1;
+                let record = bucket.cell(i).map(|cell| self.item(cell.item));
+                if record.is_some_and(|record| !of_expiring || record.expires_at_ms().is_some()) {
+                    return record;
+                }
             }
         }
         None

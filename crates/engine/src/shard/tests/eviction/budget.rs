@@ -327,6 +327,54 @@ fn a_list_in_use_grows_at_the_expense_of_unused_keys_elsewhere() {
 }
 
 #[test]
+fn a_large_list_stays_while_its_writer_waits_for_the_first_eviction() {
+    for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
+        let mut nodes = Nodes::new(policy);
+        nodes.fill(1..PARTITIONS, 200, 100);
+        (0..44).for_each(|_| nodes.write(0, Command::RPush, &[b"queue", &[b'j'; 5000]]));
+        assert_eq!(nodes.answers().last().unwrap(), ":44", "{policy:?}");
+        assert_ne!(nodes.evicted_keys(), 0);
+    }
+}
+
+#[test]
+fn a_large_key_stays_while_its_reader_waits_for_the_first_evictions() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.write(0, Command::Set, &[b"large", &vec![b'v'; 190_000]]);
+    for _ in 0..6 {
+        nodes.fill(0..PARTITIONS, 60, 300);
+        nodes.partitions[0].read(1, 2, b"large");
+    }
+    assert!(nodes.bytes_of(0) > 190_000 && nodes.evicted_keys() > 200);
+}
+
+#[test]
+fn a_hand_that_starts_among_much_used_keys_makes_room_in_time() {
+    for policy in [Policy::VolatileLru, Policy::VolatileLfu] {
+        let mut nodes = Nodes::new(policy);
+        for n in (0..5).flat_map(|_| 0..100).chain(100..200) {
+            nodes.write(n % PARTITIONS, Command::Set, &[&[n as u8], &[b'v'; 2000], b"EX", b"9999"]);
+        }
+        assert_eq!(refused(&nodes.answers()), 0, "{policy:?}");
+        within_budget(nodes.peak_bytes, BUDGET, 3 * 2050).unwrap();
+    }
+}
+
+#[test]
+fn large_keys_go_before_the_small_keys_of_other_partitions() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill(2..3, 100, 100);
+    let small_bytes = nodes.bytes_of(2);
+    for _ in 0..30 {
+        nodes.fill(0..2, 6, 2000);
+        nodes.tick(10);
+    }
+    assert!(nodes.evicted_keys() > 60);
+    // Some go while the first writes wait. Regardless of size, over half of them would go.
+    assert!(nodes.bytes_of(2) > small_bytes * 3 / 4);
+}
+
+#[test]
 fn keys_without_an_expiry_take_the_room_of_expiring_keys_elsewhere() {
     let mut nodes = Nodes::new(Policy::VolatileLru);
     for n in 0..200 {
