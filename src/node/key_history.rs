@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 /// Age at which an interval is forgotten, s. It is the longest span of the page's plots.
 const KEPT_S: u64 = 3600;
 
-/// One interval, which is an array in JSON: its end in seconds since 1970, and the numbers of hits, misses, expired keys
-/// and evicted keys.
+/// One interval, which is an array in JSON: its end in seconds since 1970, and the numbers of hits, misses, expired keys,
+/// evicted keys, and misses of evicted keys.
 #[derive(Debug, Serialize)]
-struct Interval(u64, u64, u64, u64, u64);
+struct Interval(u64, u64, u64, u64, u64, u64);
 
 /// The intervals in which anything was counted.
 #[derive(Debug, Default)]
@@ -19,17 +19,20 @@ pub(super) struct KeyHistory {
     intervals: VecDeque<Interval>,
     /// The counters at the end of the last interval.
     counted: KeyEvents,
+    evicted_misses: u64,
 }
 
 impl KeyHistory {
-    /// Ends an interval at `end_s`, when the node's counters are `now`.
-    pub(super) fn push(&mut self, end_s: u64, now: KeyEvents) {
+    /// Ends an interval at `end_s`, when the node's counters are `now` and `evicted_misses`.
+    pub(super) fn push(&mut self, end_s: u64, now: KeyEvents, evicted_misses: u64) {
+        let avoidable =
+            evicted_misses.saturating_sub(std::mem::replace(&mut self.evicted_misses, evicted_misses));
         let before = std::mem::replace(&mut self.counted, now);
         let KeyEvents { hits, misses, expired, evicted, .. } = now.zip(before, u64::saturating_sub);
         // Intervals that lie in the future were recorded before the wall clock was set back.
         self.intervals.retain(|interval| interval.0 < end_s && end_s < interval.0 + KEPT_S);
         if now != before {
-            self.intervals.push_back(Interval(end_s, hits, misses, expired, evicted));
+            self.intervals.push_back(Interval(end_s, hits, misses, expired, evicted, avoidable));
         }
     }
 
@@ -48,10 +51,10 @@ mod tests {
         let first = KeyEvents { hits: 4, misses: 3, expired: 2, expired_fields: 0, evicted: 1 };
         let second = KeyEvents { hits: 10, ..first };
         for (end_s, events) in [(5, first), (10, first), (15, second)] {
-            history.push(end_s, events);
+            history.push(end_s, events, 2);
         }
-        assert_eq!(history.json(), "[[5,4,3,2,1],[15,6,0,0,0]]");
-        history.push(3605, second);
-        assert_eq!(history.json(), "[[15,6,0,0,0]]");
+        assert_eq!(history.json(), "[[5,4,3,2,1,2],[15,6,0,0,0,0]]");
+        history.push(3605, second, 2);
+        assert_eq!(history.json(), "[[15,6,0,0,0,0]]");
     }
 }

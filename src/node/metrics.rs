@@ -291,6 +291,11 @@ fn write_groups(groups: &[GroupStatus], totals: &Totals, out: &mut Exposition) {
         ),
         ("ringfort_evicted_keys_total", "Keys that this node evicted as a leader.", totals.events.evicted),
         (
+            "ringfort_evicted_misses_total",
+            "Misses of recently evicted keys, which about twice the memory would have saved.",
+            totals.evicted_misses,
+        ),
+        (
             "ringfort_elections_won_total",
             "Times that a replica here became the leader.",
             totals.elections_won,

@@ -27,7 +27,8 @@ impl Metrics {
         loop {
             let end_s = end_of_interval().await;
             self.shared.clients.record_history(end_s);
-            self.key_history.lock().push(end_s, self.shared.totals(None).events);
+            let totals = self.shared.totals(None);
+            self.key_history.lock().push(end_s, totals.events, totals.evicted_misses);
         }
     }
 
@@ -38,8 +39,11 @@ impl Metrics {
         let ports: Vec<String> = ports.map(|clients| clients.activity_json(now_ms)).collect();
         let largest = view.largest_keys().unwrap_or_else(|| "null".to_owned());
         let keys = self.key_history.lock().json();
-        let activity =
-            format!(r#"{{"ports":[{}],"largest":{largest},"key_history":{keys}}}"#, ports.join(","));
+        let resident = self.shared.usage.lock().rss_bytes;
+        let activity = format!(
+            r#"{{"ports":[{}],"largest":{largest},"key_history":{keys},"resident_bytes":{resident}}}"#,
+            ports.join(",")
+        );
         put_frame(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
             put_bytes(out, activity.as_bytes());

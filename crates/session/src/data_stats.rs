@@ -32,19 +32,29 @@ pub(crate) struct Shown(Mutex<BTreeMap<u16, Baseline>>);
 struct Baseline {
     highest: KeyEvents,
     at_reset: KeyEvents,
+    highest_evicted_misses: u64,
+    evicted_misses_at_reset: u64,
 }
 
 impl Shown {
     /// Returns the counts to show: the highest seen so far, less those at the last reset.
-    pub(crate) fn since_reset(&self, port: u16, events: KeyEvents) -> KeyEvents {
+    pub(crate) fn since_reset(&self, port: u16, events: KeyEvents, evicted_misses: u64) -> (KeyEvents, u64) {
         let mut ports = self.0.lock();
         let baseline = ports.entry(port).or_default();
         baseline.highest = baseline.highest.zip(events, u64::max);
-        baseline.highest.zip(baseline.at_reset, u64::saturating_sub)
+        baseline.highest_evicted_misses = baseline.highest_evicted_misses.max(evicted_misses);
+        let evicted_misses = baseline.highest_evicted_misses - baseline.evicted_misses_at_reset;
+        (baseline.highest.zip(baseline.at_reset, u64::saturating_sub), evicted_misses)
     }
 
     /// Restarts a port's counts from zero, for CONFIG RESETSTAT.
-    pub(crate) fn reset(&self, port: u16, events: KeyEvents) {
-        self.0.lock().insert(port, Baseline { highest: events, at_reset: events });
+    pub(crate) fn reset(&self, port: u16, events: KeyEvents, evicted_misses: u64) {
+        let baseline = Baseline {
+            highest: events,
+            at_reset: events,
+            highest_evicted_misses: evicted_misses,
+            evicted_misses_at_reset: evicted_misses,
+        };
+        self.0.lock().insert(port, baseline);
     }
 }

@@ -24,6 +24,7 @@ pub(super) struct Announcements {
     reports: BTreeMap<LinkId, WorkerReport>,
     /// The final counters of processes that have since restarted, so that the totals never decrease.
     past: KeyEvents,
+    past_evicted_misses: u64,
 }
 
 impl Announcements {
@@ -57,6 +58,10 @@ impl Announcements {
     pub(super) fn replica_bytes(&self, node: usize) -> u64 {
         let of_node = self.reports.iter().filter(|(link, _)| link.node == node);
         of_node.map(|(_, report)| report.stats.replica_bytes).fold(0, u64::saturating_add)
+    }
+
+    pub(super) fn evicted_misses(&self) -> u64 {
+        self.sum(|report| report.evicted_misses).saturating_add(self.past_evicted_misses)
     }
 
     pub(super) fn scripts(&self) -> [u64; 2] {
@@ -174,6 +179,8 @@ impl Upstream {
             announcements.reports.insert(link, report).filter(|before| before.stats.run != run)
         {
             announcements.past.add(ended.stats.events);
+            announcements.past_evicted_misses =
+                announcements.past_evicted_misses.saturating_add(ended.evicted_misses);
         }
         self.apply_sizes(link);
     }

@@ -21,6 +21,10 @@ impl Host for Upstream {
         self.announcements.transactions()
     }
 
+    fn evicted_misses(&self) -> u64 {
+        self.announcements.evicted_misses()
+    }
+
     fn scripts(&self) -> [u64; 2] {
         self.announcements.scripts()
     }

@@ -110,6 +110,28 @@ fn ten_times_more_data_than_allowed() {
 }
 
 #[test]
+fn info_counts_the_misses_that_more_memory_would_save() {
+    let cluster = Cluster::start(Options { maxmemory: MAXMEMORY, ..Options::default() });
+    set_policy(&cluster, Policy::AllKeysLru);
+    let mut client = cluster.client();
+    let field = |name: &str| -> u64 {
+        let info = cluster.client().call("INFO stats memory");
+        info.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).expect("INFO has the field")
+    };
+    let count = KEYS / 7;
+    assert_eq!(fill(&mut client, count, true), 0);
+    // The second half of these keys was never written.
+    let keys: String = (0..2 * count).map(|i| format!(" {i:08}")).collect();
+    let missed = client.call(&format!("MGET{keys}")).matches("$-1").count() as u64 - count;
+    eventually("the estimate and the memory figures", SETTLE, || {
+        let (counted, data) = (field("ringfort_evicted_misses:"), field("ringfort_data_bytes:"));
+        let is_right = (missed * 2 / 3..count).contains(&counted)
+            && (2 * MAXMEMORY..field("ringfort_resident_bytes:")).contains(&data);
+        if is_right { Ok(()) } else { Err(format!("{counted} of {missed} misses, {data} bytes")) }
+    });
+}
+
+#[test]
 fn one_database_fills_the_nodes_and_every_report_names_them() {
     const BUDGET: u64 = 8 << 20;
     let mut cluster = Cluster::start(Options { maxmemory: BUDGET, ..Options::default() });

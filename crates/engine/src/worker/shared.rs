@@ -668,6 +668,10 @@ impl Host for View {
         vec![(&self.shared.node, self.shared.statuses().iter().map(|s| s.bytes).sum())]
     }
 
+    fn evicted_misses(&self) -> u64 {
+        self.shared.totals(self.lone_worker()).evicted_misses
+    }
+
     fn scripts(&self) -> [u64; 2] {
         self.shared.statuses().iter().map(|s| self.shared.scripts(s.id).kept).max().unwrap_or_default()
     }

@@ -9,6 +9,8 @@ use ringfort_wire::worker_stats::KeyEvents;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     pub events: KeyEvents,
+    /// The misses of keys that were evicted recently.
+    pub evicted_misses: u64,
     pub elections_won: u64,
     pub leader_changes: u64,
     pub lease_reads: u64,
@@ -28,6 +30,7 @@ impl Totals {
         let (activity, events) = group.counts();
         Self {
             events,
+            evicted_misses: group.lookups().evicted_misses,
             elections_won: activity.elections_won,
             leader_changes: activity.leader_changes,
             lease_reads: activity.lease_reads,
@@ -42,6 +45,7 @@ impl Totals {
 
     pub(super) fn add(&mut self, other: &Self) {
         self.events.add(other.events);
+        self.evicted_misses += other.evicted_misses;
         self.elections_won += other.elections_won;
         self.leader_changes += other.leader_changes;
         self.lease_reads += other.lease_reads;

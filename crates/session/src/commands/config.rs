@@ -26,7 +26,7 @@ pub(crate) fn execute(
         "resetstat" => {
             clients.reset_stats();
             let port = host.facts().tcp_port;
-            clients.shown.reset(port, host.figures().unwrap_or_default().events);
+            clients.shown.reset(port, host.figures().unwrap_or_default().events, host.evicted_misses());
             clients.transactions().reset(host, port);
             out.ok();
         }

@@ -349,6 +349,8 @@ impl Info<'_> {
         out.line("mem_fragmentation_bytes", &fragmented_bytes);
         out.line("mem_clients_normal", &self.clients.all().held());
         out.line("mem_allocator", &"mimalloc");
+        out.line("ringfort_data_bytes", &self.data_stats.replica_bytes);
+        out.line("ringfort_resident_bytes", &self.data_stats.resident_bytes);
         for (node, used) in self.host.node_bytes() {
             let budget = map.map_or(0, |map| budget::of_node(map, node));
             out.line(&format!("ringfort_memory_{node}"), &format_args!("used={used},budget={budget}"));
@@ -414,15 +416,18 @@ impl Info<'_> {
             ("acl_access_denied_key", &denied[1]),
             ("acl_access_denied_channel", &denied[2]),
         ]);
-        let events = self.clients.all().shown.since_reset(self.process_info.tcp_port, self.data_stats.events);
+        let (shown, port) = (&self.clients.all().shown, self.process_info.tcp_port);
+        let (events, evicted_misses) =
+            shown.since_reset(port, self.data_stats.events, self.host.evicted_misses());
         out.lines(&[
             ("expired_keys", &events.expired),
             ("expired_subkeys", &events.expired_fields),
             ("evicted_keys", &events.evicted),
             ("keyspace_hits", &events.hits),
             ("keyspace_misses", &events.misses),
+            ("ringfort_evicted_misses", &evicted_misses),
         ]);
-        for (name, value) in self.clients.all().transactions().fields(self.host, self.process_info.tcp_port) {
+        for (name, value) in self.clients.all().transactions().fields(self.host, port) {
             out.line(name, &value);
         }
     }

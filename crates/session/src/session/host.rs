@@ -45,6 +45,11 @@ pub trait Host {
     fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
         Vec::new()
     }
+    /// Returns how many of the misses behind this process's port were of recently evicted keys.
+    #[doc(hidden)]
+    fn evicted_misses(&self) -> u64 {
+        0
+    }
     /// Returns the number of scripts and their size in bytes, for the partition that has the most.
     fn scripts(&self) -> [u64; 2] {
         [0; 2]

@@ -6,6 +6,7 @@ use super::WorkerStats;
 use crate::WireError;
 use ringfort_ring::PartitionId;
 
+const EVICTED_MISSES: PartitionId = PartitionId(65529);
 const HELD_SLOTS: PartitionId = PartitionId(65530);
 const WAITING_WRITES: PartitionId = PartitionId(65531);
 const DECISIONS: PartitionId = PartitionId(65532);
@@ -18,6 +19,8 @@ pub(super) const EXPIRED_FIELDS: PartitionId = PartitionId(65535);
 pub struct WorkerReport {
     /// The memory use and the counters of key events.
     pub stats: WorkerStats,
+    /// The misses of recently evicted keys, since the process started.
+    pub evicted_misses: u64,
     /// Number of scripts in the worker's fullest partition.
     pub scripts: u64,
     /// Bytes of those scripts.
@@ -44,6 +47,7 @@ impl WorkerReport {
             (HELD_SLOTS, self.held_slots),
             (WAITING_WRITES, self.waiting_writes),
             (DECISIONS, self.decisions),
+            (EVICTED_MISSES, self.evicted_misses),
         ];
         self.stats.encode_with(&gauges, out);
     }
@@ -61,6 +65,7 @@ impl WorkerReport {
                 HELD_SLOTS => report.held_slots = number,
                 WAITING_WRITES => report.waiting_writes = number,
                 DECISIONS => report.decisions = number,
+                EVICTED_MISSES => report.evicted_misses = number,
                 _ => return true,
             }
             false
@@ -86,8 +91,9 @@ mod tests {
             held_slots: 3,
             waiting_writes: 4,
             decisions: 5,
+            evicted_misses: 7,
         };
-        let all = [(3, 9), (65533, 1), (65534, 2), (65530, 3), (65531, 4), (65532, 5)]
+        let all = [(3, 9), (65533, 1), (65534, 2), (65530, 3), (65531, 4), (65532, 5), (65529, 7)]
             .map(|(id, number)| (PartitionId(id), number));
         for (report, entries) in [(idle, &all[..1]), (busy, &all[..])] {
             let mut frame = Vec::new();

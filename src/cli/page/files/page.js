@@ -20,7 +20,7 @@ import * as tables from "./tables.js";
  */
 /** @typedef {{name: string, history: number[][], errors?: any[], slow: any[], hot: {key: string, per_s: number}[]}} Port The clients of one port. */
 /** @typedef {{slow: boolean, hot: boolean, largest: boolean, errors: boolean}} Denied `Denied` in rights.rs. */
-/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any, key_history?: number[][]} | null)[], proxy: Port | null, denied?: Denied}} Report */
+/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any, key_history?: number[][], resident_bytes?: number} | null)[], proxy: Port | null, denied?: Denied}} Report */
 
 /** Pause after a failed request, ms. */
 const RETRY_MS = 2000;
@@ -52,7 +52,7 @@ function draw({ cluster, nodes, proxy, denied }) {
   };
   show("placement", placement(cluster));
   show("moves", tables.moves(cluster));
-  show("nodes", tables.nodes(cluster));
+  show("nodes", tables.nodes(cluster, nodes));
   const needs = (title, command) => heading(title, `This needs a user who may run ${command}; /login asks for one.`);
   show("errors", denied?.errors ? needs("Errors", "INFO") : tables.errors(ports));
   show("slow", denied?.slow ? needs("Slow commands", "SLOWLOG GET") : tables.slow(ports, status.at_ms / 1000));

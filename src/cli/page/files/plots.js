@@ -3,7 +3,7 @@
 import { clock, duration, grouped, html, svg } from "./dom.js";
 
 /** The figures of an interval in which nothing happened. Latencies are in µs, and events are per second. */
-const IDLE = { commands: 0, requests: 0, errors: 0, median: 0, p99: 0, clients: 0, hits: 0, misses: 0, expired: 0, evicted: 0 };
+const IDLE = { commands: 0, requests: 0, errors: 0, median: 0, p99: 0, clients: 0, hits: 0, misses: 0, expired: 0, evicted: 0, avoidable: 0 };
 /** @typedef {typeof IDLE} Point */
 
 /** Length of one interval of a history, s. */
@@ -33,13 +33,14 @@ function pointsOf(ports, keyHistories, now) {
     point.p99 = Math.max(point.p99, p99);
     point.clients += clients;
   }
-  for (const [at, hits, misses, expired, evicted] of keyHistories.flat()) {
+  for (const [at, hits, misses, expired, evicted, avoidable = 0] of keyHistories.flat()) {
     const point = pointAt(at);
     if (!point) continue;
     point.hits += hits / INTERVAL;
     point.misses += misses / INTERVAL;
     point.expired += expired / INTERVAL;
     point.evicted += evicted / INTERVAL;
+    point.avoidable += avoidable / INTERVAL;
   }
   return [points, end];
 }
@@ -109,5 +110,8 @@ export function plots({ server, status }, ports, nodes) {
   const whose = server.node
     ? "Keys and clients of the nodes that answer. A separate proxy shows its clients on its own page."
     : "Keys and clients of the nodes that answer, and the clients of this proxy.";
-  return [html("div", "plots", [commands, latency, errors, hitRate, evicted, clients].map((plot) => draw(plot, end))), html("p", "note", whose)];
+  const total = (name) => of(name).reduce((sum, value) => sum + value);
+  const saved = Math.round((100 * total("avoidable")) / total("misses"));
+  const advice = total("evicted") > 0 && total("misses") > 0 ? `Twice the memory would have saved about ${saved} % of the misses in this period. ` : "";
+  return [html("div", "plots", [commands, latency, errors, hitRate, evicted, clients].map((plot) => draw(plot, end))), html("p", "note", advice + whose)];
 }

@@ -46,8 +46,8 @@ export function moves({ status, moves }) {
   ];
 }
 
-/** @param {Cluster} cluster */
-export function nodes({ status, evicts }) {
+/** @param {Cluster} cluster @param {import("./page.js").Report["nodes"]} reports */
+export function nodes({ status, evicts }, reports) {
   const number = (name) => (node) => (node[name] === null ? "–" : grouped(node[name]));
   const state = (node) => {
     const whileUp = node.drained ? "drained" : node.slow_reason ? "slow" : "up";
@@ -60,6 +60,7 @@ export function nodes({ status, evicts }) {
     const tone = node.is_memory_full && !evicts ? "warning" : "";
     return [bar(node.bytes / node.budget_bytes, tone), bytes(node.bytes), html("span", "muted", ` of ${bytes(node.budget_bytes)}`)];
   };
+  const resident = (node) => reports[status.nodes.indexOf(node)]?.resident_bytes;
   const columns = [
     ["Node", "", (node) => node.id],
     ["State", "", state],
@@ -69,7 +70,8 @@ export function nodes({ status, evicts }) {
     ["Keys", "number wide", number("keys")],
     ["Commands/s", "number wide", number("ops_per_second")],
     ["Lag", "number wide", number("lag")],
-    ["Memory and budget", "tight", memory],
+    ["Data and budget", "tight", memory],
+    ["Resident", "number wide", (node) => (resident(node) ? bytes(resident(node)) : "–")],
   ];
   return [html("h2", "", "Nodes"), table(columns, status.nodes)];
 }

@@ -161,6 +161,7 @@ impl Announcements {
         self.past.led_bytes_max = totals.led_bytes_max;
         // A replica's counts fall when it undoes a run of several turns, and Prometheus would take that for a restart.
         totals.events = totals.events.zip(self.report.stats.events, u64::max);
+        totals.evicted_misses = totals.evicted_misses.max(self.report.evicted_misses);
         shared.publish_totals(ports.worker, totals);
         self.finisher_log.follow(&totals.transactions, ticks * TICK_MS);
         let resident_bytes = shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
@@ -174,7 +175,15 @@ impl Announcements {
             led_bytes,
         };
         let PartitionStats { held_slots, waiting_writes, decisions, .. } = totals.transactions;
-        let report = WorkerReport { stats, scripts, script_bytes, held_slots, waiting_writes, decisions };
+        let report = WorkerReport {
+            stats,
+            evicted_misses: totals.evicted_misses,
+            scripts,
+            script_bytes,
+            held_slots,
+            waiting_writes,
+            decisions,
+        };
         if report != self.report {
             self.report = report;
             self.stale_links = ports.links.keys();
