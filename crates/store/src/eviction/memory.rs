@@ -215,7 +215,8 @@ impl Usage {
         self.has_hand.set(false);
     }
 
-    /// The usage mark of a new record, whose name has this hash. An evicted key gets its uses back, and one more.
+    /// The usage mark of a new record, whose name has this hash. Under a quota, an evicted key gets its uses back,
+    /// and one more.
     #[inline]
     pub(crate) fn new_mark(&mut self, hash: u64) -> u32 {
         let time = if self.limit.policy.is_lfu() {
@@ -223,6 +224,9 @@ impl Usage {
         } else {
             used_at(self.log_time_ms)
         };
+        if self.limit.quota_bytes == 0 {
+            return time;
+        }
         time | self.ghosts.remove(hash).map_or(0, |uses| (uses + 1).min(USES_MAX) * USE)
     }
 

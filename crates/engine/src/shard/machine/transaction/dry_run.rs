@@ -387,8 +387,8 @@ fn at_least_zero(growth: i64) -> u64 {
     growth.max(0).cast_unsigned()
 }
 
-/// Calls `execute` under the conditions of a grant, and without a quota. New keys then stay out of eviction's small queue,
-/// which each `Try`, its rollback and the `Run` would otherwise put them into again.
+/// Calls `execute` under the conditions of a grant, and without a quota. An evicted key that a `Try` writes then keeps
+/// its ghost for the `Run`.
 fn without_quota<T>(
     store: &mut Store,
     granted: Conditions,
