@@ -109,7 +109,7 @@ impl Block {
 }
 
 /// Sends a command to the server of `key`, and learns the new leaders if it fails.
-async fn call(link: &mut Link<'_>, key: &str, line: &str) -> Answer {
+pub(super) async fn call(link: &mut Link<'_>, key: &str, line: &str) -> Answer {
     link.route_by(key);
     let answer = link.call(line).await;
     if answer.is_err() {

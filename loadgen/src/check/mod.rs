@@ -51,6 +51,7 @@ pub mod outage;
 mod appends;
 mod bank;
 mod bank_client;
+mod cache;
 mod client;
 mod counter;
 mod delivery;
@@ -288,6 +289,9 @@ pub struct Findings {
     /// Counts for writes under `CLIENT ACKNOWLEDGE LEADER`; `None` if they were not enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_writes: Option<LeaderWrites>,
+    /// Reads that found no value; `None` unless a cache was checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) misses: Option<u64>,
 }
 
 /// The state that all clients of a run share. They all run on one thread.
@@ -304,6 +308,7 @@ struct Shared {
     deliveries: Deliveries,
     locks: Locks,
     leader_writes: leader_writes::Progress,
+    cache: cache::Cache,
     /// The slot map, in cluster mode.
     routes: Option<Routes>,
     routes_age: Instant,

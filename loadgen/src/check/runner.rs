@@ -13,8 +13,8 @@ use super::outage::{BUCKETS, Outages};
 use super::plan::Plan;
 use super::{
     CheckError, Deliveries, Delivery, FIRST_CONNECT_MAX, Findings, KINDS, Locking, Locks, Options,
-    RECORDED_MAX, Report, Shared, appends, bank_client, client, delivery, join, leader_writes, locks, probe,
-    verify,
+    RECORDED_MAX, Report, Shared, appends, bank_client, cache, client, delivery, join, leader_writes, locks,
+    probe, verify,
 };
 use crate::conn::Conn;
 use crate::nemesis::{self, Nemesis, ProxyFault, Slowdown};
@@ -30,6 +30,7 @@ pub(crate) struct Check {
     slowdowns: Vec<Slowdown>,
     locking: Option<Locking>,
     has_leader_writes: bool,
+    is_cache: bool,
 }
 
 impl Check {
@@ -43,6 +44,7 @@ impl Check {
             slowdowns: Vec::new(),
             locking: None,
             has_leader_writes: false,
+            is_cache: false,
         }
     }
 
@@ -74,6 +76,11 @@ impl Check {
     /// Sets whether further clients write under `CLIENT ACKNOWLEDGE LEADER`.
     pub(crate) fn with_leader_writes(self, has_leader_writes: bool) -> Self {
         Self { has_leader_writes, ..self }
+    }
+
+    /// Sets whether the clients use only commands after which they can accept a miss.
+    pub(crate) fn with_cache(self, is_cache: bool) -> Self {
+        Self { is_cache, ..self }
     }
 
     pub(crate) fn options(&self) -> &Options {
@@ -157,6 +164,7 @@ async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings,
         deliveries: Deliveries::default(),
         locks: Locks::default(),
         leader_writes: leader_writes::Progress::default(),
+        cache: cache::Cache::default(),
         routes,
         routes_age: Instant::now(),
         batches: 0,
@@ -176,9 +184,11 @@ async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings,
             Some(started.map_err(CheckError::Nemesis)?)
         }
     };
-    let clients: Vec<_> = (0..options.clients)
-        .map(|id| tokio::task::spawn_local(client::run(Rc::clone(&shared), id)))
-        .collect();
+    let clients = if check.is_cache {
+        cache::spawn(&shared)
+    } else {
+        (0..options.clients).map(|id| tokio::task::spawn_local(client::run(Rc::clone(&shared), id))).collect()
+    };
     let progress = options.progress.then(|| tokio::task::spawn_local(show_progress(Rc::clone(&shared))));
     let mut rounds = delivery::spawn(&shared, &check.deliveries);
     rounds.extend(check.locking.map(|locking| locks::spawn(&shared, locking)));
@@ -209,13 +219,18 @@ async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings,
     }
     // The final reads come last, when no client is writing and the faults are healed.
     bank_client::close_banks(&shared).await;
-    verify::run(&shared).await;
+    if check.is_cache {
+        cache::verify(&shared).await;
+    } else {
+        verify::run(&shared).await;
+    }
     leader_writes::verify(&shared).await;
     let mut shared = shared.borrow_mut();
     shared.report.seconds = seconds;
     let report = conclude(&mut shared);
     Ok(Findings {
         proxy_faults: report.nemesis.as_ref().map(nemesis::Report::proxy_rows).unwrap_or_default(),
+        misses: check.is_cache.then_some(shared.cache.misses),
         report,
         transactions: check.has_transactions.then_some(shared.banks.answered),
         deliveries: std::mem::take(&mut shared.deliveries),
@@ -238,9 +253,13 @@ fn conclude(shared: &mut Shared) -> Report {
         lost,
         stale,
         duplicated,
-        keys: shared.history.objects().count() as u64,
+        keys: if shared.cache.registers.is_empty() {
+            shared.history.objects().count() as u64
+        } else {
+            shared.options.keys.into()
+        },
         keys_unread: shared.report.keys_unread + shared.history.unread(),
-        is_cut_short: shared.history.recorded() >= RECORDED_MAX,
+        is_cut_short: shared.history.recorded().max(shared.report.acknowledged) >= RECORDED_MAX,
         longest_outage_ms: longest.length as f64 / 1e6,
         longest_outage_at_s: longest.from as f64 / 1e9,
         longest_outage_slots: [first, first + (width - 1)],

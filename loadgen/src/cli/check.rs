@@ -81,6 +81,10 @@ pub(super) struct Args {
     /// had confirmed one of them, or if none was acknowledged
     #[arg(long)]
     leader_writes: bool,
+    /// Check a cache that may lose keys, with SET, DEL and GET alone: a read may miss, but must not return a value that was
+    /// overwritten or deleted. Exits with 1 unless some read found a value
+    #[arg(long, conflicts_with_all = ["transactions", "deliveries", "locks", "leader_writes", "pipeline"])]
+    cache: bool,
     /// Inject faults into a cluster started with 'ringfort up' on this machine: kill, pause, stop, transfer, partition,
     /// disk-full, disk-slow, disk-lag, starve, packet-loss; on all nodes at once: kill-all, pause-all, disk-full-all;
     /// on the proxy: kill-proxy, pause-proxy. Faults of links and disks need 'up --faults'
@@ -150,7 +154,7 @@ pub(super) fn main(args: Args) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let Findings { report, transactions, deliveries, proxy_faults, locks, leader_writes } = &findings;
+    let Findings { report, transactions, deliveries, proxy_faults, locks, leader_writes, misses } = &findings;
     // Ignore write errors: a closed standard output must not change the exit code.
     let _ = out.write_all(describe(report, proxy_faults, options.is_cluster).as_bytes());
     if let Some(transactions) = transactions {
@@ -187,8 +191,15 @@ pub(super) fn main(args: Args) -> ExitCode {
     if !has_leader_written {
         let _ = writeln!(out, "PROBLEM no write under CLIENT ACKNOWLEDGE LEADER succeeded: see the errors");
     }
+    if let Some(misses) = misses {
+        let _ = writeln!(out, "cache: hits {}, misses {misses}", report.reads - misses);
+    }
+    let has_hits = *misses != Some(report.reads);
+    if !has_hits {
+        let _ = writeln!(out, "PROBLEM no read found a value: see the errors, or run longer");
+    }
     let is_conclusive =
-        is_conclusive && deliveries.is_conclusive() && are_locks_conclusive && has_leader_written;
+        is_conclusive && deliveries.is_conclusive() && are_locks_conclusive && has_leader_written && has_hits;
     let is_written = json.is_none_or(|path| super::write_json(&path, &findings));
     let _ = writeln!(out, "{report}");
     let is_good =
@@ -250,6 +261,7 @@ impl Args {
             .with_slowdowns(slowdowns)
             .with_locking(self.locks)
             .with_leader_writes(self.leader_writes)
+            .with_cache(self.cache)
     }
 }
 
