@@ -15,6 +15,7 @@ mod gatherings;
 mod hub;
 mod links;
 mod local_reads;
+mod misses;
 mod questions;
 mod scans;
 mod split;
@@ -665,6 +666,10 @@ impl Proxy {
                 self.turn_hub(now_us);
             }
             self.upstream.send(&mut unblocked);
+            // The reads are sent first, because a reply to one of them ends the silence.
+            if self.upstream.has_silent_partitions() {
+                self.answer_misses(&mut unblocked);
+            }
             for id in unblocked.drain(..) {
                 if let Some(client) = self.clients.get_mut(id) {
                     client.is_blocked = false;

@@ -332,6 +332,11 @@ impl<O> Lane<O> {
             && !self.detached.has_unsent()
     }
 
+    /// The id of the open session.
+    pub(crate) fn session(&self) -> Option<u64> {
+        self.session
+    }
+
     /// The number of the current round.
     pub(crate) fn round(&self) -> u64 {
         self.round

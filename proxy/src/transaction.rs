@@ -105,6 +105,13 @@ struct Environment {
     shared: Arc<Shared>,
 }
 
+impl Environment {
+    /// Whether a home may restart empty, so that a commit does not prove that the other partitions run their writes.
+    fn may_lose_home(&self) -> bool {
+        self.map.as_ref().is_some_and(|map| map.empties_lost_partitions())
+    }
+}
+
 /// A client's EXEC, script or command that has no reply yet. A commit [`group`] goes by its first member's client and ticket.
 #[derive(Debug)]
 struct Transaction {

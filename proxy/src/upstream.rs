@@ -15,6 +15,7 @@ mod announcements;
 mod bundles;
 mod connections;
 mod host;
+mod lost;
 mod memory;
 mod replies;
 mod sending;
@@ -221,6 +222,7 @@ pub(crate) struct Upstream {
     now_us: u64,
     process_info: ProcessInfo,
     announcements: announcements::Announcements,
+    silence: lost::Silence,
     map: Option<ClusterMap>,
     /// The setting `atomic-multikey` of `map`.
     is_multikey_atomic: bool,
@@ -272,6 +274,7 @@ impl Upstream {
             now_us: 0,
             process_info: ProcessInfo::default(),
             announcements: announcements::Announcements::default(),
+            silence: lost::Silence::default(),
             map: None,
             is_multikey_atomic: false,
             started_with: None,
@@ -442,6 +445,8 @@ impl Upstream {
         self.flights.remove_if(|flight| flight.link == id);
         self.lose_bundles(id);
         self.announcements.lose(id);
+        // An idle worker has no sweep that would note when the silence began.
+        self.sweep_silence();
         let workers = self.nodes[id.node].links.len();
         for p in 0..self.partitions.len() as u16 {
             let partition = &self.partitions[usize::from(p)];

@@ -9,7 +9,7 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::internal::{LeaseStep, MetaChange};
 use ringfort_wire::map::{DurabilityStep, MapGroup};
 
 use super::access::find::{Proposal, Target, address_of, connect, description, query_json};
@@ -231,6 +231,12 @@ pub(super) fn propose(planned: &Planned, report: fn(&str)) -> anyhow::Result<Res
         fsync => {
             let request = DurabilityStep::Request { fsync, planned_epoch: map.planned_epoch };
             steps.write(&map, &MetaChange::Durability(request))
+        }
+    });
+    let map = map.and_then(|map| match planned.empties_lost_partitions {
+        is_on if is_on == map.empties_lost_partitions() => Ok(map),
+        is_on => {
+            steps.write(&map, &MetaChange::Lease(LeaseStep::Set { is_on, planned_epoch: map.planned_epoch }))
         }
     });
     // This follows the members, so that an abort of their change restores the leaders too.

@@ -1,5 +1,6 @@
 //! `ringfort plan` shows what applying a config file would do, and changes nothing.
 
+mod lost_partitions;
 mod restarts;
 mod settings;
 mod view;
@@ -37,9 +38,9 @@ const CHANGES: u8 = 2;
 
 /// Show what applying a config file would do, without changing anything.
 ///
-/// Compares the file's nodes, their weights, zones and addresses, `partitions`, `replicas`, `leaders`, `durability`, the
-/// limits on moves and the settings with the running cluster. Prints what would move where, what that costs, and any
-/// warnings. It also names the processes that need a restart for other keys, such as those of TLS.
+/// Compares the file's nodes, their weights, zones and addresses, `partitions`, `replicas`, `leaders`, `durability`,
+/// `lost_partitions`, the limits on moves and the settings with the running cluster. Prints what would move where, what that
+/// costs, and any warnings. It also names the processes that need a restart for other keys, such as those of TLS.
 ///
 /// HOLDS counts the partitions of which a node has a replica, and LEADS those that it should lead. PEAK is the data
 /// that the node receives while the replicas that it gives up may still be there. Exits with 0 if there is nothing to
@@ -85,6 +86,8 @@ pub(super) struct Planned {
     pub(super) map: ClusterMap,
     pub(super) wanted: Wanted,
     pub(super) leaders: LeaderPreference,
+    /// Whether `lost_partitions` will be `"empty"`.
+    pub(super) empties_lost_partitions: bool,
     pub(super) plan: Plan,
     pub(super) settings: SettingsPlan,
     /// Whether the plan changes more than settings.
@@ -167,7 +170,7 @@ impl Planned {
     }
 
     /// Plans the change to a membership that no file describes. `config` is only used to reach the cluster. Without
-    /// `leaders`, that key stays as it is.
+    /// `leaders`, that key and `lost_partitions` stay as they are.
     ///
     /// # Errors
     /// The change is refused.
@@ -199,6 +202,8 @@ impl Planned {
             ));
             wanted.partitions = map.partitions;
         }
+        let wants_empty =
+            leaders.map_or_else(|| map.empties_lost_partitions(), |_| config.keys().empties_lost_partitions);
         let leaders = match leaders {
             Some(name) if !name.is_empty() && map.feature_level < LEADERS => {
                 notes.push(format!(
@@ -217,6 +222,7 @@ impl Planned {
             let rooms = status.nodes.iter().filter_map(|node| Some((node.id.clone(), node.split_room?)));
             plan_split(&map, &wanted, &leaders, &facts(&status), &rooms.collect())?
         };
+        let empties_lost_partitions = lost_partitions::add_to(&mut plan, &mut notes, &map, wants_empty);
         let changes_members = !plan.is_empty();
         settings.add_to(&mut plan, &map);
         Ok(Self {
@@ -224,6 +230,7 @@ impl Planned {
             map,
             wanted,
             leaders,
+            empties_lost_partitions,
             plan,
             settings,
             changes_members,

@@ -641,6 +641,9 @@ impl Control {
             if map.splits() != kept.splits() {
                 SplitPoint::Decided.pass();
             }
+            if map.empties_lost_partitions() && !kept.empties_lost_partitions() {
+                self.folder.mark_original();
+            }
             match self.folder.keep_map_in_background(&map).await {
                 Ok(()) => {
                     kept = map;

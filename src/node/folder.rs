@@ -6,6 +6,7 @@
 //! | `node.json` | [`Identity`]: written at the first start, and when the number of workers changes |
 //! | `cluster.json` | the last cluster map seen |
 //! | `boot` | the machine's boot id at the last start, if it has one; followed by `clean` after a planned stop |
+//! | `original` | see [`original`]; only under `lost_partitions = "empty"` |
 //! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
 //! | `damaged-ID/`, `rebuilding.json` | see [`rebuild`] |
@@ -13,6 +14,7 @@
 //! Everything else in the folder is foreign and is left alone: see [`layout`].
 
 pub(super) mod layout;
+mod original;
 mod rebuild;
 mod stopped;
 

@@ -10,6 +10,7 @@ pub(crate) mod extension;
 mod hosts;
 pub(crate) mod implied_tags;
 pub(crate) mod leaders;
+mod lost_partitions;
 mod mistakes;
 mod password;
 mod place;
@@ -276,6 +277,9 @@ impl Config {
         }
         if !self.leaders().is_empty() {
             put(&mut bytes, &format!("leaders {}", self.leaders()));
+        }
+        if self.keys().empties_lost_partitions {
+            put(&mut bytes, "lost partitions");
         }
         for (prefix, _) in self.implied_tags().iter() {
             put(&mut bytes, &format!("implied tag {prefix}"));

@@ -80,6 +80,12 @@ impl Session {
         self.record_watched();
     }
 
+    /// Whether the client watches a key.
+    #[doc(hidden)]
+    pub fn is_watching(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
     /// Publishes the number of watched keys for CLIENT LIST and INFO.
     pub(crate) fn record_watched(&self) {
         self.connection.record.watched_keys.store(self.watched.len() as u64, Relaxed);

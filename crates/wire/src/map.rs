@@ -8,6 +8,7 @@ mod cluster_state;
 mod durability;
 mod functions;
 pub(crate) mod leaders;
+pub(crate) mod leases;
 #[doc(hidden)]
 pub mod split;
 pub(crate) mod succession;

@@ -1,12 +1,26 @@
-//! Gives back the reads whose clients have no room for their replies. Urgent requests stay, because others wait for them.
+//! Gives back the reads whose clients have no room for their replies, or that miss. Urgent requests stay, because others
+//! wait for them.
 
-use super::{Call, Lane, URGENT};
+use super::{Call, Lane, Read, URGENT};
 
 impl<O> Lane<O> {
     /// Removes the read in flight with this key, if `is_taken` accepts its recipient.
     pub(crate) fn withdraw_sent(&mut self, key: u64, is_taken: impl FnOnce(&O) -> bool) -> Option<Call<O>> {
         self.reads_sent.get(key).filter(|read| read.number != URGENT && is_taken(&read.call.origin))?;
         self.settle_read(key)
+    }
+
+    /// Drops the reads that `is_answered` accepts, whether they are queued or in flight.
+    pub(crate) fn drop_reads(&mut self, mut is_answered: impl FnMut(&Call<O>) -> bool) {
+        let mut is_dropped = |read: &Read<O>| read.number != URGENT && is_answered(&read.call);
+        self.reads_sent.remove_if(&mut is_dropped);
+        for queue in [&mut self.reads, &mut self.reads_after] {
+            queue.retain(|read| {
+                let is_dropped = is_dropped(read);
+                self.queued_bytes -= if is_dropped { read.call.body.len() } else { 0 };
+                !is_dropped
+            });
+        }
     }
 
     /// Removes the reads that could be sent now, and whose recipients `is_taken` accepts.

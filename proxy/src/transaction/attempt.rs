@@ -86,6 +86,9 @@ enum Phase {
     Stamping,
     Committing,
     Running,
+    /// Asks whether the home still has the decision. A home that has restarted empty tells finishers "aborted", and a late
+    /// `Run` then finds no hold, and succeeds without writing.
+    Confirming,
 }
 
 /// What an attempt knows of one partition.
@@ -271,11 +274,11 @@ impl Attempt {
     }
 
     pub(super) fn has_sent_commit(&self) -> bool {
-        matches!(self.phase, Phase::Committing | Phase::Running)
+        self.phase == Phase::Committing || self.is_committed()
     }
 
     pub(super) fn is_committed(&self) -> bool {
-        self.phase == Phase::Running
+        matches!(self.phase, Phase::Running | Phase::Confirming)
     }
 
     /// The reply of an attempt that has sent its `Commit`.
@@ -336,7 +339,7 @@ impl Attempt {
             Phase::Trying => self.try_answered(i, answer, plan),
             Phase::Executing => self.keep_answer(i, bytes),
             Phase::Stamping => self.stamps_answered(i, bytes),
-            Phase::Committing | Phase::Running => match answer {
+            Phase::Committing | Phase::Running | Phase::Confirming => match answer {
                 Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
                 Some(StepAnswer::Committed) => Ok(State::Free),
                 Some(StepAnswer::Aborted) if self.phase == Phase::Committing => {
@@ -461,7 +464,10 @@ impl Attempt {
             Phase::Committing if self.parts.len() > 1 => {
                 self.begin_phase(Phase::Running, 1..self.parts.len(), plan, out)
             }
-            Phase::Committing | Phase::Running => {
+            Phase::Running if environment.may_lose_home() => {
+                self.begin_phase(Phase::Confirming, 0..1, plan, out)
+            }
+            Phase::Committing | Phase::Running | Phase::Confirming => {
                 let decision_bytes = self.writes_bytes - self.parts[0].writes.len();
                 return Some(End::Committed { reply: core::mem::take(&mut self.reply), decision_bytes });
             }
@@ -546,6 +552,11 @@ impl Attempt {
                 send(Step::Commit { id, index: self.home_index, writes, decision: Decision::new(&decision) });
             }
             Phase::Running => send(Step::Run { id, writes }),
+            // The home has no hold any more, so this copy only returns the outcome.
+            Phase::Confirming => {
+                let (writes, decision) = (Writes::new(&[]), Decision::new(&[]));
+                send(Step::Commit { id, index: self.home_index, writes, decision });
+            }
         }
     }
 

@@ -42,7 +42,9 @@ impl Coordinator {
         self.queued.extend(self.suspended.drain(..));
         for (number, entry) in core::mem::take(&mut self.attempts) {
             let (transaction, attempt) = *entry;
-            if attempt.is_committed() {
+            if attempt.has_sent_commit() && self.environment.may_lose_home() {
+                self.answer_unknown(&transaction, &attempt);
+            } else if attempt.is_committed() {
                 self.answer_committed(&transaction, attempt.into_reply());
             } else if attempt.has_sent_commit() {
                 self.late_commits.insert(number, (transaction, attempt));
@@ -63,12 +65,14 @@ impl Coordinator {
         match answer.and_then(StepAnswer::decode) {
             Some(StepAnswer::Committed) => self.answer_committed(&transaction, attempt.into_reply()),
             Some(StepAnswer::Aborted) => self.queue_again(transaction),
-            _ => {
-                let home = attempt.home().map_or(0, |home| home.0);
-                self.answer_all(&transaction, &error_reply(&Failure::Unknown.text(home)));
-            }
+            _ => self.answer_unknown(&transaction, &attempt),
         }
         self.start_queued();
+    }
+
+    fn answer_unknown(&mut self, transaction: &Transaction, attempt: &Attempt) {
+        let home = attempt.home().map_or(0, |home| home.0);
+        self.answer_all(transaction, &error_reply(&Failure::Unknown.text(home)));
     }
 
     fn queue_again(&mut self, mut transaction: Transaction) {

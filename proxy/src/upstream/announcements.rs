@@ -40,6 +40,12 @@ impl Announcements {
         }
     }
 
+    /// The link on which a leader of partition `p` was announced, unless it is of an incarnation before `incarnation`.
+    pub(super) fn leader_link(&self, p: u16, incarnation: u32) -> Option<LinkId> {
+        let (term, link) = (*self.terms.get(usize::from(p))?)?;
+        (term.incarnation >= incarnation).then_some(link)
+    }
+
     /// The totals for the cluster; `None` until a node has reported its stats.
     pub(super) fn figures(&self) -> Option<DataStats> {
         let mut events = self.past;

@@ -143,10 +143,12 @@ impl Upstream {
                 self.wants_map |= self.map.as_ref().is_none_or(|map| map.epoch < epoch);
                 self.fail(p, Next::Other);
             }
-            Status::NoSession => return self.lose_session(p),
+            Status::NoSession => return Outcome::Lost(self.lose_session(p)),
             // The partition has lost writes that it had answered. They are gone from the lane too, so resending cannot
             // close the gap.
-            Status::Gap(last) if partition.lane.is_behind(last) => return self.lose_session(p),
+            Status::Gap(last) if partition.lane.is_behind(last) => {
+                return Outcome::Lost(self.lose_session(p));
+            }
             // Even opening a session or a skip was refused, so the partition accepts no writes at all for now.
             Status::Refused(_) => {
                 let resume_us = self.now_us + RETRY_BACKOFF_MAX_US;
@@ -167,11 +169,12 @@ impl Upstream {
         Outcome::Nothing
     }
 
-    fn lose_session(&mut self, p: u16) -> Outcome {
+    /// Abandons the session of lane `p`, and returns the writes whose outcome is unknown.
+    pub(super) fn lose_session(&mut self, p: u16) -> Vec<Origin> {
         let unknown = self.partitions[usize::from(p)].lane.lose_session();
         self.calls -= unknown.len();
         self.fail(p, Next::Again);
-        Outcome::Lost(unknown.into_iter().map(|call| call.origin).collect())
+        unknown.into_iter().map(|call| call.origin).collect()
     }
 
     /// Whether the reply that `part` belongs to is still needed. It is not if the request was answered, timed out or

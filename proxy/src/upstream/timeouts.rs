@@ -10,7 +10,8 @@ const STEP_BYTES_PER_US: usize = 4;
 impl Upstream {
     /// Checks for silent nodes and expired deadlines. Returns each failed call with its partition.
     pub(crate) fn sweep(&mut self) -> Vec<(u16, Origin, Failure)> {
-        let mut given_up = Vec::new();
+        let mut given_up = self.end_lost_sessions();
+        self.sweep_silence();
         if self.calls == 0 {
             return given_up;
         }

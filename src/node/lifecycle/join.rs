@@ -45,11 +45,15 @@ pub(super) async fn join(
     // The stored map decides, not a newer one: the workers kept their promises by this one.
     let is_suspect =
         !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
+    let is_copy = map.empties_lost_partitions() && control.folder.has_run() && control.folder.is_copy();
+    if is_copy {
+        tracing::warn!("the data folder is a copy, which may hold old values: its partitions restart empty");
+    }
     // The workers write nothing until this is set. If the start fails before that, the next start still classifies the
     // logs by the same last stop.
     let may_work = Arc::new(OnceLock::new());
     let workers = tokio::select! {
-        started = Workers::start(control, map, is_suspect, &may_work) => {
+        started = Workers::start(control, map, is_suspect || is_copy, &may_work) => {
             started.inspect_err(|error| control.folder.forget_boot_after(error))?
         }
         never = &mut waiting => match never {},
@@ -60,6 +64,9 @@ pub(super) async fn join(
     // erase the evidence that the machine had stopped.
     control.folder.record_boot()?;
     control.folder.record_run()?;
+    if kept.empties_lost_partitions() {
+        control.folder.mark_original();
+    }
     may_work.get_or_init(|| ());
     *control.inboxes.borrow_mut() = workers.inboxes.clone();
     spawn_local(Rc::clone(control).follow_map());

@@ -27,6 +27,8 @@ pub struct ClusterKeys {
     pub(super) leaders: String,
     /// See [`Config::implied_tags`]. `None` if the file lacks the key.
     pub implied_tags: Option<ImpliedTags>,
+    /// Whether `lost_partitions` is `"empty"`.
+    pub empties_lost_partitions: bool,
     /// See [`Config::settings`].
     pub settings: SettingValues,
 }
@@ -46,6 +48,7 @@ impl ClusterKeys {
         password_file: None,
         leaders: String::new(),
         implied_tags: None,
+        empties_lost_partitions: false,
         settings: SettingValues::new(),
     };
 }

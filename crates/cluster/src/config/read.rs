@@ -22,7 +22,7 @@ use super::values::{
 };
 use super::{
     ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NODES_MAX, NodeConfig, ProxyConfig,
-    TlsConfig, mistakes, settings,
+    TlsConfig, lost_partitions, mistakes, settings,
 };
 
 const TOP: &str = "the file";
@@ -50,6 +50,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "move_rate",
             "moves_at_once",
             "down_after",
+            "lost_partitions",
             "peer_secret_file",
             "password_file",
             "io",
@@ -196,6 +197,9 @@ impl Reader<'_> {
         self.check_replicas(&root, cluster.replicas, nodes.len());
         let mut config = Config { cluster, tls, proxy, log: log?, nodes };
         config.change_keys(|keys| keys.clone_from(&self.keys));
+        if let Some(text) = lost_partitions::problem(&config) {
+            return self.problem(self.line_in_cluster(&root, "lost_partitions").unwrap_or(1), text);
+        }
         match config.leaders_problem() {
             Some(text) => self.problem(self.line_in_cluster(&root, "leaders").unwrap_or(1), text),
             None => Some(config),
@@ -227,7 +231,9 @@ impl Reader<'_> {
         let protected_mode = self.optional(section, "protected_mode", switch, || Ok(false));
         let leaders = self.optional(section, "leaders", string, || Ok(String::new()));
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
+        let lost = self.optional(section, "lost_partitions", lost_partitions::parse, || Ok(false));
         self.keys.implied_tags = self.maybe(section, "implied_tags", implied_tags)?.value;
+        self.keys.empties_lost_partitions = lost?.value;
         self.keys.leaders = leaders?.value;
         self.keys.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);
         Some(ClusterConfig {

@@ -21,6 +21,9 @@ impl Config {
         if !self.leaders().is_empty() {
             text.string("leaders", self.leaders());
         }
+        if self.keys().empties_lost_partitions {
+            text.string("lost_partitions", "empty");
+        }
         if let Some(tags) = &self.keys().implied_tags {
             text.line(&format!("implied_tags = {}", serde_json::json!(tags)));
         }

@@ -8,7 +8,7 @@
 //!
 //! - A leader that is itself cut off cannot declare others down, because it needs a majority to commit that.
 //! - Nothing moves if fewer nodes remain than a partition has replicas. A group that has lost its majority does not
-//!   move either, since it cannot commit a configuration change.
+//!   move either, since it cannot commit a configuration change, unless it restarts empty (`lost.rs`).
 //! - No plan is stored that could go stale: the placement is recomputed from the current map every second.
 //! - The children of a split are placed in the same way, once every node has settled or one is down.
 
@@ -70,10 +70,17 @@ fn places(
 ) -> Option<(Placement, Seats)> {
     let nodes = usable_nodes(&Wanted::of_map(map).specs(), map.replicas, |id| down.contains(id))?;
     let mut next = place(Some(now), &nodes, map.partitions, map.replicas).ok()?;
+    let is_rebalancing =
+        needs_placement(map) || map.nodes.iter().any(|node| node.is_down && !down.contains(&node.id));
     for (group, (was, is)) in map.groups.iter().zip(now.partitions.iter().zip(&mut next.partitions)) {
         let lost = group.seats.iter().filter(|seat| down.contains(&seat.node)).count();
-        // A group without a live majority cannot change its configuration, so it stays where it is.
-        if lost * 2 >= group.seats.len() {
+        let stays = if super::lost::can_restart(map, group) {
+            !is_rebalancing && !down.contains(&was.leader)
+        } else {
+            // A group without a live majority cannot change its configuration.
+            lost * 2 >= group.seats.len()
+        };
+        if stays {
             is.clone_from(was);
         }
     }

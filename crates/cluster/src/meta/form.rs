@@ -105,6 +105,9 @@ pub fn step(
     if own.level < IMPLIED_TAGS {
         map.set_implied_tags(ImpliedTags::default());
     }
+    if own.level < ringfort_wire::internal::NodeLeases::LEVEL {
+        *map.node_leases_mut() = None;
+    }
     Ok(Step::Form(Box::new(ClusterMap { feature_level: own.level, ..map })))
 }
 
@@ -189,6 +192,9 @@ pub fn first_map(
     };
     super::leaders::prefer(&mut map, config.leaders());
     map.set_implied_tags(config.implied_tags().clone());
+    if config.keys().empties_lost_partitions {
+        super::lost::set_at_first(&mut map);
+    }
     Ok(map)
 }
 

@@ -14,6 +14,7 @@ pub mod form;
 pub(crate) mod functions;
 #[doc(hidden)]
 pub(crate) mod leaders;
+mod lost;
 pub mod moves;
 pub mod plan;
 pub mod recover;
@@ -25,7 +26,7 @@ pub(crate) mod successor;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::internal::{MetaChange, NodeLeases};
 use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
@@ -119,6 +120,7 @@ impl MetaMachine {
             // Any operation may allow the next replica move or require a deputy leader, so derive both from the map
             // now.
             if let Some(map) = &mut self.map {
+                lost::restart_partitions(map, entry.log_time_ms);
                 recover::tell_imports(map);
                 split::cancel_if_obstructed(map);
                 moves::advance(map);
@@ -159,6 +161,10 @@ impl MetaMachine {
             MetaChange::Split(step) => {
                 let map = map.ok().filter(|map| map.feature_level >= level::internal::SPLITS);
                 split::apply(map.ok_or(MALFORMED)?, &step)
+            }
+            MetaChange::Lease(step) => {
+                let map = map.ok().filter(|map| map.feature_level >= NodeLeases::LEVEL);
+                lost::apply(map.ok_or(MALFORMED)?, &step, log_time_ms)
             }
             MetaChange::Drain(node, is_drained) => drain::drain(map?, &node, is_drained),
             MetaChange::Replace { node, old_store, new_store } => {

@@ -170,8 +170,12 @@ pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
 }
 
 /// Records that new or returning replicas have become voters. `replicas` lists their ids by group id.
+///
+/// A founder that waits for leases reports its start in this way too. A report without a replica id could come from the
+/// last incarnation during that wait, and the founder would then never start.
 pub fn arrived(map: &mut ClusterMap, replicas: &[(u16, Vec<u64>)]) {
     let mut is_changed = false;
+    let confirms_start = map.node_leases().is_some();
     for (id, replicas) in replicas {
         let Some(group) = groups_mut(map).nth(usize::from(*id)) else { continue };
         let unproven = |group: &MapGroup| group.joining.len() + group.returned.len();
@@ -179,6 +183,9 @@ pub fn arrived(map: &mut ClusterMap, replicas: &[(u16, Vec<u64>)]) {
         group.joining.retain(|replica| !replicas.contains(replica));
         group.returned.retain(|replica| !replicas.contains(replica));
         is_changed |= unproven(group) < before;
+        if confirms_start && replicas.iter().any(|replica| group.counts(*replica)) {
+            is_changed |= super::recover::mark_started(group);
+        }
     }
     map.epoch += u64::from(is_changed);
 }

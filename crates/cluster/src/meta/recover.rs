@@ -42,6 +42,7 @@ pub const INCARNATION_SHIFT: u32 = ringfort_wire::internal::split::INCARNATION_S
 /// Records quarantined replicas in the map, and restarts each group that has lost its majority once all its replicas
 /// have reported.
 pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at_ms: u64) {
+    let keeps_data = !map.empties_lost_partitions();
     for QuarantineReport { group: id, incarnation, aside } in reports {
         // The meta group always syncs before it acknowledges, so its replicas are never suspect.
         let Some(partition) = GroupId(*id).partition() else { continue };
@@ -53,7 +54,9 @@ pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at
         }
         group.asides.push(aside.clone());
         map.epoch += 1;
-        restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+        if keeps_data {
+            restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+        }
     }
 }
 
@@ -219,7 +222,7 @@ pub(super) fn recover_among(
 }
 
 /// Chooses the member among `running` that has the fewest replicas for its weight, and that may lead if there is one.
-fn least_loaded(map: &ClusterMap, running: &BTreeSet<NodeId>) -> Option<NodeId> {
+pub(super) fn least_loaded(map: &ClusterMap, running: &BTreeSet<NodeId>) -> Option<NodeId> {
     let able =
         map.nodes.iter().filter(|node| running.contains(&node.id) && !node.is_leaving && node.store_id != 0);
     let best = able.min_by_key(|node| {

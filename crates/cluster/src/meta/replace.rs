@@ -81,6 +81,7 @@ pub fn replace(
 /// and the new voters. Joining replicas may not vote yet and are not counted, so losing one costs no vote.
 pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
     let concerned = map.all_groups().filter(|(_, g)| g.peers().any(|seat| seat.node == *node));
+    let concerned = concerned.filter(|(id, g)| *id == GroupId::META || !super::lost::can_restart(map, g));
     let is_exempt = |group: &MapGroup| {
         begins_empty_on(group, node)
             || map.feature_level >= level::internal::CLUSTER_RECOVERY && restarted_without(group, node)
@@ -114,10 +115,11 @@ fn begins_empty_on(group: &MapGroup, node: &NodeId) -> bool {
 /// Forgets the replicas that their groups have removed. `gone` lists their ids by group id.
 ///
 /// A replica that got its seat back after it was removed is replaced by a new one. Any report, even with an empty list,
-/// also confirms that the group's current incarnation has started.
+/// also confirms that the group's current incarnation has started, unless its founder [waits for leases](super::moves::arrived).
 pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
     let mut is_changed = false;
     for (id, replicas) in gone {
+        let confirms_start = map.node_leases().is_none();
         let group = match GroupId(*id).partition() {
             None => Some(&mut map.meta),
             Some(p) => map.groups.get_mut(usize::from(p.0)),
@@ -132,7 +134,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
             group.returned.extend(wrongly_proven);
         }
         is_changed |= group.forget(replicas, &mut map.next_replica);
-        is_changed |= recover::mark_started(group);
+        is_changed |= confirms_start && recover::mark_started(group);
     }
     map.epoch += u64::from(is_changed);
 }

@@ -36,7 +36,7 @@ impl Group {
     /// Marks the lease as used, as a read does. Returns the lowest number that a future ReadIndex round can have.
     pub(crate) fn await_round(&mut self) -> u64 {
         self.reads.is_used = true;
-        self.reads.last_round + 1
+        self.next_round()
     }
 
     /// The last round that proves this replica's leadership. Under the lease it is `u64::MAX`, which covers every round

@@ -19,7 +19,7 @@ const DRIFT_PERCENT: u64 = 10;
 pub const LEASE_US: u64 = (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * 1000 * (100 - DRIFT_PERCENT) / 100;
 
 /// The lease of one group's leader.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
     until_us: u64,
     term: u64,
@@ -27,6 +27,14 @@ pub struct Lease {
     is_void: bool,
     /// Time of the last membership change. Rounds sent up to then were confirmed by the old members, and do not count.
     members_since_us: u64,
+    /// The end of the node's own lease, which this one never outlasts; `u64::MAX` if the node needs none.
+    node_until_us: u64,
+}
+
+impl Default for Lease {
+    fn default() -> Self {
+        Self { until_us: 0, term: 0, is_void: false, members_since_us: 0, node_until_us: u64::MAX }
+    }
 }
 
 impl Lease {
@@ -38,8 +46,20 @@ impl Lease {
         }
         if term == self.term && !self.is_void && self.members_since_us < issued_us {
             // Count from the send time: voters may have reset their election timers at any point after it.
-            self.until_us = self.until_us.max(issued_us + LEASE_US);
+            self.until_us = self.until_us.max(issued_us + LEASE_US).min(self.node_until_us);
         }
+    }
+
+    /// Sets the end of the node's lease.
+    pub(super) fn limit(&mut self, node_until_us: u64) {
+        self.node_until_us = node_until_us;
+        self.until_us = self.until_us.min(node_until_us);
+    }
+
+    /// Whether the node may lead at `now_us`.
+    #[inline]
+    pub(super) fn covers_node(&self, now_us: u64) -> bool {
+        now_us < self.node_until_us
     }
 
     /// Ends the lease for the rest of `term`, because leadership is being transferred.

@@ -549,6 +549,20 @@ impl Group {
             && self.lease.covers(self.raft.term(), now.boot_us)
     }
 
+    /// Lets the replica of a partition lead only until `until_us`, if that is `Some`. Returns whether it has stepped down.
+    pub(crate) fn set_node_lease(&mut self, until_us: Option<u64>, now_us: u64) -> bool {
+        let was_leader = self.raft.is_leader();
+        self.lease.limit(until_us.filter(|_| self.id != GroupId::META).unwrap_or(u64::MAX));
+        self.raft.allow_leading(self.lease.covers_node(now_us));
+        was_leader && !self.raft.is_leader()
+    }
+
+    /// Whether this replica leads, and its node's lease would let it serve at `now`.
+    #[doc(hidden)]
+    pub fn may_serve(&self, now: Now) -> bool {
+        self.raft.is_leader() && self.lease.covers_node(now.boot_us)
+    }
+
     /// Whether this replica is the preferred leader.
     pub fn is_preferred(&self) -> bool {
         self.seats.preferred == self.raft.replica()

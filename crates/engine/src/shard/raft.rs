@@ -167,6 +167,8 @@ pub struct Raft {
     installing: Option<u64>,
     /// Whether the replica is replaying its log; see [`replay`].
     is_replaying: bool,
+    /// See [`Raft::allow_leading`].
+    may_lead: bool,
     /// The part of a tick that a stretched election timer has not counted yet.
     #[cfg(debug_assertions)]
     tick_remainder: u64,
@@ -268,6 +270,7 @@ impl Raft {
             reported_fitness: BTreeMap::new(),
             installing: None,
             is_replaying: false,
+            may_lead: true,
             #[cfg(debug_assertions)]
             tick_remainder: 0,
         };
@@ -290,7 +293,7 @@ impl Raft {
             return;
         }
         // Ignore a leadership transfer while this replica must not campaign.
-        if kind == MessageType::MsgTimeoutNow && self.ignores_transfers() {
+        if kind == MessageType::MsgTimeoutNow && (self.ignores_transfers() || !self.may_lead) {
             return;
         }
         if message.0.term > self.term() && is_answer(kind) && self.has_recent_leader() {
@@ -352,9 +355,22 @@ impl Raft {
             && raft.election_elapsed < ELECTION_TICKS_MIN
     }
 
+    /// With `false`, the replica steps down and does not campaign. It still votes and appends.
+    #[cold]
+    pub(super) fn allow_leading(&mut self, is_allowed: bool) {
+        // A sole voter wins at once, and the crate panics if a new leader has entries that are not persisted.
+        let is_ready = !self.is_singleton() || self.engine.raft_log.persisted == self.last_index();
+        self.may_lead = is_allowed && (self.may_lead || is_ready);
+        if !is_allowed && self.engine.state != StateRole::Follower {
+            self.engine.become_follower(self.term(), raft::INVALID_ID);
+            self.is_waiting = false;
+            self.set_timeout();
+        }
+    }
+
     /// Starts an election now.
     pub fn campaign(&mut self) {
-        if self.installing.is_some() || self.is_replaying || !self.engine.promotable() {
+        if self.installing.is_some() || self.is_replaying || !self.may_lead || !self.engine.promotable() {
             return;
         }
         self.step_local(MessageType::MsgHup, raft::INVALID_ID, false);

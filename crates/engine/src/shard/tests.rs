@@ -10,6 +10,7 @@ mod functions;
 mod handover;
 mod long;
 mod membership;
+mod node_lease;
 mod order;
 mod read_paths;
 mod reads;

@@ -176,6 +176,10 @@ impl Group {
     /// Proposes the queued writes as log entries, while there is room for more in flight.
     pub fn propose(&mut self, now: Now, ports: &mut impl Ports) {
         self.now_us = now.boot_us;
+        // The partition may have restarted elsewhere, and would never see a write that is acknowledged here.
+        if !self.lease.covers_node(now.boot_us) {
+            self.raft.allow_leading(false);
+        }
         self.check_role(ports);
         while self.has_proposable() {
             let (mut batch, change) = if self.is_seal_next() {

@@ -61,6 +61,7 @@ mod jobs;
 mod kept_replies;
 mod largest_keys;
 mod leader_wait;
+mod leases;
 mod lifecycle;
 mod links;
 mod local_hub;
@@ -106,6 +107,7 @@ use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 
 use super::hubs::HubService;
+use super::node_lease::{LeaseRequests, NodeLease};
 use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::{DatabaseSizes, WorkerStatus};
@@ -211,6 +213,8 @@ struct Core {
     partitions: Partitions,
     lifecycle: Lifecycle,
     failure_detector: failure_detector::FailureDetector,
+    lease: NodeLease,
+    lease_requests: LeaseRequests,
     split_decision: split_decision::SplitDecision,
     fence_timer: fence::FenceTimer,
     /// `Some` while the node is about to stop, and is handing its leaderships over.
@@ -586,6 +590,7 @@ impl Core {
         self.time.advance(ticks);
         self.libraries_allowance = Default::default();
         let is_beat = self.time.is_beat();
+        self.tick_leases(now)?;
         self.unpark_all(now);
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
         let share = || self.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
@@ -801,6 +806,10 @@ impl Core {
 
 /// The staleness up to which followers answer reads without waiting, µs.
 fn read_age_us_max(map: &ClusterMap) -> u64 {
+    // Such a cache has followers only while a partition moves, and promises that nobody reads an old value.
+    if map.empties_lost_partitions() {
+        return 0;
+    }
     let ms = map.setting_integer(settings::REPLICA_MAX_STALENESS_MS);
     u64::try_from(ms).unwrap_or(0).saturating_mul(1000)
 }

@@ -14,6 +14,7 @@ pub(crate) mod import_reports;
 mod largest_keys;
 pub(crate) mod leaders;
 pub(crate) mod node_health;
+mod node_lease;
 mod out_of_memory;
 mod ports;
 pub(crate) mod recording;

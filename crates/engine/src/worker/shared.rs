@@ -4,6 +4,7 @@
 use super::largest_keys::Searches;
 use super::leaders::Leaders;
 use super::node_health::NodeHealth;
+use super::node_lease::SharedLease;
 use super::splits::NodeSplits;
 use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
@@ -130,6 +131,7 @@ pub struct Shared {
     pub leaders: Arc<Leaders>,
     pub(super) memory: Arc<NodeMemory>,
     pub(super) splits: NodeSplits,
+    pub(super) lease: SharedLease,
     totals: Vec<Mutex<Totals>>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
     /// For each worker, the sizes of its replicas' databases.
@@ -228,6 +230,7 @@ impl Shared {
             join_obstacle: Mutex::default(),
             memory: Arc::default(),
             splits: NodeSplits::new(workers),
+            lease: SharedLease::default(),
             totals: (0..workers).map(|_| Mutex::default()).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             databases: (0..workers).map(|_| Mutex::default()).collect(),

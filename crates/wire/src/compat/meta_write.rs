@@ -67,7 +67,10 @@ impl From<MetaChange> for MetaWrite {
             MetaChange::Import(change) => change.to_write(),
             MetaChange::Users(change) => change.to_write(),
             MetaChange::UserRequest(request) => request.to_write(),
-            MetaChange::Leaders { .. } | MetaChange::RecoverAmong { .. } | MetaChange::Split(_) => {
+            MetaChange::Leaders { .. }
+            | MetaChange::RecoverAmong { .. }
+            | MetaChange::Split(_)
+            | MetaChange::Lease(_) => {
                 unreachable!("only changes that clients request are converted, and these are an operator's")
             }
         }

@@ -2,6 +2,7 @@
 
 use super::access::AccessChange;
 use super::leaders::LeaderPreference;
+use super::leases::NodeLeases;
 use super::split::SplitState;
 use super::succession::FormerId;
 use super::users::Users;
@@ -47,6 +48,9 @@ pub(super) struct ClusterState {
     /// The splits of the partitions ([`ClusterMap::split_state`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) split: Option<Box<SplitState>>,
+    /// The key `lost_partitions` ([`ClusterMap::node_leases`]).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) node_leases: Option<Box<NodeLeases>>,
 }
 
 impl ClusterMap {

@@ -2,6 +2,7 @@
 //! cannot grow.
 
 use super::{Addresses, Apply, Down, QuarantineReport};
+use crate::map::leases::LeaseStep;
 use crate::map::split::SplitStep;
 use crate::map::{DurabilityStep, WorkerPorts};
 use crate::{acl, following};
@@ -92,6 +93,8 @@ pub enum MetaChange {
     Functions(Box<crate::functions::Change>),
     /// Takes a step in a split. Needs [`SPLITS`](crate::level::internal::SPLITS).
     Split(SplitStep),
+    /// Concerns the key `lost_partitions`. Needs [`NodeLeases::LEVEL`](crate::internal::NodeLeases::LEVEL).
+    Lease(LeaseStep),
     /// Takes a step in a change of the durability.
     #[serde(skip)]
     Durability(DurabilityStep),

@@ -26,6 +26,19 @@ fn writes_run_after_the_decision_and_it_is_forgotten_after_them() {
 }
 
 #[test]
+fn a_cache_reports_success_only_if_the_home_has_outlasted_the_runs() {
+    for (answer, reply) in [(Committed, "*2 :1 :2".to_owned()), (Aborted, unknown(1))] {
+        let mut bench = Bench::committing();
+        let leases = ringfort_wire::internal::NodeLeases { is_on: true, epoch: 1, unconfirmed: [].into() };
+        let map = Arc::make_mut(bench.coordinator.environment.map.as_mut().unwrap());
+        *map.node_leases_mut() = Some(Box::new(leases));
+        assert_eq!(bench.answer(Commit, 1, Committed), "Run 2");
+        assert_eq!(bench.answer(Run, 2, Done), "Commit 1");
+        assert_eq!(bench.answer(Commit, 1, answer), reply);
+    }
+}
+
+#[test]
 fn the_decision_has_the_index_of_the_homes_grant_and_every_other_partition() {
     let mut bench = Bench::new();
     bench.begin("MULTI;INCR @1a;INCR @2a;GET @3a;EXEC");

@@ -131,6 +131,9 @@ impl Loss {
         for (remains, partitions) in by_remains {
             let what = match remains {
                 Remains::Nothing => "no replica is left, so all keys are lost",
+                _ if self.map.empties_lost_partitions() => {
+                    "all keys are lost, because lost_partitions = \"empty\" keeps no replica that may hold old values"
+                }
                 Remains::Learners => {
                     "only replicas that were still being copied are left, so all keys may be lost"
                 }

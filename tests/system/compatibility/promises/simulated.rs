@@ -127,6 +127,9 @@ fn full_map(config: &Config) -> ClusterMap {
     map.meta.clone_from(first);
     ringfort_wire::internal::change_cluster_id(&mut map, 2);
     map.record_access_change(1);
+    let unconfirmed = [map.nodes[0].id.clone()].into();
+    *map.node_leases_mut() =
+        Some(Box::new(ringfort_wire::internal::NodeLeases { is_on: true, epoch: 1, unconfirmed }));
     let (partitions, unsettled) = (map.partitions, [map.nodes[0].id.clone()].into());
     *map.split_state_mut() = SplitState {
         number: 2,

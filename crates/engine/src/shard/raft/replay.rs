@@ -38,7 +38,7 @@ impl Raft {
 
     /// Counts ticks without ever campaigning. The count still matters, because a voter refuses votes while its leader
     /// is recent.
-    pub(super) fn tick_while_replaying(&mut self, ticks: u64) {
+    pub(super) fn tick_without_campaign(&mut self, ticks: u64) {
         let engine = &mut self.engine;
         engine.election_elapsed += ticks as usize;
         if engine.pass_election_timeout() {

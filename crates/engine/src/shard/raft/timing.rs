@@ -101,8 +101,8 @@ impl Raft {
         // at once.
         self.silent_ticks = self.silent_ticks.saturating_sub(ticks as usize);
         self.is_waiting = false;
-        if self.is_replaying {
-            return self.tick_while_replaying(ticks);
+        if self.is_replaying || !self.may_lead {
+            return self.tick_without_campaign(ticks);
         }
         if !self.is_leader() {
             self.recently_active.clear();

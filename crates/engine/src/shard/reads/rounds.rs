@@ -139,9 +139,21 @@ impl Group {
         }
     }
 
-    fn ask_quorum(&mut self, now: Now) {
+    /// The lowest number that a future round can have.
+    pub(crate) fn next_round(&self) -> u64 {
+        self.reads.last_round + 1
+    }
+
+    /// The number of the last round that was confirmed, and whose index is applied.
+    pub(crate) fn settled_round(&self) -> u64 {
+        self.reads.confirmed.0
+    }
+
+    /// Starts a leader's round, unless a recent one is in flight.
+    pub(crate) fn ask_quorum(&mut self, now: Now) {
         // A new leader does not know the true commit index until an entry of its own term commits (Raft §8).
         if self.raft.is_own_term_committed()
+            && self.lease.covers_node(now.boot_us)
             && let Some(round) = self.reads.issue(now.boot_us)
         {
             self.activity.read_rounds += 1;

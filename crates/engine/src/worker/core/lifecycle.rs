@@ -74,7 +74,7 @@ impl Lifecycle {
         self.removals.push(Removal { group, awaits_epoch: Some(epoch), write: None, keeps_snapshot: false });
     }
 
-    /// Records that the staged records replace a group's replica with the founder of its next incarnation.
+    /// Records that the staged records name a group's next replica, which starts once they are durable.
     pub(super) fn replace(&mut self, group: u16) {
         self.removals.push(Removal { group, awaits_epoch: None, write: None, keeps_snapshot: true });
     }

@@ -13,8 +13,8 @@ use crate::worker::WorkerMessage;
 use ringfort_cluster::internal::leaders::Tiers;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
+use ringfort_wire::internal::{LeaseStep, MetaChange};
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, GroupId};
 
@@ -184,7 +184,9 @@ impl Core {
                             .map
                             .iter()
                             .any(|map| self.feeds.delays_departure(group, map, self.time.ticks()));
-                    if !left.is_empty() && !is_delayed || is_awaited {
+                    if is_awaited && self.ports.map.iter().any(|map| map.node_leases().is_some()) {
+                        arrived.push((id, vec![group.raft().replica()]));
+                    } else if !left.is_empty() && !is_delayed || is_awaited {
                         gone.push((id, left));
                     }
                 }
@@ -234,11 +236,15 @@ impl Core {
                 | MetaChange::Left(_)
                 | MetaChange::Aside(_)
                 | MetaChange::Reseat(_)
+                | MetaChange::Lease(LeaseStep::Confirm(..))
                 | MetaChange::Split(
                     SplitStep::Sealed { .. } | SplitStep::Waiting { .. } | SplitStep::Settled { .. },
                 )
                 | MetaChange::Durability(DurabilityStep::Synced { .. }),
             ) => self.propose_meta_write(body),
+            Ok(MetaChange::Lease(step @ (LeaseStep::Request(..) | LeaseStep::Grant(..)))) => {
+                self.handle_lease_step(step)
+            }
             Ok(MetaChange::Here(node)) => {
                 if self.ports.map.as_ref().is_some_and(|map| map.node(&node).is_some()) {
                     self.failure_detector.record_heartbeat(node, self.time.ticks());

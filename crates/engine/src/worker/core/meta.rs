@@ -6,8 +6,8 @@ use crate::shard::{Machine, Origin, Submission};
 use ringfort_cluster::meta::Change;
 use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
+use ringfort_wire::internal::{LeaseStep, MetaChange};
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, level};
@@ -166,6 +166,7 @@ fn checked(body: &[u8]) -> Result<MetaChange, String> {
         | MetaChange::Abort
         | MetaChange::Level(_)
         | MetaChange::Split(SplitStep::Announce { .. })
+        | MetaChange::Lease(LeaseStep::Set { .. })
         | MetaChange::Leaders { .. }) => Ok(write),
         MetaChange::Replace { .. }
         | MetaChange::Arrived(_)
@@ -175,6 +176,7 @@ fn checked(body: &[u8]) -> Result<MetaChange, String> {
         | MetaChange::Here(_)
         | MetaChange::Down(_)
         | MetaChange::Split(_)
+        | MetaChange::Lease(_)
         | MetaChange::Recover { .. } => Err("ERR this change is not a client's to make".to_owned()),
     }
 }

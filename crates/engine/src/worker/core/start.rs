@@ -23,12 +23,13 @@ use crate::shard::rank::campaign_rank;
 use crate::shard::reads::ExecutedReads;
 use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, GroupStart, Machine, Seats};
+use crate::worker::node_lease::NodeLease;
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::{Shared, View};
 use ringfort_cluster::internal::leaders::{Tier, Tiers};
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
-use ringfort_wire::map::MapGroup;
+use ringfort_wire::map::{MapGroup, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -80,6 +81,8 @@ impl Core {
             kept_replies: Default::default(),
             jobs: Vec::new(),
             failure_detector: Default::default(),
+            lease: NodeLease::new(map),
+            lease_requests: Default::default(),
             split_decision: Default::default(),
             fence_timer: Default::default(),
             announcements: Default::default(),
@@ -170,6 +173,15 @@ impl Core {
         if worker_of(id, self.shared.workers) != self.options.worker {
             return Ok(());
         }
+        let is_cache = id != GroupId::META && map.empties_lost_partitions();
+        // A folder that has gone back may lack a voter altogether, and its partition has no other replica to notice that.
+        if let Some(spec) = map.group(id).filter(|_| is_cache && self.options.has_run && recovered.is_none())
+            && let Some(seat) = spec.counted().find(|seat| seat.node == self.options.node)
+            && self.may_have_run(spec, seat)
+        {
+            self.quarantine_without_log(id, spec, seat.replica);
+            return Ok(());
+        }
         // The log decides which replica is here, because a leaving replica keeps running until the map drops it.
         let replica = match recovered {
             Some(r) if r.identity != Identity::default() => match classify_replica(map, id, &r.identity) {
@@ -191,11 +203,11 @@ impl Core {
         let Some(replica) = replica else { return Ok(()) };
         // `spec` is `Some` only if the map seats a replica of which the log has no record.
         let spec = map.group(id).filter(|_| recovered.is_none() && !self.lifecycle.is_log_lost());
-        let begins_empty = |spec: &MapGroup| {
-            spec.founders() == [replica]
-                && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
-        };
-        if spec.is_some_and(begins_empty) {
+        if spec.is_some_and(|spec| begins_empty(spec, replica)) {
+            // The last incarnation may still serve under a lease, even if the key has been turned off since.
+            if id != GroupId::META && map.node_leases().is_some() && !self.lease.may_found(id.0, replica) {
+                return Ok(());
+            }
             return self.start_empty_incarnation(map, id, replica);
         }
         // A founder without a log has run before. Its log was removed when a map newer than the stored one gave its
@@ -210,17 +222,44 @@ impl Core {
         }
         // A later replica's log was removed in the same way, or never became durable. Either way it has forgotten its
         // votes, so it is quarantined until a new replica replaces it.
-        if spec.is_some() && self.lifecycle.is_starting() && self.options.has_run && id != GroupId::META {
-            let identity = Identity {
-                replica,
-                incarnation: spec.map_or(0, |s| s.incarnation),
-                standing: Standing::Suspect,
-            };
-            ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
-            self.partitions.quarantine.insert(id.0, identity, (0, 0), Some(0));
+        if let Some(spec) = spec
+            && self.lifecycle.is_starting()
+            && self.options.has_run
+            && id != GroupId::META
+        {
+            self.quarantine_without_log(id, spec, replica);
             return Ok(());
         }
+        // The replica may be the only voter within a second. A power cut must leave a record by which it is found suspect,
+        // so it starts in `finish_removals`, once that record is durable.
+        if let Some(spec) = spec.filter(|_| is_cache && !self.lifecycle.is_starting()) {
+            let identity = Identity { replica, incarnation: spec.incarnation, standing: Standing::Active };
+            self.log.borrow_mut().stage_identity(self.stored_id(id.0), &identity)?;
+            self.lifecycle.replace(self.stored_id(id.0));
+            return self.write_log();
+        }
         self.start_group(map, id, replica, recovered)
+    }
+
+    /// Whether a replica of which the log has no record may have run all the same, in a later state of this folder.
+    fn may_have_run(&self, spec: &MapGroup, seat: &MapSeat) -> bool {
+        // Until the first grant, the map may be from before the start of this process.
+        let may_be_outdated = self.lease.awaits_first_grant();
+        if begins_empty(spec, seat.replica) {
+            may_be_outdated
+        } else if spec.joining.contains(&seat.replica) {
+            may_be_outdated && self.options.is_suspect
+        } else {
+            // A leaving or returned replica may never have started, if its move was reversed.
+            let is_voter = spec.seats.contains(seat) && !spec.is_unproven(seat.replica);
+            is_voter || may_be_outdated || self.options.is_suspect
+        }
+    }
+
+    fn quarantine_without_log(&mut self, id: GroupId, spec: &MapGroup, replica: u64) {
+        let identity = Identity { replica, incarnation: spec.incarnation, standing: Standing::Suspect };
+        ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
+        self.partitions.quarantine.insert(id.0, identity, (0, 0), Some(0));
     }
 
     /// Writes the staged records and blocks until they are durable.
@@ -357,6 +396,7 @@ impl Core {
         let reader = Rc::new(LogReader { log: Rc::clone(&self.log), stored_id });
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         group.set_tiers(tiers);
+        group.set_node_lease(self.lease.until_us(), self.ports.now_us);
         // A change of the map must not wait behind clients' values.
         if id != GroupId::META {
             let groups = usize::from(map.partitions.get());
@@ -388,6 +428,11 @@ pub(super) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
             ))
         }
     }
+}
+
+/// Whether `replica` has yet to found an incarnation that takes over no data.
+fn begins_empty(spec: &MapGroup, replica: u64) -> bool {
+    spec.founders() == [replica] && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
 }
 
 fn has_log(disk: &DynDisk) -> anyhow::Result<bool> {

@@ -1,0 +1,101 @@
+//! Restarts lost partitions empty, under `lost_partitions = "empty"` (`docs/internals/lost-partitions.md`).
+//!
+//! The meta group decides from the map alone, and needs no clock: the founder of the next incarnation waits until the
+//! leases on the last one have ended.
+//!
+//! # Invariants
+//! - No partition restarts from a log, because a log that lacks its end holds values that were overwritten or deleted.
+//! - No partition restarts by itself while one of its nodes may serve without a lease.
+
+use super::{moves, recover, successor};
+use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::{LeaseStep, NodeLeases, is_stopped};
+use ringfort_wire::map::MapGroup;
+use std::collections::BTreeSet;
+
+/// Applies a step, and raises the epoch if it has an effect.
+///
+/// # Errors
+/// An error reply if a change of the key is outdated or does not fit `replicas`, or if the step is not for the log.
+pub(super) fn apply(map: &mut ClusterMap, step: &LeaseStep, at_ms: u64) -> Result<(), &'static [u8]> {
+    match *step {
+        // Check for a repeat before checking the epoch, which the first copy of a resent request has raised.
+        LeaseStep::Set { is_on, .. } if is_on == map.empties_lost_partitions() => {}
+        LeaseStep::Set { is_on, planned_epoch } => {
+            if planned_epoch != map.planned_epoch || map.replicas != 1 {
+                return Err(b"-ERR the cluster has changed meanwhile; plan again\r\n");
+            }
+            set(map, is_on, at_ms);
+            map.planned_epoch = map.epoch;
+        }
+        LeaseStep::Confirm(ref node, epoch) => {
+            let leases = map.node_leases_mut().as_mut().filter(|leases| leases.epoch == epoch);
+            if leases.is_some_and(|leases| leases.unconfirmed.remove(node)) {
+                map.epoch += 1;
+            }
+        }
+        LeaseStep::Request(..) | LeaseStep::Grant(..) => return Err(super::MALFORMED),
+    }
+    Ok(())
+}
+
+fn set(map: &mut ClusterMap, is_on: bool, at_ms: u64) {
+    map.epoch += 1;
+    let unconfirmed = map.nodes.iter().filter(|_| is_on).map(|node| node.id.clone()).collect();
+    *map.node_leases_mut() = Some(Box::new(NodeLeases { is_on, epoch: map.epoch, unconfirmed }));
+    // A replica reports its quarantine only once, and its partition may have waited for a node to confirm.
+    for group in map.groups.iter_mut().filter(|_| !is_on) {
+        recover::restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+    }
+}
+
+/// Turns the key on in a cluster's first map. No node has an older map, so none needs to confirm.
+pub(super) fn set_at_first(map: &mut ClusterMap) {
+    let leases = NodeLeases { is_on: true, epoch: map.epoch, unconfirmed: BTreeSet::new() };
+    *map.node_leases_mut() = Some(Box::new(leases));
+}
+
+/// Whether a partition restarts by itself when it loses a replica.
+pub(super) fn can_restart(map: &ClusterMap, group: &MapGroup) -> bool {
+    map.node_leases().is_some_and(|leases| {
+        leases.is_on && group.peers().all(|seat| !leases.unconfirmed.contains(&seat.node))
+    })
+}
+
+/// Restarts the partitions that the last operation has shown to be lost.
+pub(super) fn restart_partitions(map: &mut ClusterMap, at_ms: u64) {
+    if !map.empties_lost_partitions() {
+        return;
+    }
+    // A change of `replicas`, or its abort, ends the mode: the loss of one of several copies must not delete the others.
+    if map.replicas != 1 {
+        return set(map, false, at_ms);
+    }
+    let living = map.nodes.iter().filter(|node| !node.is_down && node.store_id != 0);
+    let living: BTreeSet<NodeId> = living.map(|node| node.id.clone()).collect();
+    let epoch = map.epoch + 1;
+    for partition in 0..map.groups.len() {
+        let group = &map.groups[partition];
+        if !is_lost(group, &living) || !can_restart(map, group) {
+            continue;
+        }
+        let aimed = Some(moves::aim_of(group).leader).filter(|node| living.contains(node));
+        if let Some(founder) = aimed.or_else(|| recover::least_loaded(map, &living)) {
+            successor::restart_empty(&mut map.groups[partition], &founder, &mut map.next_replica, at_ms);
+            map.epoch = epoch;
+        }
+    }
+}
+
+/// A moving partition is lost with either of its nodes, because the map does not show which of them vote.
+fn is_lost(group: &MapGroup, living: &BTreeSet<NodeId>) -> bool {
+    group.peers().any(|seat| !living.contains(&seat.node))
+        || !group.lost.is_empty()
+        || !group.asides.is_empty()
+        || is_stopped(group)
+        || group.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited && recovery.from.is_some())
+}
+
+#[cfg(test)]
+mod tests;

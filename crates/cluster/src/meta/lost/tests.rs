@@ -1,0 +1,116 @@
+use super::*;
+use crate::config::Config;
+use crate::meta::down::down_change;
+use crate::meta::form::first_map;
+use crate::meta::{MetaMachine, replace};
+use ringfort_wire::QuarantineReport;
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::internal::MetaChange;
+
+const CACHE_TOML: &str = include_str!("../../../../../configs/cache.toml");
+
+fn cache() -> ClusterMap {
+    let config = Config::parse(CACHE_TOML, "cache.toml").unwrap();
+    let stores: Vec<_> = config.nodes.iter().map(|node| node.id.clone()).zip(1..).collect();
+    first_map(&config, 7, &stores).unwrap()
+}
+
+fn commit(map: &mut ClusterMap, change: MetaChange) {
+    let (mut machine, mut entry) = (MetaMachine::of(map.clone()), EntryBuilder::default());
+    let body = &change.to_json();
+    entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
+    machine.apply(&entry.finish_at(1, 0, 0), |_, _| ()).unwrap();
+    *map = ClusterMap::from_json(&machine.map().unwrap().to_json()).unwrap();
+}
+
+fn set_key(map: &mut ClusterMap, is_on: bool) {
+    commit(map, MetaChange::Lease(LeaseStep::Set { is_on, planned_epoch: map.planned_epoch }));
+}
+
+/// Declares the node of partition 0 down, and returns it.
+fn lose_node(map: &mut ClusterMap) -> NodeId {
+    let node = map.groups[0].leader.clone();
+    commit(map, MetaChange::Down(Box::new(down_change(map, &[node.clone()].into()).unwrap())));
+    node
+}
+
+fn has_restarted_empty(group: &MapGroup) -> bool {
+    group.incarnation == 2 && group.recovery.as_ref().is_some_and(|recovery| recovery.from.is_none())
+}
+
+#[test]
+fn the_key_needs_one_replica_and_three_nodes() {
+    let config = Config::parse(CACHE_TOML, "").unwrap();
+    assert_eq!(Config::parse(&config.to_toml(), "").unwrap(), config);
+    let two_nodes = CACHE_TOML.rsplit_once("[[node]]").unwrap().0;
+    for text in [two_nodes, &CACHE_TOML.replace("replicas = 1", "replicas = 3")] {
+        assert!(Config::parse(text, "").unwrap_err().to_string().contains("needs replicas = 1"));
+    }
+    let mut map = ClusterMap { replicas: 3, ..cache() };
+    lose_node(&mut map);
+    set_key(&mut map, true);
+    assert!(!map.empties_lost_partitions() && map.groups[0].incarnation == 1);
+}
+
+#[test]
+fn only_the_partitions_of_a_dead_node_move() {
+    let mut map = cache();
+    // The ring alone would now move partitions between the living nodes too.
+    map.nodes.iter_mut().zip([1, 9, 81]).for_each(|(node, weight)| node.weight = weight);
+    let before = map.groups.clone();
+    let dead = lose_node(&mut map);
+    for (was, is) in before.iter().zip(&map.groups) {
+        assert!(if was.leader == dead { has_restarted_empty(is) && is.leader != dead } else { is == was });
+    }
+    assert_eq!(down_change(&map, &[dead].into()), None);
+}
+
+#[test]
+fn a_node_keeps_its_partitions_until_it_has_confirmed_the_last_change() {
+    let mut map = cache();
+    set_key(&mut map, false);
+    set_key(&mut map, true);
+    let epoch = map.epoch;
+    let dead = lose_node(&mut map);
+    commit(&mut map, MetaChange::Lease(LeaseStep::Confirm(dead.clone(), 1)));
+    assert!(map.groups[0].incarnation == 1 && !replace::can_lose(&map, &dead));
+    commit(&mut map, MetaChange::Lease(LeaseStep::Confirm(dead, epoch)));
+    assert!(has_restarted_empty(&map.groups[0]));
+}
+
+#[test]
+fn a_suspect_log_or_a_new_folder_restarts_a_partition_empty_on_its_node() {
+    let first = cache();
+    let seat = &first.groups[0].seats[0];
+    let aside = recover::quarantine_report(seat.replica, true, (3, 9));
+    let old_store = first.node(&seat.node).unwrap().store_id.to_string();
+    for change in [
+        MetaChange::Aside(vec![QuarantineReport { group: 1, incarnation: 1, aside }]),
+        MetaChange::Replace { node: seat.node.clone(), old_store, new_store: "99".into() },
+    ] {
+        let mut map = first.clone();
+        commit(&mut map, change);
+        assert!(has_restarted_empty(&map.groups[0]) && map.groups[0].leader == seat.node);
+    }
+}
+
+#[test]
+fn a_report_of_the_last_incarnation_does_not_end_a_restart() {
+    let mut map = cache();
+    let old = map.groups[0].founders();
+    lose_node(&mut map);
+    commit(&mut map, MetaChange::Left(vec![(1, Vec::new())]));
+    commit(&mut map, MetaChange::Arrived(vec![(1, old)]));
+    assert!(map.groups[0].is_recovering());
+    let new = map.groups[0].founders();
+    commit(&mut map, MetaChange::Arrived(vec![(1, new)]));
+    assert!(map.groups[0].is_settled());
+}
+
+#[test]
+fn a_successor_keeps_nothing_because_its_survivor_may_have_been_replaced() {
+    let old = cache();
+    let mut map = successor::first_map(&old, &[old.nodes[0].id.clone()].into(), 8, 0).unwrap();
+    commit(&mut map, MetaChange::Left(Vec::new()));
+    assert!(map.groups.iter().all(has_restarted_empty));
+}

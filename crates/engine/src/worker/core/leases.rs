@@ -1,0 +1,86 @@
+//! Requests and grants the [leases of nodes](crate::worker::node_lease), and passes this node's lease to its replicas.
+
+use super::{Core, REPORT_TICKS};
+use crate::clock::Now;
+use crate::shard::Machine;
+use crate::worker::node_lease::LeaseRequests;
+use ringfort_ring::NodeId;
+use ringfort_wire::GroupId;
+use ringfort_wire::internal::{LeaseStep, MetaChange};
+
+impl Core {
+    /// Runs at every tick, before the replicas tick.
+    pub(super) fn tick_leases(&mut self, now: Now) -> anyhow::Result<()> {
+        let Some(map) = self.ports.map.clone() else { return Ok(()) };
+        let Some(leases) = map.node_leases() else { return Ok(()) };
+        let (node, worker) = (self.options.node.clone(), self.options.worker);
+        self.lease.follow(&map, &node, &self.shared.lease, now.boot_us);
+        for group in self.groups.iter_mut() {
+            if group.set_node_lease(self.lease.until_us(), now.boot_us) {
+                self.run_queue.push(group.id().0);
+            }
+        }
+        // Confirm only a stored map, or the node's next process could serve without a lease.
+        if leases.unconfirmed.contains(&node)
+            && self.shared.lease.follow(worker, leases.epoch) == usize::from(self.shared.workers)
+            && self.shared.kept_epoch() >= leases.epoch
+            && self.time.is_every(REPORT_TICKS)
+        {
+            self.report_to_meta(&MetaChange::Lease(LeaseStep::Confirm(node.clone(), leases.epoch)));
+        }
+        if worker == 0 {
+            self.lease.log_change(now.boot_us);
+            if let Some(request) = self.lease.poll_request(self.shared.run_id as u64, now.boot_us) {
+                for member in map.meta.nodes() {
+                    self.send_lease_step(member, LeaseStep::Request(node.clone(), request));
+                }
+            }
+            self.grant_leases(now);
+        }
+        if self.lease.tick_founders(now.boot_us) {
+            self.time.mark_active();
+            self.start_missing(&map)?;
+        }
+        Ok(())
+    }
+
+    fn send_lease_step(&mut self, to: &NodeId, step: LeaseStep) {
+        if *to == self.options.node {
+            self.handle_lease_step(step);
+        } else {
+            self.ports.send_meta(to, &MetaChange::Lease(step).to_json());
+        }
+    }
+
+    /// Handles a request or a grant.
+    pub(super) fn handle_lease_step(&mut self, step: LeaseStep) {
+        match step {
+            LeaseStep::Request(node, request) => {
+                if let Some(meta) = self.groups.get(GroupId::META.0)
+                    && self.ports.map.as_ref().is_some_and(|map| map.node(&node).is_some())
+                {
+                    self.lease_requests.add(node, request, meta.next_round());
+                }
+            }
+            LeaseStep::Grant(request, epoch) => {
+                self.shared.lease.receive(self.shared.run_id as u64, request, epoch)
+            }
+            LeaseStep::Set { .. } | LeaseStep::Confirm(..) => {}
+        }
+    }
+
+    /// On the meta group's leader, answers the requests as reads of the map, so that a deposed leader grants nothing.
+    fn grant_leases(&mut self, now: Now) {
+        let Some(meta) = self.groups.get_mut(GroupId::META.0).filter(|meta| meta.raft().is_leader()) else {
+            return self.lease_requests = LeaseRequests::default();
+        };
+        let Machine::Meta(machine) = meta.machine() else { return };
+        let Some(map) = machine.map() else { return };
+        let grants = self.lease_requests.take_grants(meta.settled_round(), map.epoch);
+        if !self.lease_requests.is_empty() {
+            meta.ask_quorum(now);
+            self.schedule(GroupId::META.0);
+        }
+        grants.into_iter().for_each(|(node, grant)| self.send_lease_step(&node, grant));
+    }
+}

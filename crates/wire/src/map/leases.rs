@@ -1,0 +1,71 @@
+//! What the map records of `lost_partitions = "empty"`, and the messages about the leases of nodes
+//! (`docs/internals/lost-partitions.md`).
+
+use super::ClusterMap;
+use ringfort_ring::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The state of the key `lost_partitions` in a cluster that has had the value `"empty"` at some time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeLeases {
+    /// Whether the value is `"empty"` now.
+    pub is_on: bool,
+    /// The epoch of the last change of the value.
+    pub epoch: u64,
+    /// The nodes that may still serve without a lease, by an older map. Their partitions must not restart.
+    pub unconfirmed: BTreeSet<NodeId>,
+}
+
+/// A node's request for a lease. The grant repeats it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRequest {
+    /// Identifies the process, because the clock of a later one may have started again.
+    pub run: u64,
+    /// When the request was made, in µs on the node's clock.
+    pub sent_us: u64,
+}
+
+/// A message about leases. Requests and grants are never written to the log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LeaseStep {
+    /// An operator changes the key.
+    Set {
+        /// Whether the new value is `"empty"`.
+        is_on: bool,
+        /// The [`planned_epoch`](ClusterMap::planned_epoch) of the map that the change is based on.
+        planned_epoch: u64,
+    },
+    /// A node has stored the change of this epoch, and all its workers follow it.
+    Confirm(NodeId, u64),
+    /// A node asks the leader of the meta group for a lease.
+    Request(NodeId, LeaseRequest),
+    /// No map was newer than this epoch when the request was made.
+    Grant(LeaseRequest, u64),
+}
+
+impl NodeLeases {
+    /// The feature level that the key needs.
+    pub const LEVEL: u16 = crate::level::internal::RECOVERY_ELSEWHERE;
+}
+
+impl ClusterMap {
+    /// Whether `lost_partitions` is `"empty"`.
+    #[doc(hidden)]
+    pub fn empties_lost_partitions(&self) -> bool {
+        self.node_leases().is_some_and(|leases| leases.is_on)
+    }
+
+    /// `None` if no node has ever had a lease.
+    #[doc(hidden)]
+    pub fn node_leases(&self) -> Option<&NodeLeases> {
+        self.state().node_leases.as_deref()
+    }
+
+    /// The caller raises the epoch after a change.
+    #[doc(hidden)]
+    pub fn node_leases_mut(&mut self) -> &mut Option<Box<NodeLeases>> {
+        &mut self.state_mut().node_leases
+    }
+}

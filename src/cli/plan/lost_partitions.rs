@@ -1,0 +1,35 @@
+//! What a plan says about the key `lost_partitions`.
+
+use crate::meta::plan::{Difference, Plan};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::NodeLeases;
+
+const PRICE: &str = "with lost_partitions = \"empty\", acknowledged writes can be lost, a lock can be granted twice, and \
+                     nothing serves without a majority of the meta group";
+
+/// Adds the change of the key to a plan. `is_wanted` says whether the file has `"empty"`, and the result whether the
+/// cluster will.
+pub(super) fn add_to(plan: &mut Plan, notes: &mut Vec<String>, map: &ClusterMap, is_wanted: bool) -> bool {
+    if is_wanted && map.feature_level < NodeLeases::LEVEL {
+        notes.push(format!(
+            "lost_partitions = \"empty\" needs feature level {}, and the cluster is at level {}: apply the file again after \
+             `ringfort upgrade --finish`",
+            NodeLeases::LEVEL,
+            map.feature_level
+        ));
+        return false;
+    }
+    if is_wanted != map.empties_lost_partitions() {
+        let [from, to] =
+            [!is_wanted, is_wanted].map(|is_on| Some(if is_on { "empty" } else { "wait" }.to_owned()));
+        plan.changes.push(Difference { node: None, key: "lost_partitions", from, to });
+    }
+    if is_wanted {
+        plan.warnings.push(PRICE.to_owned());
+        let unconfirmed = map.node_leases().into_iter().flat_map(|leases| &leases.unconfirmed);
+        plan.warnings.extend(unconfirmed.filter(|id| map.node(id).is_some()).map(|id| {
+            format!("{id} has not learned of lost_partitions yet: if it is lost, its partitions need `ringfort recover`")
+        }));
+    }
+    is_wanted
+}
