@@ -95,6 +95,7 @@ fn options_of(seed: u64) -> Options {
     let needs_time = options.is_upgrading
         || options.changes_durability()
         || options.changes_members()
+        || options.is_cache()
         || world::slow_nodes::has_scenario(seed);
     if let Some(seconds) = fault_seconds().filter(|_| !needs_time) {
         options.faults_us = options.faults_us.min(seconds * options::SECOND);
@@ -436,6 +437,17 @@ fn changing_leaders() {
 fn slow_nodes() {
     let five = |seed: u64| if seed % 7 == 3 { options::FIVE_BIT } else { 0 };
     run_until_seen(seeds_of_mode(options::SLOW_NODES_BIT, 0).map(|seed| seed + five(seed)), 18, &[]);
+}
+
+/// A cache with one copy loses nodes; see `world/lost.rs`.
+#[test]
+fn lost_partitions() {
+    let seeds = seeds_of_mode(options::LOST_BIT, 0).filter(|seed| world::lost::has_own_workload(*seed));
+    run_until_seen(
+        seeds,
+        36,
+        &[("a replica that ran beside its replacement", |report| report.outlived_replicas)],
+    );
 }
 
 /// The partitions split among the faults, in each mode in turn; see `world/splits.rs`.

@@ -1,5 +1,6 @@
 //! The parameters of a run, all derived from its seed.
 
+use crate::world::lost;
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::shard::raft::ELECTION_TICKS_MAX;
 use ringfort_proxy::limits::Limits as ProxyLimits;
@@ -40,6 +41,8 @@ pub(crate) const SPLIT_BIT: u64 = 1 << 27;
 pub(crate) const FEED_BIT: u64 = 1 << 26;
 /// The bit by which a seed of the first range has slow nodes, and workers that count their lost time.
 pub(crate) const SLOW_NODES_BIT: u64 = 1 << 23;
+/// The bit by which a seed of the first range is a cache whose lost partitions restart empty.
+pub(crate) const LOST_BIT: u64 = 1 << 22;
 
 /// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
@@ -242,6 +245,9 @@ impl Options {
         if crate::world::slow_nodes::has_scenario(seed) {
             return crate::world::slow_nodes::adjust(options);
         }
+        if let Some(scenario) = lost::scenario(seed) {
+            return lost::adjust(options, scenario);
+        }
         if options.changes_durability() {
             // A machine may crash only while the cluster is whole, which `world/durability.rs` waits for.
             options.mix = FaultMix {
@@ -289,7 +295,12 @@ impl Options {
 
     /// Whether an operator splits the partitions during the run.
     pub(crate) fn splits(&self) -> bool {
-        self.seed & SPLIT_BIT != 0
+        self.seed & SPLIT_BIT != 0 || lost::scenario(self.seed) == Some(lost::Scenario::Splits)
+    }
+
+    /// Whether the cluster forms with `lost_partitions = "empty"`.
+    pub(crate) fn is_cache(&self) -> bool {
+        self.seed & LOST_BIT != 0
     }
 
     pub(crate) fn has_feed(&self) -> bool {
@@ -561,7 +572,8 @@ impl Options {
     /// Maximum staleness of a reply to a READONLY client, in µs of virtual time. It allows for a slow clock on the
     /// follower.
     pub(crate) fn read_age_us(&self) -> u64 {
-        self.read_age_ms.unwrap_or(1_000) * 1_000 * 1_000_000 / (1_000_000 - DRIFT_PPM_MAX)
+        self.read_age_ms.unwrap_or(if self.is_cache() { 0 } else { 1_000 }) * 1_000 * 1_000_000
+            / (1_000_000 - DRIFT_PPM_MAX)
     }
 
     /// Whether nodes poll each other for newer maps. Nodes without a replica of the meta group have no other way to get
@@ -573,6 +585,7 @@ impl Options {
             || self.changes_leaders()
             || self.splits()
             || self.has_feed()
+            || self.is_cache()
             || matches!(self.nodes, 4 | 6)
             || self.is_upgrading
             || (self.mix.crash > 0 && !self.fsync)
@@ -628,7 +641,9 @@ impl Options {
             toml += "leaders = \"auto\"\n";
         }
         toml += &format!("implied_tags = {:?}\n", self.implied_tags());
-        if let Some(seconds) = self.down_after_s {
+        if self.is_cache() {
+            toml += "lost_partitions = \"empty\"\n";
+        } else if let Some(seconds) = self.down_after_s {
             toml += &format!("down_after = \"{seconds}s\"\n");
         }
         if let Some((quota, policy)) = self.memory {
@@ -709,6 +724,9 @@ impl std::fmt::Display for Options {
         }
         if self.splits() {
             writeln!(f, "  splits    {} faults", if self.is_faultless { "without" } else { "among" })?;
+        }
+        if let Some(scenario) = lost::scenario(self.seed) {
+            writeln!(f, "  cache     lost partitions restart empty: {scenario:?}")?;
         }
         if self.is_upgrading {
             writeln!(f, "  versions  two, at first the one that knows level {}", self.first_level())?;

@@ -46,6 +46,7 @@ impl World {
                 Some(ask) => ask.clone(),
                 None => return Ok(()),
             },
+            None if self.options.is_cache() => self.draw_cache_request(client),
             None if has_transactions && self.rng.one_in(4) => {
                 let (c, fresh) = (&mut self.clients[client], self.workload.fresh());
                 let mut maps = self.nodes.iter().filter_map(|node| node.kept.as_ref());
@@ -248,8 +249,11 @@ impl World {
 
     /// Records an operation's outcome.
     pub(super) fn record(&mut self, ask: &Request, outcome: &Outcome, invoke: u64) -> Result<(), String> {
-        if self.options.evicts() {
-            // Any key may be evicted at any time, so the history cannot be checked. Only count the outcomes.
+        if self.options.is_cache() {
+            self.losses.record(ask, outcome, invoke, self.now);
+        }
+        if self.options.evicts() || self.options.is_cache() {
+            // Any key may be gone at any time, so the history is not linearizable. Only count the outcomes.
             match outcome {
                 Outcome::Done(_) => self.history.done += 1,
                 Outcome::Failed => self.history.failed += 1,

@@ -113,6 +113,8 @@ pub(super) enum Event {
     LeaderCheck,
     /// The slow nodes lose more time, and their leaders are checked.
     SlowNodes,
+    /// A cache may lose a node, and its operator acts.
+    LostPartitions,
     /// The power fails between two steps of a change of the durability.
     PowerLoss {
         node: usize,

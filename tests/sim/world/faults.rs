@@ -68,7 +68,9 @@ impl World {
                 self.pause(Fault::Sleep, length);
             }
             Fault::Kill => self.end_some(node, Death::Kill),
-            Fault::Crash if self.options.fsync => self.end_some(node, Death::Crash),
+            Fault::Crash if self.options.fsync || self.options.is_cache() => {
+                self.end_some(node, Death::Crash)
+            }
             Fault::Crash if self.can_crash() => self.crash_minority(node),
             Fault::Crash => {}
             Fault::Full => self.fill(node, length),

@@ -76,7 +76,8 @@ impl World {
             // Each proxy and one direct client must read every key and write to every partition.
             let proxies = 0..self.options.proxies;
             self.require(proxies.chain([self.clients.len() - 1]).collect());
-            self.after(HEAL_US, Event::FinalCheck);
+            let heal_us = if self.options.is_cache() { self.heal_cache() } else { HEAL_US };
+            self.after(heal_us, Event::FinalCheck);
         }
         let last = self.clients.len() - 1;
         self.after(1_000, Event::Request { client: last });
@@ -122,6 +123,7 @@ impl World {
     pub(super) fn settle_if_done(&mut self) {
         if self.is_healed && !self.options.is_liveness && !self.is_settling && self.is_answered() {
             self.is_settling = true;
+            self.return_dead_node();
             self.line(|| "everything is answered".to_owned());
             self.after(SETTLE_US, Event::FinalCheck);
         }
@@ -136,7 +138,7 @@ impl World {
             let pending: Vec<_> = self.clients.iter().map(|c| c.pending.front().cloned()).collect();
             return Err(format!(
                 "liveness: {} s after the last fault this is not answered: {left:?}, {pending:?}; {}",
-                HEAL_US / SECOND,
+                (self.now - self.healed_at) / SECOND,
                 self.leaders()
             ));
         }

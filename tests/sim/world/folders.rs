@@ -126,6 +126,9 @@ impl World {
     /// Whether a node's data folder can be lost without losing acknowledged writes. No other folder may be lost, and
     /// each group must keep two other voters, however far its configuration change has got.
     pub(super) fn can_lose_folder(&self, node: usize) -> bool {
+        if self.options.is_cache() {
+            return self.can_meta_lose(node);
+        }
         if !self.options.changes_members() {
             return self.is_whole();
         }

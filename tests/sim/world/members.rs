@@ -95,6 +95,7 @@ impl World {
             .collect();
         let has_five = has_five && nodes.len() >= 5;
         let replicas = match map.replicas {
+            _ if self.options.is_cache() => 1,
             _ if self.is_healed => 3,
             _ if has_five => [1, 3, 3, 3, 5, 5, 5, 5][self.rng.index(8)],
             5 => 3,

@@ -25,6 +25,7 @@ mod liveness;
 mod local_clients;
 mod local_reads;
 mod locks;
+pub(crate) mod lost;
 mod members;
 mod memory;
 mod network;
@@ -102,6 +103,7 @@ pub(crate) struct World {
     clients: Vec<Client>,
     queues: queues::Queues,
     locks: locks::Locks,
+    losses: lost::Losses,
     writer: bulk::Writer,
     accepted: accepted::AcceptedWrites,
     imports: imports::Imports,
@@ -168,6 +170,9 @@ impl World {
         if imports::is_in(&options) {
             map.change_following(imports::BEGIN);
         }
+        if options.is_cache() {
+            lost::adjust_map(&options, &mut map);
+        }
         let feed = feed::FeedHost::of(&options, &mut map);
         if has_collections(options.seed) {
             // Lower the thresholds, so that collections soon leave their compact encodings.
@@ -187,7 +192,7 @@ impl World {
             })
             .collect();
         let invariants = Invariants::new(
-            (workload::is_in(options.seed) || feed.is_some() || options.splits())
+            (workload::is_in(options.seed) || feed.is_some() || options.splits() && !options.is_cache())
                 .then(|| Logs::new(map.partitions, map.implied_tags())),
         );
         let hosts = options.nodes + options.proxies + options.direct_clients + 1;
@@ -207,6 +212,7 @@ impl World {
             clients: Vec::new(),
             queues: Default::default(),
             locks: Default::default(),
+            losses: Default::default(),
             writer: Default::default(),
             accepted: Default::default(),
             imports: Default::default(),
@@ -320,6 +326,10 @@ impl World {
         if slow_nodes::has_scenario(self.options.seed) {
             self.after(slow_nodes::START_US, Event::SlowNodes);
         }
+        if self.options.is_cache() {
+            self.after(SECOND, Event::LostPartitions);
+            self.after(MAP_EVERY_US, Event::ProxyMaps);
+        }
         if self.options.changes_leaders() {
             self.after(5 * SECOND, Event::Leaders);
         }
@@ -409,6 +419,7 @@ impl World {
             self.trace_event(event);
             self.handle(event)?;
         }
+        self.losses.check()?;
         self.report.undecided = self.history.check()?;
         self.report.ordered = self.pipelines.check()?;
         self.report.numbered_messages = self.numbered.check()?;
@@ -498,6 +509,7 @@ impl World {
             | Event::Grow
             | Event::LeaderCheck
             | Event::SlowNodes
+            | Event::LostPartitions
             | Event::PowerLoss { .. }
             | Event::ProxyMaps
             | Event::Upgrade
@@ -613,6 +625,10 @@ impl World {
             Event::Grow => self.grow(),
             Event::LeaderCheck => self.check_leaders(),
             Event::SlowNodes => self.slow_down_nodes(),
+            Event::LostPartitions => {
+                self.lose_partitions();
+                Ok(())
+            }
             Event::PowerLoss { node } => {
                 self.lose_power(node);
                 Ok(())

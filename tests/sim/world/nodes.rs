@@ -182,6 +182,9 @@ impl World {
             return self.end_process(node, &error);
         }
         self.check(node, worker)?;
+        if self.options.is_cache() {
+            self.check_incarnations(node, worker)?;
+        }
         self.check_leads(node, worker)?;
         self.follow_durability(node)?;
         self.follow_split(node)?;
@@ -232,6 +235,8 @@ impl World {
         for other in (0..self.nodes.len()).filter(|&other| other != node) {
             if let Some(theirs) = self.nodes[other].replica(group.id(), splits)
                 && theirs.raft().is_leader()
+// `one_incarnation_serves` covers the rest, because terms start again in an empty partition.
+&& (theirs.incarnation() == group.incarnation() || !self.options.is_cache())
             {
                 Invariants::check_leases((group, covers(node, group)), (theirs, covers(other, theirs)))?;
             }
@@ -263,6 +268,7 @@ impl World {
                 super::imports::IMPORTS
                 | super::durability::DURABILITY
                 | super::leaders::LEADERS
+                | super::lost::LOST
                 | super::splits::SPLITS => {}
                 super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {

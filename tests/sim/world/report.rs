@@ -57,6 +57,9 @@ pub(crate) struct Report {
     pub(crate) turned: u64,
     /// Nodes that were declared down.
     pub(crate) downs: u64,
+    /// Partitions that restarted empty, and the old replicas that were still running then.
+    pub(crate) replacements: u64,
+    pub(crate) outlived_replicas: u64,
     /// Nodes that disappeared permanently.
     pub(crate) vanished: u64,
     /// Faults that hit a host during a membership change, by the host's role in it.
@@ -200,6 +203,8 @@ impl Report {
             ("replay_appends", self.replay_appends),
             ("moves_turned", self.turned),
             ("nodes_down", self.downs),
+            ("replacements", self.replacements),
+            ("outlived_replicas", self.outlived_replicas),
             ("nodes_vanished", self.vanished),
             ("nodes_left", self.left),
             ("versions_installed", self.installs),
@@ -310,6 +315,8 @@ impl Report {
         self.member_steps += other.member_steps;
         self.turned += other.turned;
         self.downs += other.downs;
+        self.replacements += other.replacements;
+        self.outlived_replicas += other.outlived_replicas;
         self.vanished += other.vanished;
         for (&victim, count) in &other.victims {
             *self.victims.entry(victim).or_default() += count;

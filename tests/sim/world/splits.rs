@@ -112,7 +112,11 @@ impl Splits {
             }
         };
         Self {
-            partitions_max: [32, 32, 32, 64, 64, 64, 64, 128][rng.index(8)],
+            partitions_max: if options.is_cache() {
+                32
+            } else {
+                [32, 32, 32, 64, 64, 64, 64, 128][rng.index(8)]
+            },
             map_delays: (0..options.nodes + options.proxies).map(|host| rng.spread(1, most(host))).collect(),
             steps: vec![None; options.nodes],
             faulty_steps: Vec::new(),
@@ -123,12 +127,12 @@ impl Splits {
 impl World {
     /// The number of decided splits.
     pub(super) fn splits(&self) -> u8 {
-        self.invariants.logs.as_ref().map_or(0, |logs| logs.splits())
+        self.invariants.map().map_or(0, |map| map.splits())
     }
 
     /// The count after the decided splits.
     pub(super) fn partitions(&self) -> PartitionCount {
-        self.invariants.logs.as_ref().map_or(self.map.partitions, |logs| logs.count())
+        self.invariants.map().map_or(self.map.partitions, |map| map.partitions)
     }
 
     pub(super) fn request_split(&mut self) {
@@ -205,7 +209,8 @@ impl World {
 
     fn check_children(&self, node: usize) -> Result<(), String> {
         let node = &self.nodes[node];
-        let Some(map) = node.map() else { return Ok(()) };
+        // The check needs a copy of each partition, which cannot follow an empty restart.
+        let Some(map) = node.map().filter(|_| !self.options.is_cache()) else { return Ok(()) };
         let (Some(parents), splits) = (map.parents(), map.splits()) else { return Ok(()) };
         let (mut logs, mut snapshots) = (BTreeMap::new(), BTreeSet::new());
         for worker in &node.workers {

@@ -9,6 +9,7 @@ mod failover;
 mod failpoints;
 pub(crate) mod faults;
 mod last_node;
+mod lost_partitions;
 #[cfg(debug_assertions)]
 mod power;
 mod reads;

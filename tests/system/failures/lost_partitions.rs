@@ -1,0 +1,133 @@
+//! A cache with one copy, under `lost_partitions = "empty"`.
+
+use super::recovery::lose_folder;
+use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
+use crate::support::tool::{exits_with, stdout_of, subcommand};
+use crate::support::wait::{equals, eventually};
+use ringfort_testing::client::encode_line;
+use std::fs;
+use std::process::Command;
+
+const NIL: &str = "$-1\r\n";
+/// Every form of read that misses. `@` stands for the key.
+const READS: &str = "GET @;MGET @ @;HMGET @ a b;ZMSCORE @ a;GEOHASH @ a;GEOPOS @ a;SMISMEMBER @ a;HGET @ a;LINDEX @ 0;\
+    ZSCORE @ a;GEODIST @ a b;ZRANK @ a;ZREVRANK @ a WITHSCORE;SRANDMEMBER @;SRANDMEMBER @ 2;HRANDFIELD @;HRANDFIELD @ 2;\
+    ZRANDMEMBER @;ZRANDMEMBER @ 2;EXISTS @;TOUCH @;STRLEN @;GETBIT @ 1;BITCOUNT @;LLEN @;XLEN @;HLEN @;HEXISTS @ a;\
+    HSTRLEN @ a;SCARD @;SISMEMBER @ a;ZCARD @;ZCOUNT @ 0 1;ZLEXCOUNT @ - +;PFCOUNT @;TTL @;PTTL @;EXPIRETIME @;\
+    PEXPIRETIME @;GETRANGE @ 0 1;SUBSTR @ 0 1;TYPE @;HGETALL @;SMEMBERS @;HKEYS @;HVALS @;LRANGE @ 0 1;XRANGE @ - +;\
+    XREVRANGE @ + -;GEOSEARCH @ FROMLONLAT 0 0 BYRADIUS 1 m;ZRANGE @ 0 1;ZRANGEBYSCORE @ 0 1;ZRANGEBYLEX @ - +;\
+    ZREVRANGE @ 0 1;ZREVRANGEBYSCORE @ 1 0;ZREVRANGEBYLEX @ + -";
+
+fn prepare() -> Cluster {
+    Cluster::prepare(Options { replicas: 1, leaders: None, ..Options::default() })
+}
+
+fn add_key(cluster: &Cluster, down_after: &str) {
+    let keys = format!("[cluster]\nlost_partitions = \"empty\"\ndown_after = \"{down_after}\"\n");
+    cluster.write_config(cluster.config_text().replace("[cluster]\n", &keys));
+}
+
+/// One key of each partition that the map has on n3, or else of each other partition.
+fn keys(cluster: &Cluster, is_on_n3: bool) -> Vec<String> {
+    let map = cluster.map_json();
+    let partitions = (0..16).filter(|p| (map["groups"][usize::from(*p)]["leader"] == "n3") == is_on_n3);
+    partitions.map(|p| cluster.key_in(p, "k")).collect()
+}
+
+/// Sends `line` for each key, which replaces `@`, until it gets `reply`.
+#[track_caller]
+fn wait_for(cluster: &Cluster, keys: &[String], line: &str, reply: &str) {
+    let mut client = cluster.client();
+    for key in keys {
+        eventually(line, HAND_OVER, || equals(client.call(&line.replace('@', key)), reply));
+    }
+}
+
+/// Waits until n3 has so many partitions, and none restarts or moves.
+#[track_caller]
+fn wait_for_share(cluster: &Cluster, partitions: usize) {
+    eventually("the share of n3", HAND_OVER, || {
+        equals((keys(cluster, true).len(), cluster.map_json()["change"].is_null()), (partitions, true))
+    });
+}
+
+#[test]
+fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
+    let mut cluster = prepare();
+    add_key(&cluster, "10s");
+    cluster.start_all();
+    let (lost, kept) = (keys(&cluster, true), keys(&cluster, false));
+    wait_for(&cluster, &[&lost[..], &kept].concat(), "SET @ 1", "+OK\r\n");
+    let [mut watcher, mut tracker] = [(); 2].map(|()| cluster.client());
+    assert_eq!(watcher.call(&format!("WATCH {}", lost[0])), "+OK\r\n");
+    for line in ["HELLO 3", "CLIENT TRACKING ON", &format!("GET {}", lost[0])] {
+        tracker.call(line);
+    }
+    let lock = format!("LOCK.ACQUIRE {{{}}}lock owner 600000", lost[0]);
+    let token = cluster.client().value(&lock).as_integer().unwrap();
+
+    lose_folder(&mut cluster, 2);
+    watcher.send(&encode_line(&format!("GET {}", lost[0]))).unwrap();
+    let refused = ["DEL @", "EVAL_RO return(1) 1 @", "WATCH @", "HSCAN @ 0", "LOCK.INFO @"].map(|line| {
+        let mut client = cluster.client();
+        client.send(&encode_line(&line.replace('@', &lost[0]))).unwrap();
+        client
+    });
+    for hello in ["HELLO 2", "HELLO 3"] {
+        let mut client = cluster.client();
+        client.call(hello);
+        for read in READS.split(';') {
+            let absent = client.call(&read.replace('@', &format!("{{{}}}absent", kept[0])));
+            assert_eq!(client.call(&read.replace('@', &lost[0])), absent, "{read} after {hello}");
+        }
+    }
+    wait_for(&cluster, &lost, &format!("MGET @ {}", kept[0]), "*2\r\n$-1\r\n$1\r\n1\r\n");
+    for reply in refused.map(|mut client| client.reply()).into_iter().chain([watcher.reply()]) {
+        assert!(reply.starts_with("-CLUSTERDOWN") || reply.contains("outcome unknown"), "{reply}");
+    }
+    assert!(tracker.reply().contains("invalidate"));
+
+    wait_for_share(&cluster, 0);
+    // The proxy's sessions are lost too, which must not fail the first write of each partition.
+    lost[1..].iter().for_each(|key| assert_eq!(cluster.client().call(&format!("SET {key} 2")), "+OK\r\n"));
+    wait_for(&cluster, &lost[..1], "DEL @", ":0\r\n");
+    assert_eq!(watcher.exec(&format!("SET {} 3", lost[0])), "*-1\r\n");
+    assert!(cluster.client().value(&lock).as_integer().unwrap() > token);
+
+    cluster.start_node(2);
+    wait_for_share(&cluster, 5);
+    wait_for(&cluster, &lost[1..], "GET @", "$1\r\n2\r\n");
+    wait_for(&cluster, &kept, "GET @", "$1\r\n1\r\n");
+}
+
+#[test]
+fn a_restart_keeps_the_data_but_a_copy_of_the_folder_starts_empty() {
+    let mut cluster = prepare();
+    cluster.start_all();
+    add_key(&cluster, "5m");
+    let tool = |name| subcommand([name, cluster.config_path().to_str().unwrap()]);
+    exits_with(&mut tool("plan"), 2, "acknowledged writes can be lost").unwrap();
+    stdout_of(&mut tool("apply"));
+    eventually("all nodes confirm", START, || {
+        equals(cluster.map_json()["meta"]["node_leases"]["unconfirmed"].to_string(), "[]")
+    });
+    let keys = keys(&cluster, true);
+    wait_for(&cluster, &keys, "SET @ old", "+OK\r\n");
+    cluster.kill(2);
+    let (folder, copy) = (cluster.node_folder(2), cluster.folder.0.join("copy"));
+    // The lock file has only the ballast, which is large.
+    fs::remove_file(folder.join("lock")).unwrap();
+    stdout_of(Command::new("cp").arg("-Rp").args([&folder, &copy]));
+    cluster.start_node(2);
+    wait_for(&cluster, &keys, "GET @", "$3\r\nold\r\n");
+    wait_for(&cluster, &keys, "SET @ new", "+OK\r\n");
+
+    lose_folder(&mut cluster, 2);
+    fs::rename(copy, folder).unwrap();
+    cluster.start_node(2);
+    wait_for(&cluster, &keys, "SET {@}other 1", "+OK\r\n");
+    keys.iter().for_each(|key| assert_eq!(cluster.client().call(&format!("GET {key}")), NIL));
+    let at = cluster.proxy_address.to_string();
+    let check = ["check", "--cache", "--at", &at, "--duration", "1s", "--rate", "300", "--keys", "20"];
+    exits_with(&mut subcommand(check), 0, "stale 0").unwrap();
+}
