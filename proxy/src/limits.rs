@@ -67,6 +67,14 @@ impl Limits {
             && (in_flight.bytes + bytes <= bytes_max || in_flight.requests == 0)
     }
 
+    /// Whether a lane that uses `by_lane` of its link's `in_flight` may send another request of `bytes` bytes.
+    ///
+    /// Its share is taken from the requests that the other lanes leave. With fixed shares, four stalled lanes would hold all.
+    pub(crate) fn is_within_share(&self, in_flight: Used, by_lane: Used, bytes: usize) -> bool {
+        in_flight.requests + (LANE_SHARE - 1) * by_lane.requests < self.credit_requests
+            && self.has_credit(by_lane, bytes, Holder::Lane)
+    }
+
     /// Whether a link has credit for an urgent request of `bytes` bytes. Of the credit in use, `urgent` is held by urgent
     /// requests. The others may be waiting for this one, so their bytes do not count.
     pub(crate) fn has_urgent_credit(&self, in_flight: Used, urgent: Used, bytes: usize) -> bool {
@@ -123,6 +131,20 @@ mod tests {
             used.add(1 << 20);
         }
         assert!(limits.has_credit(used, 100, Holder::Link) && limits.has_credit(used, 100, Holder::Lane));
+    }
+
+    #[test]
+    fn many_stalled_lanes_leave_credit_to_the_others() {
+        let (limits, mut used, mut lanes) = (Limits::default(), Used::default(), [Used::default(); 20]);
+        for _ in 0..CREDIT_REQUESTS {
+            for lane in &mut lanes {
+                if limits.is_within_share(used, *lane, 100) {
+                    lane.add(100);
+                    used.add(100);
+                }
+            }
+        }
+        assert!((800..1200).contains(&(limits.credit_requests - used.requests)), "{used:?}");
     }
 
     #[test]

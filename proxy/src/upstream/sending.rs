@@ -83,7 +83,7 @@ impl Upstream {
                 if limits.has_credit(used, bytes, Holder::Link) {
                     // A lane that has used up its own share is not starved: one of its own replies will wake it.
                     is_urgent.set(false);
-                    return must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane);
+                    return must_send || limits.is_within_share(used, used_by_lane, bytes);
                 }
                 // The requests that fill the link may all be waiting for a slot, whose transaction needs a hold in this
                 // partition to go on.
