@@ -22,7 +22,7 @@ pub(crate) enum Fitness {
     DiskStalls = 3,
     /// The node has lately waited too long for a CPU, its disk or lost packets.
     Slow = 4,
-    /// The replica is fit, but its node is losing time, so that a slow leader would gain little by it.
+    /// The replica is fit, but its node is losing time or has long turns, so that a slow leader would gain little by it.
     NearlySlow = 5,
     Fit = 6,
 }

@@ -36,6 +36,8 @@ pub(super) struct Leadership {
     handed_over_ticks: u64,
     /// Ticks for which this leader's disk has counted as stalling.
     stalled_ticks: u64,
+    /// Whether the node counts as slow, but loses no time now.
+    is_recovering: bool,
     slow_predecessors: SlowPredecessors,
 }
 
@@ -133,6 +135,12 @@ impl Group {
         self.raft.set_fitness(fitness);
     }
 
+    /// Lets a slow leader stay while its node loses no time. After a stall of all nodes, the first to recover would otherwise
+    /// get all leaders.
+    pub(crate) fn set_recovering(&mut self, is_recovering: bool) {
+        self.leadership.is_recovering = is_recovering;
+    }
+
     /// Whether a follower is a voter that responds, needs no snapshot, and is close to the end of the log.
     pub(super) fn could_lead(&self, follower: &Follower) -> bool {
         let last = self.raft.last_index();
@@ -181,6 +189,7 @@ impl Group {
         } else if self.is_lagging() || self.leadership.stalled_ticks > STALLED_TICKS {
             self.transfer_to_healthy();
         } else if !(1..=REPORT_TICKS).contains(&self.leadership.stalled_ticks)
+            && !self.leadership.is_recovering
             && self.leadership.slow_predecessors.allows_another_move()
         {
             self.transfer_unless_recent(|group, transferee| {

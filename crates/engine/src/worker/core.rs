@@ -605,10 +605,12 @@ impl Core {
         let by_speed = self.update_health(ticks, now);
         let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed };
         self.partitions.reclaim.tick(self.time.is_every(EXPIRE_TICKS));
+        let is_recovering = fitness == Fitness::Slow && self.shared.health.is_recovering();
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
             group.set_fitness(fitness);
+            group.set_recovering(is_recovering);
             group.refuse_tried_writes(write_refusal);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
             is_busy |= group.age_acceptance(ticks, now);

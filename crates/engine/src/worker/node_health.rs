@@ -32,6 +32,15 @@ impl SlowReason {
     }
 }
 
+/// What a worker reports at each tick.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct WorkerHealth {
+    pub(super) reason: Option<SlowReason>,
+    pub(super) is_calm: bool,
+    pub(super) keeps_losing: bool,
+    pub(super) unsynced_since_us: Option<u64>,
+}
+
 /// The last report of each worker.
 #[derive(Debug)]
 pub struct NodeHealth(Vec<Report>);
@@ -40,7 +49,8 @@ pub struct NodeHealth(Vec<Report>);
 struct Report {
     /// The number of a [`SlowReason`], or 0.
     reason: AtomicU8,
-    is_losing_time: AtomicBool,
+    is_nearly_slow: AtomicBool,
+    keeps_losing: AtomicBool,
     /// When the oldest write that is not synced was made, µs since boot; or 0.
     unsynced_since_us: AtomicU64,
 }
@@ -65,21 +75,21 @@ impl NodeHealth {
     pub(super) fn fitness(&self) -> Fitness {
         match self.slow_reason() {
             Some(_) => Fitness::Slow,
-            None if self.0.iter().any(|report| report.is_losing_time.load(Relaxed)) => Fitness::NearlySlow,
+            None if self.0.iter().any(|report| report.is_nearly_slow.load(Relaxed)) => Fitness::NearlySlow,
             None => Fitness::Fit,
         }
     }
 
-    pub(super) fn publish(
-        &self,
-        worker: u16,
-        reason: Option<SlowReason>,
-        is_losing_time: bool,
-        unsynced_since_us: Option<u64>,
-    ) {
+    /// Whether the node is slow only because of what it lost earlier.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.slow_reason().is_some() && !self.0.iter().any(|report| report.keeps_losing.load(Relaxed))
+    }
+
+    pub(super) fn publish(&self, worker: u16, health: WorkerHealth) {
         let report = &self.0[usize::from(worker)];
-        report.reason.store(reason.map_or(0, |reason| reason as u8), Relaxed);
-        report.is_losing_time.store(is_losing_time, Relaxed);
-        report.unsynced_since_us.store(unsynced_since_us.unwrap_or(0), Relaxed);
+        report.reason.store(health.reason.map_or(0, |reason| reason as u8), Relaxed);
+        report.is_nearly_slow.store(!health.is_calm, Relaxed);
+        report.keeps_losing.store(health.keeps_losing, Relaxed);
+        report.unsynced_since_us.store(health.unsynced_since_us.unwrap_or(0), Relaxed);
     }
 }

@@ -8,7 +8,7 @@ use super::disk_health::DiskHealth;
 use super::lost_time::LostTime;
 use crate::clock::Now;
 use crate::shard::fitness::Fitness;
-use crate::worker::node_health::SlowReason;
+use crate::worker::node_health::{SlowReason, WorkerHealth};
 use ringfort_wire::ClusterMap;
 
 /// The setting that turns the count of lost time on.
@@ -113,6 +113,9 @@ impl Core {
             let delay_us = health.idle_delay_us(late_us, now);
             let reason = if 2 * append_us > delay_us { SlowReason::Disk } else { SlowReason::Cpu };
             health.lost.add(reason, delay_us, now.boot_us);
+            if delay_us == 0 && late_us > USUAL_DELAY_US {
+                health.lost.add_long_turn(late_us, now.boot_us);
+            }
             let disk_us = health
                 .disk
                 .lost_us(ticks, is_fsync && self.log_writer.awaits_sync(self.log.borrow().written()));
@@ -121,7 +124,13 @@ impl Core {
             health.lost.update(now.boot_us);
         }
         let (node, lost) = (&self.shared.health, &health.lost);
-        node.publish(self.options.worker, lost.reason(), lost.is_losing(), health.disk.unsynced_since_us());
+        let report = WorkerHealth {
+            reason: lost.reason(),
+            is_calm: lost.is_calm(),
+            keeps_losing: lost.keeps_losing(),
+            unsynced_since_us: health.disk.unsynced_since_us(),
+        };
+        node.publish(self.options.worker, report);
         node.fitness().min(health.disk.fitness())
     }
 }

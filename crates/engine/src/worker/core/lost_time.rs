@@ -22,7 +22,9 @@ const RECOVERY_US_MAX: u64 = 600_000_000;
 pub(super) struct LostTime {
     /// The losses within the window, oldest first. Each tick adds at most three.
     losses: VecDeque<Loss>,
-    /// Ticks for which the worker has not been calm.
+    /// The ends and lengths of the long turns within the window, µs. They are work, and no loss.
+    long_turns: VecDeque<(u64, u64)>,
+    /// Ticks for which the worker has been losing time.
     losing_ticks: u64,
     reason: Option<SlowReason>,
     /// The calm time that the current or last recovery needs.
@@ -45,6 +47,10 @@ impl LostTime {
         }
     }
 
+    pub(super) fn add_long_turn(&mut self, us: u64, at_us: u64) {
+        self.long_turns.push_back((at_us, us));
+    }
+
     /// Why the worker is slow; `None` if it is not.
     pub(super) fn reason(&self) -> Option<SlowReason> {
         self.reason
@@ -54,14 +60,25 @@ impl LostTime {
         self.losing_ticks > 0
     }
 
+    /// Whether the clients of a slow node would be better off on this worker.
+    pub(super) fn is_calm(&self) -> bool {
+        !self.is_losing() && self.long_turns.iter().map(|(_, us)| us).sum::<u64>() < SLOW_US
+    }
+
+    /// Whether the worker has been losing time for so long that the other nodes have reported the same losses, if they have any.
+    pub(super) fn keeps_losing(&self) -> bool {
+        self.losing_ticks > NOTICE_TICKS
+    }
+
     /// Judges the losses. Call it at every tick.
     pub(super) fn update(&mut self, now_us: u64) {
         while self.losses.front().is_some_and(|loss| loss.at_us + WINDOW_US < now_us) {
             self.losses.pop_front();
         }
+        self.long_turns.retain(|(at_us, _)| now_us <= at_us + WINDOW_US);
         let lost_us: u64 = self.losses.iter().map(|loss| loss.us).sum();
         self.losing_ticks = if lost_us >= LOSING_US { self.losing_ticks + 1 } else { 0 };
-        if lost_us >= SLOW_US && self.losing_ticks > NOTICE_TICKS {
+        if lost_us >= SLOW_US && self.keeps_losing() {
             self.become_slow(lost_us, now_us);
         }
         if self.reason.is_none() {

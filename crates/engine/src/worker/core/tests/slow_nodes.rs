@@ -74,6 +74,26 @@ fn leaders_stay_if_all_nodes_are_slow() {
 }
 
 #[test]
+fn leaders_stay_if_slow_nodes_recover_one_after_the_other() {
+    let mut cluster = counting_lost_time(&sample_map());
+    let terms = cluster.led_terms(&[0, 1, 2]);
+    cluster.delay(0, |_| true);
+    cluster.delay(0, |n| n == 0);
+    cluster.run(35 * SECOND, |_| false);
+    assert_eq!((cluster.slow_reason(), cluster.led_terms(&[0, 1, 2])), (None, terms));
+}
+
+#[test]
+fn leaders_stay_on_a_slow_node_if_the_others_have_long_turns() {
+    let mut cluster = counting_lost_time(&sample_map());
+    let terms = cluster.led_terms(&[0, 1, 2]);
+    cluster.delay(80_000, |_| true);
+    cluster.nodes[0].count_lost_time(|| 0);
+    cluster.delay(80_000, |_| true);
+    assert_eq!((cluster.slow_reason(), cluster.led_terms(&[0, 1, 2])), (Some(SlowReason::Cpu), terms));
+}
+
+#[test]
 fn leaders_leave_a_node_that_loses_packets() {
     let mut cluster = counting_lost_time(&sample_map());
     for _ in 0..4 {
