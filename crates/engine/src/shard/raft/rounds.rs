@@ -245,6 +245,7 @@ impl Raft {
 
     /// Takes the committed entries without a full round, if they are cached and there is no other work. Returns whether
     /// it did.
+    #[inline]
     pub(crate) fn take_committed(&mut self, committed: &mut Committed) -> bool {
         let is_all = self.rounds.handed_index < self.applicable_index()
             && self.engine.store().is_cached(self.rounds.handed_index + 1)

@@ -108,6 +108,7 @@ impl GroupStorage {
 
     /// Appends cached entries to `out` without copying their data: at least one, and otherwise at most `bytes_max`
     /// bytes. Entries up to `replicated` leave the cache, because sharing one costs an allocation and atomic operations.
+    #[inline(always)]
     pub(super) fn hand_out(
         &mut self,
         indexes: Range<u64>,
@@ -145,6 +146,7 @@ impl GroupStorage {
     }
 
     /// Records the applied index. Drops the applied entries up to `replicated`, and further ones while the cache is too large.
+    #[inline]
     pub(super) fn applied(&mut self, applied: u64, replicated: u64) {
         self.applied = applied;
         self.uncache(applied.min(replicated), 0);
