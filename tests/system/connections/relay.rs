@@ -17,6 +17,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 /// A part of every key, value, channel and message of the test.
 const MARK: &str = "for-nobody-else";
@@ -43,6 +45,29 @@ struct Seen {
 }
 
 type Connections = Arc<Mutex<Vec<Seen>>>;
+
+/// Passes on all links to the nodes. Their names lead to the relay, which has their peer ports on another address.
+struct Relay {
+    all: Connections,
+    listeners: Vec<JoinHandle<()>>,
+    _stop_on_drop: oneshot::Sender<()>,
+}
+
+impl Relay {
+    fn start(named: &Named) -> Self {
+        let (ip, all) = (free_ports(1)[0].ip(), Connections::default());
+        named.answer(Some(&ip.to_string()));
+        let runtime = ringfort_net::system::runtime().expect("a runtime");
+        let listen = |peer: SocketAddr| {
+            let listener = runtime.block_on(TcpListener::bind((ip, peer.port()))).expect("a free port");
+            runtime.spawn(relay(listener, peer, Arc::clone(&all)))
+        };
+        let listeners = named.cluster.addresses.iter().map(|node| listen(node.peer)).collect();
+        let (_stop_on_drop, stopped) = oneshot::channel();
+        std::thread::spawn(move || runtime.block_on(stopped));
+        Self { all, listeners, _stop_on_drop }
+    }
+}
 
 async fn relay(listener: TcpListener, node: SocketAddr, all: Connections) {
     while let Ok((mut near, _)) = listener.accept().await {
@@ -108,20 +133,32 @@ fn wait_for_reply(address: SocketAddr, command: &str, expected: &str) {
 }
 
 #[test]
+fn a_large_value_is_replicated_although_the_nodes_get_no_second_connection() {
+    let named = Named::prepare();
+    let (cluster, relay) = (&named.cluster, Relay::start(&named));
+    let _processes = ["n1", "n2", "n3", "proxy"].map(|name| named.start(name));
+    named.wait_until_it_serves(cluster.proxy_address);
+    let set_everywhere = |key: &[u8], value: &[u8], keys| {
+        eventually("a SET", START, || {
+            let mut client = cluster.client();
+            client.send(&encode(&[b"SET", key, value])).expect("sent");
+            contains(client.reply(), "+OK")
+        });
+        (0..3).for_each(|n| eventually("the key on a node", START, || equals(cluster.keys_on(n)?, keys)));
+    };
+    set_everywhere(b"{t}small", b"v", 1);
+    for listener in &relay.listeners {
+        listener.abort();
+        eventually("the end of a listener", START, || equals(listener.is_finished(), true));
+    }
+    set_everywhere(b"{t}large", &vec![b'v'; 3 << 20], 2);
+}
+
+#[test]
 fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
     let named = Named::prepare();
     let (cluster, folder) = (&named.cluster, &named.cluster.folder.0);
-    // The nodes' names lead to the relay, which has their peer ports on another address.
-    let (relay_ip, all) = (free_ports(1)[0].ip(), Connections::default());
-    named.answer(Some(&relay_ip.to_string()));
-    let runtime = ringfort_net::system::runtime().expect("a runtime");
-    for node in &cluster.addresses {
-        let listener =
-            runtime.block_on(TcpListener::bind((relay_ip, node.peer.port()))).expect("a free port");
-        runtime.spawn(relay(listener, node.peer, Arc::clone(&all)));
-    }
-    let (_stop_on_drop, stopped) = tokio::sync::oneshot::channel::<()>();
-    std::thread::spawn(move || runtime.block_on(stopped));
+    let Relay { all, _stop_on_drop, .. } = Relay::start(&named);
     let mut processes = Vec::from(["n1", "n2", "proxy", "n3"].map(|name| named.start(name)));
     let proxy = cluster.proxy_address;
     named.wait_until_it_serves(proxy);
