@@ -47,7 +47,7 @@ pub enum LeaseStep {
 
 impl NodeLeases {
     /// The feature level that the key needs.
-    pub const LEVEL: u16 = crate::level::internal::RECOVERY_ELSEWHERE;
+    pub const LEVEL: u16 = crate::level::internal::NODE_LEASES;
 }
 
 impl ClusterMap {
