@@ -509,7 +509,8 @@ impl<'a> Record<'a> {
 
     /// Shares the whole body without copying it; `None` if it is too short for that.
     pub(crate) fn shared_body(self) -> Option<Arc<Vec<u8>>> {
-        self.shared.cloned()
+        // A body that has shrunk may still have its own allocation, but charges must not depend on that.
+        self.shared.filter(|body| SHARED_BYTES_MIN <= body.len()).cloned()
     }
 
     /// Shares the value without copying it; `None` unless it is a large string.

@@ -15,6 +15,8 @@ use crate::{
 const FREED_AT_ONCE_BYTES: u64 = 256 << 10;
 /// Pieces of a scratch store's garbage that are freed at once.
 const FREED_AT_ONCE_PIECES: usize = 64;
+/// Most chunks of a larger scratch store that are freed at once.
+const FREED_AT_ONCE_CHUNKS: u64 = 32;
 
 impl Store {
     /// Creates an empty scratch store with this store's database, feature level and thresholds.
@@ -68,7 +70,10 @@ impl Store {
     /// Frees a scratch store, incrementally if that would take long.
     pub(crate) fn discard_scratch(&mut self, mut scratch: Self) {
         if scratch.logical_bytes() > FREED_AT_ONCE_BYTES || scratch.garbage.step(FREED_AT_ONCE_PIECES) {
+            // A command frees about the chunks that it has filled, or a stream of such commands would pile them up.
+            let chunks = (scratch.logical_bytes() / FREED_AT_ONCE_BYTES).min(FREED_AT_ONCE_CHUNKS);
             (0..DATABASES).for_each(|database| scratch.flush(database));
+            (0..chunks).for_each(|_| _ = scratch.garbage.step(1));
             self.garbage.push_scratch(scratch.garbage);
         }
     }
