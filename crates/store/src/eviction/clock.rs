@@ -33,6 +33,9 @@ pub struct HandMove {
     pub is_urgent: bool,
     /// Whether the least used keys are chosen if none has reached the end of its life.
     pub is_forced: bool,
+    /// Whether there is no time for turns, so that the least used of every `maxmemory-samples` keys is chosen, as in Redis.
+    /// Keys in use still need a forced move.
+    pub is_behind: bool,
 }
 
 /// Sums over the keys that the hand has passed lately.
@@ -86,7 +89,8 @@ impl Store {
     /// Moves the hand to the next victim, over a limited number of keys.
     pub(super) fn next_unused(&self, evictor: &mut Evictor, due: &mut HandMove) -> Option<NamedRecord<'_>> {
         self.usage.has_hand.set(true);
-        let examined_max = self.limit().samples.clamp(1, SAMPLES_MAX) * EXAMINED_PER_SAMPLE;
+        let per_sample = if due.is_behind { 1 } else { EXAMINED_PER_SAMPLE };
+        let examined_max = self.limit().samples.clamp(1, SAMPLES_MAX) * per_sample;
         let mut least = None;
         for _ in 0..due.keys.min(examined_max as usize) {
             due.keys -= 1;
@@ -101,7 +105,7 @@ impl Store {
                 if self.is_candidate(evictor, named) {
                     return Some(named);
                 }
-            } else if due.is_forced {
+            } else if due.is_forced || due.is_behind && (uses(mark) == 0 || idle_turns(mark) != 0) {
                 let rank = (idle_turns(mark) == 0, uses(mark), Reverse(idle_turns(named.record.mark())));
                 if least.is_none_or(|(least, _)| rank < least) && self.is_candidate(evictor, named) {
                     least = Some((rank, named));

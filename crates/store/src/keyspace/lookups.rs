@@ -88,7 +88,7 @@ impl Store {
     pub(crate) fn count_lookup(&self, place: KeyPlace, is_hit: bool) {
         let counter = if is_hit { &self.counters.hits } else { &self.counters.misses };
         counter.set(counter.get().wrapping_add(1));
-        if !is_hit && self.usage.ghosts.contains(place.name_hash()) {
+        if !is_hit && self.usage.limit.quota_bytes != 0 && self.usage.ghosts.contains(place.name_hash()) {
             self.counters.evicted_misses.update(|misses| misses.wrapping_add(1));
         }
     }

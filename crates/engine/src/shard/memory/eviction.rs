@@ -150,7 +150,9 @@ impl Group {
         let Some(store) = self.store() else { return };
         let (keys, speed) =
             (store.evictable_len() as u128, if store.evicts_by_use() { HAND_SPEED } else { 1 });
-        let hand = &mut self.memory.hand;
+        // Under a volatile policy the hand also reads the keys that it skips.
+        let tick_keys = (speed * TICK_KEYS_MAX * keys / store.len().max(1) as u128).max(TICK_KEYS_MAX);
+        let (hand, shortage) = (&mut self.memory.hand, &self.memory.shortage);
         // Until the last evictions are committed, the other leaders' may not have arrived either.
         if !settings.limit.policy.evicts() || self.raft.applied_index() < hand.entry_index {
             return;
@@ -166,7 +168,9 @@ impl Group {
         let (lack, bytes) = (u128::from(std::mem::take(&mut hand.lack)), u128::from(bytes).min(node_bytes));
         let examined_bytes = (speed * lack).min(node_bytes.div_ceil(MOVE_RATIO_MIN.into()));
         let parts = u128::from(hand.carry) + keys * u128::from(ONE_KEY) * examined_bytes / node_bytes;
-        let most = ENTRY_KEYS_MAX as u128 + speed * TICK_KEYS_MAX * bytes / node_bytes;
+        let most = ENTRY_KEYS_MAX as u128 + tick_keys * bytes / node_bytes;
+        // A turn over millions of keys takes seconds, which writes cannot wait for.
+        let is_behind = lack > u128::from(settings.headroom()) && keys > most * u128::from(MOVE_RATIO_MIN);
         let mean_bytes = self.memory.account.as_ref().map_or(0, Account::mean_evictable_bytes);
         hand.due = HandMove {
             keys: (parts / u128::from(ONE_KEY)).min(most) as usize,
@@ -174,8 +178,9 @@ impl Group {
             bytes: (bytes.max(keys * u128::from(mean_bytes)) * lack).div_ceil(node_bytes) as u64,
             mean_bytes,
             headroom: Some(settings.headroom()),
-            is_urgent: self.memory.shortage.is_urgent,
-            is_forced: self.memory.shortage.is_forced,
+            is_urgent: shortage.is_urgent || shortage.is_forced || is_behind,
+            is_forced: shortage.is_forced,
+            is_behind,
         };
         (hand.carry, hand.idle_ticks) = ((parts % u128::from(ONE_KEY)) as u64, 0);
     }

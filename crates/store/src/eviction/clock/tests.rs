@@ -97,6 +97,19 @@ fn keys_without_an_expiry_do_not_count_in_the_mean_of_a_volatile_policy() {
 }
 
 #[test]
+fn a_hand_that_is_behind_frees_keys_in_its_first_turn_but_none_in_use() {
+    for (is_behind, expected) in [(false, 0..1), (true, 40..61)] {
+        let mut cache = Cache::new(Policy::AllKeysLfu);
+        (0..150).for_each(|n| ["hot", "cold"].into_iter().for_each(|name| cache.put(name, n, 100)));
+        cache.read("hot", 0..150);
+        let mut due = HandMove { keys: 290, bytes: ROOM, is_urgent: true, is_behind, ..HandMove::default() };
+        let victims = cache.session.store.move_hand(&mut cache.evictor, &mut due, 300);
+        assert!(expected.contains(&victims.len()), "{}", victims.len());
+        assert!(victims.iter().all(|victim| victim.name().key.starts_with(b"cold")));
+    }
+}
+
+#[test]
 fn only_misses_of_evicted_keys_count_as_avoidable() {
     for (_, policy) in Policy::ALL.into_iter().filter(|(_, policy)| policy.evicts()) {
         let mut cache = Cache::new(policy);
