@@ -46,7 +46,7 @@ struct MapProbe {
 /// You can interrupt the command once it shows progress: the cluster continues by itself. Running the command again
 /// submits whatever is missing, and shows the progress.
 /// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `partitions`,
-/// `durability` and the settings.
+/// `durability`, `lost_partitions` and the settings.
 ///
 /// New nodes can be started before or after this command: nothing moves to them until they have joined.
 #[derive(Debug, clap::Args)]

@@ -223,6 +223,7 @@ impl Planned {
             plan_split(&map, &wanted, &leaders, &facts(&status), &rooms.collect())?
         };
         let empties_lost_partitions = lost_partitions::add_to(&mut plan, &mut notes, &map, wants_empty);
+        lost_partitions::check(&map, empties_lost_partitions)?;
         let changes_members = !plan.is_empty();
         settings.add_to(&mut plan, &map);
         Ok(Self {

@@ -16,7 +16,9 @@ impl Proxy {
             let (client, _) = command_of(origin, &self.gatherings)?;
             let session = &self.clients.get(client)?.session;
             // After WATCH, a false miss would let EXEC overwrite a value that its client has not seen.
-            (!session.is_watching() && session.import_mark() == 0).then(|| miss_reply(body))?
+            // A tracking client would cache the miss, and get no invalidation if the partition returns with the key.
+            (!session.is_watching() && !session.is_tracking() && session.import_mark() == 0)
+                .then(|| miss_reply(body))?
         });
         for (origin, reply) in misses {
             self.deliver(origin, Answer::Copied(&reply));

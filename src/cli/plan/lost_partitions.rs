@@ -1,11 +1,27 @@
 //! What a plan says about the key `lost_partitions`.
 
-use crate::meta::plan::{Difference, Plan};
+use crate::config::Place;
+use crate::meta::plan::{Difference, Plan, Refusal};
+use ringfort_cluster::internal::has_several_copies;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::NodeLeases;
 
 const PRICE: &str = "with lost_partitions = \"empty\", acknowledged writes can be lost, a lock can be granted twice, and \
                      nothing serves without a majority of the meta group";
+
+/// Refuses to turn the key on too early. The meta group would refuse only after the rest of the plan has been submitted.
+pub(super) fn check(map: &ClusterMap, is_wanted: bool) -> Result<(), Vec<Refusal>> {
+    if is_wanted && !map.empties_lost_partitions() && has_several_copies(map) {
+        let text = "the cluster still has several copies: apply replicas = 1 first, and add lost_partitions = \"empty\" \
+                    once that change has ended";
+        return Err(vec![Refusal {
+            place: Place::Cluster("lost_partitions"),
+            text: text.to_owned(),
+            may_pass: false,
+        }]);
+    }
+    Ok(())
+}
 
 /// Adds the change of the key to a plan. `is_wanted` says whether the file has `"empty"`, and the result whether the
 /// cluster will.

@@ -19,7 +19,7 @@ impl Folder {
         differs.unwrap_or_else(|error| error.kind() != io::ErrorKind::NotFound)
     }
 
-    /// Marks the folder as the original. The replicas of a copy must be durably quarantined by now.
+    /// Marks the folder as the original.
     pub(in crate::node) fn mark_original(&self) {
         let temporary = self.path.join(format!("{ORIGINAL_FILE}.tmp"));
         let replace = || {

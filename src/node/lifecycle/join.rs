@@ -26,6 +26,12 @@ pub(super) async fn join(
         never = &mut waiting => match never {},
         () = signals.requested() => return Ok(None),
     };
+    // A copy may have forgotten votes and entries of the meta group, even if its old map shows no seat there.
+    anyhow::ensure!(
+        !(map.empties_lost_partitions() && control.folder.has_run() && control.folder.is_copy()),
+        "the data folder is a copy, which may hold old values and votes: empty the folder; or, only if the node was stopped \
+         before the copy was made and has not run since, as when a whole cluster is moved, delete the file `original` in it"
+    );
     let own_peer = node.config.advertised_peer();
     tokio::select! {
         checked = control.refuse_duplicate(&map, &own_peer) => checked?,
@@ -45,15 +51,11 @@ pub(super) async fn join(
     // The stored map decides, not a newer one: the workers kept their promises by this one.
     let is_suspect =
         !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
-    let is_copy = map.empties_lost_partitions() && control.folder.has_run() && control.folder.is_copy();
-    if is_copy {
-        tracing::warn!("the data folder is a copy, which may hold old values: its partitions restart empty");
-    }
     // The workers write nothing until this is set. If the start fails before that, the next start still classifies the
     // logs by the same last stop.
     let may_work = Arc::new(OnceLock::new());
     let workers = tokio::select! {
-        started = Workers::start(control, map, is_suspect || is_copy, &may_work) => {
+        started = Workers::start(control, map, is_suspect, &may_work) => {
             started.inspect_err(|error| control.folder.forget_boot_after(error))?
         }
         never = &mut waiting => match never {},

@@ -246,7 +246,7 @@ impl World {
         self.die(node, Death::Kill);
         let state = &mut self.nodes[node];
         state.kept = Some(old);
-        // A real node notices the copy, and distrusts its logs as after a power cut.
+        // A real node refuses a copy. Here it stands for a power cut that loses a long end of the logs.
         state.last_stop = LastStop::Machine;
         state.workers.iter_mut().zip(disks).for_each(|(worker, disk)| worker.disk = disk);
         // The next process does not know of the copy, and must still report the replicas that it lacks.

@@ -63,11 +63,14 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     for line in ["HELLO 3", "CLIENT TRACKING ON", &format!("GET {}", lost[0])] {
         tracker.call(line);
     }
+    let mut caching = cluster.client();
+    assert_eq!(caching.call("CLIENT TRACKING ON"), "+OK\r\n");
     let lock = format!("LOCK.ACQUIRE {{{}}}lock owner 600000", lost[0]);
     let token = cluster.client().value(&lock).as_integer().unwrap();
 
     lose_folder(&mut cluster, 2);
     watcher.send(&encode_line(&format!("GET {}", lost[0]))).unwrap();
+    caching.send(&encode_line(&format!("GET {}", lost[0]))).unwrap();
     let refused = ["DEL @", "EVAL_RO return(1) 1 @", "WATCH @", "HSCAN @ 0", "LOCK.INFO @"].map(|line| {
         let mut client = cluster.client();
         client.send(&encode_line(&line.replace('@', &lost[0]))).unwrap();
@@ -82,7 +85,9 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
         }
     }
     wait_for(&cluster, &lost, &format!("MGET @ {}", kept[0]), "*2\r\n$-1\r\n$1\r\n1\r\n");
-    for reply in refused.map(|mut client| client.reply()).into_iter().chain([watcher.reply()]) {
+    for reply in
+        refused.map(|mut client| client.reply()).into_iter().chain([watcher.reply(), caching.reply()])
+    {
         assert!(reply.starts_with("-CLUSTERDOWN") || reply.contains("outcome unknown"), "{reply}");
     }
     assert!(tracker.reply().contains("invalidate"));
@@ -101,7 +106,7 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
 }
 
 #[test]
-fn a_restart_keeps_the_data_but_a_copy_of_the_folder_starts_empty() {
+fn a_restart_keeps_the_data_but_a_copy_of_the_folder_is_refused() {
     let mut cluster = prepare();
     cluster.start_all();
     add_key(&cluster, "5m");
@@ -124,6 +129,9 @@ fn a_restart_keeps_the_data_but_a_copy_of_the_folder_starts_empty() {
 
     lose_folder(&mut cluster, 2);
     fs::rename(copy, folder).unwrap();
+    cluster.start_node(2);
+    cluster.node(2).fails_with("the data folder is a copy");
+    lose_folder(&mut cluster, 2);
     cluster.start_node(2);
     wait_for(&cluster, &keys, "SET {@}other 1", "+OK\r\n");
     keys.iter().for_each(|key| assert_eq!(cluster.client().call(&format!("GET {key}")), NIL));

@@ -26,6 +26,11 @@ pub(super) fn apply(map: &mut ClusterMap, step: &LeaseStep, at_ms: u64) -> Resul
             if planned_epoch != map.planned_epoch || map.replicas != 1 {
                 return Err(b"-ERR the cluster has changed meanwhile; plan again\r\n");
             }
+            if is_on && has_several_copies(map) {
+                return Err(
+                    b"-ERR lost_partitions cannot be set until the change to replicas = 1 has ended\r\n",
+                );
+            }
             set(map, is_on, at_ms);
             map.planned_epoch = map.epoch;
         }
@@ -38,6 +43,15 @@ pub(super) fn apply(map: &mut ClusterMap, step: &LeaseStep, at_ms: u64) -> Resul
         LeaseStep::Request(..) | LeaseStep::Grant(..) => return Err(super::MALFORMED),
     }
     Ok(())
+}
+
+/// Whether the cluster has yet to finish a change to `replicas = 1`. The key must stay off until then, or the loss of one
+/// copy would delete a healthy majority.
+pub fn has_several_copies(map: &ClusterMap) -> bool {
+    map.replicas != 1
+        || map.change.as_ref().is_some_and(|change| change.replicas != 1)
+        // Only the groups show the copies that an aborted change has added. A sole copy that moves has two peers.
+        || map.groups.iter().any(|group| group.peers().count() > 2)
 }
 
 fn set(map: &mut ClusterMap, is_on: bool, at_ms: u64) {

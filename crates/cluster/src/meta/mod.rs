@@ -14,7 +14,7 @@ pub mod form;
 pub(crate) mod functions;
 #[doc(hidden)]
 pub(crate) mod leaders;
-mod lost;
+pub(crate) mod lost;
 pub mod moves;
 pub mod plan;
 pub mod recover;

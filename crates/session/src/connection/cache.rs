@@ -173,6 +173,12 @@ impl Connection {
 }
 
 impl Session {
+    /// Whether the client has CLIENT TRACKING on.
+    #[doc(hidden)]
+    pub fn is_tracking(&self) -> bool {
+        self.connection.is_tracking()
+    }
+
     /// Whether the session has something for [`Hub::track`](crate::hub::Hub::track).
     #[inline]
     pub fn has_tracked(&self) -> bool {

@@ -53,6 +53,17 @@ fn the_key_needs_one_replica_and_three_nodes() {
 }
 
 #[test]
+fn the_key_stays_off_while_a_partition_has_three_copies() {
+    let mut map = cache();
+    set_key(&mut map, false);
+    map.groups[0].leaving = map.meta.seats[1..].to_vec();
+    let step = LeaseStep::Set { is_on: true, planned_epoch: map.planned_epoch };
+    assert!(apply(&mut map, &step, 0).is_err() && !map.empties_lost_partitions());
+    map.groups[0].leaving.clear();
+    assert!(apply(&mut map, &step, 0).is_ok() && map.empties_lost_partitions());
+}
+
+#[test]
 fn only_the_partitions_of_a_dead_node_move() {
     let mut map = cache();
     // The ring alone would now move partitions between the living nodes too.
