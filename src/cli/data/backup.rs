@@ -16,7 +16,7 @@ mod writer;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use ringfort_wire::level;
+use ringfort_wire::{ClusterMap, level};
 
 use crate::cli::access::client::AccessDenied;
 use crate::cli::access::cluster::Cluster;
@@ -85,8 +85,10 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
 fn back_up_cluster(args: &Args, file: RdbFile, progress: &Progress) -> anyhow::Result<Written> {
     let mut cluster = Cluster::find(&args.target)?;
     progress.phase("preparing", Total::Unknown);
+    let first_map = cluster.map.clone();
     cut::shorten_logs(&cluster);
     let (cut, pins) = pinned_cut(&mut cluster)?;
+    check_nothing_lost(&first_map, &cut)?;
     let head = Head {
         map: &cluster.map,
         at_ms: cut.at_ms,
@@ -114,6 +116,22 @@ fn back_up_cluster(args: &Args, file: RdbFile, progress: &Progress) -> anyhow::R
             .warn(&format!("the backup is complete, but the metric of its time is not updated: {error:#}"));
     }
     Ok(written)
+}
+
+/// Refuses a cut that has waited for a lost partition to restart by itself. Its file would silently replace a whole one.
+fn check_nothing_lost(first_map: &ClusterMap, cut: &Cut) -> anyhow::Result<()> {
+    // After a split the numbers name other partitions, and a loss cancels an open split.
+    if !first_map.empties_lost_partitions() || first_map.groups.len() != cut.probes.len() {
+        return Ok(());
+    }
+    for (partition, (group, probe)) in first_map.groups.iter().zip(&cut.probes).enumerate() {
+        let was_restarting = group.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited);
+        anyhow::ensure!(
+            !was_restarting && probe.incarnation == group.incarnation,
+            "partition {partition} has restarted empty since the backup began: run it again to back up what is left"
+        );
+    }
+    Ok(())
 }
 
 /// Refuses a partition that has only a part of its keys.

@@ -69,6 +69,9 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     let token = cluster.client().value(&lock).as_integer().unwrap();
 
     lose_folder(&mut cluster, 2);
+    let mut backup = subcommand(["backup", "--config"]);
+    backup.arg(cluster.config_path()).arg(cluster.folder.0.join("cache.rdb"));
+    let backup = std::thread::spawn(move || exits_with(&mut backup, 1, "has restarted empty"));
     watcher.send(&encode_line(&format!("GET {}", lost[0]))).unwrap();
     caching.send(&encode_line(&format!("GET {}", lost[0]))).unwrap();
     let refused = ["DEL @", "EVAL_RO return(1) 1 @", "WATCH @", "HSCAN @ 0", "LOCK.INFO @"].map(|line| {
@@ -98,6 +101,8 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     wait_for(&cluster, &lost[..1], "DEL @", ":0\r\n");
     assert_eq!(watcher.exec(&format!("SET {} 3", lost[0])), "*-1\r\n");
     assert!(cluster.client().value(&lock).as_integer().unwrap() > token);
+
+    backup.join().unwrap().unwrap();
 
     cluster.start_node(2);
     wait_for_share(&cluster, 5);
