@@ -572,7 +572,7 @@ impl Options {
     /// Maximum staleness of a reply to a READONLY client, in µs of virtual time. It allows for a slow clock on the
     /// follower.
     pub(crate) fn read_age_us(&self) -> u64 {
-        self.read_age_ms.unwrap_or(if self.is_cache() { 0 } else { 1_000 }) * 1_000 * 1_000_000
+        self.read_age_ms.unwrap_or_else(|| if self.is_cache() { 0 } else { 1_000 }) * 1_000 * 1_000_000
             / (1_000_000 - DRIFT_PPM_MAX)
     }
 
