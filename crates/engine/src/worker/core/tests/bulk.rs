@@ -96,6 +96,8 @@ fn a_large_value_on_a_slow_link_is_sent_once_and_delays_no_other_group() {
     let mut bench = Bench { is_link_slow: true, ..Bench::new() };
     let terms = bench.cluster.led_terms(&[0, 1, 2]);
     bench.write(0, 100_000);
+    // While the leader has no further entry, each heartbeat response asks for an empty append.
+    bench.run(150, &[]);
     bench.write(0, 10);
     bench.write(1, 10);
     bench.run(700, &[]);
