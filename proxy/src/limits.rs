@@ -69,7 +69,8 @@ impl Limits {
 
     /// Whether a lane that uses `by_lane` of its link's `in_flight` may send another request of `bytes` bytes.
     ///
-    /// Its share is taken from the requests that the other lanes leave. With fixed shares, four stalled lanes would hold all.
+    /// A lane may use a quarter of the link's requests that the other lanes leave free. With a quarter of the whole, four
+    /// stalled lanes would hold all of the link's credit.
     pub(crate) fn is_within_share(&self, in_flight: Used, by_lane: Used, bytes: usize) -> bool {
         in_flight.requests + (LANE_SHARE - 1) * by_lane.requests < self.credit_requests
             && self.has_credit(by_lane, bytes, Holder::Lane)

@@ -1,7 +1,7 @@
 //! Tells a data folder from a copy of it, which may lack acknowledged writes.
 //!
 //! The file `original` holds its own inode number and creation time. A copy of the file has other ones. Each process
-//! creates the file anew, so an older content that is written over it does not match either.
+//! replaces the file, so an older content that is written over it does not match either.
 
 use super::Folder;
 use super::layout::ORIGINAL_FILE;
