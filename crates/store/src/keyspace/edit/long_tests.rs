@@ -61,13 +61,13 @@ proptest! {
     /// An open undo log makes a store write new records, so the second store is the reference. The longest values take
     /// records past 4 KiB, where their header changes, and past 64 KiB, where they become shareable.
     #[test]
-    fn editing_in_the_record_equals_editing_a_copy(
+    fn an_undo_log_changes_no_result_of_an_edit(
         commands in prop::sample::select(&COMMANDS[..]),
         value_len_max in prop::sample::select(&[64, 250, 4000][..]),
         steps in prop::collection::vec((0_usize..16, any::<u64>()), 60),
     ) {
-        let [mut in_record, mut copying] = [Session::of_tag(), Session::of_tag()];
-        for session in [&mut in_record, &mut copying] {
+        let [mut plain, mut with_undo] = [Session::of_tag(), Session::of_tag()];
+        for session in [&mut plain, &mut with_undo] {
             session.store.set_thresholds(Thresholds { hash_value_bytes: 4000, ..Thresholds::default() });
             session.store.record_changes(u16::MAX);
         }
@@ -78,11 +78,11 @@ proptest! {
                 _ => commands[choice % commands.len()],
             };
             let line = line(pattern, number, value_len_max);
-            copying.store.undo_begin();
-            let expected = copying.run(&line);
-            copying.store.undo_commit();
-            prop_assert_eq!(in_record.run(&line), expected, "{}", pattern);
-            prop_assert_eq!(observe(&mut in_record.store), observe(&mut copying.store), "{}", pattern);
+            with_undo.store.undo_begin();
+            let expected = with_undo.run(&line);
+            with_undo.store.undo_commit();
+            prop_assert_eq!(plain.run(&line), expected, "{}", pattern);
+            prop_assert_eq!(observe(&mut plain.store), observe(&mut with_undo.store), "{}", pattern);
         }
     }
 }
