@@ -220,6 +220,8 @@ fn a_redis_that_restarts_from_an_older_file_replaces_nothing() {
     };
     let (redis, mut source) = (start(), Client::connect(address));
     let import = follow(&mut pair, &format!("redis://{address}"));
+    // Redis refuses SAVE until it has noticed the end of the child that sent the copy.
+    wait_for_part(&mut source, "INFO persistence", "rdb_bgsave_in_progress:0");
     assert_eq!(["MSET a 1 b 1", "SAVE", "SET lost 1"].map(|line| source.call(line)), ["+OK\r\n"; 3]);
     wait_for(&mut pair.cluster.client(), "DBSIZE", ":3\r\n");
     drop(redis);
