@@ -4,3 +4,4 @@ pub(super) mod confirm;
 pub(super) mod output;
 pub(super) mod program;
 pub(super) mod progress;
+pub(super) mod time;

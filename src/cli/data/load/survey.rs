@@ -344,15 +344,8 @@ impl Survey {
 
 /// Formats a Unix time, as in `2026-03-01 04:30 UTC`.
 pub(in crate::cli) fn utc(unix_s: u64) -> String {
-    // Years are counted from March, so that the leap day is the last of its year. An era has 400 years.
-    let days = unix_s / 86_400 + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + u64::from(month >= 10), (month + 2) % 12 + 1);
-    format!("{year}-{month:02}-{day:02} {:02}:{:02} UTC", unix_s / 3600 % 24, unix_s / 60 % 60)
+    let time = crate::cli::terminal::time::format(unix_s.saturating_mul(1000));
+    format!("{} UTC", time.rsplit_once(':').unwrap_or_default().0.replace('T', " "))
 }
 
 #[cfg(test)]
