@@ -213,6 +213,15 @@ pub mod internal {
     /// A node of this level reports whether its replicas follow the settings.
     pub const SETTINGS_REPORTS: u16 = 9;
 
+    /// CONFIG SET can change `tcp-keepalive`.
+    pub const KEEPALIVE: u16 = 9;
+
+    /// From this level on, a leader tells a WAITAOF when its log is synced.
+    pub const SYNC_REPORTS: u16 = 9;
+
+    /// From this level on, an error names an option that only a newer server has.
+    pub const NEWER_OPTIONS: u16 = 9;
+
     /// From this level on, a partition that has lost all its replicas can restart on another node.
     pub const RECOVERY_ELSEWHERE: u16 = 9;
 

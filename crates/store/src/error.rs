@@ -368,6 +368,16 @@ impl CommandError {
         }
     }
 
+    /// The error for an option that only a newer Redis or Valkey has.
+    #[cold]
+    pub(crate) fn newer_option(option: &[u8]) -> Self {
+        Self::Quoting(
+            [&b"ERR syntax error: Ringfort lacks the option "[..], &option.to_ascii_uppercase()]
+                .concat()
+                .into(),
+        )
+    }
+
     /// Writes the error as the command's reply.
     pub(crate) fn write(&self, reply: &mut ReplyWriter<'_>) {
         match self {

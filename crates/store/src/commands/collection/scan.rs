@@ -67,8 +67,15 @@ pub(crate) fn scan(
     if is_at_level(level::internal::SCAN_BOUNDS) {
         check_cursor(args)?;
     }
-    if let Err(error @ ScanError::Cursor) = ScanArgs::parse_of_elements(args) {
-        return Err(error.into());
+    let has_noscores = || args.iter().skip(1).step_by(2).any(|word| word.eq_ignore_ascii_case(b"noscores"));
+    match ScanArgs::parse_of_elements(args) {
+        Err(error @ ScanError::Cursor) => return Err(error.into()),
+        Err(_)
+            if command == Command::ZScan && is_at_level(level::internal::NEWER_OPTIONS) && has_noscores() =>
+        {
+            return Err(CommandError::newer_option(b"noscores"));
+        }
+        _ => {}
     }
     // Reads outside the log go by the log's level too, because a client may pass their cursors to a script.
     let format = CursorFormat::at_level(reader.store().level);

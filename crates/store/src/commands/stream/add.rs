@@ -65,6 +65,11 @@ impl Options {
                 }
                 _ if !is_add => return Err(CommandError::Syntax),
                 _ if is_option(word, "nomkstream") => options.needs_stream = true,
+                _ if level >= level::internal::NEWER_OPTIONS
+                    && (word.eq_ignore_ascii_case(b"idmp") || word.eq_ignore_ascii_case(b"idmpauto")) =>
+                {
+                    return Err(CommandError::newer_option(word));
+                }
                 _ => options.id = Some(Wanted::parse(word)?),
             }
         }
