@@ -95,6 +95,7 @@ pub struct Hub {
     deadline_us: u64,
     now_us: u64,
     next_sweep_us: u64,
+    pause: terms::Pause,
     is_awake: bool,
     has_channels: bool,
     /// Whether something has happened that pending subscriptions or queries may be waiting for.
@@ -138,6 +139,7 @@ impl Hub {
             deadline_us: deadline_us.min(DEADLINE_MAX_US),
             now_us: 0,
             next_sweep_us: 0,
+            pause: Default::default(),
             is_awake: false,
             has_channels: false,
             has_changes: false,
@@ -234,8 +236,7 @@ impl Hub {
             return Ok(());
         }
         let mut event = HubEvent::decode(body)?;
-        // Check the timeouts first. Otherwise a process that was suspended would take old buffered events as proof that
-        // its links are alive.
+        // Check the time first, so that a process that was suspended knows that this event may be old.
         self.pass_time(now_us, clients);
         if !self.admit_event(link, &mut event, body) {
             return Ok(());
@@ -385,6 +386,7 @@ impl Hub {
         if self.now_us < self.next_sweep_us {
             return;
         }
+        self.notice_pause();
         self.next_sweep_us = self.now_us + SWEEP_US;
         self.sweep_terms(clients);
         self.sweep_links();

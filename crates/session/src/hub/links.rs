@@ -126,6 +126,11 @@ impl Links {
         self.up.get(&link).map_or(0, |link| link.received_us)
     }
 
+    /// Counts the silence of all links from `now_us` on.
+    pub(super) fn restart_silence(&mut self, now_us: u64) {
+        self.up.values_mut().for_each(|link| link.received_us = now_us);
+    }
+
     pub(super) fn node(&self, link: LinkId) -> Option<&NodeId> {
         self.up.get(&link).map(|link| &link.node)
     }

@@ -6,6 +6,7 @@
 //! - a term started without their subscription, or served clients before its link was attached;
 //! - a whole term was missed;
 //! - nothing was received from any leader for [`LAPSE_US`];
+//! - a term ends without `Farewell` around a [`Pause`] of this process;
 //! - a publisher has a [receipt](super::pubsub::publications) for a message that never arrived.
 
 use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
@@ -26,6 +27,18 @@ const WAIT_US: u64 = 1_000_000;
 const WAITING_BYTES_MAX: usize = 4 << 20;
 const WAITING_TERMS_MAX: usize = 8;
 
+/// Time without a turn from which the process counts as paused, µs. A shorter one cannot make a live leader lapse.
+const PAUSE_US: u64 = LAPSE_US - 1_000_000;
+
+/// The last pause of this process. It is not the leaders' silence, and a link that has survived it has lost nothing.
+///
+/// But a leader may have dropped the link long ago, and its receipts then no longer name this hub.
+#[derive(Debug, Default)]
+pub(super) struct Pause {
+    /// By this time the hub has read what was sent during the pause, and noticed each link that was lost.
+    settled_us: u64,
+}
+
 /// The events of one leader term, as received on one attachment of one link.
 #[derive(Debug)]
 struct TermFeed {
@@ -34,6 +47,8 @@ struct TermFeed {
     link: LinkId,
     /// Whether more events may arrive.
     is_open: bool,
+    /// Whether the leader has said `Farewell`, so that all its events have arrived.
+    is_complete: bool,
     /// The serials up to which the leader had the subscriptions from the start of its term: for its partition, and for
     /// [`EVERYWHERE`].
     covers: (u64, u64),
@@ -96,6 +111,7 @@ impl Hub {
                     previous_term,
                     link,
                     is_open: true,
+                    is_complete: false,
                     covers,
                     since_us,
                     seal: None,
@@ -105,7 +121,11 @@ impl Hub {
                 // The map may not show its replica yet.
                 self.carry(link, partition);
             }
-            HubEvent::Farewell { .. } => self.close_term(partition, link),
+            HubEvent::Farewell { .. } => {
+                let terms = feeds.followed.iter_mut().chain(&mut feeds.waiting);
+                terms.filter(|feed| feed.is_on(link)).for_each(|feed| feed.is_complete = true);
+                self.close_term(partition, link);
+            }
             _ if feeds.followed.as_ref().is_some_and(|feed| feed.is_on(link)) => {
                 return self.apply_event(event, clients);
             }
@@ -202,13 +222,15 @@ impl Hub {
             let (last, mut next) = (feeds.followed.take(), feeds.waiting.remove(0));
             feeds.received_us = feeds.received_us.max(next.since_us);
             let is_seamless = last.as_ref().is_some_and(|last| next.succeeds(last));
+            let is_end_known =
+                self.now_us >= self.pause.settled_us || last.as_ref().is_some_and(|last| last.is_complete);
             if last.is_some_and(|last| last.is_open) {
                 self.term_ended(partition);
             }
             // Disconnect before the replay, so that no subscriber receives a message that follows a gap.
             self.disconnect_subscribers(
                 partition,
-                |subscribed| !is_seamless || !next.has_covered(subscribed),
+                |subscribed| !is_seamless || !is_end_known || !next.has_covered(subscribed),
                 clients,
             );
             let events = core::mem::take(&mut next.events);
@@ -228,6 +250,15 @@ impl Hub {
                 }
                 rest = &rest[frame.consumed..];
             }
+        }
+    }
+
+    /// Call it before a sweep that is due.
+    pub(super) fn notice_pause(&mut self) {
+        if self.next_sweep_us != 0 && self.now_us >= self.next_sweep_us + PAUSE_US {
+            self.pause.settled_us = self.now_us + 3 * LAPSE_US;
+            self.links.restart_silence(self.now_us);
+            self.term_feeds.iter_mut().for_each(|feeds| feeds.received_us = self.now_us);
         }
     }
 
