@@ -30,6 +30,7 @@ use ringfort_wire::script::ROAMS;
 use transaction::{Step, Transaction};
 
 const OK: &[u8] = b"+OK\r\n";
+const NO_REPLY: &[u8] = b"-ERR no reply\r\n";
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 
 /// Whether a command is queued inside MULTI rather than executed at once.
@@ -141,6 +142,9 @@ impl Session {
             _ if spec.command == Command::SSubscribe => {
                 let error = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
                 multi.push_own(spec, Step::Failure(error.into()), error.len())
+            }
+            _ if spec.name == "script|load" => {
+                multi.push_own(spec, Step::Loaded(NO_REPLY.into()), whole.len())
             }
             Dispatch::Host(..)
                 if matches!(
@@ -357,10 +361,14 @@ impl Session {
             match step {
                 // A reply this large ends the session anyway, so stop building it.
                 _ if crate::OUTPUT_BYTES_MAX < out.len() => break,
-                Step::Partition => out.extend_from_slice(replies.next().unwrap_or(b"-ERR no reply\r\n")),
+                Step::Partition => out.extend_from_slice(replies.next().unwrap_or(NO_REPLY)),
                 Step::Failure(error) => {
                     ReplyWriter::new(&mut out, protocol).error(error);
                     self.connection.count(spec, 0, Some(error.as_bytes()));
+                }
+                Step::Loaded(reply) => {
+                    out.extend_from_slice(reply);
+                    self.connection.count(spec, 0, reply.strip_prefix(b"-"));
                 }
                 // The hub answers later. Remember the offset at which its reply belongs.
                 Step::Connection(whole) if pubsub::is_hub_op(spec) => {

@@ -20,6 +20,7 @@ pub(crate) use job::{Job, Request};
 
 use crate::dispatch::series::Series;
 use crate::dispatch::{Dispatch, monitoring, slots_of};
+use crate::multi::transaction::Step;
 use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket};
@@ -257,15 +258,19 @@ impl Session {
         self.client_command(ticket, spec, slots, Args { may_roam: true, ..args })
     }
 
-    /// If the command just queued is a script, makes sure that EXEC will find its body.
+    /// If the command just queued runs or loads a script, makes sure that EXEC will find its body.
     pub(crate) fn prepare_queued(
         &mut self,
         spec: &'static CommandSpec,
         start: usize,
         host: &dyn Host,
     ) -> Option<Next> {
-        let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_aborted)?;
+        let multi = self.multi.as_ref().filter(|multi| !multi.is_aborted)?;
         let args = Args::new(&self.decoder, &self.input[start..], multi.database);
+        if !spec.command.is_script() {
+            let (_, Step::Loaded(_)) = multi.steps.last()? else { return None };
+            return Some(self.start_job(Box::new(Job::of_script(spec, args)), spec, start));
+        }
         let slots = match classify_run(spec, args, &self.connection.tags) {
             // A script without keys runs in the slot of its transaction's first key.
             Dispatch::Host(_, Slots::None) => multi.first_slot(),
@@ -382,7 +387,17 @@ impl Session {
     /// Handles the reply to a job's request.
     pub(crate) fn answer_job(&mut self, ticket: Ticket, mut job: Box<Job>, answer: Answer<'_>) {
         self.executing_bytes -= job.bytes();
-        let reply = match job.advance(&answer.bytes(), self.mode, &self.connection.clients) {
+        let mut progress = job.advance(&answer.bytes(), self.mode, &self.connection.clients);
+        // A queued SCRIPT LOAD has been answered with QUEUED, and EXEC needs its reply.
+        if let Some((_, Step::Loaded(kept))) = self.multi.as_mut().and_then(|multi| multi.steps.last_mut())
+            && self.replies.asked(ticket).is_some_and(|asked| asked.spec.name == "script|load")
+            && !matches!(progress, Progress::Asks)
+        {
+            *kept =
+                if let Progress::Answers(reply) = progress { reply.into() } else { answer.bytes().into() };
+            progress = Progress::Answers(Vec::new());
+        }
+        let reply = match progress {
             Progress::Asks => {
                 self.due = Some(Due::Again(ticket));
                 return self.keep_job(ticket, job);

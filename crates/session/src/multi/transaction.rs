@@ -33,6 +33,8 @@ pub(crate) enum Step {
     Connection(Box<[u8]>),
     /// It is not executed; its reply is this error.
     Failure(Box<str>),
+    /// A SCRIPT LOAD, with its reply. It runs when it is queued, so that the later commands find the script.
+    Loaded(Box<[u8]>),
 }
 
 #[derive(Debug)]
