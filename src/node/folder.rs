@@ -39,6 +39,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
+/// The path of a [`Folder::without_disk`]. No real folder can have it.
+const NO_FOLDER: &str = "/dev/null";
 /// Suffix of the boot file after a planned stop.
 const CLEAN: &str = " clean";
 
@@ -67,7 +69,8 @@ pub(super) struct Folder {
     boot_id: Option<String>,
     /// The thread that stored a map last, and may still be doing so.
     map_thread: Mutex<Option<JoinHandle<()>>>,
-    lock: File,
+    /// `None` for a node without a disk.
+    lock: Option<File>,
 }
 
 impl Drop for Folder {
@@ -167,7 +170,7 @@ impl Folder {
         // A folder that this build cannot use must be refused before anything in it changes.
         read_map(path)?;
         let mut folder =
-            Self { path: path.to_owned(), identity, boot_id, map_thread: Mutex::default(), lock };
+            Self { path: path.to_owned(), identity, boot_id, map_thread: Mutex::default(), lock: Some(lock) };
         folder.adjust_ballast();
         if folder.identity.workers != workers {
             let divided =
@@ -197,9 +200,16 @@ impl Folder {
         Ok(folder)
     }
 
+    /// The folder of a single server that keeps nothing. It stores nothing, and any access below its path fails.
+    pub(super) fn without_disk(node: &NodeId, workers: u16, store_id: u128) -> Self {
+        let store_id = format!("{store_id:032x}");
+        let identity = Identity { node: node.clone(), store_id, workers, generation: 1, has_run: false };
+        Self { path: NO_FOLDER.into(), identity, boot_id: None, map_thread: Mutex::default(), lock: None }
+    }
+
     /// Allocates or frees the [`super::ballast`], as the free space requires.
     pub(super) fn adjust_ballast(&self) {
-        super::ballast::adjust(&self.lock);
+        self.lock.iter().for_each(super::ballast::adjust);
     }
 
     /// Returns the folder's random id.
@@ -222,7 +232,7 @@ impl Folder {
     /// # Errors
     /// The file is unreadable or damaged.
     pub(super) fn map(&self) -> anyhow::Result<Option<ClusterMap>> {
-        read_map(&self.path)
+        if self.lock.is_some() { read_map(&self.path) } else { Ok(None) }
     }
 
     /// Stores the cluster map durably.
@@ -301,6 +311,9 @@ impl Folder {
     /// Removes the boot file, so that the next start assumes a machine crash. The page cache cannot be trusted after a
     /// failed sync.
     pub(super) fn forget_boot(&self) {
+        if self.lock.is_none() {
+            return;
+        }
         let removed = files::remove_if_present(&self.path.join(BOOT_FILE));
         if let Err(error) = removed.and_then(|()| files::sync(&self.path)) {
             tracing::error!(
@@ -436,6 +449,9 @@ pub(super) fn boot_id() -> Option<String> {
 
 /// Replaces a file atomically and durably.
 fn write_durably(folder: &Path, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
+    if folder == Path::new(NO_FOLDER) {
+        return Ok(());
+    }
     let failpoints = match name {
         NODE_FILE => [Point::NodeFileTorn, Point::NodeFileRename, Point::NodeFileRenamed],
         MAP_FILE => [Point::MapFileTorn, Point::MapFileRename, Point::MapFileRenamed],

@@ -50,6 +50,18 @@ pub fn preallocate(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Creates a file in memory. Elsewhere it is a temporary file without a name.
+pub(crate) fn memory_file(name: &str) -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    #[cfg(target_os = "linux")]
+    if !ringfort_resp::internal::is_portable() {
+        return Ok(rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC)?.into());
+    }
+    let path = std::env::temp_dir().join(format!("ringfort-{:016x}-{name}", ringfort_net::system::random()));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
+    std::fs::remove_file(path).map(|()| file)
+}
+
 /// Sends the changed pages of a file to the device, and waits for it. On Linux this makes nothing durable: it skips the file
 /// system's journal and the device's cache, for which the syncs of other files would have to wait.
 pub(crate) fn write_back(file: &File) -> io::Result<()> {

@@ -11,8 +11,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
-/// How long a client may be silent before TCP keepalive probes start (Redis: `tcp-keepalive`).
+/// How long a client may be silent before TCP keepalive probes start, on a port that ignores `tcp-keepalive`.
 const KEEPALIVE: Duration = Duration::from_secs(300);
+/// The longest keepalive time that Linux accepts.
+const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);
 /// The keepalive time of a client that has used a blocking command. It then has as long again to answer the probes.
 const WAITER_KEEPALIVE: Duration = Duration::from_secs(30);
 /// How long a closing TLS connection may take to send its last encrypted bytes.
@@ -100,6 +102,14 @@ impl AsFd for ClientSocket {
     }
 }
 
+/// As in Redis, a client has as long to answer the probes as it was silent before them.
+fn probes_after(time: Duration) -> socket2::TcpKeepalive {
+    socket2::TcpKeepalive::new()
+        .with_time(time)
+        .with_interval((time / 3).max(Duration::from_secs(1)))
+        .with_retries(3)
+}
+
 /// A connection registered with its worker's runtime. Readiness refers to plaintext, so callers need not know whether
 /// it uses TLS.
 #[derive(Debug)]
@@ -117,10 +127,17 @@ impl ClientStream {
     /// # Errors
     /// The socket cannot be registered, or the client is gone.
     pub fn new(socket: ClientSocket) -> io::Result<Self> {
+        Self::with_keepalive(socket, KEEPALIVE)
+    }
+
+    /// Like [`ClientStream::new`], with the silence after which probes start; zero for none.
+    #[doc(hidden)]
+    pub fn with_keepalive(socket: ClientSocket, time: Duration) -> io::Result<Self> {
         let tcp = TcpStream::from_std(socket.tcp)?;
         let options = socket2::SockRef::from(&tcp);
         match tcp.set_nodelay(true) {
-            Ok(()) => options.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE))?,
+            Ok(()) if time.is_zero() => {}
+            Ok(()) => options.set_tcp_keepalive(&probes_after(time.min(KEEPALIVE_MAX)))?,
             // The descriptor may be that of a Unix socket, which needs neither option.
             Err(_) if options.local_addr()?.is_unix() => {}
             Err(error) => return Err(error),
@@ -131,13 +148,14 @@ impl ClientStream {
     /// Shortens the keepalive time, because an element popped for a blocked client that has silently vanished is lost.
     #[cold]
     pub(crate) fn shorten_keepalive(&self) -> io::Result<()> {
-        let keepalive = socket2::TcpKeepalive::new()
-            .with_time(WAITER_KEEPALIVE)
-            .with_interval(WAITER_KEEPALIVE / 3)
-            .with_retries(3);
         let options = socket2::SockRef::from(&self.tcp);
         // The client of a Unix socket cannot vanish silently.
-        if options.local_addr()?.is_unix() { Ok(()) } else { options.set_tcp_keepalive(&keepalive) }
+        if options.local_addr()?.is_unix()
+            || options.keepalive()? && options.tcp_keepalive_time()? <= WAITER_KEEPALIVE
+        {
+            return Ok(());
+        }
+        options.set_tcp_keepalive(&probes_after(WAITER_KEEPALIVE))
     }
 
     /// Whether the connection uses TLS.

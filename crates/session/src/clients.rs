@@ -74,6 +74,8 @@ pub struct Clients {
     workers: Box<[Worker]>,
     advertised: OnceLock<Advertised>,
     pub(crate) standalone: OnceLock<Standalone>,
+    /// The memory that the process may use, bytes; 0 if it is unknown.
+    pub(crate) machine_bytes: AtomicU64,
     role: Mutex<role::SentinelRole>,
     /// The record of each connection, by CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
@@ -123,6 +125,8 @@ struct Limits {
     slow_log: AtomicI64,
     /// `timeout`, s.
     idle_s: AtomicI64,
+    /// `tcp-keepalive`, s.
+    keepalive_s: AtomicU64,
     /// `maxclients`; 0: not set.
     clients: AtomicI64,
     /// Whether `pipeline-order` is `connection`.
@@ -203,7 +207,13 @@ impl Clients {
     /// Lets the clients of this port stop the process. Call it before the first client connects.
     #[doc(hidden)]
     pub fn set_standalone(&self, standalone: Standalone) {
-        self.standalone.get_or_init(|| standalone);
+        self.disable_commands(&self.standalone.get_or_init(|| standalone).disabled);
+    }
+
+    /// Sets `total_system_memory` of INFO.
+    #[doc(hidden)]
+    pub fn set_machine_memory(&self, bytes: Option<u64>) {
+        self.machine_bytes.store(bytes.unwrap_or(0), Relaxed);
     }
 
     pub(crate) fn advertised(&self) -> &Advertised {
@@ -231,6 +241,7 @@ impl Clients {
             records: Mutex::default(),
             advertised: OnceLock::new(),
             standalone: OnceLock::new(),
+            machine_bytes: AtomicU64::new(0),
             role: Mutex::default(),
             open: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
@@ -257,6 +268,7 @@ impl Clients {
                 slow_us: AtomicI64::new(10_000),
                 slow_log: AtomicI64::new(128),
                 idle_s: AtomicI64::new(0),
+                keepalive_s: AtomicU64::new(300),
                 clients: AtomicI64::new(0),
                 keeps_connection_order: AtomicBool::new(false),
                 pubsub: [hard_bytes, soft_bytes, soft_s].map(AtomicU64::new),
@@ -284,13 +296,16 @@ impl Clients {
         *epoch = map.epoch;
         self.accepted_writes.follow(map);
         self.slow_log.lock().partitions = Some(map.partitions);
-        let Limits { slow_us, slow_log, idle_s, clients, keeps_connection_order, pubsub } = &self.limits;
+        let Limits { slow_us, slow_log, idle_s, keepalive_s, clients, keeps_connection_order, pubsub } =
+            &self.limits;
         let OutputLimit { hard_bytes, soft_bytes, soft_s } = OutputLimit::of(map);
         pubsub.iter().zip([hard_bytes, soft_bytes, soft_s]).for_each(|(limit, n)| limit.store(n, Relaxed));
         keeps_connection_order.store(map.setting(settings::PIPELINE_ORDER) == "connection", Relaxed);
         slow_us.store(map.setting_integer(settings::SLOWLOG_LOG_SLOWER_THAN), Relaxed);
         slow_log.store(map.setting_integer(settings::SLOWLOG_MAX_LEN), Relaxed);
         idle_s.store(map.setting_integer(settings::TIMEOUT), Relaxed);
+        keepalive_s
+            .store(map.setting_integer(ringfort_wire::internal::TCP_KEEPALIVE).unsigned_abs(), Relaxed);
         let is_set = map.settings.contains_key(settings::MAXCLIENTS);
         clients.store(if is_set { map.setting_integer(settings::MAXCLIENTS) } else { 0 }, Relaxed);
         let warning = protected_mode::warning(protected_mode::open_addresses(map));
@@ -326,6 +341,14 @@ impl Clients {
         Some(permit)
     }
 
+    /// Counts a connection of the process to itself. It has all rights, and no client can see or close it.
+    #[doc(hidden)]
+    pub fn accept_own(self: &Arc<Self>) -> ConnectionPermit {
+        let mut permit = self.accept_below(u64::MAX).expect("the limit cannot be reached");
+        permit.is_own = true;
+        permit
+    }
+
     fn accept_below(self: &Arc<Self>, max: u64) -> Option<ConnectionPermit> {
         let id = self.accepted.fetch_add(1, Relaxed) + 1;
         if self.open.fetch_add(1, Relaxed) >= max {
@@ -333,7 +356,7 @@ impl Clients {
             self.turned_away.fetch_add(1, Relaxed);
             return None;
         }
-        Some(ConnectionPermit { clients: Arc::clone(self), id, accepted_ms: None })
+        Some(ConnectionPermit { clients: Arc::clone(self), id, accepted_ms: None, is_own: false })
     }
 
     /// Returns the number of open connections.
@@ -586,9 +609,17 @@ pub struct ConnectionPermit {
     id: u64,
     /// When the socket was accepted, ms since 1970; `None` for a connection without a socket.
     accepted_ms: Option<u64>,
+    /// See [`Clients::accept_own`].
+    is_own: bool,
 }
 
 impl ConnectionPermit {
+    /// The setting `tcp-keepalive` for this connection.
+    #[doc(hidden)]
+    pub fn keepalive(&self) -> core::time::Duration {
+        core::time::Duration::from_secs(self.clients.limits.keepalive_s.load(Relaxed))
+    }
+
     /// The CLIENT ID.
     pub fn id(&self) -> u64 {
         self.id
@@ -745,6 +776,10 @@ impl WorkerClients {
     /// Creates and registers the record of a new connection.
     pub(crate) fn register(&self, permit: &ConnectionPermit, address: &Address) -> Arc<Record> {
         let record = Arc::new(Record::new(permit.id, address.clone(), self.worker, self.now_us()));
+        if permit.is_own {
+            record.admission.grant_all();
+            return record;
+        }
         self.clients.records.lock().insert(permit.id, Arc::clone(&record));
         if let Some(accepted_ms) = permit.accepted_ms {
             self.clients.admit_if_open(&record, accepted_ms);

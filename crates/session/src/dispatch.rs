@@ -14,6 +14,7 @@ use crate::commands::{
 };
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::session::NO_MAP;
+use crate::standalone::ServerCommand;
 use crate::{Args, Host, Mode, Slots};
 use distributed::can_distribute;
 use ringfort_resp::commands::unknown_command_error;
@@ -53,8 +54,8 @@ pub(crate) enum Dispatch {
     Http,
     /// Protected mode refuses this client.
     Denied,
-    /// The SHUTDOWN of a standalone server, from a client that may send it.
-    Shutdown,
+    /// A command of a standalone server, from a client that may send it.
+    Server(ServerCommand),
 }
 
 impl Dispatch {
@@ -71,7 +72,7 @@ impl Dispatch {
             | Self::Error(..)
             | Self::Http
             | Self::Denied
-            | Self::Shutdown => None,
+            | Self::Server(_) => None,
         }
     }
 
@@ -93,6 +94,12 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return Dispatch::Denied;
     }
     let name = args.get(0);
+    if connection.clients.all().is_disabled(name) {
+        return Dispatch::Error(
+            None,
+            format!("ERR unknown command '{}': rename-command has turned it off", name.escape_ascii()),
+        );
+    }
     let Some(spec) = connection.look_up(name) else {
         if let Some(dispatch) = connection.classify_standalone(args, host) {
             return dispatch;

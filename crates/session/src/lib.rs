@@ -36,7 +36,7 @@
 //! - [`clients`], [`open_files`]: the list of connections, and their limits.
 //! - [`stats`], [`data_stats`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
-//! - `standalone`: SHUTDOWN, for `ringfort up --single`.
+//! - `standalone`: SHUTDOWN and SAVE, for `ringfort up --single`.
 //! - [`viewers`]: who may see the page.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
 //!
@@ -95,7 +95,7 @@ pub mod internal {
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
     pub use crate::script_client::permissions::ScriptPermissions;
     pub use crate::session::pending_reads::oldest_read;
-    pub use crate::standalone::Standalone;
+    pub use crate::standalone::{Saves, Standalone};
 }
 
 #[cfg(test)]

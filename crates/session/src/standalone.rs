@@ -1,31 +1,70 @@
 //! What differs for the clients of `ringfort up --single`, which stands in for `redis-server`.
 //!
-//! SHUTDOWN is not in the command table. It exists only on a port that was given a [`Standalone`], so no client can stop a
-//! process of a cluster, and no script can stop any.
+//! SHUTDOWN, SAVE and BGSAVE are not in the command table. They exist only on a port that was given a [`Standalone`], so no
+//! client can stop a process of a cluster, and no script can stop any.
 
+mod saves;
+
+pub use saves::Saves;
+
+use crate::clients::Clients;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
 use crate::{Args, Host, Session, Ticket};
 use ringfort_resp::Command;
 use ringfort_wire::acl::{Denial, Reason, Selector, User};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The reply to CONFIG REWRITE and ACL SAVE, which would promise that a change outlives the process.
 pub(crate) const NO_REWRITE: &str =
     "ERR this server does not rewrite its files: each start takes the settings and users from its options";
 
-/// Replaces the usual refusal of a command that saves, which says that the logs keep every write.
-const NOTHING_KEPT: &str = "ERR this server keeps no data when it stops. Copy it by `ringfort backup`, and start with \
-                            --appendonly yes next time";
+/// Replaces the usual refusal of BGREWRITEAOF, which says that there are logs.
+const NOTHING_KEPT: &str =
+    "ERR this server keeps no data when it stops. Send SAVE, or start with --appendonly yes next time";
+
+/// A command that only a standalone server has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ServerCommand {
+    Shutdown,
+    Save,
+    BgSave { may_schedule: bool },
+}
 
 /// A server that consists of one process.
 pub struct Standalone {
-    /// Asks the process to stop, and returns at once. `None` on the cluster port, which has no SHUTDOWN.
+    /// Asks the process to stop, and returns at once. `None` on the cluster port, which has no SHUTDOWN or SAVE.
     pub request_stop: Option<Box<dyn Fn() + Send + Sync>>,
     /// Whether the data outlives the process.
     pub keeps_data: bool,
     /// What CONFIG GET shows for fixed settings such as `dir`.
     pub shown: BTreeMap<&'static str, String>,
+    /// The commands that `rename-command` has turned off, in lower case.
+    pub disabled: Arc<[String]>,
+    /// The requests of SAVE and BGSAVE.
+    pub saves: Arc<Saves>,
+}
+
+impl Clients {
+    /// Whether the data outlives the process.
+    pub(crate) fn keeps_data(&self) -> bool {
+        self.standalone.get().is_none_or(|standalone| standalone.keeps_data)
+    }
+
+    pub(crate) fn save_state(&self) -> saves::SaveState {
+        self.standalone.get().map(|standalone| standalone.saves.state()).unwrap_or_default()
+    }
+
+    /// Whether a command counts as unknown. The users' rights deny it too, which covers the fast path, scripts and the
+    /// cluster port.
+    #[inline]
+    pub(crate) fn is_disabled(&self, name: &[u8]) -> bool {
+        self.standalone.get().is_some_and(|standalone| {
+            standalone.disabled.iter().any(|off| name.eq_ignore_ascii_case(off.as_bytes()))
+                && standalone.request_stop.is_some()
+        })
+    }
 }
 
 impl core::fmt::Debug for Standalone {
@@ -40,37 +79,66 @@ impl Connection {
     pub(crate) fn classify_standalone(&mut self, args: Args<'_>, host: &dyn Host) -> Option<Dispatch> {
         let standalone = self.clients.all().standalone.get()?;
         let keeps_data = standalone.keeps_data;
-        let is_named = |name: &str| args.get(0).eq_ignore_ascii_case(name.as_bytes());
-        if !keeps_data && ["save", "bgsave", "bgrewriteaof"].into_iter().any(is_named) {
-            return Some(Dispatch::Error(None, NOTHING_KEPT.to_owned()));
-        }
-        if !is_named("shutdown") || standalone.request_stop.is_none() {
-            return None;
-        }
+        let name = String::from_utf8_lossy(args.get(0).get(..16).unwrap_or(args.get(0))).to_ascii_lowercase();
         let options: Vec<&[u8]> = args.rest().collect();
-        Some(match self.judge_shutdown(&options, host).and_then(|()| check_options(&options, keeps_data)) {
-            Ok(()) => Dispatch::Shutdown,
+        let command = match (name.as_str(), &options[..]) {
+            ("bgrewriteaof", _) if !keeps_data => Err(NOTHING_KEPT.to_owned()),
+            ("save" | "bgsave", _) if standalone.request_stop.is_none() => {
+                Err("ERR this port is for tools; send the command to the server's main port".to_owned())
+            }
+            ("save", []) => Ok(ServerCommand::Save),
+            ("save", _) => Err(ringfort_resp::commands::wrong_arity_error("save")),
+            ("bgsave", []) => Ok(ServerCommand::BgSave { may_schedule: false }),
+            ("bgsave", [option]) if option.eq_ignore_ascii_case(b"schedule") => {
+                Ok(ServerCommand::BgSave { may_schedule: true })
+            }
+            ("bgsave", _) => Err("ERR syntax error".to_owned()),
+            ("shutdown", _) if standalone.request_stop.is_some() => {
+                check_options(&options, keeps_data).map(|()| ServerCommand::Shutdown)
+            }
+            _ => return None,
+        };
+        Some(match self.judge_by_name(&name, &options, host).and(command) {
+            Ok(command) => Dispatch::Server(command),
             Err(error) => Dispatch::Error(None, error),
         })
     }
 
-    fn judge_shutdown(&mut self, options: &[&[u8]], host: &dyn Host) -> Outcome {
-        // Admission depends only on a command's flags, and MONITOR is as administrative as SHUTDOWN.
+    fn judge_by_name(&mut self, name: &str, options: &[&[u8]], host: &dyn Host) -> Outcome {
+        // Admission depends only on a command's flags, and MONITOR is as administrative as these.
         self.admit(Command::Monitor.spec(), host)?;
         if let Some(rights) = self.rights.as_deref() {
             let user = host.map().and_then(|map| map.user(rights.user()));
-            if !user.is_some_and(|user| may_shut_down(&user, options.first().copied())) {
-                return Err(self.deny(rights, &Denial::new(Reason::Command, b"shutdown")));
+            if !user.is_some_and(|user| may_send(&user, name, options.first().copied())) {
+                return Err(self.deny(rights, &Denial::new(Reason::Command, name.as_bytes())));
             }
         }
         if self.is_in_subscriber_mode() {
-            return Err("ERR Can't execute 'shutdown' while subscribed".to_owned());
+            return Err(format!("ERR Can't execute '{name}' while subscribed"));
         }
         Ok(())
     }
 }
 
 impl Session {
+    /// Executes the SAVE or BGSAVE at `start`. All earlier commands are answered.
+    #[cold]
+    pub(crate) fn save(&mut self, command: ServerCommand, start: usize) {
+        let Some(Standalone { saves, .. }) = self.connection.clients.all().standalone.get() else { return };
+        let is_in_progress = saves.state().is_in_progress();
+        if is_in_progress && command == (ServerCommand::BgSave { may_schedule: false }) {
+            return self.refuse(None, "ERR Background save already in progress");
+        }
+        let number = saves.request();
+        // The statistics need a row of the command table.
+        let spec = Command::LastSave.spec();
+        match command {
+            ServerCommand::Save => self.wait_for_save(spec, start, number),
+            _ if is_in_progress => self.answer_at_once(spec, start, b"+Background saving scheduled\r\n"),
+            _ => self.answer_at_once(spec, start, b"+Background saving started\r\n"),
+        }
+    }
+
     /// Executes SHUTDOWN, which has no reply. All earlier commands are answered.
     #[cold]
     pub(crate) fn shut_down(&mut self) {
@@ -86,10 +154,10 @@ impl Session {
 }
 
 /// Judges by the user's rules, because compiled rights cover only the command table.
-fn may_shut_down(user: &User, first_option: Option<&[u8]>) -> bool {
-    let applies = |name: &str| match name.strip_prefix("shutdown|") {
+fn may_send(user: &User, command: &str, first_option: Option<&[u8]>) -> bool {
+    let applies = |name: &str| match name.strip_prefix(command).and_then(|rest| rest.strip_prefix('|')) {
         Some(option) => first_option.is_some_and(|first| first.eq_ignore_ascii_case(option.as_bytes())),
-        None => matches!(name, "shutdown" | "@all" | "@admin" | "@slow" | "@dangerous"),
+        None => name == command || matches!(name, "@all" | "@admin" | "@slow" | "@dangerous"),
     };
     let allows = |selector: &Selector| {
         let rules = selector.command_rules();
@@ -108,7 +176,7 @@ fn check_options(options: &[&[u8]], keeps_data: bool) -> Outcome {
     } else if save + no_save + now + force != options.len() || save > 0 && no_save > 0 {
         "ERR syntax error"
     } else if save > 0 && force == 0 && !keeps_data {
-        "ERR Errors trying to SHUTDOWN: this server keeps no data. Copy it by `ringfort backup`, and start with \
+        "ERR Errors trying to SHUTDOWN: this server keeps no data. Send SAVE first, or start with \
          --appendonly yes next time"
     } else {
         return Ok(());
@@ -134,7 +202,7 @@ mod tests {
             ("+shutdown|save", false),
         ] {
             let user = User::from_line(rules).unwrap();
-            assert_eq!(may_shut_down(&user, Some(b"NOSAVE")), is_allowed, "{rules}");
+            assert_eq!(may_send(&user, "shutdown", Some(b"NOSAVE")), is_allowed, "{rules}");
         }
     }
 

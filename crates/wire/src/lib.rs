@@ -81,7 +81,7 @@ pub mod internal {
     };
     pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
-    pub use crate::hub::claim::{decode_group_wait, encode_group_wait};
+    pub use crate::hub::claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
     pub use crate::hub::order::{OrderEvent, OrderRequest, is_about_order};
     pub use crate::hub::sealed::SealedEvent;
     pub use crate::map::leaders::LeaderPreference;
@@ -95,6 +95,8 @@ pub mod internal {
     pub use crate::stamps::{NEXT_STAMPS, Sequence, Stamp};
     pub use crate::worker_stats::report::WorkerReport;
 
+    pub use crate::acl::user::restrictions_without;
+    pub use crate::settings::options::{Meaning, TCP_KEEPALIVE, meaning, nearest_value};
     pub use crate::settings::report::{SettingsReport, is_read_by_replicas};
 }
 

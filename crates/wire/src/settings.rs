@@ -5,12 +5,14 @@
 //! a reason why it cannot change.
 
 mod events;
+pub(crate) mod options;
 mod output_limit;
 pub(crate) mod report;
 mod table;
 
 use crate::ClusterMap;
 pub use events::EventLetters;
+use options::Meaning;
 pub use output_limit::OutputLimit;
 use std::collections::BTreeMap;
 pub use table::ALL;
@@ -136,6 +138,9 @@ impl Setting {
             return Err(format!("argument must be at most {VALUE_BYTES_MAX} bytes"));
         }
         let text = core::str::from_utf8(value).map_err(|_| "argument must be UTF-8 text".to_owned())?;
+        if let Some(nearest) = options::nearest_value(self, text) {
+            return Err(format!("'{text}' needs a newer Redis; the nearest value here is '{nearest}'"));
+        }
         match self.kind {
             Kind::Memory => match memory(text) {
                 Some(bytes) => Ok(bytes.to_string()),
@@ -196,7 +201,8 @@ impl ClusterMap {
 
 /// Parses the name and value pairs of CONFIG SET.
 ///
-/// Returns the settings to change. A fixed setting that is given its own value is accepted and left out.
+/// Returns the settings to change. A harmless option, and a fixed setting that is given its own value, are accepted and
+/// left out.
 ///
 /// # Errors
 /// The text of the error reply. No setting may be changed then.
@@ -221,18 +227,20 @@ pub fn parse_changes(
     }
     let mut found: Vec<(&Setting, &[u8])> = Vec::new();
     for [name, value] in pairs {
-        let Some(setting) = find(name) else {
+        let Some(meaning) = options::meaning(name) else {
             return Err(format!(
                 "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
                 String::from_utf8_lossy(name)
             ));
         };
-        if let Some(why) = setting.fixed
-            && !is_same(setting.default, value)
-            && !is_same(&shown(setting), value)
+        let is_unchanged =
+            |setting: &Setting| is_same(setting.default, value) || is_same(&shown(setting), value);
+        if let Meaning::Fixed(why) | Meaning::Refused { cure: why, .. } = meaning
+            && !find(name).is_some_and(is_unchanged)
         {
             return Err(failed(name, &format!("can't set immutable config: {why}")));
         }
+        let Some(setting) = find(name) else { continue };
         if found.iter().any(|(other, _)| other.name == setting.name) {
             return Err(failed(name, "duplicate parameter"));
         }
@@ -476,6 +484,23 @@ mod tests {
             pairs(&[("timeout", "0")])
         );
         assert!(set("save 3600").is_err());
+    }
+
+    #[test]
+    fn an_option_is_obeyed_harmless_or_refused_with_its_cure() {
+        let tuning =
+            "stop-writes-on-bgsave-error no Lazyfree-Lazy-Eviction yes hz 15 dynamic-hz no tcp-keepalive 9";
+        assert_eq!(set(tuning).unwrap(), pairs(&[("tcp-keepalive", "9")]));
+        for (line, cure) in [
+            ("tls-auth-clients yes", "[tls]"),
+            ("acl-pubsub-default allchannels", "the rule allchannels"),
+            ("min-replicas-to-write 2", "Raft"),
+            ("replica-max-staleness 2", "misspelt"),
+            ("maxmemory-policy allkeys-lrm", "'allkeys-lru'"),
+            ("notify-keyspace-events KEoc", "'KE'"),
+        ] {
+            assert!(set(line).unwrap_err().contains(cure), "{line}");
+        }
     }
 
     #[test]

@@ -147,12 +147,14 @@ impl ProxyBuilder {
             .map(|tls| Ok((tls.tls, listen(tls.listen, &front.more_tls_listen)?)))
             .transpose()?;
         let metrics = options.metrics.map(|addr| listen(addr, &[])).transpose()?;
+        let clients = clients.unwrap_or_else(|| Clients::new(options.workers.max(1)));
+        clients.set_machine_memory(ringfort_net::process::machine_memory());
         let shared = Arc::new(Shared {
             addr,
             tls_addr: tls.as_ref().map(|(_, (_, addr))| *addr),
             started: now(),
             run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
-            clients: clients.unwrap_or_else(|| Clients::new(options.workers.max(1))),
+            clients,
             started_with,
             map_source,
             maps: watch::Sender::new(first_map.clone()),

@@ -159,7 +159,10 @@ impl Client {
     }
 
     fn new(at: &str, address: SocketAddr, tls: Option<&Connector>, limits: Limits) -> std::io::Result<Self> {
-        let stream = Transport::connect(at, address, tls, limits.connect_timeout)?;
+        Self::over(Transport::connect(at, address, tls, limits.connect_timeout)?, limits)
+    }
+
+    pub(super) fn over(stream: Transport, limits: Limits) -> std::io::Result<Self> {
         stream.socket().set_write_timeout(Some(limits.write_timeout))?;
         Ok(Self { stream, limits, uses_cluster_login: false, input: Vec::new(), taken: 0 })
     }

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 
 use crate::config::{Config, LOCAL_TOML};
 
-use super::client::{AccessDenied, Client};
+use super::client::{AccessDenied, Client, Limits};
 use super::config_path::ConfigPath;
 use super::port_offset::PortOffset;
 use crate::cli::terminal::output;
@@ -33,6 +33,10 @@ pub(in crate::cli) use search::{Process, check_new_addresses, map_of, proxy_addr
 
 /// Hint at the end of every error about a cluster that does not answer.
 pub(in crate::cli) const IS_IT_RUNNING: &str = "is the cluster running? start it with `ringfort up`";
+
+/// The single server that this process is, from its first SAVE on. [`connect`] then leads to it.
+pub(in crate::cli) static OWN_SERVER: std::sync::OnceLock<crate::node::OwnServer> =
+    std::sync::OnceLock::new();
 
 /// The arguments that select a cluster.
 #[derive(Debug, Clone, clap::Args)]
@@ -207,6 +211,9 @@ pub(in crate::cli) fn look_up_listeners(config: &Config) {
 /// # Errors
 /// The process does not answer, or does not belong to that cluster.
 pub(in crate::cli) fn connect(address: &str) -> anyhow::Result<Client> {
+    if let Some(server) = OWN_SERVER.get() {
+        return Ok(Client::over(ringfort_client::Transport::Plain(server.connect()?), Limits::QUERIES)?);
+    }
     try_each_address(address, |mut client| {
         check_map(&client.call(&["RINGFORT", "MAP"])?)?;
         Ok(client)

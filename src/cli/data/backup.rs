@@ -30,6 +30,7 @@ use cut::Cut;
 use file::RdbFile;
 use nodes::RETRY;
 use pins::Pins;
+pub(in crate::cli) use writer::is_written_by_save;
 use writer::{Head, Server, Writer, Written};
 
 /// Nice value at which partitions are rebuilt. On a busy CPU the tool then gets half of a node's share.
@@ -76,14 +77,26 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let progress = Progress::new(args.progress, if file.is_stdout() { Stdout::Data } else { Stdout::Text });
     let written = match &args.folder.data_dir {
         Some(path) => folder::back_up(path, &args.folder, file, args.server, &progress)?,
-        None => back_up_cluster(&args, file, &progress)?,
+        None => back_up_cluster(Cluster::find(&args.target)?, args.server, file, &progress)?,
     };
     written.report(&progress, started_us);
     Ok(())
 }
 
-fn back_up_cluster(args: &Args, file: RdbFile, progress: &Progress) -> anyhow::Result<Written> {
-    let mut cluster = Cluster::find(&args.target)?;
+/// Writes the file of SAVE, for the single server that has `map`.
+pub(in crate::cli) fn save(map: &ClusterMap, path: &std::path::Path) -> anyhow::Result<()> {
+    let mut file = RdbFile::create(path)?;
+    file.is_of_save = true;
+    let progress = Progress::new(progress::Options::default(), Stdout::Data);
+    back_up_cluster(Cluster::of(map.clone()), Server::Redis, file, &progress).map(drop)
+}
+
+fn back_up_cluster(
+    mut cluster: Cluster,
+    server: Server,
+    file: RdbFile,
+    progress: &Progress,
+) -> anyhow::Result<Written> {
     progress.phase("preparing", Total::Unknown);
     let first_map = cluster.map.clone();
     cut::shorten_logs(&cluster);
@@ -97,7 +110,7 @@ fn back_up_cluster(args: &Args, file: RdbFile, progress: &Progress) -> anyhow::R
         users: acl_file(&cluster, progress)?,
         settings: fetch_settings(&cluster, progress)?,
     };
-    let mut writer = Writer::begin(file, args.server, &head, progress)?;
+    let mut writer = Writer::begin(file, server, &head, progress)?;
 
     lower_priority();
     progress.phase("writing", Total::Keys(cut.probes.iter().map(|probe| probe.keys).sum()));
@@ -162,7 +175,7 @@ fn pinned_cut(cluster: &mut Cluster) -> anyhow::Result<(Cut, Pins)> {
 }
 
 /// Fetches the sources of the function libraries.
-fn libraries(cluster: &Cluster) -> anyhow::Result<Vec<Vec<u8>>> {
+pub(super) fn libraries(cluster: &Cluster) -> anyhow::Result<Vec<Vec<u8>>> {
     use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
     if cluster.map.feature_level < level::SCRIPTS {
         return Ok(Vec::new());

@@ -13,7 +13,6 @@ mod listen;
 mod notices;
 mod options;
 mod redis_files;
-mod unsupported;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -81,6 +80,9 @@ pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> any
     for note in &options.notes {
         err(&format!("note: {note}"));
     }
+    for warning in &options.warnings {
+        err(&format!("warning: {warning}"));
+    }
     if options.is_daemon {
         return daemon::start(&directives, defaults, log, open_log(&options)?);
     }
@@ -97,6 +99,7 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     let mut folder = DataFolder::open(&options, &notices)?;
     let serving_lock = folder.serving_lock.take();
     let first_load = first_start::prepare(&options, &folder, &notices)?;
+    let save = first_start::saver(&options, &folder)?;
     // As in Redis. This also keeps the path of a Unix socket short, which has about 100 bytes at most.
     std::env::set_current_dir(options.dir()).at("enter", options.dir())?;
     let Listeners { sockets, address, socket_file } = Listeners::open(&options)?;
@@ -107,12 +110,15 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     let shown = shown_settings(&options, &folder);
     let place = address.map_or_else(|| shown["unixsocket"].clone(), |address| address.to_string());
     let is_redis = options.defaults == Defaults::Redis;
+    let notify =
+        |state: &str| options.notify_socket.iter().for_each(|socket| daemon::notify_systemd(socket, state));
     let announce = || {
         // Fixtures wait for these words of Redis, on stdout or in the log.
         let line = format!("Ready to accept connections on {place}");
         notices.log(&line);
         out(&if is_redis { line } else { format!("cluster \"single\" is ready on {place}") });
         on_ready();
+        notify("READY=1\n");
     };
     let standalone = StandaloneOptions {
         listeners: sockets,
@@ -122,14 +128,24 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         fsync: options.syncs_always,
         keeps_data: folder.is_kept(),
         first_load,
+        disabled: options.disabled.into(),
         shown,
         // A server that ignores SIGHUP would outlive its terminal, as Redis does.
         stops_on_hang_up: !is_redis && !options.is_daemon,
     };
     let id = NodeId("n1".to_owned());
-    let node =
-        NodeOptions { config, id, data_dir: folder.path.clone(), workers: 1, tls: None, rebuild: false };
-    node::run_standalone(node, standalone, announce, || drop((pid_file, socket_file, serving_lock)))
+    let node = NodeOptions {
+        config,
+        id,
+        data_dir: folder.path.clone().unwrap_or_default(),
+        workers: 1,
+        tls: None,
+        rebuild: false,
+    };
+    node::run_standalone(node, standalone, save, announce, || {
+        notify("STOPPING=1\n");
+        drop((pid_file, socket_file, serving_lock));
+    })
 }
 
 /// Describes a cluster of one node, on two free ports.

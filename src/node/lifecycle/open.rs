@@ -25,18 +25,25 @@ use tokio::task::spawn_local;
 /// How often the process's resource usage is sampled.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `default_secret` is the peer secret unless the config names one.
+/// How the node of a single server opens.
+pub(super) struct Single {
+    pub(super) secret: PeerSecret,
+    /// Without a disk, the data folder is ignored.
+    pub(super) has_disk: bool,
+}
+
 pub(super) async fn open(
     options: NodeOptions,
     page: Option<Page>,
-    default_secret: Option<PeerSecret>,
+    single: Option<Single>,
 ) -> anyhow::Result<(Node, ClientPorts)> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
     // Ignore SIGHUP from the start, since `systemctl reload` may come at any time. The handler outlives the stream.
     drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
-    let secret = config.load_peer_secret()?.or(default_secret);
+    let has_disk = single.as_ref().is_none_or(|single| single.has_disk);
+    let secret = config.load_peer_secret()?.or(single.map(|single| single.secret));
     config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
     config.exposure().declare();
@@ -51,14 +58,21 @@ pub(super) async fn open(
     if rebuild {
         folder::set_aside(&data_dir, &id)?;
     }
-    let folder = Folder::open(&data_dir, &id, workers, random()?, folder::boot_id())?;
+    let folder = if has_disk {
+        Folder::open(&data_dir, &id, workers, random()?, folder::boot_id())?
+    } else {
+        Folder::without_disk(&id, workers, random()?)
+    };
     let store_id = folder.store_id()?;
     let listeners = listeners::listen(&node, worker_ports, false).await?;
     let peer_listener = bind(node.peer, "peer").await?;
     let tls_listeners = listeners::listen(&node, worker_ports, true).await?;
 
     let mut shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
-    shared.skips = skips::read(&data_dir)?;
+    shared.has_disk = has_disk;
+    if has_disk {
+        shared.skips = skips::read(&data_dir)?;
+    }
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
     for node in &config.nodes {
         shared.directory.add(node.id.clone(), node.advertised_peer());
@@ -120,7 +134,9 @@ async fn keep_ballast(control: Rc<Control>) {
 /// Periodically samples the uptime and resource usage that INFO reports.
 async fn sample_process_usage(shared: Arc<Shared>) {
     let started = SystemClock.now();
-    shared.memory_bytes.store(ringfort_net::process::machine_memory().unwrap_or(0), Ordering::Relaxed);
+    let memory_bytes = ringfort_net::process::machine_memory();
+    shared.clients.set_machine_memory(memory_bytes);
+    shared.memory_bytes.store(memory_bytes.unwrap_or(0), Ordering::Relaxed);
     loop {
         let now = SystemClock.now();
         shared.uptime_s.store((now.boot_us - started.boot_us) / 1_000_000, Ordering::Relaxed);

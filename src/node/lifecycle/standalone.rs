@@ -4,6 +4,7 @@
 //! settings are in force. Clients wait in the sockets' backlogs meanwhile, so whoever can connect is also served.
 
 mod first_load;
+mod saves;
 
 use super::serve::{self, Services};
 use super::stop::{self, StopSignals};
@@ -18,11 +19,12 @@ use ringfort_net::stream::ClientSocket;
 use ringfort_proxy::server::internal::{Handover, ProxyBuilder};
 use ringfort_proxy::server::{ProxyOptions, Running};
 use ringfort_resp::internal::ErrorClass;
-use ringfort_session::internal::Standalone;
+use ringfort_session::internal::{Saves, Standalone};
 use ringfort_wire::acl::{Change, DEFAULT_USER, OPEN_LINE, Request, User};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
-use ringfort_wire::{ClusterMap, PeerSecret};
+use ringfort_wire::{ClusterMap, PeerSecret, level};
+pub(crate) use saves::{OwnServer, Save};
 use socket2::Socket;
 use std::collections::BTreeMap;
 use std::io;
@@ -54,6 +56,8 @@ pub(crate) struct StandaloneOptions {
     pub(crate) first_load: Option<Box<dyn FirstLoad>>,
     /// See [`Standalone::shown`].
     pub(crate) shown: BTreeMap<&'static str, String>,
+    /// See [`Standalone::disabled`].
+    pub(crate) disabled: Arc<[String]>,
     pub(crate) stops_on_hang_up: bool,
 }
 
@@ -65,6 +69,7 @@ pub(crate) struct StandaloneOptions {
 pub(crate) fn run_standalone(
     node: NodeOptions,
     mut options: StandaloneOptions,
+    save: Save,
     on_ready: impl FnOnce(),
     on_stop: impl FnOnce(),
 ) -> anyhow::Result<()> {
@@ -76,7 +81,8 @@ pub(crate) fn run_standalone(
         // The peer port asks for no password, so close it to other processes by a secret that none of them knows.
         let secret = PeerSecret::new(format!("{:032x}", crate::node::random()?).as_bytes())
             .map_err(anyhow::Error::msg)?;
-        let (node, ports) = open::open(node, None, Some(secret)).await?;
+        let (node, ports) =
+            open::open(node, None, Some(open::Single { secret, has_disk: options.keeps_data })).await?;
         let no_ports = ClientPorts { plain: Vec::new(), tls: Vec::new() };
         let Some((mut workers, access_confirmed)) = join::join(&node, &no_ports, &mut signals).await? else {
             return Ok(());
@@ -87,13 +93,17 @@ pub(crate) fn run_standalone(
         let serve = async {
             access_confirmed.await;
             load(&node).await?;
+            finish_upgrade(&node.control).await?;
             if let Some(load) = options.first_load.take() {
                 first_load::run(&node, &ports, inboxes, &options.settings, load).await?;
             }
             configure(&node.control, &options.users, &options.settings).await?;
             set_durability(&node.control, options.fsync).await?;
             let shutdown = Arc::new(Notify::new());
-            let (proxy, handover) = start_proxy(&node, inboxes, &options, Arc::clone(&shutdown))?;
+            let server =
+                OwnServer { shared: Arc::clone(&node.control.shared), inbox: Arc::clone(&inboxes[0]) };
+            let saves = saves::start(server, save)?;
+            let (proxy, handover) = start_proxy(&node, inboxes, &options, &saves, Arc::clone(&shutdown))?;
             services.proxy = Some(proxy);
             // Tools need the cluster port. Without a TCP port, it would bypass the permissions of the Unix socket.
             if options.address.is_some() {
@@ -139,6 +149,19 @@ async fn load(Node { control, config, .. }: &Node) -> anyhow::Result<()> {
         })
     };
     wait_for(control, has_addresses).await;
+    Ok(())
+}
+
+/// Raises the feature level of a folder from an older release, as `ringfort up` does. A draft level is left to the operator,
+/// because the next build could no longer open the folder.
+async fn finish_upgrade(control: &Control) -> anyhow::Result<()> {
+    let level = level::NEWEST_FINAL;
+    if current_map(control)?.feature_level < level {
+        change(control, MetaChange::Level(level)).await?;
+        tracing::warn!(
+            "the data is at feature level {level} now: older versions can no longer open its folder"
+        );
+    }
     Ok(())
 }
 
@@ -220,6 +243,7 @@ fn start_proxy(
     Node { control, config, .. }: &Node,
     inboxes: &[Arc<Inbox>],
     options: &StandaloneOptions,
+    saves: &Arc<Saves>,
     shutdown: Arc<Notify>,
 ) -> anyhow::Result<(Running, Handover)> {
     let address = options.address.unwrap_or_else(|| SocketAddr::new(config.client.ip(), 0));
@@ -235,6 +259,8 @@ fn start_proxy(
         request_stop,
         keeps_data: options.keeps_data,
         shown: options.shown.clone(),
+        disabled: Arc::clone(&options.disabled),
+        saves: Arc::clone(saves),
     };
     control.shared.clients.set_standalone(standalone(None));
     proxy.clients().set_standalone(standalone(Some(Box::new(move || shutdown.notify_one()))));

@@ -12,6 +12,9 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc;
 
+/// Without a disk, the size of a segment, and of a log that is compacted for a backup. Both take memory.
+const MEMORY_LOG_BYTES: u64 = 4 << 20;
+
 /// A worker's index and the result that its thread ended with.
 pub(super) type Ended = (u16, anyhow::Result<()>);
 
@@ -35,7 +38,8 @@ impl Workers {
         let (ready, mut readies) = mpsc::channel::<()>(count);
         let (end, mut ended) = mpsc::channel::<Ended>(count);
         let map = Arc::new(map);
-        let segment_bytes = failpoint::limit("segment_bytes", SEGMENT_BYTES_DEFAULT);
+        let bytes = |on_disk: u64| if shared.has_disk { on_disk } else { MEMORY_LOG_BYTES };
+        let segment_bytes = failpoint::limit("segment_bytes", bytes(SEGMENT_BYTES_DEFAULT));
         let log =
             LogOptions { last_stop: control.folder.last_stop(), segment_bytes, ..LogOptions::default() };
         for worker in 0..shared.workers {
@@ -48,7 +52,7 @@ impl Workers {
                     has_run: control.folder.has_run(),
                     is_suspect,
                     seed: random()? as u64,
-                    compact_bytes_min: failpoint::limit("compact_bytes_min", COMPACT_BYTES_MIN),
+                    compact_bytes_min: failpoint::limit("compact_bytes_min", bytes(COMPACT_BYTES_MIN)),
                     disk_free_min: DISK_FREE_MIN,
                     limits: crate::shard::limits::Limits::default(),
                 },

@@ -235,7 +235,7 @@ fn a_single_process_serves_on_a_free_port_and_leaves_nothing_behind() {
     let mut second = home.ringfort(&format!("up --single --port {}", address.port()));
     let refusal = String::from_utf8(second.output().expect("the binary runs").stderr).expect("text");
     assert!(refusal.contains("take a free one with --port 0"), "{refusal}");
-    assert_eq!(fs::read_dir(&temporary).expect("a folder").count(), 1);
+    assert_eq!(fs::read_dir(&temporary).expect("a folder").count(), 0);
     up.signal(Signal::HUP);
     assert!(up.exit_status(START).success(), "{}", up.output());
     assert_eq!(fs::read_dir(&temporary).expect("a folder").count(), 0);

@@ -133,16 +133,6 @@ fn wrong_options_exit_with_2_except_under_the_name_of_redis() {
     assert!(place.start("", "--port abc").refusal()[0].contains("write a number"));
 }
 
-#[test]
-fn save_says_that_a_temporary_server_keeps_nothing() {
-    let place = Place::new();
-    let _server = place.start("", "--save");
-    let mut client = place.connect();
-    for command in ["SAVE", "bgsave schedule", "BGREWRITEAOF"] {
-        assert!(client.call(command).starts_with("-ERR this server keeps no data"), "{command}");
-    }
-}
-
 /// The settings race with the first map of the meta group, so one start proves little.
 #[test]
 fn a_new_server_always_starts_with_its_password() {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ringfort_store::Policy;
+use ringfort_wire::internal::{Meaning, meaning};
 use ringfort_wire::settings::{
     self, CLIENT_OUTPUT_BUFFER_LIMIT, Kind, MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE, REQUIREPASS, Setting,
 };
@@ -98,7 +99,13 @@ pub(super) fn find(key: &str) -> Option<&'static Setting> {
 }
 
 fn add(values: &mut SettingValues, key: &str, value: &DeValue<'_>) -> Result<(), String> {
-    let setting = find(key).ok_or_else(|| unknown(key))?;
+    let setting = match meaning(key.replace('_', "-").as_bytes()).ok_or_else(|| unknown(key))? {
+        Meaning::Obeyed(setting) => setting,
+        Meaning::Harmless => return Ok(()),
+        Meaning::Fixed(why) | Meaning::Refused { cure: why, .. } => {
+            return Err(format!("'{}' in [settings] cannot be set, so remove it: {why}", printable(key)));
+        }
+    };
     let parsed = parse(setting, value).map_err(|why| format!("'{key}' in [settings] {why}"))?;
     match values.insert(setting.kept_as.to_owned(), parsed) {
         Some(_) => Err(format!("'{key}' in [settings] is there under another name too: remove one")),
@@ -121,9 +128,6 @@ fn unknown(key: &str) -> String {
 fn parse(setting: &Setting, value: &DeValue<'_>) -> Result<String, String> {
     if setting.name == REQUIREPASS {
         return Err(format!("is refused, because {NO_PASSWORDS}"));
-    }
-    if let Some(why) = setting.fixed {
-        return Err(format!("cannot be set, so remove it: {why}"));
     }
     let text = match (setting.kind, value) {
         (Kind::Memory, _) => memory(value)?.to_string(),
@@ -183,6 +187,7 @@ mod tests {
             ("maxmemory_policy = 'AllKeys-LRU'", "maxmemory-policy", "allkeys-lru"),
             ("MaxClients = 20_000", "maxclients", "20000"),
             ("timeout = ' 30 '", "timeout", "30"),
+            ("hz = 15\ndynamic_hz = false\ntcp_keepalive = 30", "tcp-keepalive", "30"),
             ("script-units = 1e8", "script-units", "100000000"),
             ("slowlog-log-slower-than = -1", "slowlog-log-slower-than", "-1"),
             ("lua-time-limit = 0x10", "busy-reply-threshold", "16"),

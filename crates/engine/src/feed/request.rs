@@ -34,6 +34,8 @@ pub enum ReaderRequest {
         /// Whether the reader wants no stream after its copy.
         is_copy_only: bool,
     },
+    /// `REPLCONF RDB-FILTER-ONLY functions`, by which `redis-cli --functions-rdb` asks for a copy without keys.
+    OnlyFunctions,
     /// REPLCONF ACK, with the offset that the replica has applied. It gets no reply.
     Ack(u64),
     /// `REPLCONF SITE number`, by which a second site names itself before it pauses the cluster.
@@ -118,6 +120,9 @@ impl ReaderRequest {
             }
             (b"replconf", [verb, state_ids, id, offset]) if is(verb, "holds") => {
                 Self::Holds(StateId::decode_all(state_ids).ok()?, Some((id.to_vec(), number(offset)?)))
+            }
+            (b"replconf", [verb, filter]) if is(verb, "rdb-filter-only") && is(filter, "functions") => {
+                Self::OnlyFunctions
             }
             (b"replconf", _) => Self::options(args)?,
             (b"client", [verb, ms, mode]) if is(verb, "pause") && is(mode, "write") => {

@@ -7,7 +7,9 @@ use super::names;
 use crate::failpoint::{note, note_sync, note_write};
 use crate::files::{self, PathContext as _};
 use crossbeam::channel::{self, Sender};
+use parking_lot::Mutex;
 use ringfort_net::faults;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::io;
@@ -121,17 +123,35 @@ pub trait DiskFile: Clone + fmt::Debug + Send + 'static {
 
 /// Maximum number of files queued for deletion in the background. Beyond that, the caller deletes the file itself.
 const REMOVALS_MAX: usize = 256;
+/// The free space of a disk in memory. Its log is kept short, so it never refuses a write.
+const MEMORY_FREE_BYTES: u64 = 1 << 50;
 
 /// A [`Disk`] in a real folder. Its errors name the operation and the full path.
 #[derive(Clone, Debug)]
 pub struct FsDisk {
     folder: Arc<PathBuf>,
     remover: Arc<Remover>,
+    /// For a server without a disk, the files that take the folder's place.
+    memory: Option<Arc<MemoryFiles>>,
+}
+
+/// Files in memory, by name. Each is freed with its last handle.
+#[derive(Debug, Default)]
+struct MemoryFiles(std::panic::AssertUnwindSafe<Mutex<BTreeMap<String, FsFile>>>);
+
+impl MemoryFiles {
+    fn insert(&self, name: &str, file: FsFile) {
+        self.0.lock().insert(name.to_owned(), file);
+    }
+
+    fn remove(&self, name: &str) -> io::Result<FsFile> {
+        Ok(self.0.lock().remove(name).ok_or(io::ErrorKind::NotFound)?)
+    }
 }
 
 /// Deletes files on a background thread. One deletion can take a tenth of a second (ext4 with `discard` waits for the
 /// device to release the blocks), which is too long to block a worker.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Remover {
     /// The paths to delete. `None` if the thread could not be started, or is being stopped.
     queue: Option<Sender<PathBuf>>,
@@ -199,7 +219,12 @@ impl FsDisk {
         for name in files::list(&folder, names::is_removed)? {
             remover.remove(folder.join(name));
         }
-        Ok(Self { folder: Arc::new(folder), remover: Arc::new(remover) })
+        Ok(Self { folder: Arc::new(folder), remover: Arc::new(remover), memory: None })
+    }
+
+    /// Creates a disk without a folder, of which nothing outlives the process.
+    pub(crate) fn in_memory() -> Self {
+        Self { folder: Arc::default(), remover: Arc::default(), memory: Some(Arc::default()) }
     }
 
     /// Returns the folder's path.
@@ -218,6 +243,11 @@ impl Disk for FsDisk {
 
     fn create(&self, name: &str) -> io::Result<FsFile> {
         let path = self.path(name);
+        if let Some(memory) = &self.memory {
+            let file = Arc::new(crate::platform::memory_file(name).at("create", &path)?);
+            memory.insert(name, FsFile { file, path: path.into(), is_in_memory: true });
+            return self.open(name);
+        }
         refuse_when_full().at("create", &path)?;
         let file = fs::File::options()
             .read(true)
@@ -227,16 +257,22 @@ impl Disk for FsDisk {
             .open(&path)
             .at("create", &path)?;
         note(|| format!("create {}", path.display()));
-        Ok(FsFile { file: Arc::new(file), path: path.into() })
+        Ok(FsFile { file: Arc::new(file), path: path.into(), is_in_memory: false })
     }
 
     fn open(&self, name: &str) -> io::Result<FsFile> {
+        if let Some(memory) = &self.memory {
+            return Ok(memory.0.lock().get(name).ok_or(io::ErrorKind::NotFound)?.clone());
+        }
         let path = self.path(name);
         let file = fs::File::options().read(true).write(true).open(&path).at("open", &path)?;
-        Ok(FsFile { file: Arc::new(file), path: path.into() })
+        Ok(FsFile { file: Arc::new(file), path: path.into(), is_in_memory: false })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        if let Some(memory) = &self.memory {
+            return memory.remove(from).map(|file| memory.insert(to, file));
+        }
         let (from, to) = (self.path(from), self.path(to));
         fs::rename(&from, &to).at("rename", &from)?;
         note(|| format!("rename {} {}", from.display(), to.display()));
@@ -244,6 +280,9 @@ impl Disk for FsDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        if let Some(memory) = &self.memory {
+            return memory.remove(name).map(drop);
+        }
         let path = self.path(name);
         let removed = loop {
             let number = self.remover.next.fetch_add(1, Ordering::Relaxed);
@@ -265,6 +304,9 @@ impl Disk for FsDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
+        if let Some(memory) = &self.memory {
+            return Ok(memory.0.lock().keys().cloned().collect());
+        }
         let mut listed = Vec::new();
         for name in files::list(self.folder(), |name| names::name_before_removal(name).is_none())? {
             let path = self.path(&name);
@@ -283,10 +325,16 @@ impl Disk for FsDisk {
     }
 
     fn sync_folder(&self) -> io::Result<()> {
+        if self.memory.is_some() {
+            return Ok(());
+        }
         note_sync("sync-folder", self.folder(), || files::sync(self.folder()))
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
+        if self.memory.is_some() {
+            return Ok(MEMORY_FREE_BYTES);
+        }
         if faults::is_disk_full() {
             return Ok(0);
         }
@@ -308,6 +356,7 @@ pub struct FsFile {
     file: Arc<fs::File>,
     /// The path by which the file was opened.
     path: Arc<Path>,
+    is_in_memory: bool,
 }
 
 impl DiskFile for FsFile {
@@ -337,10 +386,15 @@ impl DiskFile for FsFile {
 
     fn reserve(&self, offset: u64, bytes: u64) {
         // Ignore errors: not every file system supports preallocation.
-        let _ = crate::platform::preallocate(&self.file, offset, bytes);
+        if !self.is_in_memory {
+            let _ = crate::platform::preallocate(&self.file, offset, bytes);
+        }
     }
 
     fn sync(&self) -> io::Result<()> {
+        if self.is_in_memory {
+            return Ok(());
+        }
         faults::hold_sync();
         note_sync("sync", &self.path, || self.file.sync_data()).at("sync", &self.path)
     }

@@ -62,6 +62,14 @@ impl Group {
         self.raft.compacted(index, term, members)
     }
 
+    /// Drops the applied entries up to `index` without a snapshot. The replica can then neither restart nor seed another.
+    pub(crate) fn drop_entries(&mut self, index: u64, term: u64) {
+        let members = self.raft.membership().clone();
+        drop(self.raft.compacted(index, term, members));
+        self.raft.snapshot_lost();
+        self.long.logged_steps = 0;
+    }
+
     /// Whether a follower needs a snapshot and none is on disk or being written. Clears the request.
     ///
     /// A second snapshot would truncate the entries that must follow the first. If the first is not enough, the

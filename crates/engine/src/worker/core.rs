@@ -46,6 +46,7 @@ mod compaction;
 mod digests;
 mod disk_health;
 pub(crate) mod disk_space;
+mod diskless;
 mod durability;
 mod expiry;
 mod failure_detector;
@@ -691,6 +692,9 @@ impl Core {
             self.publish();
             self.publish_status(now);
         }
+        if !self.shared.has_disk {
+            self.drop_applied_entries()?;
+        }
         // Free dead log segments, one small piece per tick because commands wait meanwhile. That makes up to 6 MiB/s.
         for _ in 0..ticks {
             if self.log.borrow().has_staged() || self.log_writer.is_maintenance_paused(self.time.ticks()) {
@@ -729,7 +733,9 @@ impl Core {
         if let Some(change) = self.fence_timer.check(&self.groups, &self.ports, self.time.ticks()) {
             self.propose_meta_write(&change.to_json());
         }
-        self.compact_large_logs();
+        if self.keeps_log() {
+            self.compact_large_logs();
+        }
         // This is the periodic sync of `buffered` mode. In `fsync` mode only commit indexes are left to sync.
         self.sync();
         Ok(())

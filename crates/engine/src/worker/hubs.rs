@@ -16,6 +16,8 @@ mod publications;
 mod sequencer;
 mod topics;
 
+pub(super) use blocking::WorkerLog;
+
 use super::exchange::Item;
 use super::ports::PortTable;
 use crate::shard::Origin;

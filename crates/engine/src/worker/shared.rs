@@ -105,6 +105,9 @@ pub struct Shared {
     /// The entries to skip that `ringfort recover --skip` had recorded when the node started.
     #[doc(hidden)]
     pub skips: Vec<crate::shard::skip::Skip>,
+    /// `false` for a single server that keeps nothing, and has no data folder.
+    #[doc(hidden)]
+    pub has_disk: bool,
     /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered cluster do.
     #[doc(hidden)]
     pub turned_away: Notify,
@@ -217,6 +220,7 @@ impl Shared {
             worker_ports: None,
             directory: Directory::default(),
             skips: Vec::new(),
+            has_disk: true,
             turned_away: Notify::new(),
             started_with: OnceLock::new(),
             state: AtomicU8::new(NodeState::Loading as u8),

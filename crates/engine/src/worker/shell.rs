@@ -80,7 +80,7 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
 
 /// Has no type parameter, so that the shell is compiled in this crate and not in the caller's.
 fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Result<()> {
-    let disk = FsDisk::open(&options.folder)?;
+    let disk = if options.shared.has_disk { FsDisk::open(&options.folder)? } else { FsDisk::in_memory() };
     let mut core =
         WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk.clone())?;
     core.enable_timings();

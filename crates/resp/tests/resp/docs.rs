@@ -185,7 +185,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "script|load",
-        "up to 1 MiB each; beyond 8 MiB the least recently used are evicted, because every replica keeps them; not inside MULTI, because they belong to no partition",
+        "up to 1 MiB each; beyond 8 MiB the least recently used are evicted, because every replica keeps them; inside MULTI it loads when it is queued, so DISCARD does not undo it",
     ),
     (
         "select",
@@ -214,7 +214,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "waitaof",
-        "answers at once, with half of the replicas, because a majority has every write; counts disks under `durability = \"fsync\"` only, and [waits](../use/weaker-modes.md#wait) under `acknowledge leader`",
+        "counts followers only under `durability = \"fsync\"`, because they do not report their syncs; a proxy [waits for the leaders](../use/weaker-modes.md#waitaof)",
     ),
     (
         "watch",

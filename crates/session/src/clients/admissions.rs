@@ -19,7 +19,8 @@ use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use parking_lot::{Mutex, MutexGuard};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::acl::{DEFAULT_USER, PasswordHash, Rights, User};
+use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, PasswordHash, Rights, User};
+use ringfort_wire::internal::restrictions_without;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -42,6 +43,8 @@ struct Access {
     accounts: BTreeMap<String, Arc<Account>>,
     /// Whether protected mode keeps other machines out: it is on, and no password is needed.
     is_local_only: bool,
+    /// The commands that no user may send.
+    disabled: Arc<[String]>,
 }
 
 /// One version of a user. Its rules are compiled when a connection first needs them, because most processes serve few of
@@ -51,6 +54,7 @@ pub(crate) struct Account {
     pub(crate) name: String,
     line: String,
     created_epoch: u64,
+    disabled: Arc<[String]>,
     compiled: OnceLock<(User, Option<Arc<Rights>>)>,
 }
 
@@ -94,6 +98,15 @@ impl Clients {
     /// and answers LOADING.
     pub fn suspend_admissions(&self, is_suspended: bool) {
         self.admissions.is_suspended.store(is_suspended, Release);
+    }
+
+    /// Takes `commands` from the rights of every user. No connection may be open yet.
+    pub(super) fn disable_commands(&self, commands: &Arc<[String]>) {
+        let mut access = self.admissions.access.lock();
+        access.disabled = Arc::clone(commands);
+        for account in access.accounts.values_mut() {
+            *account = Account::new(&account.name, &account.line, account.created_epoch, commands);
+        }
     }
 
     pub(crate) fn are_admissions_suspended(&self) -> bool {
@@ -200,10 +213,9 @@ impl Access {
                     .accounts
                     .get(name)
                     .filter(|old| old.line == line && old.created_epoch == created_epoch);
-                let (name, line, compiled) = (name.to_owned(), line.into_owned(), OnceLock::new());
                 let account = known
                     .cloned()
-                    .unwrap_or_else(|| Arc::new(Account { name, line, created_epoch, compiled }));
+                    .unwrap_or_else(|| Account::new(name, &line, created_epoch, &self.disabled));
                 Some((account.name.clone(), account))
             };
             self.accounts = map.user_names().into_iter().filter_map(account).collect();
@@ -258,6 +270,11 @@ impl Login {
 }
 
 impl Account {
+    fn new(name: &str, line: &str, created_epoch: u64, disabled: &Arc<[String]>) -> Arc<Self> {
+        let (name, line, disabled) = (name.to_owned(), line.to_owned(), Arc::clone(disabled));
+        Arc::new(Self { name, line, created_epoch, disabled, compiled: OnceLock::new() })
+    }
+
     /// `None` if the user may do everything.
     pub(crate) fn rights(&self) -> Option<&Arc<Rights>> {
         self.compiled().1.as_ref()
@@ -271,13 +288,20 @@ impl Account {
         self.compiled.get_or_init(|| {
             // A user whose line this version cannot read is off, and may do nothing.
             let user = User::from_line(&self.line).unwrap_or_default();
-            let rights = user.restrictions(&self.name).map(Arc::new);
+            let rights = restrictions_without(user.clone(), &self.name, &self.disabled).map(Arc::new);
             (user, rights)
         })
     }
 }
 
 impl Admission {
+    /// Admits the connection with all rights, whatever the users are.
+    pub(super) fn grant_all(&self) {
+        let account = Account::new(DEFAULT_USER, OPEN_LINE, 0, &Arc::default());
+        *self.login.lock() = Some(Login { account, password: None, since_ms: 0 });
+        self.is_authenticated.store(true, Relaxed);
+    }
+
     #[inline]
     pub(crate) fn is_authenticated(&self) -> bool {
         self.is_authenticated.load(Relaxed)

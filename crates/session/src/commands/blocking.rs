@@ -2,6 +2,7 @@
 //!
 //! A malformed command is handed to the host unchanged, because the store knows Redis's error for it.
 
+use crate::clients::Clients;
 use crate::connection::integer;
 use crate::dispatch::distributed::is_distributed;
 use crate::session::Next;
@@ -13,7 +14,7 @@ use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::acl::{Denial, Rights};
 use ringfort_wire::hub::{FREE_LOCK, LEVEL, WaitKind};
-use ringfort_wire::internal::encode_group_wait;
+use ringfort_wire::internal::{SYNCED_LOG, encode_group_wait};
 use ringfort_wire::request::CommandBody;
 use std::borrow::Cow;
 
@@ -43,12 +44,16 @@ pub(crate) enum Goal {
     },
     /// WAITAOF, for writes that only a leader has acknowledged. Holds its reply once they are committed.
     Disks([i64; 2]),
+    /// WAITAOF in `buffered` mode, until every leader has synced its log.
+    Sync,
+    /// SAVE, until the save with this number has ended.
+    Save(u64),
 }
 
 impl Goal {
     /// Whether the command first waits until its connection's writes are committed.
     pub(crate) fn awaits_commits(self) -> bool {
-        matches!(self, Self::Followers { .. } | Self::Disks(_))
+        matches!(self, Self::Followers { .. } | Self::Disks(_) | Self::Sync)
     }
 
     /// Whether a claim is taken back if its client no longer waits.
@@ -99,7 +104,7 @@ impl Wait {
             Goal::Pop(_) | Goal::Move | Goal::Lock => WaitKind::List,
             Goal::Read => WaitKind::Stream,
             Goal::ReadGroup { .. } => WaitKind::Group,
-            Goal::Followers { .. } | Goal::Disks(_) => WaitKind::Followers,
+            Goal::Followers { .. } | Goal::Disks(_) | Goal::Sync | Goal::Save(_) => WaitKind::Followers,
         }
     }
 
@@ -125,6 +130,7 @@ impl Wait {
         match self.goal {
             Goal::Read | Goal::ReadGroup { .. } => &self.args[self.keys.end + i],
             Goal::Lock => FREE_LOCK,
+            Goal::Sync => SYNCED_LOG,
             _ => &[],
         }
     }
@@ -224,16 +230,24 @@ impl Session {
     }
 
     /// Executes WAIT or WAITAOF. They block for writes that only a leader has acknowledged. A majority holds all others,
-    /// so otherwise only a WAIT for more replicas blocks.
+    /// so otherwise only a WAIT for more replicas blocks, or a WAITAOF for a sync.
     pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
         let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let clients = self.connection.clients.all();
         let for_commits =
-            || self.connection.acknowledgement.has_marked().then(|| commits(spec, args, host))?;
-        let for_more = (spec.command == Command::Wait).then(|| followers(args, host)).flatten();
+            || self.connection.acknowledgement.has_marked().then(|| commits(spec, args, host, clients))?;
+        let for_more =
+            if spec.command == Command::Wait { followers(args, host) } else { sync(args, host, clients) };
         match for_more.or_else(for_commits) {
             Some((shape, slots)) => self.start_wait(spec, start, self.new_wait(spec, start, shape, slots)),
             None => self.execute(spec, start, host),
         }
+    }
+
+    /// Has the SAVE at `start` answered when the save `number` has ended. Its client does not count as blocked.
+    pub(crate) fn wait_for_save(&mut self, spec: &'static CommandSpec, start: usize, number: u64) {
+        let wait = self.new_wait(spec, start, (Goal::Save(number), 0..0, Timeout::AtOnce), Vec::new());
+        self.start_wait(spec, start, wait);
     }
 
     fn new_wait(
@@ -268,18 +282,31 @@ impl Session {
 }
 
 /// Parses a WAIT or WAITAOF that needs no more than a majority. Returns `None` if it is malformed.
-fn commits(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
+fn commits(
+    spec: &CommandSpec,
+    args: Args<'_>,
+    host: &dyn Host,
+    clients: &Clients,
+) -> Option<(Shape, Vec<Slot>)> {
     let numbers: Vec<i64> = args.rest().map(integer).collect::<Option<_>>()?;
     let (ms, counts) = numbers.split_last()?;
     let timeout = Timeout::of_ms(*ms)?;
     let sure = host.map()?.sure_followers();
     let goal = match spec.command {
         Command::Wait => Goal::Followers { wanted: sure, sure },
-        _ => Goal::Disks(super::server::wait_aof(args, host).ok()?),
+        _ => Goal::Disks(super::server::wait_aof(args, host, clients).ok()?),
     };
     // As in Redis, a client that asks for no replica only learns the present count.
     let timeout = if counts.iter().all(|count| *count <= 0) { Timeout::AtOnce } else { timeout };
     Some(((goal, 0..0, timeout), Vec::new()))
+}
+
+/// Parses a WAITAOF that must wait for a sync in every partition; returns `None` for any other.
+fn sync(args: Args<'_>, host: &dyn Host, clients: &Clients) -> Option<(Shape, Vec<Slot>)> {
+    let [local, _] = super::server::wait_aof(args, host, clients).ok()?;
+    let timeout = Timeout::of_ms(integer(args.get(3))?).filter(|_| integer(args.get(1)) > Some(local))?;
+    let partitions = host.map()?.partitions;
+    Some(((Goal::Sync, 0..0, timeout), partitions.iter().map(|p| partitions.slots(p).0).collect()))
 }
 
 /// Parses a WAIT for more followers than a majority needs; returns `None` for any other. Sessions do not record where they have written, so it

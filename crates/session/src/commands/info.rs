@@ -333,6 +333,7 @@ impl Info<'_> {
         out.bytes("used_memory_rss", usage.rss_bytes);
         out.bytes("used_memory_peak", peak_bytes.max(used_bytes));
         out.line("used_memory_dataset", &used_bytes);
+        out.bytes("total_system_memory", self.clients.all().machine_bytes.load(Relaxed));
         let [scripts, script_bytes] = self.host.scripts();
         out.line("number_of_cached_scripts", &scripts);
         let [libraries, functions] = super::function::counts(self.host);
@@ -359,7 +360,8 @@ impl Info<'_> {
     }
 
     fn persistence(&self, out: &mut Lines<'_>) {
-        let keeps_data = self.clients.all().standalone.get().is_none_or(|standalone| standalone.keeps_data);
+        let keeps_data = self.clients.all().keeps_data();
+        let saves = self.clients.all().save_state();
         // Tools take 0 to mean that a restart loses nothing. Any script may have written.
         let writes = self.counted.used().filter(|(spec, _)| spec.is_write || spec.command.is_script());
         let unsaved: u64 = if keeps_data { 0 } else { writes.map(|(_, command)| command.calls).sum() };
@@ -368,9 +370,9 @@ impl Info<'_> {
             ("loading", &u8::from(self.host.map().is_none())),
             ("async_loading", &0),
             ("rdb_changes_since_last_save", &unsaved),
-            ("rdb_bgsave_in_progress", &0),
-            ("rdb_last_save_time", &super::server::last_save_s(self.host)),
-            ("rdb_last_bgsave_status", &"ok"),
+            ("rdb_bgsave_in_progress", &u8::from(saves.is_in_progress())),
+            ("rdb_last_save_time", &super::server::last_save_s(self.host, self.clients.all())),
+            ("rdb_last_bgsave_status", &if saves.error.is_some() { "err" } else { "ok" }),
             ("rdb_last_bgsave_time_sec", &-1),
             ("rdb_current_bgsave_time_sec", &-1),
             ("aof_enabled", &u8::from(keeps_data)),

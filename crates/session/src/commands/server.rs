@@ -1,9 +1,14 @@
 //! TIME, LASTSAVE, LOLWUT, ROLE, WAIT and WAITAOF: commands about the server as a whole.
 
+use crate::clients::Clients;
 use crate::clients::role::SentinelRole;
 use crate::connection::{Connection, Outcome, integer, text};
 use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
+use ringfort_wire::level;
+
+const NO_SYNC_REPORTS: &str = "ERR WAITAOF cannot be used when numlocal is set, except on a proxy from feature level 9 on, \
+                               or under durability = \"fsync\"";
 
 /// Executes one of this module's commands.
 pub(crate) fn execute(
@@ -23,7 +28,7 @@ pub(crate) fn execute(
             out.bulk((wall_us % 1_000_000).to_string().as_bytes());
         }
         // Scripts wait for this to change after BGSAVE, so only a backup may change it.
-        Command::LastSave => out.integer(last_save_s(host).cast_signed()),
+        Command::LastSave => out.integer(last_save_s(host, connection.clients.all()).cast_signed()),
         Command::Role => SentinelRole::of(connection.clients.all()).write(out),
         Command::Wait => {
             integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
@@ -31,7 +36,7 @@ pub(crate) fn execute(
             out.integer(if is_committed { followers(host) } else { 0 });
         }
         Command::WaitAof => {
-            let disks = wait_aof(args, host)?;
+            let disks = wait_aof(args, host, connection.clients.all())?;
             write_disks(if is_committed { disks } else { [0; 2] }, out);
         }
         _ => text(out, &lolwut(args)),
@@ -39,9 +44,9 @@ pub(crate) fn execute(
     Ok(())
 }
 
-/// The time of the last `ringfort backup`, in seconds since 1970; 0 if there has been none.
-pub(crate) fn last_save_s(host: &dyn Host) -> u64 {
-    host.map().map_or(0, |map| map.last_backup_s())
+/// The time of the last `ringfort backup` or SAVE, in seconds since 1970; 0 if there has been none.
+pub(crate) fn last_save_s(host: &dyn Host, clients: &Clients) -> u64 {
+    host.map().map_or(0, |map| map.last_backup_s()).max(clients.save_state().saved_s)
 }
 
 /// Returns how many followers are sure to hold each committed write: a majority of the replicas, less the leader.
@@ -60,15 +65,21 @@ fn timeout(arg: &[u8]) -> Outcome {
 
 /// Checks `WAITAOF numlocal numreplicas timeout`, and returns how many local and other disks are sure to hold each
 /// committed write. In `buffered` mode that is none.
-pub(crate) fn wait_aof(args: Args<'_>, host: &dyn Host) -> Result<[i64; 2], String> {
+pub(crate) fn wait_aof(args: Args<'_>, host: &dyn Host, clients: &Clients) -> Result<[i64; 2], String> {
     let local = integer(args.get(1)).filter(|n| (0..=1).contains(n));
     let local = local.ok_or("ERR value is out of range, must be between 0 and 1")?;
     integer(args.get(2)).filter(|n| *n >= 0).ok_or("ERR value is out of range, must be positive")?;
     timeout(args.get(3))?;
-    let is_on_disk = host.map().is_some_and(|map| map.fsync);
-    if local > 0 && !is_on_disk {
-        // Redis has only this text for a write that is not known to be on disk, and clients may match it.
+    if local > 0 && !clients.keeps_data() {
         return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".to_owned());
+    }
+    let is_on_disk = clients.keeps_data() && host.map().is_some_and(|map| map.fsync);
+    // A single server's leaders have its own version, whatever the level of its folder is.
+    let has_reports = clients.standalone.get().is_some()
+        || host.map().is_some_and(|map| map.feature_level >= level::internal::SYNC_REPORTS);
+    // A cluster port could not ask the new leader of a partition that its client has written to.
+    if local > 0 && !is_on_disk && (!has_reports || host.my_node().is_some()) {
+        return Err(NO_SYNC_REPORTS.to_owned());
     }
     Ok(if is_on_disk { [1, followers(host)] } else { [0; 2] })
 }

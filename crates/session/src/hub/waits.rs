@@ -35,6 +35,8 @@ use waiter::{WaitEntry, Waiter};
 
 /// How long an unresponsive partition may delay a waiter's other keys and its timeout, µs. A failover takes less.
 const PATIENCE_US: u64 = 1_000_000;
+/// Time between two checks whether a save has ended, µs.
+const SAVE_POLL_US: u64 = 10_000;
 /// A wait entry's id is its waiter's number, followed by this many bits for the key's position in the command.
 const POSITION_BITS: u32 = 16;
 
@@ -182,6 +184,12 @@ impl Hub {
             false => EarlierWrites::Committed,
         };
         let next = match earlier_writes {
+            _ if let Goal::Save(number) = waiter.wait.goal => {
+                match self.shared.all().save_state().outcome(number) {
+                    Some(outcome) => Next::Reply(crate::meta_requests::reply(&outcome)),
+                    None => Next::Until(self.now_us + SAVE_POLL_US),
+                }
+            }
             // A claim that has begun was allowed, and what it has taken must reach the client.
             EarlierWrites::Committed
                 if !waiter.has_claimed(self.now_us)
@@ -220,7 +228,9 @@ impl Hub {
         match unblocked {
             Some(Unblock::Error) => Next::error(UNBLOCKED),
             None if self.now_us < waiter.end_us => Next::Until(waiter.end_us),
-            _ if matches!(waiter.wait.goal, Goal::Disks(_)) => Next::Reply(b"*2\r\n:0\r\n:0\r\n".to_vec()),
+            _ if matches!(waiter.wait.goal, Goal::Disks(_) | Goal::Sync) => {
+                Next::Reply(b"*2\r\n:0\r\n:0\r\n".to_vec())
+            }
             _ => Next::Reply(b":0\r\n".to_vec()),
         }
     }

@@ -4,6 +4,7 @@ use super::{Due, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
 use crate::commands::{auth, info, pubsub, tracking};
 use crate::dispatch::{CROSSSLOT, Dispatch, classify, cross_slot};
+use crate::standalone::ServerCommand;
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};
@@ -205,7 +206,7 @@ impl Session {
             Some(series) => !self.joins(series, &dispatch, start, host),
             None => {
                 self.replies.unanswered() != 0
-                    && (changes_replicas || is_distributed || matches!(dispatch, Dispatch::Shutdown))
+                    && (changes_replicas || is_distributed || matches!(dispatch, Dispatch::Server(_)))
                     || self.waits_for_publisher(&dispatch)
                     || self.waits_for_order(&dispatch, start)
             }
@@ -306,14 +307,15 @@ impl Session {
                 self.defer_tracking(spec, start, host)
             }
             Dispatch::Connection(spec) => self.execute(spec, start, host),
-            Dispatch::Shutdown if self.multi.is_some() => {
+            Dispatch::Server(_) if self.multi.is_some() => {
                 self.reject(None, "ERR Command not allowed inside a transaction");
             }
-            Dispatch::Shutdown => {
+            Dispatch::Server(ServerCommand::Shutdown) => {
                 self.start = self.input.len();
                 self.is_starved = true;
                 self.shut_down();
             }
+            Dispatch::Server(command) => self.save(command, start),
             Dispatch::Denied => self.close_with(auth::DENIED),
             Dispatch::Http => {
                 self.connection.warn_of_http();

@@ -76,6 +76,14 @@ pub(super) fn without_password(rule: &[u8]) -> Result<String, RuleError> {
     }
 }
 
+/// Like [`User::restrictions`], but no selector allows the `commands`.
+pub fn restrictions_without(mut user: User, name: &str, commands: &[String]) -> Option<Rights> {
+    for selector in core::iter::once(&mut user.root).chain(&mut user.selectors) {
+        selector.commands.extend(commands.iter().map(|command| format!("-{command}")));
+    }
+    user.restrictions(name)
+}
+
 impl User {
     /// Applies rules that are separated by blanks to a new user.
     ///

@@ -315,7 +315,15 @@ pub static ALL: &[Setting] = &[
     fixed("stream-node-max-bytes", "4096", STREAMS),
     fixed("stream-node-max-entries", "100", STREAMS),
     fixed("tcp-backlog", "1024", LIMIT),
-    fixed("tcp-keepalive", "300", LIMIT),
+    Setting {
+        level: level::internal::KEEPALIVE,
+        ..own(
+            "tcp-keepalive",
+            Kind::Integer { min: 0, max: 2_147_483_647 },
+            "300",
+            "Probe a client that has been silent for this many seconds. It applies to new connections. 0 = never.",
+        )
+    },
     own(
         "timeout",
         Kind::Integer { min: 0, max: 2_147_483_647 },

@@ -22,6 +22,8 @@ pub(super) struct RdbFile {
     file: File,
     name: String,
     is_stdout: bool,
+    /// Whether a single server writes the file, and so marks it as its own.
+    pub(super) is_of_save: bool,
     /// `None` for standard output, a pipe or a device.
     paths: Option<Paths>,
     checksum: Checksum,
@@ -56,7 +58,16 @@ impl RdbFile {
         let (file, paths) =
             opened.map_err(|error| anyhow::anyhow!("cannot write {name}: {}", reason(&error)))?;
         anyhow::ensure!(!file.is_terminal(), "a backup is binary: name a file, or pipe it to a program");
-        Ok(Self { file, name, is_stdout, paths, checksum: Checksum::default(), bytes: 0, synced_bytes: 0 })
+        Ok(Self {
+            file,
+            name,
+            is_stdout,
+            is_of_save: false,
+            paths,
+            checksum: Checksum::default(),
+            bytes: 0,
+            synced_bytes: 0,
+        })
     }
 
     /// The file's name in messages.

@@ -1,6 +1,6 @@
 //! Writes rebuilt partitions as an RDB file for one kind of server, and reports the result.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 
 use ringfort_rdb::internal::{Backlen, Features};
 use ringfort_rdb::write::file::{self as records, Format};
@@ -20,6 +20,18 @@ use crate::cli::terminal::progress::{self, Progress};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 use crate::shard::machine::PartitionMachine;
+
+/// The first auxiliary field of a file that SAVE has written.
+const SAVE_AUX_NAME: &str = "ringfort-save";
+
+/// Whether a single server's SAVE has written the file at `path`.
+pub(in crate::cli) fn is_written_by_save(path: &std::path::Path) -> bool {
+    // The header has 9 bytes, and the field's type and length have one each.
+    let mut start = [0; 11 + SAVE_AUX_NAME.len()];
+    path.is_file()
+        && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
+        && start.ends_with(SAVE_AUX_NAME.as_bytes())
+}
 
 /// The server that must be able to read a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -113,7 +125,7 @@ impl<'a> Writer<'a> {
         }
 
         let name = file.name().to_owned();
-        file.write_all(&head.encode(format)).map_err(|error| cannot_write(&name, &error))?;
+        file.write_all(&head.encode(format, file.is_of_save)).map_err(|error| cannot_write(&name, &error))?;
         let written = Written {
             name,
             server,
@@ -156,9 +168,12 @@ impl<'a> Writer<'a> {
 }
 
 impl Head<'_> {
-    fn encode(&self, format: Format) -> Vec<u8> {
+    fn encode(&self, format: Format, is_of_save: bool) -> Vec<u8> {
         let mut out = Vec::new();
         records::header(format, &mut out);
+        if is_of_save {
+            records::aux(SAVE_AUX_NAME, "yes", &mut out);
+        }
         records::aux("ctime", &(self.at_ms / 1000).to_string(), &mut out);
         records::aux("ringfort-ver", env!("CARGO_PKG_VERSION"), &mut out);
         records::aux("ringfort-cluster", &self.map.name, &mut out);

@@ -39,6 +39,7 @@ struct Connection<'a> {
     /// When the login was last accepted, and whether it may pause the cluster.
     accepted: Option<(Instant, bool)>,
     is_copy_only: bool,
+    wants_only_functions: bool,
     /// What an import has said that it has.
     held: Option<Held>,
     successor: Successor,
@@ -62,6 +63,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, stream: &ClientStream, peer: Soc
         login: Login { auth: Vec::new(), is_loopback: ip.is_loopback() },
         accepted: None,
         is_copy_only: false,
+        wants_only_functions: false,
         held: None,
         successor: Successor::REPLICA,
         fenced: None,
@@ -95,6 +97,9 @@ impl Connection<'_> {
                 Ok(ReaderRequest::Refused(error)) => out.error(error),
                 Ok(request) => match self.authorize(&request).await {
                     Ok(()) if matches!(request, ReaderRequest::Sync | ReaderRequest::PSync(_)) => {
+                        if self.wants_only_functions {
+                            return replicate::send_functions(self, &request).await;
+                        }
                         return replicate::run(self, input, request).await;
                     }
                     Ok(()) => {
@@ -155,6 +160,10 @@ impl Connection<'_> {
             ReaderRequest::Configure { listening_port, is_copy_only } => {
                 listening_port.into_iter().for_each(|port| self.address.set_port(port));
                 self.is_copy_only |= is_copy_only;
+                out.ok();
+            }
+            ReaderRequest::OnlyFunctions => {
+                self.wants_only_functions = true;
                 out.ok();
             }
             ReaderRequest::StateIds => {

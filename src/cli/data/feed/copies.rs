@@ -22,6 +22,8 @@ use tokio::sync::oneshot;
 use super::shared::{Deadline, Job, Shared, StreamOffset};
 use super::{history, nodes};
 use crate::cli::access::client::AccessDenied;
+use crate::cli::access::cluster::Cluster;
+use crate::cli::data::backup;
 use crate::cli::data::backup::copies::{Partitions, PinnedCut};
 use crate::cli::process::pause;
 use crate::cli::terminal::progress::{self, Progress, Stdout};
@@ -114,6 +116,18 @@ pub(super) fn run(shared: &Arc<Shared>) {
 pub(super) fn stopped_reply(stop: &Stop) -> String {
     let code = if matches!(stop, Stop::GoneBack(_)) { Stop::GONE_BACK } else { "ERR" };
     format!("{code} the feed has stopped: {stop}")
+}
+
+/// Makes an RDB file with the present function libraries, and no key.
+pub(super) fn functions_file(shared: &Shared) -> anyhow::Result<Vec<u8>> {
+    let libraries = backup::libraries(&Cluster::of((*shared.map()).clone()))?;
+    let (mut file, mut checksum) = (Vec::new(), Checksum::default());
+    records::header(records::Format::Common, &mut file);
+    libraries.iter().for_each(|code| records::library(code, &mut file));
+    file.push(records::END);
+    checksum.write(&file);
+    file.extend(checksum.to_bytes());
+    Ok(file)
 }
 
 fn make(shared: &Shared, is_wanted: &dyn Fn() -> bool) -> anyhow::Result<FullCopy> {

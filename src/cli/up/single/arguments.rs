@@ -34,11 +34,13 @@ pub(in crate::cli) fn for_clap(args: Vec<OsString>) -> Vec<OsString> {
         _ => return args,
     };
     let mut redis = vec![OsString::from("--")];
-    let mut rest = rest.iter().cloned();
+    let mut rest = rest.iter().cloned().peekable();
     while let Some(arg) = rest.next() {
         let text = arg.to_string_lossy().into_owned();
         let name = text.split('=').next().unwrap_or_default();
-        if let Some((_, values)) = OWN_FLAGS.iter().find(|(flag, _)| *flag == name) {
+        let value = text.split_once('=').map(|(_, value)| value).or_else(|| rest.peek()?.to_str());
+        let is_of_valkey = name == "--log-format" && matches!(value, Some("legacy" | "logfmt"));
+        if let Some((_, values)) = OWN_FLAGS.iter().find(|(flag, _)| *flag == name && !is_of_valkey) {
             own.push(arg);
             own.extend(rest.by_ref().take(if name == text { *values } else { 0 }));
         } else if text != "--" {
@@ -60,6 +62,7 @@ mod tests {
         let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
         for (line, rewritten) in [
             ("r up --port 1", "r up --port 1"),
+            ("r up --single --log-format logfmt", "r up --single -- --log-format logfmt"),
             ("r up --port 1 --single --log-level=off", "r up --single --log-level=off -- --port 1"),
             ("r up --single --log-level off a.conf", "r up --single --log-level off -- a.conf"),
             (

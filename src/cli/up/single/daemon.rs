@@ -1,4 +1,4 @@
-//! `daemonize yes`: runs the server in a second process, without a terminal.
+//! `daemonize yes`: runs the server in a second process, without a terminal. Under systemd it reports its state instead.
 //!
 //! The first process passes the directives on stdin, since its own files may be pipes. It ends once the daemon serves, or with
 //! the daemon's error.
@@ -7,8 +7,10 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::directives::Directive;
 use super::notices::Notices;
@@ -18,6 +20,8 @@ use crate::cli::terminal::output::{err, out};
 
 /// The line by which the daemon reports that it serves. Without it, all that the daemon has printed is an error.
 const READY: &str = "+ready";
+/// Longest wait for room in systemd's socket.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the daemon, and waits until it serves.
 pub(super) fn start(
@@ -62,4 +66,17 @@ pub(super) fn run(serve: impl FnOnce(&[Directive], &dyn Fn()) -> anyhow::Result<
         out(line);
     };
     serve(&directives, &|| report(READY)).inspect_err(|error| report(&format!("{error:#}")))
+}
+
+/// Sends a line of `sd_notify(3)` to the socket that systemd has named. A leading `@` stands for the abstract namespace.
+pub(super) fn notify_systemd(socket: &str, state: &str) {
+    let path = socket.strip_prefix('@').map_or_else(|| socket.to_owned(), |name| format!("\0{name}"));
+    let send = || {
+        let sender = Socket::new(Domain::UNIX, Type::DGRAM, None)?;
+        sender.set_write_timeout(Some(NOTIFY_TIMEOUT))?;
+        sender.send_to(state.as_bytes(), &SockAddr::unix(path)?)
+    };
+    if let Err(error) = send() {
+        tracing::warn!(%error, socket, "cannot notify systemd");
+    }
 }

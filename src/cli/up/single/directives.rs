@@ -56,9 +56,11 @@ impl Directive {
         }
     }
 
-    /// The words of a list, which may also be given as one value, as in `--save "60 1"`.
+    /// The words of a list, which may also be given as one value, as in `--save "60 1"`. A list in YAML passes an empty one
+    /// with its quotes.
     pub(super) fn words(&self) -> Vec<&str> {
-        self.values.iter().flat_map(|value| value.split_ascii_whitespace()).collect()
+        let words = self.values.iter().flat_map(|value| value.split_ascii_whitespace());
+        words.filter(|word| !matches!(*word, "\"\"" | "''")).collect()
     }
 }
 
@@ -187,7 +189,16 @@ fn expand(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     let glob = Glob::new(pattern.as_bytes());
     let matches =
         |name: &str| name.starts_with('.') == pattern.starts_with('.') && glob.is_match(name.as_bytes());
-    Ok(files::list(&Path::new(".").join(folder), matches)?.iter().map(|name| folder.join(name)).collect())
+    match files::list(&Path::new(".").join(folder), matches) {
+        // As in Redis, a pattern may match nothing. But a wildcard in the folder's name may stand for files with a password.
+        Err(error)
+            if error.kind() == std::io::ErrorKind::NotFound
+                && !folder.to_string_lossy().contains(['*', '?', '[']) =>
+        {
+            Ok(Vec::new())
+        }
+        names => Ok(names?.iter().map(|name| folder.join(name)).collect()),
+    }
 }
 
 #[cfg(test)]
@@ -237,7 +248,7 @@ mod tests {
         assert!(of(format!("include {path:?}").as_bytes()).ends_with("include itself?"));
         fs::write(folder.join("b.more"), "hz 2").unwrap();
         fs::write(folder.join("a.more"), "hz 1").unwrap();
-        let text = format!("dir {:?}\ninclude *.more\nhz 3", folder.0);
+        let text = format!("dir {:?}\ninclude *.more\ninclude missing/*.conf\nhz 3", folder.0);
         assert!(of(text.as_bytes()).ends_with("hz(1) hz(2) hz(3)"));
     }
 }

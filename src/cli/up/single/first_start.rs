@@ -2,30 +2,32 @@
 //!
 //! The files' fingerprints are written to [`LOADING_FILE`] before the node first runs. That file becomes [`LOADED_FILE`] once
 //! the data is complete and synced, and before any client is served. So a start that finds the first name may delete the data.
+//! SAVE records its file there too. A server that keeps nothing has no such record, and loads only a file of SAVE.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
-use ringfort_wire::PeerSecret;
+use ringfort_wire::{ClusterMap, PeerSecret};
 
 use super::folder::{self, DataFolder};
 use super::notices::Notices;
 use super::options::{Defaults, Options};
 use super::redis_files::{Chosen, Fingerprints, RedisFiles};
-use crate::cli::access::find::Target;
+use crate::cli::access::find::{OWN_SERVER, Target};
+use crate::cli::data::backup;
 use crate::cli::data::import::append_only;
 use crate::cli::data::load::{self, Scope, Setup};
 use crate::cli::terminal::progress::{self, Progress, Stdout};
-use crate::node::{self, FirstLoad};
-use ringfort_engine::internal::files::{self, PathContext as _};
+use crate::node::{self, FirstLoad, OwnServer, Save};
+use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions};
 
 const LOADING_FILE: &str = "loading.json";
 const LOADED_FILE: &str = "loaded.json";
 
-/// A load that has been recorded in the folder.
+/// A load that has been recorded in the folder, if there is one.
 struct Load {
-    folder: PathBuf,
+    folder: Option<PathBuf>,
     files: RedisFiles,
     chosen: Chosen,
     options: load::Options,
@@ -48,42 +50,13 @@ pub(super) fn prepare(
     notices: &Notices,
 ) -> anyhow::Result<Option<Box<dyn FirstLoad>>> {
     let files = RedisFiles::new(options)?;
-    if !folder.is_kept() {
-        if (options.defaults == Defaults::Redis || options.dir.is_some())
-            && let Some(name) = files.fingerprints().keys().next()
-        {
-            let problem = format!(
-                "{} has data of Redis, which is not loaded because this server keeps no data",
-                files.dir.join(name).display()
-            );
-            anyhow::ensure!(options.dir.is_none(), "{problem}: move it away, or add --appendonly yes");
-            notices.warn(&problem);
-        }
-        return Ok(None);
-    }
-    let folder = folder.path.clone();
-    let loading = folder.join(LOADING_FILE);
-    if loading.try_exists().at("examine", &loading)? {
-        notices.note("an earlier start has not finished loading the data of Redis, so this one starts over");
-        node::delete_data(&folder)?;
-        files::remove_if_present(&loading)?;
-        files::sync(&folder)?;
-    }
-    if folder::has_data(&folder) {
-        warn_of_changes(&files, &folder, notices);
-        return Ok(None);
-    }
-    let chosen = files.choose().map_err(|error| with_cure(&error))?;
-    if let Some(problem) = files.passed_over(chosen.as_ref()) {
-        notices
-            .warn(&format!("{problem}: to load it, move {} away and add --appendonly yes", folder.display()));
-    }
+    let chosen = match &folder.path {
+        Some(folder) => choose_for_folder(&files, folder, notices)?,
+        None => choose_without_folder(&files, options, notices)?,
+    };
     let Some(chosen) = chosen else { return Ok(None) };
-    fs::write(&loading, serde_json::to_vec_pretty(&files.fingerprints())?).at("write", &loading)?;
-    files::sync(&loading)?;
-    files::sync(&folder)?;
     Ok(Some(Box::new(Load {
-        folder,
+        folder: folder.path.clone(),
         files,
         chosen,
         options: load::Options {
@@ -95,6 +68,52 @@ pub(super) fn prepare(
         refuses_truncated: options.refuses_truncated,
         notices: notices.clone(),
     })))
+}
+
+fn choose_without_folder(
+    files: &RedisFiles,
+    options: &Options,
+    notices: &Notices,
+) -> anyhow::Result<Option<Chosen>> {
+    // A folder that could not be used may have newer data than the file.
+    if folder::kept_path(options).is_none() && backup::is_written_by_save(&files.dump()) {
+        return Ok(Some(Chosen::Dump(files.dump())));
+    }
+    if (options.defaults == Defaults::Redis || options.dir.is_some())
+        && let Some(name) = files.fingerprints().keys().next()
+    {
+        let problem = format!(
+            "{} has data of Redis, which is not loaded because this server keeps no data",
+            files.dir.join(name).display()
+        );
+        anyhow::ensure!(options.dir.is_none(), "{problem}: move it away, or add --appendonly yes");
+        notices.warn(&problem);
+    }
+    Ok(None)
+}
+
+fn choose_for_folder(files: &RedisFiles, folder: &Path, notices: &Notices) -> anyhow::Result<Option<Chosen>> {
+    let loading = folder.join(LOADING_FILE);
+    if loading.try_exists().at("examine", &loading)? {
+        notices.note("an earlier start has not finished loading the data of Redis, so this one starts over");
+        node::delete_data(folder)?;
+        files::remove_if_present(&loading)?;
+        files::sync(folder)?;
+    }
+    if folder::has_data(folder) {
+        warn_of_changes(files, folder, notices);
+        return Ok(None);
+    }
+    let chosen = files.choose().map_err(|error| with_cure(&error))?;
+    if let Some(problem) = files.passed_over(chosen.as_ref()) {
+        notices
+            .warn(&format!("{problem}: to load it, move {} away and add --appendonly yes", folder.display()));
+    }
+    let Some(chosen) = chosen else { return Ok(None) };
+    fs::write(&loading, serde_json::to_vec_pretty(&files.fingerprints())?).at("write", &loading)?;
+    files::sync(&loading)?;
+    files::sync(folder)?;
+    Ok(Some(chosen))
 }
 
 impl FirstLoad for Load {
@@ -125,16 +144,48 @@ impl FirstLoad for Load {
     }
 
     fn finish(&self) -> anyhow::Result<()> {
-        files::rename_durably(&self.folder.join(LOADING_FILE), &self.folder.join(LOADED_FILE))?;
+        let Some(folder) = &self.folder else { return Ok(()) };
+        files::rename_durably(&folder.join(LOADING_FILE), &folder.join(LOADED_FILE))?;
         // Redis may still be running.
-        warn_of_changes(&self.files, &self.folder, &self.notices);
+        warn_of_changes(&self.files, folder, &self.notices);
         Ok(())
     }
 }
 
+/// Returns what SAVE does: it writes the RDB file, and records it as one that needs no loading.
+pub(super) fn saver(options: &Options, folder: &DataFolder) -> std::io::Result<Save> {
+    let (files, folder) = (RedisFiles::new(options)?, folder.path.clone());
+    Ok(Box::new(move |server: &OwnServer, map: &ClusterMap| {
+        let (name, path) = (Path::new(&files.dump_name), files.dump());
+        let mut loaded = folder.as_deref().map(read_loaded).unwrap_or_default();
+        let is_loaded =
+            files.fingerprints().get(name).is_none_or(|present| loaded.get(name) == Some(present));
+        anyhow::ensure!(
+            is_loaded || backup::is_written_by_save(&path),
+            "{} has data that this server has not loaded: move it away",
+            path.display()
+        );
+        OWN_SERVER.get_or_init(|| server.clone());
+        backup::save(map, &path)?;
+        let Some(folder) = &folder else { return Ok(()) };
+        loaded.extend(files.fingerprints().remove_entry(name));
+        let record = folder.join(LOADED_FILE);
+        let options = ReplaceOptions { readers: Readers::Owner, skips_syncs: false, failpoints: None };
+        Ok(files::replace(
+            &record,
+            &record.with_extension("tmp"),
+            &serde_json::to_vec_pretty(&loaded)?,
+            options,
+        )?)
+    }))
+}
+
+fn read_loaded(folder: &Path) -> Fingerprints {
+    serde_json::from_slice(&fs::read(folder.join(LOADED_FILE)).unwrap_or_default()).unwrap_or_default()
+}
+
 fn warn_of_changes(files: &RedisFiles, folder: &Path, notices: &Notices) {
-    let record = fs::read(folder.join(LOADED_FILE)).unwrap_or_default();
-    let loaded: Fingerprints = serde_json::from_slice(&record).unwrap_or_default();
+    let loaded = read_loaded(folder);
     for (name, _) in files.fingerprints().iter().filter(|(name, now)| loaded.get(*name) != Some(now)) {
         notices.warn(&format!(
             "{} is not loaded: it is new or has changed, and the server has its own data in {}; to start from the files of \

@@ -1,4 +1,4 @@
-//! Where a single server has its data: in a folder in `dir`, or in a temporary one.
+//! Where a single server has its data: in a folder in `dir`, or only in memory.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::ErrorKind;
@@ -6,13 +6,12 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use rustix::fs::Access;
 
 use super::notices::Notices;
 use super::options::{Defaults, Options};
 use crate::cli::process;
-use crate::cli::terminal::output::err;
 use crate::cli::up::prepare;
 use ringfort_engine::internal::files::{self, PathContext as _};
 
@@ -25,12 +24,12 @@ const LOCK_ATTEMPTS: u32 = 800;
 /// Enough attempts for an earlier server to notice a signal that was sent just before this start.
 const SERVING_LOCK_ATTEMPTS: u32 = 50;
 
-/// The node's data folder. A temporary one is deleted with its content on drop.
+/// The node's data folder.
+#[derive(Default)]
 pub(super) struct DataFolder {
-    /// The absolute path.
-    pub(super) path: PathBuf,
-    /// The lock on a folder that is kept.
-    lock: Option<File>,
+    /// The absolute path; `None` if the server keeps nothing.
+    pub(super) path: Option<PathBuf>,
+    _lock: Option<File>,
     /// A second lock, which the server releases when it begins to stop. It tells a new server whether waiting is of use.
     pub(super) serving_lock: Option<File>,
 }
@@ -53,7 +52,7 @@ pub(super) fn has_data(path: &Path) -> bool {
 }
 
 /// The folder in which the data is to be kept, if it is. Its name comes from `dbfilename`, by which servers share a `dir`.
-fn kept_path(options: &Options) -> Option<PathBuf> {
+pub(super) fn kept_path(options: &Options) -> Option<PathBuf> {
     let name = &options.db_file_name;
     let path = options.dir().join(format!("{}{SUFFIX}", name.strip_suffix(".rdb").unwrap_or(name)));
     // Like Redis, load what is there even under `save ""`.
@@ -97,27 +96,27 @@ impl DataFolder {
                     notices.warn(&format!(
                         "the server starts empty, and its data is deleted when it stops: {error:#}"
                     ));
-                    Self::temporary()
+                    anyhow::Ok(Self::default())
                 }),
             Some(path) => Self::kept(&path, LOCK_ATTEMPTS),
             None => {
                 if uses_dir {
                     notices.note("the data is deleted when the server stops; --appendonly yes keeps it");
                 }
-                Self::temporary()
+                Ok(Self::default())
             }
         }?;
-        if folder.is_kept() {
-            notices.note(&format!("the data is kept in {}", folder.path.display()));
-        }
-        if let Some(problem) = prepare::low_space_warning(&folder.path) {
-            notices.warn(&problem.replace("--data-dir", if folder.is_kept() { "--dir" } else { "TMPDIR" }));
+        if let Some(path) = &folder.path {
+            notices.note(&format!("the data is kept in {}", path.display()));
+            if let Some(problem) = prepare::low_space_warning(path) {
+                notices.warn(&problem.replace("--data-dir", "--dir"));
+            }
         }
         Ok(folder)
     }
 
     pub(super) fn is_kept(&self) -> bool {
-        self.lock.is_some()
+        self.path.is_some()
     }
 
     /// Like [`Self::kept`], but does not wait for a server that goes on serving, and takes no disk that would refuse writes.
@@ -125,7 +124,6 @@ impl DataFolder {
         let folder = Self::kept(path, SERVING_LOCK_ATTEMPTS)?;
         if let Some(problem) = prepare::low_space_warning(path)
             && !has_data(path)
-            && prepare::low_space_warning(&std::env::temp_dir()).is_none()
         {
             bail!(problem.replace("--data-dir", "--dir"));
         }
@@ -139,25 +137,6 @@ impl DataFolder {
         path.parent().map_or(Ok(()), files::sync)?;
         let serving_lock = Some(lock(&path, "serving.lock", serving_lock_attempts)?);
         let lock = Some(lock(&path, "up.lock", LOCK_ATTEMPTS)?);
-        Ok(Self { path, lock, serving_lock })
-    }
-
-    fn temporary() -> anyhow::Result<Self> {
-        let name = format!("ringfort-single-{:016x}", crate::node::random()? as u64);
-        let path = std::path::absolute(std::env::temp_dir().join(name))?;
-        // Not recursive, so that a folder or link which is there already is refused, and never deleted.
-        let made = DirBuilder::new().mode(0o700).create(&path);
-        made.with_context(|| format!("cannot make the folder {}: set TMPDIR", path.display()))?;
-        Ok(Self { path, lock: None, serving_lock: None })
-    }
-}
-
-impl Drop for DataFolder {
-    fn drop(&mut self) {
-        if !self.is_kept()
-            && let Err(error) = fs::remove_dir_all(&self.path)
-        {
-            err(&format!("warning: cannot delete {}: {error}", self.path.display()));
-        }
+        Ok(Self { path: Some(path), _lock: lock, serving_lock })
     }
 }

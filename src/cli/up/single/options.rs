@@ -5,15 +5,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use ringfort_wire::acl::{DEFAULT_USER, User, check_name};
+use ringfort_wire::internal::{Meaning, TCP_KEEPALIVE, meaning, nearest_value};
+use ringfort_wire::request::DATABASES;
 use ringfort_wire::settings::{self, Kind, MAXMEMORY, PROTECTED_MODE, REQUIREPASS, Setting};
 
 use super::directives::{self, Directive};
-use super::unsupported;
 use crate::cli::admin::users::Users;
 
 const DEFAULT_PORT: u16 = 6379;
 /// Most addresses of `bind`, as in Redis.
 const BIND_MAX: usize = 16;
+/// Version 0.4.0 starts with any value of these options, so a wrong one gets only a warning.
+const FORGIVEN: [&str; 4] = ["aof-load-truncated", "databases", "supervised", TCP_KEEPALIVE];
 
 /// Whose defaults apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -50,6 +53,10 @@ pub(super) struct Options {
     pub(super) append_file_name: String,
     pub(super) append_dir_name: String,
     pub(super) is_daemon: bool,
+    /// The socket of systemd, if that supervises the server.
+    pub(super) notify_socket: Option<String>,
+    /// The commands that are turned off, in lower case.
+    pub(super) disabled: Vec<String>,
     pub(super) pid_file: Option<PathBuf>,
     pub(super) log_file: Option<PathBuf>,
     pub(super) log_level: &'static str,
@@ -59,6 +66,7 @@ pub(super) struct Options {
     pub(super) settings: BTreeMap<String, String>,
     /// What the user must be told.
     pub(super) notes: Vec<String>,
+    pub(super) warnings: Vec<String>,
     ignored: BTreeSet<String>,
 }
 
@@ -79,10 +87,16 @@ impl Options {
             log_level: "warn",
             ..Self::default()
         };
-        let problem =
-            |it: &Directive| options.take(it).err().map(|error| format!("{}: {error:#}", it.label()));
-        let problems: Vec<String> = directives.iter().filter_map(problem).collect();
+        let mut problems = Vec::new();
+        for directive in directives {
+            let Err(error) = options.take(directive) else { continue };
+            let is_forgiven = FORGIVEN.contains(&directive.name.as_str()) && directive.values.len() == 1;
+            let list = if is_forgiven { &mut options.warnings } else { &mut problems };
+            list.push(format!("{}: {error:#}", directive.label()));
+        }
         ensure!(problems.is_empty(), "{}", problems.join("\n"));
+        // As in Redis: systemd listens only to the process that it has started.
+        options.is_daemon &= options.notify_socket.is_none();
         // Beside a socket, port 0 is how Redis is kept off the network.
         if options.bind.is_empty() || options.port == Some(0) && options.unix_socket.is_some() {
             options.port = None;
@@ -149,7 +163,7 @@ impl Options {
                 if self.defaults == Defaults::Redis
                     && directive.words().iter().any(|word| word.eq_ignore_ascii_case("save")) =>
             {
-                unsupported::check(directive)?;
+                check_count(directive)?;
                 self.saves_on_signal = true;
             }
             "aof-load-truncated" => self.refuses_truncated = !yes_or_no()?,
@@ -162,6 +176,22 @@ impl Options {
             "appendfilename" => self.append_file_name = file_name(directive)?,
             "appenddirname" => self.append_dir_name = file_name(directive)?,
             "daemonize" => self.is_daemon = yes_or_no()?,
+            "supervised" => {
+                let is_supervised = choose(directive, &[("systemd", true), ("auto", true), ("no", false)])?;
+                self.notify_socket =
+                    std::env::var("NOTIFY_SOCKET").ok().filter(|socket| is_supervised && !socket.is_empty());
+            }
+            "databases" => ensure!(
+                directive.value()?.parse().is_ok_and(|count: u8| count <= DATABASES),
+                "there are only {DATABASES} databases, so SELECT {DATABASES} and above fail"
+            ),
+            "rename-command" if let [name] = directive.words()[..] => {
+                let rule = format!("-{name}");
+                let is_known =
+                    !name.contains(['@', '|']) && User::default().with_rules([rule.as_str()]).is_ok();
+                ensure!(is_known, "no such command");
+                self.disabled.push(name.to_ascii_lowercase());
+            }
             "pidfile" => self.pid_file = path()?,
             "logfile" => self.log_file = path()?,
             "loglevel" => {
@@ -177,18 +207,54 @@ impl Options {
             "aclfile" => self.acl_file = path()?,
             "user" => self.add_user(directive)?,
             settings::CLIENT_OUTPUT_BUFFER_LIMIT => self.set_output_limits(directive)?,
-            name => match settings::find(name.as_bytes()).filter(|setting| setting.fixed.is_none()) {
-                Some(setting) if setting.kind == Kind::Percentiles || name == settings::SENTINEL_NAMES => {
-                    self.set(setting, &directive.words().join(" "))?;
+            _ => self.take_by_table(directive)?,
+        }
+        Ok(())
+    }
+
+    /// Takes an option that means the same here as in CONFIG SET.
+    fn take_by_table(&mut self, directive: &Directive) -> anyhow::Result<()> {
+        let name = directive.name.as_str();
+        let value = directive.values.join(" ");
+        match meaning(name.as_bytes()) {
+            Some(Meaning::Obeyed(setting))
+                if setting.kind == Kind::Percentiles || name == settings::SENTINEL_NAMES =>
+            {
+                self.set(setting, &directive.words().join(" "))?;
+            }
+            Some(Meaning::Obeyed(setting)) => self.set(setting, directive.value()?)?,
+            Some(Meaning::Refused { neutral, cure }) => {
+                ensure!(
+                    neutral.is_some_and(|neutral| value.eq_ignore_ascii_case(neutral)),
+                    "not supported: {cure}"
+                );
+            }
+            Some(meaning) => {
+                check_count(directive)?;
+                match meaning {
+                    _ if settings::find(name.as_bytes()).is_some_and(|setting| setting.default == value) => {}
+                    Meaning::Fixed(why) => {
+                        self.notes.push(format!("{} has no effect: {why}", directive.label()))
+                    }
+                    _ => self.ignored.extend([name.to_owned()]),
                 }
-                Some(setting) => self.set(setting, directive.value()?)?,
-                None => self.ignored.extend(unsupported::check(directive)?.then(|| name.to_owned())),
-            },
+            }
+            None => {
+                match settings::ALL.iter().find(|setting| strsim::osa_distance(setting.name, name) <= 2) {
+                    Some(setting) => bail!("no such option; did you mean {}?", setting.name),
+                    None => bail!("no such option"),
+                }
+            }
         }
         Ok(())
     }
 
     fn set(&mut self, setting: &Setting, value: &str) -> anyhow::Result<()> {
+        if let Some(nearest) = nearest_value(setting, value) {
+            self.warnings
+                .push(format!("{} is '{nearest}', because '{value}' needs a newer Redis", setting.name));
+            return self.set(setting, &nearest);
+        }
         let value = setting.parse(value.as_bytes()).map_err(anyhow::Error::msg)?;
         self.settings.insert(setting.kept_as.to_owned(), value);
         Ok(())
@@ -257,6 +323,14 @@ impl Options {
     }
 }
 
+/// Counts the values of an option without effect, so that a directive which has slipped onto its line is not lost with it.
+fn check_count(directive: &Directive) -> anyhow::Result<()> {
+    match (directive.name.as_str(), directive.values.len()) {
+        ("oom-score-adj-values", 3) | ("shutdown-on-sigint" | "shutdown-on-sigterm", 2..=3) => Ok(()),
+        _ => directive.value().map(drop),
+    }
+}
+
 fn choose<T: Copy>(directive: &Directive, choices: &[(&str, T)]) -> anyhow::Result<T> {
     let value = directive.value()?;
     let chosen = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(value)).map(|(_, choice)| *choice);
@@ -299,6 +373,7 @@ mod tests {
             ("--hz 10 requirepass x", "it takes one value"),
             ("--requirepass x --user default on nopass", "contradicts"),
             ("--rename-command flushall x", "not supported"),
+            ("--rename-command flushal ''", "no such command"),
             ("--tls-port 1", "not supported"),
             ("--unixsocketgroup x", "not supported"),
             ("--aclfile /no/such.acl", "cannot read"),
@@ -310,6 +385,25 @@ mod tests {
         assert_eq!(parse("--port 0 --unixsocket s", Defaults::Single).unwrap().port, None);
         assert_eq!(parse("--bind 0.0.0.0", Defaults::Single).unwrap().settings[PROTECTED_MODE], "yes");
         assert_eq!(parse("--port 1", Defaults::Redis).unwrap().settings[PROTECTED_MODE], "yes");
+    }
+
+    #[test]
+    fn a_value_that_cannot_be_obeyed_exactly_gets_a_warning() {
+        for (line, warning) in [
+            ("--databases 33", "only 32 databases"),
+            ("--tcp-keepalive -1", "between 0 and"),
+            ("--supervised upstart", "write systemd or"),
+            ("--maxmemory-policy volatile-lrm", "is 'volatile-lru'"),
+            ("--notify-keyspace-events KEAoc", "is 'KEA'"),
+        ] {
+            assert!(parse(line, Defaults::Redis).unwrap().warnings[0].contains(warning), "{line}");
+        }
+        assert!(
+            parse("--databases 32 --tls-ciphers x --io-threads 4", Defaults::Redis)
+                .unwrap()
+                .warnings
+                .is_empty()
+        );
     }
 
     #[test]
@@ -328,6 +422,8 @@ mod tests {
             ("--appendonly no", false),
             ("--dir d --appendonly no", true),
             ("--dir d --save", false),
+            ("--dir d --save ''", false),
+            ("--dir d --save \"\"", false),
             ("--save --appendonly yes", true),
             ("--save --save 60 1", true),
         ] {

@@ -22,7 +22,7 @@ pub(super) type Fingerprints = BTreeMap<PathBuf, String>;
 /// Where Redis has its files under the server's options.
 pub(super) struct RedisFiles {
     pub(super) dir: PathBuf,
-    dump_name: String,
+    pub(super) dump_name: String,
     append_file_name: String,
     append_dir_name: String,
     appends: bool,
@@ -44,6 +44,11 @@ impl RedisFiles {
             append_dir_name: options.append_dir_name.clone(),
             appends: options.appends,
         })
+    }
+
+    /// The path of the RDB file.
+    pub(super) fn dump(&self) -> PathBuf {
+        self.dir.join(&self.dump_name)
     }
 
     /// Lists all files with data, whichever of them would be loaded.
@@ -69,7 +74,7 @@ impl RedisFiles {
         {
             return Ok(Some(Chosen::AppendOnly(parts)));
         }
-        let dump = self.dir.join(&self.dump_name);
+        let dump = self.dump();
         Ok(file_len(&dump)?.is_some_and(|len| len != 0).then_some(Chosen::Dump(dump)))
     }
 

@@ -44,6 +44,7 @@ pub(super) struct Backups {
     /// The reads that the shell has not taken yet.
     new_reads: Vec<BackupRead<DynDisk>>,
     reads_in_flight: usize,
+    pub(super) retention: super::diskless::Retention,
 }
 
 struct Pin {
@@ -165,7 +166,9 @@ impl Core {
                 }
                 Ok(OK.to_vec())
             }
-            Some(Request::Compact) => Ok(integer(self.shorten_log(id.0).into())),
+            Some(Request::Compact) => {
+                Ok(integer((self.prepare_for_backup(id.0) || self.shorten_log(id.0)).into()))
+            }
             Some(Request::Pin { backup, incarnation, index }) => {
                 self.pin(stored, backup, incarnation, index).map(integer)
             }
@@ -214,6 +217,9 @@ impl Core {
         if self.is_unsaved_child(group) {
             return Err(UNSAVED.to_owned());
         }
+        if self.prepare_for_backup(group) {
+            return Err(GONE.to_owned());
+        }
         let group = self.groups.get(group).ok_or(NO_REPLICA)?;
         if group.incarnation() != incarnation || self.snapshots.files().index_of(id) > index {
             return Err(GONE.to_owned());
@@ -234,6 +240,12 @@ impl Core {
         }
         let snapshot_bytes = files.snapshot_bytes();
         self.backups.pins.insert((id, backup), Pin { files, used_ticks: self.time.ticks() });
+        let is_pinned = |id: GroupId| {
+            id == GroupId::META || self.backups.pins.contains_key(&(self.stored_id(id.0), backup))
+        };
+        if !self.shared.has_disk && self.groups.iter().all(|group| is_pinned(group.id())) {
+            self.backups.retention.end();
+        }
         Ok(snapshot_bytes)
     }
 

@@ -4,7 +4,7 @@
 use super::Core;
 use crate::clock::Now;
 use crate::shard::Group;
-use crate::worker::hubs::{HubRoute, HubService};
+use crate::worker::hubs::{HubRoute, HubService, WorkerLog};
 use ringfort_ring::PartitionId;
 use ringfort_wire::hub::HubRequest;
 use ringfort_wire::internal::{OrderRequest, is_about_order};
@@ -71,6 +71,7 @@ impl Core {
     pub(super) fn serve_hubs(&mut self, touched: &[u16], now: Now) {
         // End lost leader terms first, so that nothing below is served for them.
         self.check_leader_terms(touched.iter().copied());
+        let splits = self.splits();
         let Some(hub_service) = &mut self.hub_service else { return };
         // The children of a sealed partition may already serve. A new leader may have a seal among its unapplied entries.
         let can_split =
@@ -86,6 +87,7 @@ impl Core {
         hub_service.publish(proven, &mut self.ports);
         hub_service.serve_blocked_clients(
             |partition| self.groups.get(group_of(partition)),
+            WorkerLog { log: &self.log.borrow(), splits },
             now,
             &mut self.ports,
         );

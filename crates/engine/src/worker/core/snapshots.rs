@@ -409,6 +409,7 @@ impl Core {
         // A lack of disk space makes the snapshot urgent, because only a snapshot lets the log shrink.
         let is_pressing = PRESSING_GROUPS <= self.snapshots.wanted.len()
             || self.is_disk_full()
+            || !self.shared.has_disk
             || self.compaction.is_running();
         let Some(building) = &mut self.snapshots.building else { return Ok(()) };
         let (Some(_), Some(group)) = (&building.writer, self.groups.get_mut(building.group)) else {

@@ -15,6 +15,7 @@ mod wait_queue;
 
 use super::HubService;
 use crate::clock::Now;
+use crate::log::{DynDisk, Log, stored_id};
 use crate::shard::Group;
 use crate::worker::ports::PortTable;
 use ack_waiters::AckWaiters;
@@ -170,9 +171,26 @@ struct BlockedKeys {
     unconfirmed: BTreeSet<(u64, WaitId)>,
     keys: KeyIndex,
     ack_waiters: AckWaiters,
+    /// The entries of WAITAOF. The disk counts as their only follower, and the log's writes as its indexes.
+    sync_waiters: AckWaiters,
     /// The offers of the last [`OFFER_US`], each with its time.
     offers: VecDeque<(u64, WaitId)>,
     gathers_until_us: Option<u64>,
+}
+
+/// The log of a worker that has followed so many splits.
+#[derive(Clone, Copy)]
+pub(in crate::worker) struct WorkerLog<'a> {
+    pub(in crate::worker) log: &'a Log<DynDisk>,
+    pub(in crate::worker) splits: u8,
+}
+
+impl WorkerLog<'_> {
+    fn has_applied_entries(self, group: &Group) -> bool {
+        let index = group.raft().applied_index();
+        let term = self.log.term(stored_id(group.id().0, self.splits), index);
+        term.is_some() && term == group.raft().term_at(index)
+    }
 }
 
 impl BlockedKeys {
@@ -211,6 +229,7 @@ impl BlockedKeys {
         }
         match entry.condition {
             WaitCondition::Followers(index) => self.ack_waiters.remove(index, id),
+            WaitCondition::Synced(write) => self.sync_waiters.remove(write, id),
             _ => self.keys.queue_of(&entry).leave(entry.position(id)),
         }
     }
@@ -220,6 +239,7 @@ impl BlockedKeys {
             && self.unconfirmed.is_empty()
             && self.keys.ready.is_empty()
             && self.offers.is_empty()
+            && self.sync_waiters.is_empty()
             && self.ack_waiters.is_empty())
     }
 
@@ -246,7 +266,13 @@ impl BlockedKeys {
         }
     }
 
-    fn serve(&mut self, group: &Group, now: Now, send: &mut impl FnMut(u64, HubEvent<'_>)) {
+    fn serve(
+        &mut self,
+        group: &Group,
+        log: WorkerLog<'_>,
+        now: Now,
+        send: &mut impl FnMut(u64, HubEvent<'_>),
+    ) {
         let Some((store, now_ms)) = group.settled_store(now) else { return };
         let partition = self.partition;
         // Queue the new entries for which leadership has been confirmed.
@@ -255,7 +281,17 @@ impl BlockedKeys {
             && self.entries.get(&id).is_none_or(|entry| entry.after_index <= group.raft().applied_index())
         {
             self.unconfirmed.pop_first();
-            let Some(entry) = self.entries.get(&id) else { continue };
+            let Some(entry) = self.entries.get_mut(&id) else { continue };
+            if let WaitCondition::Synced(write) = &mut entry.condition {
+                // The followers can commit an entry that the leader's own file lacks. The next turn looks again.
+                if log.has_applied_entries(group) {
+                    *write = log.log.written();
+                    self.sync_waiters.add(*write, id);
+                } else {
+                    self.arrived.insert(id);
+                }
+                continue;
+            }
             if let WaitCondition::Followers(index) = entry.condition {
                 self.ack_waiters.add(index, id);
                 continue;
@@ -276,6 +312,11 @@ impl BlockedKeys {
             let match_indexes =
                 group.raft().followers().iter().map(|follower| follower.match_index).collect();
             self.ack_waiters.follow(match_indexes, |(hub_key, id), followers| {
+                send(hub_key, HubEvent::Held { partition, id, followers })
+            });
+        }
+        if !self.sync_waiters.is_empty() {
+            self.sync_waiters.follow(vec![log.log.synced()], |(hub_key, id), followers| {
                 send(hub_key, HubEvent::Held { partition, id, followers })
             });
         }
@@ -479,6 +520,7 @@ impl HubService {
     pub(in crate::worker) fn serve_blocked_clients<'g>(
         &mut self,
         group_of: impl Fn(u16) -> Option<&'g Group>,
+        log: WorkerLog<'_>,
         now: Now,
         ports: &mut PortTable,
     ) {
@@ -493,7 +535,7 @@ impl HubService {
             let Some((blocked, group)) = by_partition.get_mut(partition).zip(group_of(*partition)) else {
                 return false;
             };
-            blocked.serve(group, now, &mut send);
+            blocked.serve(group, log, now, &mut send);
             blocked.is_due()
         });
     }

@@ -252,9 +252,14 @@ impl Waiter {
     pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
         let is_served = match self.wait.goal {
             Goal::Followers { wanted, .. } => self.entries.iter().all(|entry| wanted <= entry.followers),
+            Goal::Sync => self.is_synced(),
             _ => self.next == self.entries.len(),
         };
         self.reply.take().or_else(|| is_served.then(|| self.last_reply()))
+    }
+
+    fn is_synced(&self) -> bool {
+        self.entries.iter().all(|entry| entry.followers != 0)
     }
 
     /// Whether a pop is in flight, also an overdue one.
@@ -272,6 +277,7 @@ impl Waiter {
                 writer.integer(fewest.unwrap_or(0).max(sure).into());
             }
             (Goal::Disks(disks), _) => write_disks(disks, &mut writer),
+            (Goal::Sync, _) => write_disks([self.is_synced().into(), 0], &mut writer),
             (Goal::Lock, _) => writer.null(),
             _ if !self.has_stream_entries() => writer.null_array(),
             (_, Protocol::Resp2) => writer.array(self.streams),

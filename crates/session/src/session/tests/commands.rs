@@ -107,7 +107,6 @@ fn connection_commands_answer_as_redis_does() {
         ("WAIT 0 b", "-ERR timeout is not an integer or out of range\r\n"),
         ("CLIENT CAPA redirect other", "+OK\r\n"),
         ("WAITAOF 0 1 0", "*2\r\n:0\r\n:0\r\n"),
-        ("WAITAOF 1 1 0", "-ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.\r\n"),
         ("WAITAOF 2 1 0", "-ERR value is out of range, must be between 0 and 1\r\n"),
         ("WAITAOF 0 -1 0", "-ERR value is out of range, must be positive\r\n"),
     ] {
@@ -218,6 +217,12 @@ fn a_client_that_says_readonly_is_told_the_followers() {
 
 #[test]
 fn waitaof_counts_disks_only_when_writes_are_on_them() {
+    for (mut host, level) in [(proxy(), level::internal::SYNC_REPORTS - 1), (node(), level::NEWEST)] {
+        host.map.as_mut().unwrap().feature_level = level;
+        assert!(
+            reply(&host, "WAITAOF 1 1 0").starts_with("-ERR WAITAOF cannot be used when numlocal is set")
+        );
+    }
     let mut host = proxy();
     host.map.as_mut().unwrap().fsync = true;
     assert_eq!(reply(&host, "WAITAOF 1 1 0"), "*2\r\n:1\r\n:1\r\n");

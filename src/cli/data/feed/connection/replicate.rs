@@ -11,7 +11,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Connection, Input, READER_TIMEOUT, RIGHTS_INTERVAL, send};
-use crate::cli::data::feed::copies::{FullCopy, stopped_reply};
+use crate::cli::data::feed::copies::{FullCopy, functions_file, stopped_reply};
 use crate::cli::data::feed::history::{Held, refusal_of_copy};
 use crate::cli::data::feed::readers::{Phase, READERS_MAX, Registration};
 use crate::cli::data::feed::rights::Verdict;
@@ -58,6 +58,21 @@ pub(super) async fn run(
         outcome = replication.supervise() => outcome,
     };
     outcome.inspect_err(|error| tracing::info!(%reader, "a reader is disconnected: {error:#}"))
+}
+
+/// Answers SYNC with a copy that has only the function libraries. No stream can follow such a copy.
+pub(super) async fn send_functions(
+    connection: &Connection<'_>,
+    request: &ReaderRequest,
+) -> anyhow::Result<()> {
+    if *request != ReaderRequest::Sync {
+        return refuse(connection, "ERR only SYNC takes a filter").await;
+    }
+    let reply = match connection.blocking(functions_file).await {
+        Ok(file) => [format!("${}\r\n", file.len()).into_bytes(), file].concat(),
+        Err(error) => return refuse(connection, &format!("ERR {error:#}")).await,
+    };
+    Ok(timeout(READER_TIMEOUT, send(connection.stream, &reply)).await??)
 }
 
 async fn refuse(connection: &Connection<'_>, error: &str) -> anyhow::Result<()> {

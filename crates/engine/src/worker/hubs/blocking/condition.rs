@@ -3,7 +3,7 @@
 use ringfort_store::internal::claimable_len;
 use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, parse_stream_id};
 use ringfort_wire::hub::{FREE_LOCK, WaitKind};
-use ringfort_wire::internal::decode_group_wait;
+use ringfort_wire::internal::{SYNCED_LOG, decode_group_wait};
 use std::rc::Rc;
 
 const FOR_ALL: usize = usize::MAX;
@@ -26,6 +26,8 @@ pub(super) enum WaitCondition {
     InvalidId,
     /// WAIT: counts the followers that have the log up to this index.
     Followers(u64),
+    /// WAITAOF: the write with this number is synced in the worker's log.
+    Synced(u64),
 }
 
 impl WaitCondition {
@@ -36,6 +38,7 @@ impl WaitCondition {
             WaitKind::List if after == FREE_LOCK => Self::Lock,
             WaitKind::List => Self::List,
             WaitKind::SortedSet => Self::SortedSet,
+            WaitKind::Followers if after == SYNCED_LOG => Self::Synced(0),
             WaitKind::Followers => Self::Followers(0),
             WaitKind::Stream if word == b"$" => Self::NewEntries,
             WaitKind::Stream if word == b"+" => Self::LastEntry,

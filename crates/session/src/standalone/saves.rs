@@ -1,0 +1,85 @@
+//! SAVE and BGSAVE of a single server. Sessions ask for a save here, and a thread of the process writes the file.
+//!
+//! # Invariants
+//! - A request is served by a save that begins after it. So the file has every write that was acknowledged before.
+
+use parking_lot::{Condvar, Mutex};
+
+/// The saves of a process, numbered from 1.
+#[derive(Debug, Default)]
+pub struct Saves {
+    state: Mutex<SaveState>,
+    requested: Condvar,
+}
+
+/// The numbers of the last saves that were requested, have begun, have ended and have succeeded.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SaveState {
+    requested: u64,
+    begun: u64,
+    ended: u64,
+    succeeded: u64,
+    /// Why the last save has failed, if it has.
+    pub(crate) error: Option<String>,
+    /// When the last save has succeeded, in seconds since 1970.
+    pub(crate) saved_s: u64,
+}
+
+impl SaveState {
+    pub(crate) fn is_in_progress(&self) -> bool {
+        self.ended < self.requested
+    }
+
+    /// The outcome of the save `number`, once it has ended. The file of a later one is as good.
+    pub(crate) fn outcome(self, number: u64) -> Option<Result<(), String>> {
+        (self.ended >= number).then(|| self.error.filter(|_| self.succeeded < number).map_or(Ok(()), Err))
+    }
+}
+
+impl Saves {
+    /// Waits for a request, and serves it by `save`, which returns the time in seconds since 1970.
+    pub fn serve_next(&self, save: impl FnOnce() -> Result<u64, String>) {
+        let mut state = self.state.lock();
+        self.requested.wait_while(&mut state, |state| !state.is_in_progress());
+        state.begun += 1;
+        let outcome = parking_lot::MutexGuard::unlocked(&mut state, save);
+        state.ended += 1;
+        if let Ok(saved_s) = outcome {
+            state.succeeded = state.ended;
+            state.saved_s = saved_s;
+        }
+        state.error = outcome.err();
+    }
+
+    /// Returns the number of the save that serves this request.
+    pub(crate) fn request(&self) -> u64 {
+        let mut state = self.state.lock();
+        state.requested = state.begun + 1;
+        self.requested.notify_one();
+        state.requested
+    }
+
+    pub(crate) fn state(&self) -> SaveState {
+        self.state.lock().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_save_that_has_begun_serves_no_later_request() {
+        let saves = Saves::default();
+        let (first, mut second) = (saves.request(), 0);
+        saves.serve_next(|| {
+            second = saves.request();
+            Ok(7)
+        });
+        assert_eq!(saves.state().outcome(second), None);
+        saves.serve_next(|| Err("full".to_owned()));
+        assert_eq!(saves.state().outcome(first), Some(Ok(())));
+        assert_eq!(saves.state().outcome(second), Some(Err("full".to_owned())));
+        assert!(!saves.state().is_in_progress() && saves.state().saved_s == 7);
+    }
+}

@@ -1,0 +1,56 @@
+//! The thread that serves SAVE and BGSAVE. It reads the data as `ringfort backup` does, over connections within the process.
+
+use crate::clock::{Clock as _, SystemClock};
+use crate::worker::shared::Shared;
+use crate::worker::shell::{Inbox, Input};
+use anyhow::Context as _;
+use ringfort_net::stream::ClientSocket;
+use ringfort_session::internal::Saves;
+use ringfort_wire::ClusterMap;
+use std::io;
+use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+/// Writes the RDB file of a server that has this map.
+pub(crate) type Save = Box<dyn Fn(&OwnServer, &ClusterMap) -> anyhow::Result<()> + Send>;
+
+/// The way from a thread of this process to its node. It needs neither an open port nor a password.
+#[derive(Clone)]
+pub(crate) struct OwnServer {
+    pub(super) shared: Arc<Shared>,
+    pub(super) inbox: Arc<Inbox>,
+}
+
+impl OwnServer {
+    /// Opens a connection like one to the cluster port, with all rights.
+    pub(crate) fn connect(&self) -> io::Result<TcpStream> {
+        let (near, far) = UnixStream::pair()?;
+        far.set_nonblocking(true)?;
+        let socket = ClientSocket::plain(OwnedFd::from(far).into());
+        self.inbox.push(Input::Client(socket, self.shared.clients.accept_own()));
+        Ok(OwnedFd::from(near).into())
+    }
+}
+
+/// Starts the thread. Nobody joins it, so that a stop need not wait for a save, which then leaves the previous file.
+pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>> {
+    let saves = Arc::new(Saves::default());
+    let served = Arc::clone(&saves);
+    let save_once = move || {
+        let saved =
+            server.shared.map().context("the node has no cluster map").and_then(|map| save(&server, &map));
+        saved.map(|()| SystemClock.now().wall_ms / 1000).map_err(|error| {
+            tracing::warn!("the data is not saved: {error:#}");
+            format!("ERR the data is not saved: {error:#}")
+        })
+    };
+    let serve = move || {
+        loop {
+            served.serve_next(&save_once);
+        }
+    };
+    std::thread::Builder::new().name("save".to_owned()).spawn(serve).context("cannot start a thread")?;
+    Ok(saves)
+}
