@@ -157,6 +157,9 @@ pub mod internal {
     /// From this level on, a transaction renews its holds, and a session goes on past its writes that wait for them.
     pub const LONG_HOLDS: u16 = 8;
 
+    /// From this level on, a flush carries the time at which its client sent it.
+    pub const FLUSH_TIMES: u16 = 9;
+
     /// From this level on, transactions and scripts may flush and swap databases, and a hold may cover the unsharded ones.
     pub const FLUSHES_IN_TRANSACTIONS: u16 = 8;
 

@@ -38,7 +38,8 @@ pub struct Args<'a> {
     pub(crate) is_acceptable: bool,
     /// Whether the command is a script or an EXEC that [asks for a report](CommandBody::mark_for_report).
     pub(crate) wants_report: bool,
-    /// Whether the command is the script of a restricted user, whose rights [end](rights_at_end) `buf`.
+    /// Whether the command is the script of a restricted user, whose rights [end](rights_at_end) `buf`, or a
+    /// flush whose time does.
     pub(crate) has_rights: bool,
     /// Holds [`ClientCommand::implied_tags`], because that released struct cannot get a field. Empty in any other `Args`.
     pub(crate) tags: &'a ImpliedTags,

@@ -129,6 +129,7 @@ impl Session {
         let wants_report = spec.command.is_script()
             && self.connection.tracks_script(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
         let args = Args { wants_report, ..roaming::mark(spec, args, host) };
+        let args = self.flush.attach(spec, args);
         let is_about_replies =
             matches!(spec.command, Command::Hello | Command::Monitor) || spec.name == "client|reply";
         let mut queued = match dispatch {

@@ -18,6 +18,7 @@ mod blocked;
 mod decode;
 mod departed;
 pub(crate) mod fast_path;
+mod flush;
 mod host;
 pub(crate) mod hub_ops;
 pub(crate) mod pending_reads;
@@ -189,6 +190,7 @@ pub struct Session {
     /// The commands queued since MULTI; `None` outside a transaction.
     pub(crate) multi: Option<Box<Transaction>>,
     pub(crate) watched: Watched,
+    pub(crate) flush: flush::TimedFlush,
     /// Bytes held by unanswered transactions and hub operations.
     pub(crate) executing_bytes: usize,
 }
@@ -234,6 +236,7 @@ impl Session {
             collected: Vec::new(),
             multi: None,
             watched: Watched::default(),
+            flush: Default::default(),
             executing_bytes: 0,
         }
     }

@@ -40,6 +40,7 @@ pub mod distributed;
 pub mod entry;
 #[doc(hidden)]
 pub mod feed;
+mod flush;
 pub mod following;
 pub mod frame;
 pub mod functions;
@@ -80,6 +81,7 @@ pub mod internal {
         split_removals, with_moment,
     };
     pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
+    pub use crate::flush::{FLUSH_UNDO_SECONDS, FlushReach, FlushTime};
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::hub::claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
     pub use crate::hub::order::{OrderEvent, OrderRequest, is_about_order};

@@ -298,7 +298,8 @@ const ACCEPTABLE: u32 = 1 << 30;
 const WANTS_REPORT: u32 = ACCEPTABLE;
 /// The bits of the count of arguments that hold the mark of an import.
 const IMPORT_MARK: u32 = 63 << 24;
-/// The bit of the count of arguments that marks a script which is followed by the rights of its user.
+/// The bit of the count of arguments that marks a script which is followed by the rights of its user, or a flush
+/// which is followed by its [time](crate::flush).
 const HAS_RIGHTS: u32 = 1 << 23;
 const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE | IMPORT_MARK | HAS_RIGHTS);
 /// Position of the database in the protocol byte, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
@@ -503,10 +504,11 @@ impl<'a> CommandBody<'a> {
         if r.is_empty() || self.has_rights_of(r.rest().len()) { Ok(args) } else { Err(r.malformed()) }
     }
 
-    /// Whether the command is a script whose rights, with their length, take these last bytes.
+    /// Whether a script's rights or a flush's time, with their length, take these last bytes.
     #[cold]
     fn has_rights_of(&self, bytes: usize) -> bool {
-        is_script(self.command) && self.rights().is_some_and(|rights| rights.len() + 4 == bytes)
+        (is_script(self.command) || crate::flush::FlushTime::is_carried_by(self.command))
+            && self.rights().is_some_and(|rights| rights.len() + 4 == bytes)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::standalone::ServerCommand;
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};
-use ringfort_wire::internal::{MetaChange, is_read_by_replicas};
+use ringfort_wire::internal::{FlushTime, MetaChange, is_read_by_replicas};
 use ringfort_wire::{MetaWrite, level};
 
 impl Session {
@@ -53,6 +53,7 @@ impl Session {
                 // A later command must not run before the versions of the watched keys are known.
                 self.awaited = Some(ticket);
             }
+            Command::FlushAll | Command::FlushDb | Command::SwapDb => args = self.flush.attach(spec, args),
             command => args.is_acceptable = self.connection.marks_acceptable(command),
         }
         Some(self.client_command(ticket, spec, slots, args))
@@ -64,7 +65,7 @@ impl Session {
         let ticket = self.expect(spec, self.last_start);
         self.follow_transaction(ticket, self.start - self.last_start, host);
         let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
-        self.client_command(ticket, spec, Slots::Many, args)
+        self.client_command(ticket, spec, Slots::Many, self.flush.attach(spec, args))
     }
 
     #[inline]
@@ -231,6 +232,9 @@ impl Session {
                     return next;
                 }
                 self.connection.asked(spec);
+                if FlushTime::is_carried_by(spec.command as u16) {
+                    self.time_flush(spec, start, host);
+                }
                 // Monitors see queued commands at EXEC, just before the EXEC itself.
                 if self.connection.clients.all().is_monitored() && queued.is_none() {
                     self.show_command(spec, start, host);

@@ -120,6 +120,15 @@ pub static ALL: &[Setting] = &[
     fixed("dir", "", FILE),
     fixed("enable-debug-command", "no", NO_PART),
     fixed("enable-module-command", "no", NO_PART),
+    Setting {
+        level: level::internal::FLUSH_TIMES,
+        ..own(
+            "flush-undo-seconds",
+            Kind::Integer { min: 0, max: 2_592_000 },
+            "3600",
+            "Seconds for which a node keeps its files from before the largest flush. 0 = keep none.",
+        )
+    },
     compact(
         "hash-max-listpack-entries",
         ENTRIES,

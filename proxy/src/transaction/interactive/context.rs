@@ -110,6 +110,8 @@ pub(super) struct Context {
     /// Most bytes of the commands that MONITOR gets to see of one script.
     pub(super) monitored_bytes_max: usize,
     pub(super) started_us: u64,
+    /// What TIME answers in the running script, in µs since 1970.
+    pub(super) script_time_us: u64,
     time_limit_us: u64,
     /// Whether the execution has only a part of the usual time, because its script is [remembered](super::exhausted).
     pub(super) is_reduced: bool,
@@ -152,6 +154,7 @@ impl Context {
             started_us: shared.clients.now_us(),
             time_limit_us: time_limit_us(&map, shared.deadline_us),
             is_reduced: false,
+            script_time_us: 0,
             exchange,
             home: holds.first().map(|hold| hold.partition),
             holds: holds.into_iter().map(first_hold).collect(),

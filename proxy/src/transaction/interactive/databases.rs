@@ -11,7 +11,9 @@ use crate::transaction::error_reply;
 use crate::transaction::plan::{Needs, needs_all_databases};
 use ringfort_resp::Command;
 use ringfort_session::{ClientCommand, Slots, script_client};
+use ringfort_wire::internal::{FlushReach, FlushTime};
 use ringfort_wire::level;
+use ringfort_wire::request::CommandBody;
 
 /// Most bytes of a flush or a swap. Each partition gets a copy, and valid arguments are far shorter.
 const COMMAND_BYTES_MAX: usize = 1024;
@@ -44,8 +46,18 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
         return Err(Stop::Needs(Needs { all_databases: true, ..context.needs }));
     }
     context.require_all_slots()?;
-    let whole = route::encode_whole(command, Vec::new());
-    if let Some(hold) = hold_of_database(context, command) {
+    let mut whole = route::encode_whole(command, Vec::new());
+    let hold = hold_of_database(context, command);
+    // Only a script's flush has no time yet.
+    if is_flush_or_swap(command.spec.command)
+        && command.args.rights().is_none()
+        && context.map.feature_level >= level::internal::FLUSH_TIMES
+    {
+        let reach = if hold.is_some() { FlushReach::One } else { FlushReach::All };
+        let time = FlushTime { sent_ms: context.script_time_us / 1000, reach };
+        CommandBody::append_rights(&mut whole, 0, &time.encode());
+    }
+    if let Some(hold) = hold {
         return context.call(hold, whole).await;
     }
     if whole.len() > COMMAND_BYTES_MAX {

@@ -210,7 +210,7 @@ fn check_limits(engine: &Engine, error: &[u8]) -> Result<(), Stop> {
 
 impl Run {
     fn new(
-        context: &Context,
+        context: &mut Context,
         command: &ClientCommand<'_>,
         keys: &[&[u8]],
         mut engine: Box<Engine>,
@@ -223,6 +223,7 @@ impl Run {
         // Scripts of one turn get distinct times, because rate limiters name their requests by them.
         let time_us = context.shared.clients.wall_us().max(context.shared.time_us.load(Relaxed) + 1);
         context.shared.time_us.store(time_us, Relaxed);
+        context.script_time_us = time_us;
         let may_write = permissions.may_write();
         let mut client = ScriptClient::new(context.map.feature_level, command.database(), time_us, may_write);
         if let Some(rights) = command.args.rights() {

@@ -1,0 +1,49 @@
+//! Gives a flush the [time](FlushTime) by which `ringfort backup --until` finds it in the logs.
+
+use crate::dispatch::slots_of;
+use crate::{Args, Host, Mode, Session, Slots};
+use ringfort_resp::CommandSpec;
+use ringfort_wire::internal::{FlushReach, FlushTime};
+use ringfort_wire::level;
+use ringfort_wire::request::put_rights;
+
+/// A longer flush has invalid arguments, and is not copied.
+const FLUSH_BYTES_MAX: usize = 1024;
+
+/// A copy of a session's last flush, followed by its time. Empty if that flush has none.
+#[derive(Debug, Default)]
+pub(crate) struct TimedFlush(Box<[u8]>);
+
+impl TimedFlush {
+    /// Returns the arguments of the command just decoded, with its time if it is a flush.
+    pub(crate) fn attach<'a>(&'a self, spec: &CommandSpec, args: Args<'a>) -> Args<'a> {
+        match FlushTime::is_carried_by(spec.command as u16) && !self.0.is_empty() {
+            true => Args { buf: &self.0, has_rights: true, ..args },
+            false => args,
+        }
+    }
+}
+
+impl Session {
+    /// Records the present time for the flush just decoded, which starts at `start`.
+    #[cold]
+    pub(super) fn time_flush(&mut self, spec: &CommandSpec, start: usize, host: &dyn Host) {
+        let args = Args::new(&self.decoder, &self.input[start..self.start], self.database());
+        let mut bytes = Vec::new();
+        if args.buf.len() <= FLUSH_BYTES_MAX
+            && host.map().is_some_and(|map| map.feature_level >= level::internal::FLUSH_TIMES)
+        {
+            let reach = match slots_of(spec, args, &self.connection.tags) {
+                Slots::One(_) => FlushReach::One,
+                _ if self.mode == Mode::Node => FlushReach::Port,
+                _ => FlushReach::All,
+            };
+            bytes.extend_from_slice(args.buf);
+            put_rights(
+                &mut bytes,
+                &FlushTime { sent_ms: self.connection.clients.wall_us() / 1000, reach }.encode(),
+            );
+        }
+        self.flush = TimedFlush(bytes.into());
+    }
+}
