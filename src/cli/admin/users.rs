@@ -77,6 +77,8 @@ pub(in crate::cli) enum Source {
     File { prunes: bool },
     /// A backup, which may be that of a cluster without a password.
     Backup,
+    /// A backup, of which only the users count that the cluster lacks.
+    MissingInCluster,
 }
 
 /// One user before and after; `None` where it does not exist.
@@ -220,6 +222,9 @@ impl Plan {
             match client.and_then(|mut client| Ok((current_list(&mut client, &own)?, client))) {
                 Ok((list, client)) => {
                     let current = Users::parse(&lines_of(&list)?.join("\n"), "ACL LIST")?;
+                    if source == Source::MissingInCluster {
+                        wanted.0.retain(|name, _| !current.0.contains_key(name));
+                    }
                     let keeps_default = source == Source::Backup && wanted.is_open() && !current.is_open();
                     if keeps_default {
                         wanted.0.remove(DEFAULT_USER);

@@ -17,6 +17,7 @@ mod filter;
 mod functions;
 mod input;
 mod leaders;
+mod missing;
 mod records;
 mod released;
 mod replace;
@@ -85,6 +86,9 @@ pub(in crate::cli) struct Options {
     /// Also give the cluster the source's users, with their passwords; other users stay
     #[arg(long, conflicts_with = "check")]
     pub(in crate::cli) users: bool,
+    /// Whether the keys, function libraries and users that exist stay as they are. It needs `merge`.
+    #[arg(skip)]
+    pub(in crate::cli) is_missing_only: bool,
     /// What is taken over from a running server, whose files have neither settings nor users.
     #[arg(skip)]
     pub(in crate::cli) of_server: Option<Setup>,
@@ -273,6 +277,9 @@ impl<'a> Loader<'a> {
         let (mut files, progress) = (receive()?, self.progress);
         let unchanged = |error: anyhow::Error| anyhow::anyhow!("{error:#}; nothing was changed");
         let plan = self.check(&mut files, scope).map_err(unchanged)?;
+        if self.options.is_missing_only {
+            return self.load_missing(&plan, files, started_us);
+        }
         self.prepare(&plan)?;
         self.set_up_memory(&plan)?;
         progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
@@ -327,13 +334,11 @@ impl<'a> Loader<'a> {
         let setup = self.check_setup(&survey.setup, &status)?;
         let mut connections = Connections::new(self.leaders.clone());
         let room = size::Room::new(&mut connections, &status, deleted, &values_of(&setup.settings))?;
-        if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
-            survey = self.survey(
-                files,
-                Survey::silent(
-                    Sizes::exact(partitions, room.thresholds).with_implied_tags(self.implied_tags()),
-                ),
-            )?;
+        let exact = || Sizes::exact(partitions, room.thresholds).with_implied_tags(self.implied_tags());
+        if !room.is_ample(&survey.sizes) && self.options.is_missing_only {
+            survey.sizes = self.measure_missing(files, exact())?;
+        } else if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
+            survey = self.survey(files, Survey::silent(exact()))?;
         }
         room.admit(&survey.sizes, self.progress).map_err(|error| match self.options.settings {
             true => anyhow::anyhow!("{error}, and leave out --settings, which sets the source's limit"),
@@ -428,11 +433,20 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// The file is invalid, or the cluster refuses a write or fails for long. Some keys may have been written.
     pub(in crate::cli) fn load(&self, input: Input) -> anyhow::Result<u64> {
-        let (mut writer, mut keys) = (self.writer()?, 0);
+        self.load_with(input, self.writer()?, || {})
+    }
+
+    fn load_with(
+        &self,
+        input: Input,
+        mut writer: Writer,
+        mut after_key: impl FnMut(),
+    ) -> anyhow::Result<u64> {
+        let mut keys = 0;
         records::read(input.file, &input.slots, &mut self.filter()?, self.progress, |item| match item {
             Item::Key(database, record) => {
                 keys += 1;
-                writer.put(database, record)
+                writer.put(database, record).map(|()| after_key())
             }
             Item::Unsupported(what) if !self.options.skip_unsupported => anyhow::bail!("{what}"),
             _ => Ok(()),
@@ -454,7 +468,7 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// The system refuses a thread.
     pub(in crate::cli) fn writer(&self) -> anyhow::Result<Writer> {
-        Writer::start(&self.leaders)
+        Writer::start(&self.leaders, None)
     }
 }
 

@@ -8,8 +8,8 @@ use crate::cli::terminal::progress::{self, Progress, Stdout};
 
 /// Load a backup, or any RDB file of Redis or Valkey, into a running cluster.
 ///
-/// The cluster may have any number of nodes and partitions. If it has keys, --replace or --merge is needed. --replace
-/// deletes all databases and functions; with --database, it deletes only the databases that are written.
+/// The cluster may have any number of nodes and partitions. If it has keys, --replace, --merge or --missing is needed.
+/// --replace deletes all databases and functions; with --database, it deletes only the databases that are written.
 ///
 /// The whole file is checked first. If it is damaged, cut off or too large for maxmemory, nothing is changed. A pipe is
 /// copied to a temporary file for that, in TMPDIR or /var/tmp.
@@ -18,6 +18,7 @@ use crate::cli::terminal::progress::{self, Progress, Stdout};
 Examples:
   ringfort restore backup.rdb
   ringfort restore backup.rdb --settings --users
+  ringfort restore before.rdb --missing
   ringfort restore --check backup.rdb
   zstd -dc backup.rdb.zst | ringfort restore --replace -
   ringfort restore dump.rdb --database 0:16 --at 127.0.0.1:7001")]
@@ -28,6 +29,10 @@ pub(in crate::cli) struct Args {
     /// Only read the file, and print what it holds; needs no cluster
     #[arg(long)]
     check: bool,
+    /// Add only the keys and function libraries that the cluster lacks, and with --users only such users; clients may
+    /// go on writing
+    #[arg(long, conflicts_with_all = ["replace", "merge", "settings"])]
+    missing: bool,
     #[command(flatten)]
     load: load::Options,
     #[command(flatten)]
@@ -38,6 +43,8 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     args.load.consent = args.load.consent.reading(&args.file);
+    args.load.is_missing_only = args.missing;
+    args.load.merge |= args.missing;
     let progress = Progress::new(args.progress, Stdout::Text);
     if args.check {
         return load::check_file(&args.file, &args.load, &progress);

@@ -36,6 +36,8 @@ pub(super) struct Batch {
     pub(super) len: usize,
     /// The count by which the batch names partitions; `None` if it names none.
     pub(super) count: Option<PartitionCount>,
+    /// An error that has this text is a reply like any other.
+    pub(super) accepted_error: Option<&'static str>,
 }
 
 /// What takes the commands of a key.

@@ -56,6 +56,28 @@ impl Loader<'_> {
         Ok(before)
     }
 
+    /// Installs each library whose name and functions are new to the cluster. Returns their number.
+    pub(super) fn add_missing_functions(&self, plan: &Plan) -> anyhow::Result<u64> {
+        let mut connections = Connections::new(self.leaders.clone());
+        let mut added = 0;
+        for (name, code) in plan.codes() {
+            let mut batch = Batch { accepted_error: Some(super::missing::NAME_TAKEN), ..Batch::default() };
+            batch.push(&[b"FUNCTION", b"RESTORE", &dump([&code[..]]), b"APPEND"]);
+            let replies = connections.run(PartitionId(0), &batch);
+            let replies = replies.context("cannot load the functions, so no key was changed")?;
+            let Some(error) = replies.first().and_then(|reply| reply.as_error()) else {
+                added += 1;
+                continue;
+            };
+            let text = format!(
+                "skipped the function library '{name}': {}",
+                escape(error.trim_start_matches("ERR "))
+            );
+            self.progress.say("skipped_library", &text, serde_json::json!({ "name": name.to_string() }));
+        }
+        Ok(added)
+    }
+
     /// Sends a FUNCTION command to any node, and returns the bytes of its reply.
     fn call(&self, command: &[&[u8]]) -> anyhow::Result<Vec<u8>> {
         let mut batch = Batch::default();

@@ -306,7 +306,11 @@ impl Connections {
         // An earlier attempt may have executed an XADD. The writer checks the stream's length in the end.
         let added_before = ErrorClass::Rejected(Rejection::StreamIdTooSmall);
         let mut errors = replies.iter().filter_map(Value::as_error);
-        let error = errors.find(|error| ErrorClass::of_text(error) != added_before);
+        let is_accepted = |error: &str| {
+            batch.accepted_error.is_some_and(|text| error.contains(text))
+                && ErrorClass::of_text(error) != ErrorClass::NoPerm
+        };
+        let error = errors.find(|error| ErrorClass::of_text(error) != added_before && !is_accepted(error));
         let failure = error.map(|error| Failure::of(address, error));
         // After a split, a batch is refused, or redirected for ever between the leaders of the children.
         if batch.count.is_some() && matches!(failure, Some(Failure::Final(_) | Failure::Moved(_))) {

@@ -84,7 +84,7 @@ impl Loader<'_> {
             let file = setup.users.as_deref().context("the file has no users: leave out --users")?;
             let wanted = Users::parse(file, "the file's users")?;
             // Meet a refusal before any key is changed.
-            users::Plan::new(self.target, wanted.clone(), users::Source::Backup)?.check_right()?;
+            users::Plan::new(self.target, wanted.clone(), self.users_source())?.check_right()?;
             changes.users = Some(wanted);
         } else if let Some(file) = setup.users.as_deref().filter(|file| !file.is_empty()) {
             let present = connect_to_newest(status).and_then(|mut client| Users::read(&mut client));
@@ -126,7 +126,7 @@ impl Loader<'_> {
         let users = setup
             .users
             .clone()
-            .map(|it| users::Plan::new(self.target, it, users::Source::Backup))
+            .map(|it| users::Plan::new(self.target, it, self.users_source()))
             .transpose()?;
         if let Some(client) = &mut client {
             self.set(client, &setup.settings_where(|name| !concerns_memory(name) && name != PROTECTED_MODE))?;
@@ -151,6 +151,10 @@ impl Loader<'_> {
             return Ok(());
         }
         self.set(&mut client, &protection)
+    }
+
+    fn users_source(&self) -> users::Source {
+        if self.options.is_missing_only { users::Source::MissingInCluster } else { users::Source::Backup }
     }
 
     fn connect_for_changes(&self) -> anyhow::Result<Client> {

@@ -34,7 +34,7 @@ pub(in crate::cli) const EVICTION_RATIO: u64 = 32;
 
 /// The logical bytes that keys add to each partition.
 pub(super) struct Sizes {
-    partitions: PartitionCount,
+    pub(super) partitions: PartitionCount,
     tags: ImpliedTags,
     bytes: Vec<u64>,
     /// The store in which collections are measured; `None` if they are bounded instead.
@@ -104,6 +104,17 @@ impl Sizes {
     /// # Errors
     /// The store refuses the value.
     pub(super) fn add(&mut self, database: u8, record: &KeyRecord) -> anyhow::Result<()> {
+        let bytes = self.measure(record)?;
+        self.add_bytes(self.partitions.of(self.tags.slot_in(database, &record.key)), bytes);
+        Ok(())
+    }
+
+    pub(super) fn add_bytes(&mut self, partition: PartitionId, bytes: u64) {
+        self.bytes[usize::from(partition.0)] += bytes;
+    }
+
+    /// Returns the bytes that [`Self::add`] would count.
+    pub(super) fn measure(&mut self, record: &KeyRecord) -> anyhow::Result<u64> {
         let of_key = KEY_BYTES + record.key.len() + record.expires_ms.map_or(0, |_| EXPIRY_BYTES);
         let bytes = match (&record.value, &mut self.scratch) {
             (Value::String(string), _) => (of_key + string.len()) as u64,
@@ -115,8 +126,7 @@ impl Sizes {
                 (of_key + bound(value)) as u64
             }
         };
-        self.bytes[usize::from(self.partitions.of(self.tags.slot_in(database, &record.key)).0)] += bytes;
-        Ok(())
+        Ok(bytes)
     }
 }
 

@@ -20,7 +20,7 @@ use ringfort_ring::{PartitionCount, PartitionId, Slot};
 
 use super::commands::{self, Batch, Sink};
 use super::leaders::{Connections, Leaders};
-use super::quoted;
+use super::{missing, quoted};
 
 /// Batches in flight.
 const THREADS: usize = 8;
@@ -30,7 +30,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Keys at which a batch is sent. A node takes that many commands of a connection at once.
 const BATCH_KEYS: usize = 1000;
 /// How often a value is written in pieces before its wrong length is an error.
-const ATTEMPTS_MAX: usize = 3;
+pub(super) const ATTEMPTS_MAX: usize = 3;
 
 /// Writes keys to the cluster. A key is certain to be stored only once [`Writer::finish`] has succeeded.
 pub(in crate::cli) struct Writer {
@@ -48,7 +48,12 @@ pub(in crate::cli) struct Writer {
     error: Arc<Mutex<Option<anyhow::Error>>>,
     /// For large values, which the caller's thread writes itself.
     connections: Connections,
+    /// `Some` if keys that exist are skipped.
+    skipped: Option<Arc<Skipped>>,
 }
+
+/// The skipped keys that the caller has not taken yet, each with its database.
+pub(super) type Skipped = Mutex<Vec<(u8, Vec<u8>)>>;
 
 /// A batch that is being filled.
 #[derive(Default)]
@@ -63,11 +68,19 @@ struct OpenKey {
     bytes: Range<usize>,
     /// The number of commands in those bytes; `None` if they are a key and a value for the MSET.
     commands: Option<usize>,
+    /// Empty unless keys that exist are skipped.
+    name: Vec<u8>,
 }
 
 impl Open {
-    fn write(&self, database: u8, connections: &mut Connections) -> anyhow::Result<()> {
+    fn write(
+        &self,
+        database: u8,
+        connections: &mut Connections,
+        skipped: Option<&Skipped>,
+    ) -> anyhow::Result<()> {
         connections.across_splits(|connections, count| {
+            let mut existing = Vec::new();
             let mut by_partition: BTreeMap<PartitionId, Vec<&OpenKey>> = BTreeMap::new();
             for key in &self.keys {
                 by_partition.entry(count.of(key.slot)).or_default().push(key);
@@ -79,11 +92,20 @@ impl Open {
                 if !strings.is_empty() {
                     batch.start(1 + 2 * strings.len()).bulk(b"MSET");
                 }
-                for key in strings.into_iter().chain(others) {
+                for key in strings.iter().chain(&others) {
                     batch.bytes.extend_from_slice(&self.encoded.bytes[key.bytes.clone()]);
                     batch.len += key.commands.unwrap_or(0);
                 }
-                connections.run(partition, &batch)?;
+                batch.accepted_error = skipped.map(|_| missing::NAME_TAKEN);
+                let replies = connections.run(partition, &batch)?;
+                if skipped.is_some() {
+                    let refused =
+                        replies.iter().skip(1).zip(others).filter(|(it, _)| it.as_bytes() != Some(b"OK"));
+                    existing.extend(refused.map(|(_, key)| (database, key.name.clone())));
+                }
+            }
+            if let Some(skipped) = skipped {
+                skipped.lock().append(&mut existing);
             }
             Ok(())
         })
@@ -91,25 +113,26 @@ impl Open {
 }
 
 /// Executes each piece of a large value before it takes the next.
-struct Direct<'a> {
+pub(super) struct Direct<'a> {
     connections: &'a mut Connections,
-    database: u8,
-    slot: Slot,
-    piece: Batch,
+    pub(super) database: u8,
+    pub(super) slot: Slot,
+    pub(super) piece: Batch,
     /// The reply to the last command, if it was an integer.
     last_integer: Option<i64>,
 }
 
 impl Writer {
-    pub(super) fn start(leaders: &Arc<Leaders>) -> anyhow::Result<Self> {
+    pub(super) fn start(leaders: &Arc<Leaders>, skipped: Option<Arc<Skipped>>) -> anyhow::Result<Self> {
         let (queue, batches) = bounded::<(u8, Open)>(1);
         let (error, own) = (Arc::new(Mutex::new(None)), Connections::new(leaders.clone()));
         let spawn = |_| {
             let (batches, mut connections, first_error) = (batches.clone(), own.sibling(), error.clone());
+            let skipped = skipped.clone();
             std::thread::Builder::new().name("load".to_owned()).spawn(move || {
-                if let Err(error) =
-                    batches.iter().try_for_each(|(database, open)| open.write(database, &mut connections))
-                {
+                if let Err(error) = batches.iter().try_for_each(|(database, open)| {
+                    open.write(database, &mut connections, skipped.as_deref())
+                }) {
                     // Record the cause before the other threads fail because of it.
                     first_error.lock().get_or_insert(error);
                     connections.abandon();
@@ -127,10 +150,11 @@ impl Writer {
             threads,
             error,
             connections: own,
+            skipped,
         })
     }
 
-    /// Replaces a key in `database`. The [`Filter`](super::Filter) must have routed it there.
+    /// Writes a key in `database`. The [`Filter`](super::Filter) must have routed it there.
     ///
     /// # Errors
     /// This key or an earlier one could not be written.
@@ -149,7 +173,12 @@ impl Writer {
         let bytes_max = BATCH_BYTES.min(OPEN_BYTES / self.open.len());
         let open = &mut self.open[usize::from(partition.0)];
         let (start, commands_before) = (open.encoded.bytes.len(), open.encoded.len);
-        let commands = if let (Value::String(string), None) = (&record.value, record.expires_ms) {
+        let mut name = Vec::new();
+        let commands = if self.skipped.is_some() {
+            name.extend_from_slice(&record.key);
+            missing::write(record, &mut open.encoded)?;
+            Some(1)
+        } else if let (Value::String(string), None) = (&record.value, record.expires_ms) {
             let mut out = ReplyWriter::new(&mut open.encoded.bytes, Protocol::Resp2);
             out.bulk(&record.key);
             out.bulk(string);
@@ -158,7 +187,7 @@ impl Writer {
             commands::write(record, &mut open.encoded)?;
             Some(open.encoded.len - commands_before)
         };
-        open.keys.push(OpenKey { slot, bytes: start..open.encoded.bytes.len(), commands });
+        open.keys.push(OpenKey { slot, bytes: start..open.encoded.bytes.len(), commands, name });
         if open.keys.len() == BATCH_KEYS
             || open.encoded.bytes.len() + size_of_val(&open.keys[..]) >= bytes_max
         {
@@ -199,15 +228,19 @@ impl Writer {
     fn put_large(&mut self, database: u8, slot: Slot, record: &KeyRecord) -> anyhow::Result<()> {
         let connections = &mut self.connections;
         let mut direct = Direct { connections, database, slot, piece: Batch::default(), last_integer: None };
+        if let Some(skipped) = &self.skipped {
+            if !missing::write_large(record, &self.tags, &mut direct)? {
+                skipped.lock().push((database, record.key.to_vec()));
+            }
+            return Ok(());
+        }
         let Some((count, len)) = commands::length(&record.value) else {
             return commands::write(record, &mut direct).and_then(|()| direct.end_piece());
         };
         // Between two pieces the key may be evicted, and a stream's entry may be refused while a later one is added.
         for _ in 0..ATTEMPTS_MAX {
             commands::write_pieces(&record.key, &record.value, &mut direct)?;
-            direct.command(count, &[&record.key])?;
-            direct.end_piece()?;
-            if direct.last_integer == Some(len as i64) {
+            if direct.call(count, &[&record.key])? == Some(len as i64) {
                 return commands::write_expiry(record, &mut direct).and_then(|()| direct.end_piece());
             }
         }
@@ -233,6 +266,15 @@ impl Drop for Writer {
     }
 }
 
+impl Direct<'_> {
+    /// Ends the piece with one more command. Returns the reply to that, if it is an integer.
+    pub(super) fn call(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<Option<i64>> {
+        self.command(command, args)?;
+        self.end_piece()?;
+        Ok(self.last_integer)
+    }
+}
+
 impl Sink for Direct<'_> {
     fn command(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<()> {
         self.piece.command(command, args)
@@ -245,6 +287,7 @@ impl Sink for Direct<'_> {
                 let mut batch = Batch::of(self.database, count.of(self.slot), count);
                 batch.bytes.extend_from_slice(&piece.bytes);
                 batch.len += piece.len;
+                batch.accepted_error = piece.accepted_error;
                 connections.run(count.of(self.slot), &batch)
             })?;
             self.last_integer = replies.last().and_then(|reply| reply.as_integer());
