@@ -9,10 +9,13 @@
 //! | `original` | see [`original`]; only under `lost_partitions = "empty"` |
 //! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
+//! | `before-flush-N/` | see [`kept`] |
 //! | `damaged-ID/`, `rebuilding.json` | see [`rebuild`] |
 //!
 //! Everything else in the folder is foreign and is left alone: see [`layout`].
 
+mod keeper;
+mod kept;
 pub(super) mod layout;
 mod original;
 mod rebuild;

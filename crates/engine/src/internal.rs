@@ -8,6 +8,7 @@ pub use crate::shard::invariants::succession::separate_successor;
 pub use crate::shard::transactions::announced::ProxyScript;
 pub use crate::worker::core::bulk::largest_window;
 pub use crate::worker::core::disk_space::RESERVE_END_DIVISOR;
+pub use crate::worker::core::flushes::FlushKeeper;
 pub use crate::worker::core::replay::ReplayFailed;
 pub use crate::worker::leaders::Leaders;
 pub use crate::worker::node_health::{NodeHealth, SlowReason, UNSYNCED_MS_MAX};

@@ -12,6 +12,7 @@ pub(crate) mod digest;
 mod divide;
 pub(crate) mod edit;
 pub(crate) mod expiry;
+pub(crate) mod flushes;
 mod following;
 pub(crate) mod import_places;
 mod in_place;
@@ -100,6 +101,7 @@ pub struct Store {
     pub(crate) tokens: LockTokens,
     /// The limit that has refused an applied command since [`Store::take_refusal`] was last called.
     pub(crate) refusal: Cell<Option<Limit>>,
+    largest_flush: Cell<Option<flushes::AppliedFlush>>,
     /// Reusable buffer in which compact collections are edited.
     pub(crate) memory: Vec<u8>,
     /// An empty collection that fills the place of a large one while that is edited. It is reused, because creating and
@@ -183,6 +185,7 @@ impl Store {
             moment: None,
             tokens: LockTokens::default(),
             refusal: Cell::new(None),
+            largest_flush: Cell::new(None),
             memory: Vec::new(),
             placeholder: None,
             steps: usize::MAX,

@@ -45,6 +45,7 @@ const NICE: i32 = 3;
 /// The backup goes on if a node fails. It needs up to twice the memory of the largest partition.
 ///
 /// With --data-dir it reads the folder of a stopped node instead, changes nothing there, and says what may be missing.
+/// With --until it goes back in time, as to before a FLUSHALL; `ringfort restore --missing` then adds the lost keys.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -52,6 +53,7 @@ Examples:
   ringfort backup cluster.rdb --config /etc/ringfort/cluster.toml
   ringfort backup dump.rdb --at 127.0.0.1:7001 --for valkey
   ringfort backup last.rdb --data-dir /var/lib/ringfort/cache-1
+  ringfort backup before.rdb --data-dir copy --until 2027-01-31T03:15:07.123Z
   ringfort backup - | zstd > cluster.rdb.zst")]
 pub(in crate::cli) struct Args {
     /// The file to write, or - for standard output
@@ -75,9 +77,9 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     // Open the file first, so that a wrong path costs the cluster nothing.
     let file = RdbFile::create(&args.file)?;
     let progress = Progress::new(args.progress, if file.is_stdout() { Stdout::Data } else { Stdout::Text });
-    let written = match &args.folder.data_dir {
-        Some(path) => folder::back_up(path, &args.folder, file, args.server, &progress)?,
-        None => back_up_cluster(Cluster::find(&args.target)?, args.server, file, &progress)?,
+    let written = match args.folder.data_dir.is_empty() {
+        false => folder::back_up(&args.folder, file, args.server, &progress)?,
+        true => back_up_cluster(Cluster::find(&args.target)?, args.server, file, &progress)?,
     };
     written.report(&progress, started_us);
     Ok(())

@@ -11,6 +11,7 @@
 //!
 //! If an entry can be neither moved nor renamed, all steps are undone.
 
+use super::kept::KeptFiles;
 use super::layout::{self, LOCK_FILE, MAP_FILE, NODE_FILE};
 use super::{Identity, lock, read_map};
 use crate::meta::replace::can_lose;
@@ -77,6 +78,7 @@ pub(crate) fn delete_data(folder: &Path) -> anyhow::Result<()> {
     // Move the files aside first, so that a crash never leaves only some of them in use.
     Rebuild::new(folder, identity_file).run()?;
     remove_damaged(folder, None)?;
+    KeptFiles::paths(folder)?.iter().try_for_each(|path| KeptFiles::remove(path))?;
     files::remove_if_present(&folder.join(LOCK_FILE))?;
     layout::remove_if_empty(folder);
     Ok(())

@@ -1,5 +1,6 @@
 //! Opens the data folder of a stopped node for reading. Nothing in it is created, repaired or removed.
 
+use super::kept::KeptFiles;
 use super::layout::{self, BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
 use super::{CLEAN, read_identity, read_map};
 use crate::log::LastStop;
@@ -11,7 +12,7 @@ use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use std::fs::{File, TryLockError};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// A data folder on which no node runs.
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub(crate) struct StoppedFolder {
     pub(crate) skips: Vec<Skip>,
     pub(crate) last_stop: LastStop,
     pub(crate) is_stop_planned: bool,
+    /// `Some` if these are not the present files, but those from before a flush.
+    pub(crate) kept: Option<KeptFiles>,
     /// Keeps a node from starting. `None` for a copy of a folder that lacks the lock file.
     _lock: Option<File>,
 }
@@ -49,13 +52,34 @@ impl StoppedFolder {
             node: identity.node,
             map,
             disks: (0..identity.workers)
-                .map(|worker| ReadOnlyDisk(layout::worker_path(&logs, worker)))
+                .map(|worker| ReadOnlyDisk { path: layout::worker_path(&logs, worker), end: None })
                 .collect(),
             skips: crate::node::skips::read(path)?,
             last_stop: if is_stop_planned || is_same_boot { LastStop::Process } else { LastStop::Machine },
             is_stop_planned,
+            kept: None,
             _lock: lock,
         })
+    }
+
+    /// Opens the files that this folder, which is at `path`, has kept from before flushes.
+    pub(crate) fn before_flushes(&self, path: &Path) -> io::Result<Vec<Self>> {
+        let open = |path: &PathBuf| {
+            let kept = KeptFiles::read(path)?;
+            let disk =
+                |(end, worker)| ReadOnlyDisk { path: layout::worker_path(path, worker), end: Some(end) };
+            Some(Self {
+                node: self.node.clone(),
+                map: super::kept_map(path).filter(|map| map.cluster_id == self.map.cluster_id)?,
+                disks: kept.ends.iter().cloned().zip(0..=u16::MAX).map(disk).collect(),
+                skips: self.skips.clone(),
+                last_stop: LastStop::Machine,
+                is_stop_planned: false,
+                kept: Some(kept),
+                _lock: None,
+            })
+        };
+        Ok(KeptFiles::paths(path)?.iter().filter_map(open).collect())
     }
 }
 

@@ -74,6 +74,9 @@ pub(super) async fn open(
         shared.skips = skips::read(&data_dir)?;
     }
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
+    if has_disk {
+        folder.keep_flushed_files(&shared)?;
+    }
     for node in &config.nodes {
         shared.directory.add(node.id.clone(), node.advertised_peer());
     }

@@ -4,7 +4,7 @@
 
 use super::World;
 use ringfort_engine::log::LastStop;
-use ringfort_engine::shard::backup::internal::{StoredLog, StoredPartitions, StoredReplica};
+use ringfort_engine::shard::backup::internal::{LogPlace, StoredLog, StoredPartitions, StoredReplica};
 use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::GroupId;
 use std::collections::BTreeMap;
@@ -28,9 +28,16 @@ impl World {
         let logs = self.nodes[node].workers.iter().map(open).collect::<Vec<_>>();
         let (mut partitions, mut snapshots) =
             (StoredPartitions::new(count, self.map.implied_tags().clone()), BTreeMap::new());
+        // With `--until` and any clocks, each log may end anywhere.
+        let is_rewound = self.rng.one_in(3);
         for partition in count.iter() {
             let group = GroupId::of(partition);
-            if let Some(replica) = StoredReplica::find(&logs, &map, &self.nodes[node].id, group)? {
+            if let Some(mut replica) = StoredReplica::find(&logs, &map, &self.nodes[node].id, group)? {
+                if is_rewound {
+                    let entries = (replica.last_index - replica.snapshot_index).min(20) as usize;
+                    let index = replica.last_index + 1 - self.rng.index(entries + 1) as u64;
+                    replica.stop_before(LogPlace { index, position: 0 });
+                }
                 snapshots.insert(partition, replica.snapshot_index);
                 partitions.add(partition, replica)?;
             }

@@ -1,6 +1,7 @@
 //! `ringfort backup` under transactions and failures. Its files are read by our own reader, and by `redis-server`.
 
 pub(crate) mod folder;
+mod undo;
 
 use crate::operations::metrics;
 use crate::support::client::{Client, encode};

@@ -11,18 +11,26 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A [`Disk`] in the real folder at this path, which needs no permission to write.
+/// A [`Disk`] in a real folder, which needs no permission to write.
 #[derive(Clone, Debug)]
-pub struct ReadOnlyDisk(pub PathBuf);
+pub struct ReadOnlyDisk {
+    /// The folder.
+    pub path: PathBuf,
+    /// The name of a file, and a length after which it is not read.
+    pub end: Option<(String, u64)>,
+}
 
 /// A file of a [`ReadOnlyDisk`].
 #[derive(Clone, Debug)]
-pub struct ReadOnlyFile(Arc<File>);
+pub struct ReadOnlyFile {
+    file: Arc<File>,
+    bytes_max: u64,
+}
 
 impl ReadOnlyDisk {
     /// The size of all segments, including a torn tail.
     pub fn segments_bytes(&self) -> io::Result<u64> {
-        files::list(&self.0, names::is_segment)?.iter().map(|name| self.open(name)?.bytes()).sum()
+        files::list(&self.path, names::is_segment)?.iter().map(|name| self.open(name)?.bytes()).sum()
     }
 }
 
@@ -34,8 +42,10 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<ReadOnlyFile> {
-        let path = self.0.join(name);
-        Ok(ReadOnlyFile(Arc::new(File::open(&path).at("open", &path)?)))
+        let path = self.path.join(name);
+        let bytes_max =
+            self.end.as_ref().filter(|(last, _)| last == name).map_or(u64::MAX, |(_, bytes)| *bytes);
+        Ok(ReadOnlyFile { file: Arc::new(File::open(&path).at("open", &path)?), bytes_max })
     }
 
     fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {
@@ -47,7 +57,7 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
-        files::list(&self.0, names::is_in_use)
+        files::list(&self.path, names::is_in_use)
     }
 
     fn sync_folder(&self) -> io::Result<()> {
@@ -65,11 +75,11 @@ impl DiskFile for ReadOnlyFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        self.file.read_exact_at(buffer, offset)
     }
 
     fn bytes(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len().min(self.bytes_max))
     }
 
     fn truncate(&self, _bytes: u64) -> io::Result<()> {

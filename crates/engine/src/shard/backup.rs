@@ -13,7 +13,7 @@ mod stored;
 /// What the command line and the simulator need, and other programs are not offered.
 #[doc(hidden)]
 pub mod internal {
-    pub use super::stored::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
+    pub use super::stored::{LogPlace, LoggedFlush, StoredCut, StoredLog, StoredPartitions, StoredReplica};
 }
 
 pub use cut::{Probe, is_cut};

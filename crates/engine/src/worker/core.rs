@@ -54,6 +54,7 @@ mod fast_path;
 mod feeds;
 mod fence;
 mod finisher_log;
+pub(crate) mod flushes;
 mod groups;
 mod health;
 mod hubs;

@@ -167,6 +167,9 @@ pub struct Shared {
     pub memory_bytes: AtomicU64,
     /// The bytes that the disk can take before writes are refused; `None` until a worker has measured them.
     pub(super) spare_disk_bytes: Mutex<Option<u64>>,
+    /// Unset if no files are kept from before a flush.
+    #[doc(hidden)]
+    pub flush_keeper: OnceLock<Arc<dyn crate::internal::FlushKeeper>>,
     /// Rate limiter for the snapshots that the node sends.
     pub sending: Pace,
     /// Rate limiter for the snapshots that the node receives.
@@ -254,6 +257,7 @@ impl Shared {
             usage: Mutex::default(),
             memory_bytes: AtomicU64::new(0),
             spare_disk_bytes: Mutex::default(),
+            flush_keeper: Default::default(),
             sending: Pace::default(),
             receiving: Pace::default(),
         }

@@ -61,10 +61,12 @@ pub(super) fn flush(
         [mode] if is_option(mode, "async") || is_option(mode, "sync") => {}
         _ => return Err(CommandError::Syntax),
     }
+    let bytes = store.logical_bytes();
     match command {
         Command::FlushDb => flush_selected(store)?,
         _ => (0..DATABASES).for_each(|database| store.flush(database)),
     }
+    store.record_flush(bytes.saturating_sub(store.logical_bytes()));
     reply.ok();
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! `ringfort backup --data-dir` writes the partitions in a stopped node's data folder, and says what may be missing.
 
+mod until;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -13,8 +15,10 @@ use super::writer::{Head, Server, Writer, Written};
 use crate::cli::admin::users;
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::progress::{Progress, Total};
+use crate::cli::terminal::time;
 use crate::cli::{process, settings};
-use crate::log::{Identity, LastStop, Standing};
+use crate::clock::{Clock as _, SystemClock};
+use crate::log::{Identity, LastStop, Standing, stored_id};
 use crate::meta::partitions_named;
 use crate::node::StoppedFolder;
 use crate::shard::backup::internal::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
@@ -26,9 +30,14 @@ const LAST_LEVEL_WITHOUT_COMMIT_RECORDS: u16 = level::BOUNDS;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct FolderArgs {
-    /// Read this data folder of a stopped node, instead of a running cluster
+    /// Read this data folder of a stopped node, instead of a running cluster; with --until it may be repeated
     #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "at"])]
-    pub(super) data_dir: Option<PathBuf>,
+    pub(super) data_dir: Vec<PathBuf>,
+    /// Write the data as it was at this time, such as 2027-01-31T03:15:00Z or 10m for ten minutes ago. The time that
+    /// `ringfort events` prints for a flush means just before that flush
+    #[arg(long, value_name = "TIME", requires = "data_dir", conflicts_with_all = ["config", "at"])]
+    #[arg(value_parser = |text: &str| time::parse(text, SystemClock.now().wall_ms))]
+    until: Option<u64>,
     /// Write the file although the folder lacks partitions, or parts of transactions
     #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
     accept_loss: bool,
@@ -51,63 +60,84 @@ struct Reader<'a> {
     losses: Vec<String>,
 }
 
+/// What is written to the file.
+struct Content<'a> {
+    partitions: StoredPartitions<'a>,
+    cut: StoredCut,
+    /// Has the functions, users and settings.
+    map: ClusterMap,
+}
+
 impl FolderArgs {
     /// Refuses a file within the data folder, where it might replace one of the node's.
     pub(super) fn check_output(&self, file: &Path) -> anyhow::Result<()> {
-        let Some(Ok(folder)) = self.data_dir.as_deref().map(Path::canonicalize) else { return Ok(()) };
+        let mut folders = self.data_dir.iter().filter_map(|folder| folder.canonicalize().ok());
         let place = file.canonicalize().or_else(|_| folder_of(file).canonicalize());
         anyhow::ensure!(
-            file == Path::new("-") || !place.is_ok_and(|place| place.starts_with(folder)),
+            file == Path::new("-")
+                || !place.is_ok_and(|place| folders.any(|folder| place.starts_with(folder))),
             "{} is within the data folder, which a backup does not change: name a file elsewhere",
             file.display()
         );
         Ok(())
     }
+
+    /// Opens the data folders. With `--until`, each is followed by the files that it has kept from before flushes.
+    fn open(&self) -> anyhow::Result<Vec<StoppedFolder>> {
+        anyhow::ensure!(
+            self.data_dir.len() == 1 || self.until.is_some(),
+            "several data folders need --until"
+        );
+        let mut folders: Vec<StoppedFolder> = Vec::new();
+        for path in &self.data_dir {
+            anyhow::ensure!(
+                !crate::cli::up::single::is_half_loaded(path),
+                "the server of {} has not finished loading the files of Redis, which still have all data",
+                path.display()
+            );
+            let folder = StoppedFolder::open(path)?;
+            anyhow::ensure!(
+                folders.iter().all(|other| other.map.cluster_id == folder.map.cluster_id),
+                "{} belongs to another cluster than the first folder",
+                path.display()
+            );
+            let kept = if self.until.is_some() { folder.before_flushes(path)? } else { Vec::new() };
+            folders.extend([folder].into_iter().chain(kept));
+        }
+        Ok(folders)
+    }
 }
 
-/// Writes the data folder at `path` to `file`.
+/// Writes the data folders of `args`, which names at least one, to `file`.
 ///
 /// # Errors
 /// The folder is in use or unreadable, or lacks data whose loss is not accepted.
 pub(super) fn back_up(
-    path: &Path,
     args: &FolderArgs,
     file: RdbFile,
     server: Server,
     progress: &Progress,
 ) -> anyhow::Result<Written> {
-    anyhow::ensure!(
-        !crate::cli::up::single::is_half_loaded(path),
-        "the server of {} has not finished loading the files of Redis, which still have all data",
-        path.display()
-    );
     // Every segment stays open.
     process::raise_open_files();
-    let folder = &StoppedFolder::open(path)?;
+    let folders = args.open()?;
     super::lower_priority();
     progress.phase("preparing", Total::Unknown);
-    let logs: Vec<_> =
-        folder.disks.iter().map(|disk| StoredLog::open(disk.clone(), folder.last_stop)).collect();
-    let takes_whole_log = args.whole_log || folder.map.feature_level <= LAST_LEVEL_WITHOUT_COMMIT_RECORDS;
-    let mut reader = Reader {
-        folder,
-        logs: &logs,
-        progress,
-        map: folder.map.clone(),
-        takes_whole_log,
-        losses: Vec::new(),
+    let open_logs = |folder: &StoppedFolder| {
+        folder.disks.iter().map(|disk| StoredLog::open(disk.clone(), folder.last_stop)).collect()
     };
-    reader.check_log_ends()?;
-    let split_map = reader.read_map();
-    let partitions = reader.read_partitions();
-    let cut = partitions.cut(CLOCK_SKEW_MS);
-    reader.judge_losses(&cut, args)?;
-    reader.report(&cut).map_err(anyhow::Error::msg)?;
+    let logs: Vec<Vec<_>> = folders.iter().map(open_logs).collect();
+    let mut readers: Vec<_> =
+        folders.iter().zip(&logs).map(|(folder, logs)| Reader::new(folder, logs, args, progress)).collect();
+    let Content { partitions, cut, map } = match args.until {
+        Some(until_ms) => until::read(&readers, until_ms, args)?,
+        None => readers[0].read_last(args)?,
+    };
 
-    let map = split_map.as_ref().unwrap_or(&reader.map);
+    let map = &map;
     let head = Head {
         map,
-        at_ms: partitions.end_ms(),
+        at_ms: args.until.unwrap_or_else(|| partitions.end_ms()),
         has_expiring_fields: partitions.has_expiring_fields(&cut).map_err(anyhow::Error::msg)?,
         libraries: map.functions().libraries.iter().map(|library| library.code.to_vec()).collect(),
         users: (map.feature_level >= level::internal::USERS).then(|| acl_file(map)).transpose()?,
@@ -123,13 +153,34 @@ pub(super) fn back_up(
 }
 
 impl<'a> Reader<'a> {
+    fn new(
+        folder: &'a StoppedFolder,
+        logs: &'a [Result<StoredLog, String>],
+        args: &FolderArgs,
+        progress: &'a Progress,
+    ) -> Self {
+        let takes_whole_log = args.whole_log || folder.map.feature_level <= LAST_LEVEL_WITHOUT_COMMIT_RECORDS;
+        Self { folder, logs, progress, map: folder.map.clone(), takes_whole_log, losses: Vec::new() }
+    }
+
+    /// Reads the last state that the node had.
+    fn read_last(&mut self, args: &FolderArgs) -> anyhow::Result<Content<'a>> {
+        self.check_log_ends()?;
+        let split_map = self.read_map();
+        let partitions = self.read_partitions();
+        let cut = partitions.cut(CLOCK_SKEW_MS);
+        self.judge_losses(&cut, args)?;
+        self.report(&cut).map_err(anyhow::Error::msg)?;
+        Ok(Content { partitions, cut, map: split_map.unwrap_or_else(|| self.map.clone()) })
+    }
+
     /// Reports the logs that end in an incomplete write. After a planned stop, that is damage.
     fn check_log_ends(&mut self) -> std::io::Result<()> {
         for (disk, log) in self.folder.disks.iter().zip(self.logs) {
             if let Ok(log) = log
                 && log.intact_bytes() < disk.segments_bytes()?
             {
-                let text = format!("the log in {} ends in an incomplete write", disk.0.display());
+                let text = format!("the log in {} ends in an incomplete write", disk.path.display());
                 match self.folder.is_stop_planned {
                     true => self.losses.push(format!("{text} despite a planned stop, so its end is lost")),
                     false => self.progress.warn(&format!("{text}, which is ignored")),
@@ -187,6 +238,10 @@ impl<'a> Reader<'a> {
         let found = StoredReplica::find(self.logs, &self.folder.map, &self.folder.node, group)?;
         let Some(mut replica) = found else { return Ok(None) };
         replica.skips = &self.folder.skips;
+        let stored = stored_id(group.0, self.folder.map.splits());
+        if let Some(flushed) = self.folder.kept.as_ref().and_then(|kept| kept.flushed.get(&stored)) {
+            replica.commit_index = replica.commit_index.max(flushed.index.min(replica.last_index));
+        }
         // A group's only replica commits an entry by writing it.
         let own = [replica.identity.replica];
         let is_alone =
@@ -216,10 +271,11 @@ impl<'a> Reader<'a> {
         }
         let losses = self.losses.join("\n");
         anyhow::ensure!(!cut.indexes.is_empty(), "the folder has no partition that can be read\n{losses}");
+        let advice = if args.until.is_some() { "add a --data-dir with" } else { "use" };
         anyhow::ensure!(
             args.accept_loss || losses.is_empty(),
-            "the folder lacks data, so no file was written\n{losses}\nuse another node's folder, or add --accept-loss to \
-             write the rest"
+            "the folder lacks data, so no file was written\n{losses}\n{advice} another node's folder, or add \
+             --accept-loss to write the rest"
         );
         self.losses.iter().for_each(|loss| self.progress.warn(loss));
         Ok(())
@@ -254,15 +310,16 @@ impl<'a> Reader<'a> {
         if self.folder.last_stop == LastStop::Machine && !self.folder.map.fsync {
             self.progress.warn("the node stopped unplanned: if its machine crashed, the last second of writes may be missing");
         }
+        self.summarise(cut, left_out, true);
+        Ok(())
+    }
+
+    /// `may_be_behind` says whether the logs may end before the time that the file should show.
+    fn summarise(&self, cut: &StoredCut, left_out: u64, may_be_behind: bool) {
         if !cut.unverified.is_empty() {
             let count = grouped(cut.unverified.len() as u64);
             self.progress.warn(&format!("transactions that cannot be shown to be whole, because a snapshot has replaced their part of a log: {count}"));
         }
-        self.summarise(cut, left_out);
-        Ok(())
-    }
-
-    fn summarise(&self, cut: &StoredCut, left_out: u64) {
         let (map, node) = (&self.map, &self.folder.node);
         let completed = cut.completed.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len();
         let missing: Vec<_> =
@@ -273,7 +330,7 @@ impl<'a> Reader<'a> {
             cut.indexes.len(),
             map.partitions.get()
         );
-        if map.nodes.len() > 1 {
+        if map.nodes.len() > 1 && may_be_behind {
             text += "\nwrites that the other nodes committed while this one was stopped or behind are missing; a replica that was far behind may lack its part of a transaction";
             if self.takes_whole_log {
                 text += "\nthe logs are applied to their ends, so the last writes may never have been acknowledged";

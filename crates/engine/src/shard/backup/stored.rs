@@ -6,12 +6,15 @@
 
 mod cut;
 mod history;
+mod order;
 mod replica;
 #[cfg(test)]
 mod tests;
+mod until;
 
 pub use cut::StoredCut;
 pub use replica::{StoredLog, StoredReplica};
+pub use until::{LogPlace, LoggedFlush};
 
 use super::replay::apply;
 use crate::shard::machine::{PartitionMachine, Turns};
@@ -63,10 +66,17 @@ impl<'a> StoredPartitions<'a> {
         self.history.logs.values().map(|log| log.at_commit.keys).sum()
     }
 
+    /// The logged writes that `cut` leaves out before the places at which the replicas stop.
+    pub fn writes_left_out(&self, cut: &StoredCut) -> Result<u64, String> {
+        self.replicas.iter().map(|(partition, replica)| replica.writes_above(cut.indexes[partition])).sum()
+    }
+
     /// Whether any hash has a field that expires at `cut`.
     pub fn has_expiring_fields(&self, cut: &StoredCut) -> Result<bool, String> {
         for (partition, log) in &self.history.logs {
-            let is_known = cut.indexes[partition] == log.commit_index && !log.at_commit.has_holds;
+            let is_known = cut.indexes[partition] == log.commit_index
+                && !log.at_commit.has_holds
+                && self.replicas[partition].stop.is_none_or(|stop| stop.position == 0);
             let has_expiring_fields = match is_known {
                 true => log.at_commit.has_expiring_fields,
                 false => self.rebuild(*partition, cut)?.store().has_expiring_fields(),
@@ -78,7 +88,7 @@ impl<'a> StoredPartitions<'a> {
         Ok(false)
     }
 
-    /// Returns a partition of `cut`, with all its transactions ended.
+    /// Returns a partition of `cut`, with its decided transactions completed.
     ///
     /// # Errors
     /// A file can no longer be read.
@@ -90,11 +100,17 @@ impl<'a> StoredPartitions<'a> {
             machine.reclaim(super::replay::RECLAIM_STEPS);
             apply(&mut machine, &mut turns, index, data, |_, _| {})
         })?;
+        if let Some(entry) = replica.partial_entry(index)? {
+            index += 1;
+            apply(&mut machine, &mut turns, index, &entry, |_, _| {})?;
+        }
         // Ending an attempt also executes the committed writes that wait for its slots.
         let attempts: BTreeSet<_> = machine.queues().attempts().map(|(id, _)| id).collect();
         for id in attempts {
             let step = match cut.completed.contains(&(id, partition)) {
                 true => Step::Run { id, writes: Writes::new(&self.writes(id, partition)?) }.encode(),
+                // The waiting writes came after this attempt, which may be the very flush that is left out.
+                false if replica.stop.is_some() => continue,
                 false => Step::Release { id, number: ALL_HOLDS }.encode(),
             };
             let mut entry = EntryBuilder::default();

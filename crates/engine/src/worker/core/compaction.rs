@@ -78,6 +78,9 @@ impl Core {
         // Space that cannot be measured counts as enough.
         let free = self.log.borrow().disk_free().unwrap_or(u64::MAX);
         let need = self.shared.publish_compaction_need(self.options.worker, self.compaction_need());
+        self.note_flushes();
+        let keeper = self.shared.flush_keeper.get();
+        let free = keeper.map_or(free, |keeper| self.disk_space.reclaim_from(&**keeper, free, need));
         if self.disk_space.update(free, need, self.time.ticks()) {
             self.groups.iter_mut().for_each(|group| group.postpone_transfer(GRACE_TICKS));
         }

@@ -8,12 +8,14 @@
 //!
 //! | free space below | consequence |
 //! | --- | --- |
+//! | 64 MiB above the next row | the files from before a flush are deleted |
 //! | 256 MiB, or the need plus 128 MiB | the disk is *low*: other nodes should lead, and clients' writes are refused |
 //! | the need plus 64 MiB, during a compaction | followers take only small entries, so that the compaction can finish |
 //! | 4 MiB | the reserve is used up: leaders admit nothing |
 //! | 2 MiB | followers take only small entries |
 
 use super::Core;
+use super::flushes::FlushKeeper;
 use crate::shard::raft::TICK_MS;
 use ringfort_resp::Command;
 use ringfort_wire::distributed::step_of;
@@ -84,6 +86,15 @@ impl DiskSpace {
         }
         self.refuses_writes = refuses_writes;
         is_low && !was_low && !refuses_writes
+    }
+
+    /// Has the files from before a flush deleted shortly before the disk is low. Returns the space that counts as free:
+    /// the disk is not low during that deletion, unless it is about to be full.
+    pub(super) fn reclaim_from(&mut self, keeper: &dyn FlushKeeper, free: u64, need: u64) -> u64 {
+        self.need = need;
+        let wanted = self.limit() + self.free_min / 4;
+        let is_deleting = keeper.report_space(free < wanted);
+        if is_deleting && free >= 2 * self.reserve_end() { wanted } else { free }
     }
 
     /// Stops large appends until the next check, if they could take the room of a compaction.
@@ -176,4 +187,37 @@ pub(super) fn may_use_reserve(command: &[u8]) -> bool {
             // A script must be loaded even if it only reads. Deleting is the way out if the data itself fills the disk.
             Some(Command::ScriptKeep | Command::Del | Command::Unlink | Command::FlushDb | Command::FlushAll)
         )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether there are files from before a flush.
+    impl FlushKeeper for bool {
+        fn note(
+            &self,
+            _: u16,
+            _: ringfort_store::internal::AppliedFlush,
+            _: bool,
+            _: &std::sync::Arc<ringfort_wire::ClusterMap>,
+        ) {
+        }
+
+        fn keep_noted(&self) {}
+
+        fn report_space(&self, is_short: bool) -> bool {
+            *self && is_short
+        }
+    }
+
+    #[test]
+    fn no_write_is_refused_while_the_files_from_before_a_flush_are_deleted() {
+        for (has_files, free, refuses_writes) in [(true, 100, false), (false, 100, true), (true, 1, true)] {
+            let mut space = DiskSpace::new(256);
+            let free = space.reclaim_from(&has_files, free, 0);
+            space.update(free, 0, 0);
+            assert_eq!(space.refuses_writes, refuses_writes);
+        }
+    }
 }

@@ -121,6 +121,7 @@ impl Core {
 
     /// Removes the groups that have caught up, or have left this worker.
     fn end_finished_replays(&mut self) {
+        self.note_flushes();
         let has_ended = |replaying: &mut Replaying| {
             self.groups.get_mut(replaying.group.0).is_none_or(|group| {
                 group.end_replay_if_done();

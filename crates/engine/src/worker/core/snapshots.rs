@@ -439,6 +439,10 @@ impl Core {
             return Ok(false);
         }
         let Some(id) = self.snapshots.wanted.pop_front() else { return Ok(false) };
+        if !self.keep_flushed_files(id) {
+            self.snapshots.wanted.push_back(id);
+            return Ok(false);
+        }
         let stored = self.stored_id(id);
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
         // A partly applied entry must not be captured, so the group goes to the back of the queue.

@@ -104,6 +104,7 @@ impl Core {
     fn change_count(&mut self, new: &Arc<ClusterMap>, now: Now) -> anyhow::Result<()> {
         let Some(old) = self.view.cluster_map().cloned() else { return Ok(()) };
         SplitPoint::Stored.pass();
+        self.note_flushes();
         if self.options.worker == 0 {
             ringfort_net::event!(
                 INFO,

@@ -5,6 +5,7 @@
 //! runs. That may take the holds of another attempt away, so the search repeats until nothing moves.
 
 use super::history::{Attempt, History, Holds, LogSummary, LoggedRun, Part};
+use super::order::LogOrder;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::AttemptId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,9 +46,13 @@ impl StoredCut {
     pub(super) fn of(history: &History, skew_ms: u64) -> Self {
         let mut indexes: BTreeMap<_, _> =
             history.logs.iter().map(|(p, log)| (*p, log.commit_index)).collect();
+        let order = &LogOrder::of(history);
         loop {
             let mut cut = Self { indexes: indexes.clone(), ..Self::default() };
-            history.attempts.iter().for_each(|(id, attempt)| cut.settle(*id, attempt, history, skew_ms));
+            history
+                .attempts
+                .iter()
+                .for_each(|(id, attempt)| cut.settle(*id, attempt, history, order, skew_ms));
             if cut.indexes == indexes {
                 return cut;
             }
@@ -56,16 +61,30 @@ impl StoredCut {
     }
 
     /// Completes an attempt, or moves the cut to before it.
-    fn settle(&mut self, id: AttemptId, attempt: &Attempt, history: &History, skew_ms: u64) {
+    fn settle(
+        &mut self,
+        id: AttemptId,
+        attempt: &Attempt,
+        history: &History,
+        order: &LogOrder,
+        skew_ms: u64,
+    ) {
         let parts = attempt.parts.iter().filter_map(|part| Some((part, history.logs.get(&part.partition)?)));
         // A `Run` is sent only after the decision, so it proves the decision even where it is not committed itself.
+        // But one that follows the time of the backup does not prove that the decision preceded that time.
         let is_decided = parts.clone().any(|(part, log)| {
-            part.run.is_some_and(|run| part.partition != attempt.home || run.index <= log.commit_index)
+            let is_proof = part.partition != attempt.home && !log.is_stopped_early;
+            part.run.is_some_and(|run| is_proof || run.index <= log.commit_index)
         });
         let progress: Vec<_> = parts
             .filter(|(part, _)| part.writes.as_ref().is_none_or(|writes| writes.last_hold.is_some()))
             .map(|(part, log)| {
-                (part.partition, progress(attempt, part, log, self.indexes[&part.partition], skew_ms))
+                let unseen = || match order.is_in_snapshot(attempt, part.partition, history) {
+                    Some(true) => Progress::RanForGood,
+                    Some(false) => Progress::Behind,
+                    None => progress_by_time(attempt, log, skew_ms),
+                };
+                (part.partition, progress(attempt, part, log, self.indexes[&part.partition], unseen))
             })
             .collect();
         let has = |wanted| progress.iter().any(|(_, progress)| *progress == wanted);
@@ -77,7 +96,7 @@ impl StoredCut {
         // A replica may have stood still while another one ran the attempt and compacted its log.
         if is_open
             && (!is_decided || has(Progress::Behind))
-            && may_be_in_a_snapshot(attempt, history, skew_ms)
+            && may_be_in_a_snapshot(attempt, history, order, skew_ms)
         {
             self.unverified.insert(id);
         }
@@ -97,10 +116,21 @@ impl StoredCut {
     }
 }
 
-fn progress(attempt: &Attempt, part: &Part, log: &LogSummary, cut_index: u64, skew_ms: u64) -> Progress {
+/// `unseen` places an attempt that the log does not show.
+fn progress(
+    attempt: &Attempt,
+    part: &Part,
+    log: &LogSummary,
+    cut_index: u64,
+    unseen: impl Fn() -> Progress,
+) -> Progress {
     match (part.run, part.holds) {
         (Some(LoggedRun { index, time_ms }), _) if index <= cut_index => {
-            let can_leave_out = index > log.snapshot_index && log.end_ms - time_ms <= GIVEN_UP_MS_MAX;
+            let end_ms = if log.is_stopped_early { log.at_commit.time_ms } else { log.end_ms };
+            // If all logs show the attempt, no replica is behind: the leaders' clocks differ.
+            let is_by_clocks = log.is_stopped_early && attempt.parts.iter().all(|part| part.holds.is_some());
+            let can_leave_out = index > log.snapshot_index
+                && (is_by_clocks || end_ms.saturating_sub(time_ms) <= GIVEN_UP_MS_MAX);
             if can_leave_out { Progress::Ran(index) } else { Progress::RanForGood }
         }
         (_, Some(holds)) if holds.are_granted_at(cut_index) && can_run(attempt, part, holds) => {
@@ -108,19 +138,21 @@ fn progress(attempt: &Attempt, part: &Part, log: &LogSummary, cut_index: u64, sk
         }
         (_, Some(_)) => Progress::Behind,
         (_, None) if log.snapshot_index == 0 => Progress::Behind,
-        (_, None) => progress_by_time(attempt, log, skew_ms),
+        (_, None) => unseen(),
     }
 }
 
 /// Whether a log that does not show an attempt may have it in its snapshot. Only the decision names all partitions of an
 /// attempt, so without it every log counts.
-fn may_be_in_a_snapshot(attempt: &Attempt, history: &History, skew_ms: u64) -> bool {
+fn may_be_in_a_snapshot(attempt: &Attempt, history: &History, order: &LogOrder, skew_ms: u64) -> bool {
     let part_in = |partition: PartitionId| attempt.parts.iter().find(|part| part.partition == partition);
     let has_decision = part_in(attempt.home).is_some_and(|home| home.run.is_some());
     history.logs.iter().any(|(partition, log)| {
         part_in(*partition).map_or(!has_decision, |part| part.holds.is_none() && part.run.is_none())
             && log.snapshot_index != 0
-            && progress_by_time(attempt, log, skew_ms) != Progress::Behind
+            && order
+                .is_in_snapshot(attempt, *partition, history)
+                .unwrap_or_else(|| progress_by_time(attempt, log, skew_ms) != Progress::Behind)
     })
 }
 

@@ -27,10 +27,13 @@ pub(super) struct LogSummary {
     pub(super) commit_index: u64,
     pub(super) at_commit: StateSummary,
     pub(super) end_ms: u64,
+    /// Whether `commit_index` is lowered to an earlier time.
+    pub(super) is_stopped_early: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct StateSummary {
+    pub(super) time_ms: u64,
     pub(super) keys: u64,
     pub(super) has_expiring_fields: bool,
     pub(super) has_holds: bool,
@@ -112,8 +115,17 @@ impl History {
         // No transaction of a child can be hidden in the state that it has inherited.
         let snapshot_index = if replica.parent.is_some() { 0 } else { snapshot_index };
         let end_ms = machine.log_time_ms();
-        self.logs
-            .insert(partition, LogSummary { snapshot_index, snapshot_ms, commit_index, at_commit, end_ms });
+        self.logs.insert(
+            partition,
+            LogSummary {
+                snapshot_index,
+                snapshot_ms,
+                commit_index,
+                at_commit,
+                end_ms,
+                is_stopped_early: replica.stop.is_some(),
+            },
+        );
         Ok(())
     }
 
@@ -207,7 +219,12 @@ impl StateSummary {
     fn of(machine: &PartitionMachine) -> Self {
         let store = machine.store();
         let has_holds = !machine.queues().is_empty();
-        Self { keys: store.len() as u64, has_expiring_fields: store.has_expiring_fields(), has_holds }
+        Self {
+            time_ms: machine.log_time_ms(),
+            keys: store.len() as u64,
+            has_expiring_fields: store.has_expiring_fields(),
+            has_holds,
+        }
     }
 }
 

@@ -27,7 +27,7 @@ pub struct StoredLog {
 }
 
 /// One group's part of a [`StoredLog`].
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct StoredReplica<'a> {
     files: &'a StoredLog,
     group: u16,
@@ -41,10 +41,12 @@ pub struct StoredReplica<'a> {
     /// The last entry that counts as committed, from `snapshot_index` to `last_index`.
     pub commit_index: u64,
     pub last_index: u64,
+    /// The first operation that a backup of an earlier time leaves out.
+    pub(super) stop: Option<super::LogPlace>,
 }
 
 /// The replica from which a child inherits its first state.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct StoredParent<'a> {
     replica: StoredReplica<'a>,
     count: PartitionCount,
@@ -95,6 +97,7 @@ impl StoredLog {
             snapshot_index: index,
             commit_index: found.hard_state.commit.min(last_index).max(index),
             last_index,
+            stop: None,
         }))
     }
 }
@@ -149,10 +152,11 @@ impl<'a> StoredReplica<'a> {
             snapshot_index: index,
             commit_index: found.map_or(index, |found| found.hard_state.commit.min(last_index).max(index)),
             last_index,
+            stop: None,
         }))
     }
 
-    /// Counts the logged writes above `index`. Seals and steps that only take or free slots are no writes.
+    /// Counts the logged writes between `index` and the stop. Seals and steps that only take or free slots are no writes.
     pub fn writes_above(&self, index: u64) -> Result<u64, String> {
         let is_write = |op: &Op<'_>| {
             op.kind == OpKind::Command
@@ -160,7 +164,8 @@ impl<'a> StoredReplica<'a> {
                 && matches!(step_of(op.body), None | Some(Command::Commit | Command::Run))
         };
         let mut writes = 0;
-        self.for_each_entry(index + 1..=self.last_index, |_, data| {
+        let last_index = self.stop.map_or(self.last_index, |stop| stop.index - 1);
+        self.for_each_entry(index + 1..=last_index, |_, data| {
             writes += Entry::decode(data)
                 .iter()
                 .flat_map(Entry::ops)

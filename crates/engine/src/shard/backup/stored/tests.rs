@@ -6,6 +6,8 @@ use crate::shard::machine::distributed::testing::{attempt, command, commit, rele
 use crate::shard::raft::ENTRY_NORMAL;
 use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{Decision, Write, WriteSource};
+use ringfort_wire::internal::{FlushReach, FlushTime};
+use ringfort_wire::request::CommandBody;
 use ringfort_wire::{GroupId, level};
 
 /// The hash tags of the home and of the other partition.
@@ -18,13 +20,17 @@ const FURTHER_TAG: &str = "{t14}";
 /// Transaction T creates a key in each. A log has the words `holdT.NUMBER`, `releaseT.NUMBER`, `commitT.HOLD`, `runT`
 /// and `forgetT` for steps, `furtherT.NUMBER` for a hold on a second slot,
 /// `set` for a write in the same slot, `wait` for ten seconds, `snapshot`, and `|` for the
-/// commit index if that is not the end.
+/// commit index if that is not the end. A log ends before the word `until`, which is a FLUSHALL with a time.
 fn back_up(logs: [&str; 2]) -> ([usize; 2], StoredCut) {
     let count = PartitionCount::new(16).unwrap();
     let logs = [0, 1].map(|p| store(count, PartitionId(p), logs[usize::from(p)]));
     let mut partitions = StoredPartitions::new(count, Default::default());
     for (p, log) in count.iter().zip(&logs) {
-        partitions.add(p, log.replica(GroupId::of(p)).unwrap().unwrap()).unwrap();
+        let mut replica = log.replica(GroupId::of(p)).unwrap().unwrap();
+        if let Some(flush) = replica.flushes().unwrap().first() {
+            replica.stop_before(flush.place);
+        }
+        partitions.add(p, replica).unwrap();
     }
     let cut = partitions.cut(1000);
     ([0, 1].map(|p| partitions.rebuild(PartitionId(p), &cut).unwrap().store().len()), cut)
@@ -107,6 +113,15 @@ fn encode(tag: &str, word: &str) -> Vec<u8> {
             Decision::put(&mut decision, PartitionId(1), Writes::new(&writes(TAGS[1], number)));
             commit(id, 0, &writes(tag, 0), &decision)
         }
+        "until" => {
+            let mut flush = command("FLUSHALL");
+            CommandBody::append_rights(
+                &mut flush,
+                0,
+                &FlushTime { sent_ms: 7, reach: FlushReach::All }.encode(),
+            );
+            flush
+        }
         "run" => run(id, &writes(tag, 0)),
         "release" => release(id, number),
         "forget" => Step::Forget { ids: vec![attempt(id)], is_from_finisher: false }.encode(),
@@ -161,5 +176,23 @@ fn a_half_that_cannot_be_left_out_is_reported() {
     for home in ["hold1.1 commit1 snapshot set", "hold1.1 commit1 wait set"] {
         let (keys, cut) = back_up([home, ""]);
         assert_eq!((keys, cut.divided.len()), ([2, 0], 1));
+    }
+}
+
+#[test]
+fn an_earlier_time_has_only_the_transactions_that_were_decided_by_then() {
+    assert_whole(["set until", "wait wait set until"], [1, 1]);
+    assert_whole(["hold1.1 commit1 until", "hold1.1 until run1"], [1, 1]);
+    assert_whole(["hold1.1 until commit1", "hold1.1 set until run1"], [0, 0]);
+    assert_whole(["hold1.1 commit1 wait set until", "until hold1.1 run1"], [0, 0]);
+}
+
+#[test]
+fn a_transaction_in_both_logs_places_the_others_whatever_the_clocks() {
+    let home = "hold1.1 commit1 hold2.1 commit2 hold3.1 commit3 until";
+    let other = "hold1.1 run1 snapshot hold2.1 run2 until";
+    for (home_ahead, other_ahead) in [("", ""), ("wait", ""), ("", "wait")] {
+        let (keys, cut) = back_up([&format!("{home_ahead} {home}"), &format!("{other_ahead} {other}")]);
+        assert_eq!((keys, cut.divided.len()), ([2, 2], 0));
     }
 }

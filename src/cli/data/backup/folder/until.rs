@@ -1,0 +1,330 @@
+//! `--until` chooses for each partition a log that reaches back far enough, and the place at which it ends.
+//!
+//! If a logged flush carries exactly the given time, each partition that got it ends just before it, and no clock is
+//! compared with another. All other partitions end by their log time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringfort_ring::PartitionId;
+use ringfort_wire::internal::FlushReach;
+use ringfort_wire::{ClusterMap, GroupId};
+use serde_json::json;
+
+use super::{CLOCK_SKEW_MS, Content, FolderArgs, Reader};
+use crate::cli::terminal::output::grouped;
+use crate::cli::terminal::time;
+use crate::meta::partitions_named;
+use crate::shard::backup::internal::{LogPlace, LoggedFlush, StoredPartitions, StoredReplica};
+
+/// Most times of flushes that a message lists.
+const LISTED_MAX: usize = 8;
+
+/// One partition in one set of files.
+struct Source<'r, 'a> {
+    reader: &'r Reader<'a>,
+    partition: PartitionId,
+    replica: StoredReplica<'a>,
+    flushes: Vec<LoggedFlush>,
+}
+
+/// The search for one time in the files of all folders.
+struct Search<'r, 'a> {
+    sources: Vec<Source<'r, 'a>>,
+    until_ms: u64,
+    /// The flush that was sent at `until_ms`, and the position of a source that has it.
+    named: Option<(usize, LoggedFlush)>,
+}
+
+/// Reads the state at `until_ms` from the files of `readers`, of which there is at least one.
+pub(super) fn read<'a>(
+    readers: &[Reader<'a>],
+    until_ms: u64,
+    args: &FolderArgs,
+) -> anyhow::Result<Content<'a>> {
+    let search = Search::new(readers, until_ms);
+    let main = search.main_reader().unwrap_or(&readers[0]);
+    let main = &mut Reader::new(main.folder, main.logs, args, main.progress);
+    let (partitions, note) = rewind(&search, main);
+    let is_flush = search.named.is_some();
+    if !is_flush && main.folder.kept.is_none() {
+        main.check_log_ends()?;
+    }
+    let cut = partitions.cut(CLOCK_SKEW_MS + search.skew_ms());
+    anyhow::ensure!(
+        !cut.indexes.is_empty(),
+        "{}\nanother node's folder may reach further back",
+        main.losses.join("\n")
+    );
+    main.judge_losses(&cut, args)?;
+    // A mistyped time must not succeed with an empty file.
+    if !is_flush
+        && partitions.keys() == 0
+        && let Some(began_ms) = search.sources.iter().filter_map(|source| source.replica.began_ms()).min()
+        && until_ms < began_ms
+    {
+        let (until, began) = (time::format(until_ms), time::format(began_ms));
+        let flushes = search.describe_flushes();
+        anyhow::bail!("the logs do not have {until}; the earliest time that they have is {began}{flushes}");
+    }
+    main.progress.say("until", &note, json!({ "until_ms": until_ms, "is_flush": is_flush }));
+    let left_out = partitions.writes_left_out(&cut).map_err(anyhow::Error::msg)?;
+    if left_out != 0 {
+        let why = "they follow a transaction that ended later, or were not known to be committed";
+        main.progress.warn(&format!("last writes before that time left out: {}: {why}", grouped(left_out)));
+    }
+    main.summarise(&cut, left_out, !is_flush);
+    let map = readers.iter().find_map(|reader| map_at(reader, search.log_time_ms())).unwrap_or_else(|| {
+        if !is_flush || main.folder.kept.is_none() {
+            main.progress.warn("the functions, users and settings may be those of a later time");
+        }
+        main.map.clone()
+    });
+    Ok(Content { partitions, cut, map })
+}
+
+/// Replays the best source of each partition of `main`, and adds the losses to that. Also returns where the logs end, as
+/// a text for the operator.
+fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitions<'a>, String) {
+    let mut partitions = StoredPartitions::new(main.map.partitions, main.map.implied_tags().clone());
+    let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+    let (mut by_clock, mut too_new) = (Vec::new(), Vec::new());
+    let mut others = BTreeSet::new();
+    for partition in main.map.partitions.iter() {
+        let sources = search.sources_of(&main.map, partition);
+        let sent_ms = search.flush_in(&sources);
+        others.extend(sent_ms.filter(|ms| *ms != search.until_ms));
+        let stops = sources.iter().filter_map(|source| Some((*source, search.stop_in(source, sent_ms)?)));
+        // Of equally complete logs, the longest shows the most transactions.
+        let best = stops.max_by_key(|(Source { replica, .. }, stop)| {
+            (replica.commit_index.min(stop.index), replica.last_index)
+        });
+        let added = match best {
+            Some((source, stop)) => source.add_to(&mut partitions, stop),
+            None if sources.is_empty() => Err("no folder has a copy".to_owned()),
+            None => {
+                too_new.push(partition.0);
+                continue;
+            }
+        };
+        by_clock.extend((added.is_ok() && sent_ms.is_none()).then_some(partition.0));
+        if let Err(why) = added {
+            by_loss.entry(why).or_default().push(partition.0);
+        }
+    }
+    let losses = &mut main.losses;
+    losses.extend(by_loss.iter().map(|(why, of)| format!("{} missing: {why}", partitions_named(of))));
+    if !too_new.is_empty() {
+        losses.push(format!(
+            "{} missing: {}",
+            partitions_named(&too_new),
+            search.describe_reach(&main.map, &too_new)
+        ));
+    }
+    if search.named.is_some_and(|(_, flush)| flush.time.reach == FlushReach::All) && !by_clock.is_empty() {
+        let named = partitions_named(&by_clock);
+        losses.push(format!("{named} perhaps behind, or flushed already: no log has that flush"));
+    }
+    (partitions, search.describe_ends(&by_clock, &others))
+}
+
+impl<'r, 'a> Search<'r, 'a> {
+    fn new(readers: &'r [Reader<'a>], until_ms: u64) -> Self {
+        let mut sources = Vec::new();
+        for reader in readers {
+            let mut errors = BTreeSet::new();
+            for partition in reader.map.partitions.iter() {
+                let read = reader.replica(GroupId::of(partition)).and_then(|replica| {
+                    let Some(replica) = replica else { return Ok(()) };
+                    sources.push(Source { reader, partition, flushes: replica.flushes()?, replica });
+                    Ok(())
+                });
+                errors.extend(read.err());
+            }
+            errors
+                .iter()
+                .for_each(|why| reader.progress.warn(&format!("node {}: {why}", reader.folder.node)));
+        }
+        let named = sources
+            .iter()
+            .enumerate()
+            .flat_map(|(at, source)| source.flushes.iter().map(move |flush| (at, *flush)))
+            .filter(|(_, flush)| flush.time.sent_ms == until_ms)
+            .max_by_key(|(_, flush)| flush.time.reach);
+        Self { sources, until_ms, named }
+    }
+
+    /// The wanted time by the clock of a leader.
+    fn log_time_ms(&self) -> u64 {
+        self.named.map_or(self.until_ms, |(_, flush)| flush.log_time_ms)
+    }
+
+    /// By how much the leaders' clocks differed at the named flush.
+    fn skew_ms(&self) -> u64 {
+        let flushes = self.sources.iter().flat_map(|source| &source.flushes);
+        let times =
+            flushes.filter(|flush| flush.time.sent_ms == self.until_ms).map(|flush| flush.log_time_ms);
+        times.clone().max().unwrap_or(0) - times.min().unwrap_or(0)
+    }
+
+    /// Files with the number of partitions that the cluster had at the time, or else with the earliest number.
+    fn main_reader(&self) -> Option<&'r Reader<'a>> {
+        let by_time = || self.sources.iter().find(|source| self.stop_in(source, None).is_some());
+        self.named
+            .map(|(at, _)| &self.sources[at])
+            .or_else(by_time)
+            .or_else(|| self.sources.iter().min_by_key(|source| source.reader.map.splits()))
+            .map(|source| source.reader)
+    }
+
+    fn sources_of(&self, map: &ClusterMap, partition: PartitionId) -> Vec<&Source<'r, 'a>> {
+        let same = self.sources.iter().filter(|source| source.partition == partition);
+        same.filter(|source| source.reader.map.partitions == map.partitions).collect()
+    }
+
+    /// The time that the named flush carries in the partition of `sources`, if it is there.
+    fn flush_in(&self, sources: &[&Source<'r, 'a>]) -> Option<u64> {
+        let (at, named) = self.named?;
+        if sources.iter().any(|source| source.flush(self.until_ms).is_some()) {
+            return Some(self.until_ms);
+        }
+        if named.time.reach != FlushReach::Port {
+            return None;
+        }
+        let first = &self.sources[at];
+        let own = port_flushes(&self.sources_of(&first.reader.map, first.partition));
+        counterpart(self.until_ms, &own, &port_flushes(sources))
+    }
+
+    /// The place of the flush that was sent at `sent_ms`, or else that of the wanted time. `None` if `source` lacks it.
+    fn stop_in(&self, source: &Source<'r, 'a>, sent_ms: Option<u64>) -> Option<LogPlace> {
+        if let Some(sent_ms) = sent_ms {
+            return source.flush(sent_ms);
+        }
+        let Source { reader, replica, .. } = source;
+        let time_ms = self.log_time_ms();
+        // A leader's slow clock must not let a flush in that `ringfort events` shows at a later time.
+        let flush = source.flushes.iter().find(|flush| flush.time.sent_ms > self.until_ms);
+        let stop = replica.first_after(time_ms).ok()?.into_iter().chain(flush.map(|flush| flush.place)).min();
+        let is_complete = reader.has_all_until(time_ms)
+            && reader.is_member(GroupId::of(source.partition), replica.identity);
+        let end = is_complete.then_some(LogPlace { index: replica.last_index + 1, position: 0 });
+        stop.or(end).filter(|_| source.earliest_ms().is_some_and(|earliest_ms| earliest_ms <= time_ms))
+    }
+
+    /// Says which times the files have instead of the wanted one.
+    fn describe_reach(&self, map: &ClusterMap, partitions: &[u16]) -> String {
+        let earliest = partitions.iter().filter_map(|partition| {
+            let sources = self.sources_of(map, PartitionId(*partition)).into_iter();
+            sources.filter_map(Source::earliest_ms).filter(|ms| *ms > self.log_time_ms()).min()
+        });
+        let mut text = format!("the logs do not have {}", time::format(self.until_ms));
+        text.extend(
+            earliest
+                .max()
+                .map(|ms| format!("; the earliest time that they have after it is {}", time::format(ms))),
+        );
+        text + &self.describe_flushes()
+    }
+
+    /// Lists the flushes that are nearest to the wanted time.
+    fn describe_flushes(&self) -> String {
+        let flushes = self.sources.iter().flat_map(|source| &source.flushes).map(|flush| flush.time.sent_ms);
+        let by_distance: BTreeSet<_> = flushes.map(|ms| (ms.abs_diff(self.until_ms), ms)).collect();
+        let nearest: BTreeSet<_> = by_distance.iter().take(LISTED_MAX).map(|(_, ms)| *ms).collect();
+        if nearest.is_empty() {
+            String::new()
+        } else {
+            format!("\nflushes in the logs: {}", listed(&nearest))
+        }
+    }
+
+    fn describe_ends(&self, by_clock: &[u16], others: &BTreeSet<u64>) -> String {
+        let until = time::format(self.until_ms);
+        let mut text = match self.named {
+            Some(_) => format!("the data from just before the flush of {until}"),
+            None => format!("the data of {until}, by the leaders' clocks{}", self.describe_flushes()),
+        };
+        if !others.is_empty() {
+            text += &format!(", and before those on other cluster ports of {}", listed(others));
+        }
+        if self.named.is_some() && !by_clock.is_empty() {
+            text += &format!(
+                "\n{}: without that flush, so taken by the leaders' clocks",
+                partitions_named(by_clock)
+            );
+        }
+        text
+    }
+}
+
+impl<'a> Source<'_, 'a> {
+    fn flush(&self, sent_ms: u64) -> Option<LogPlace> {
+        self.flushes.iter().find(|flush| flush.time.sent_ms == sent_ms).map(|flush| flush.place)
+    }
+
+    fn earliest_ms(&self) -> Option<u64> {
+        let earliest = self.replica.earliest_ms(&self.reader.map, self.partition);
+        earliest.inspect_err(|why| self.reader.progress.warn(why)).ok()
+    }
+
+    fn add_to(&self, partitions: &mut StoredPartitions<'a>, stop: LogPlace) -> Result<(), String> {
+        let mut replica = self.replica.clone();
+        replica.stop_before(stop);
+        partitions.add(self.partition, replica)
+    }
+}
+
+impl Reader<'_> {
+    /// Whether a log that ends before `time_ms` has all that the node had then.
+    fn has_all_until(&self, time_ms: u64) -> bool {
+        self.folder.kept.as_ref().is_none_or(|kept| time_ms <= kept.kept_ms)
+    }
+}
+
+/// The cluster map at a log time, if the meta group's log has that.
+fn map_at(reader: &Reader<'_>, time_ms: u64) -> Option<ClusterMap> {
+    let mut replica = reader.replica(GroupId::META).ok()??;
+    let stop = replica.first_after(time_ms.saturating_sub(1)).ok()?;
+    // The snapshot has no time, so only an earlier entry shows that it is old enough.
+    if stop == replica.first_after(0).ok()? || stop.is_none() && !reader.has_all_until(time_ms) {
+        return None;
+    }
+    stop.into_iter().for_each(|stop| replica.stop_before(stop));
+    replica.map().ok()?
+}
+
+/// The times of the flushes that one partition has got through cluster ports, in the order of its log.
+fn port_flushes(sources: &[&Source<'_, '_>]) -> Vec<u64> {
+    let flushes =
+        sources.iter().flat_map(|source| &source.flushes).filter(|it| it.time.reach == FlushReach::Port);
+    flushes.map(|flush| (flush.place, flush.time.sent_ms)).collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+/// Finds the flush among `others` that a client has sent together with the one at `sent_ms`, which is among `own`.
+///
+/// The two have times of different nodes. If both partitions were flushed equally often, the order decides without
+/// them. Otherwise each must be the other's nearest.
+fn counterpart(sent_ms: u64, own: &[u64], others: &[u64]) -> Option<u64> {
+    if own.len() == others.len() {
+        return own.iter().position(|ms| *ms == sent_ms).map(|at| others[at]);
+    }
+    let nearest = |times: &[u64], to: u64| times.iter().copied().min_by_key(|ms| ms.abs_diff(to));
+    nearest(others, sent_ms).filter(|other| nearest(own, *other) == Some(sent_ms))
+}
+
+fn listed(times: &BTreeSet<u64>) -> String {
+    let shown: Vec<_> = times.iter().take(LISTED_MAX).map(|ms| time::format(*ms)).collect();
+    shown.join(", ") + if times.len() > LISTED_MAX { ", ..." } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::counterpart;
+
+    #[test]
+    fn flushes_on_cluster_ports_are_paired_by_their_order_or_else_by_their_times() {
+        assert_eq!(counterpart(20, &[10, 20], &[9010, 9020]), Some(9020));
+        assert_eq!(counterpart(20, &[10, 20], &[21]), Some(21));
+        assert_eq!(counterpart(20, &[10, 20], &[11]), None);
+    }
+}
