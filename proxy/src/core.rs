@@ -707,12 +707,16 @@ impl Proxy {
         for id in self.shared.take_signalled() {
             if let Some(client) = self.clients.get_mut(id) {
                 client.session.process_signals();
+                let is_answered = client.session.finish_cluster_query();
                 // The hub checks the subscriptions of a client whose user has changed.
                 if client.session.has_hub_ops() {
                     self.hub.schedule(id);
                 }
                 self.hub.wake_waiter(id);
                 self.touch(id);
+                if is_answered {
+                    self.plan_decode(id);
+                }
             }
         }
         if !self.paused.is_empty() && !self.shared.is_paused() {

@@ -43,7 +43,7 @@ use core::time::Duration;
 use listen::serve_each;
 use ringfort_net::directory::Directory;
 use ringfort_net::http::{self, Request, Response};
-use ringfort_net::internal::LeaderContact;
+use ringfort_net::internal::{LeaderContact, Registration, serve_cluster_queries};
 use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::system::{now, random, wall_us};
@@ -328,9 +328,18 @@ async fn accept_and_fetch(
     };
     tokio::select! {
         () = serve => {}
+        never = serve_cluster_queries(shared) => match never {},
         () = control::fetch_maps(shared) => {}
         never = page::record_history(Arc::clone(&shared.clients)) => match never {},
     }
+}
+
+/// Answers the cluster queries of other processes until `work` ends.
+async fn stay_registered(shared: &Shared, work: impl Future<Output = ()>) {
+    let is_in_node = matches!(shared.map_source, first_map::MapSource::Node);
+    let registration =
+        Registration { process: shared, address: shared.addr, is_in_node, now_us: &|| shared.now_us() };
+    registration.during(shared.maps.subscribe(), work).await;
 }
 
 /// An accepted socket, and the permit that counts it towards the connection limit.

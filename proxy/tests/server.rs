@@ -7,6 +7,7 @@ use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_testing::client::Client;
 use ringfort_wire::hello::{Channel, HelloAck, Responder};
+use ringfort_wire::internal::FrameKind;
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
@@ -191,6 +192,12 @@ impl Node {
         loop {
             let mut out = Vec::new();
             let mut consumed = 0;
+            // This node keeps no list of proxies.
+            if frame::next(&input)
+                .is_err_and(|error| error == frame::WireError::UnknownKind(FrameKind::ProxyHello.number()))
+            {
+                return;
+            }
             while let Some(frame) = frame::next(&input[consumed..]).unwrap() {
                 consumed += frame.consumed;
                 match (frame.kind, channel) {

@@ -2,17 +2,16 @@
 //!
 //! The page is the files in `page/files/`, which the binary embeds. They draw `/page.json`, for which the process asks every
 //! node over a control link (`page/report.rs`). All viewers share one such report for as long as it is fresh, so they cost
-//! the cluster no more than one. Each gets the part that its user has the rights to (`page/rights.rs`).
+//! the cluster no more than one. Each gets the part that its user has the rights to ([`page_json`]).
 
 mod report;
-mod rights;
 
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use ringfort_net::http::{Request, Response};
 use ringfort_net::page::{Page, Process};
 use ringfort_ring::NodeId;
-use ringfort_session::viewers::internal::{Refusal, Viewer};
+use ringfort_session::viewers::internal::{Refusal, Viewer, page_json};
 use ringfort_wire::ClusterMap;
 use serde::Serialize;
 use std::net::IpAddr;
@@ -113,7 +112,8 @@ impl State {
                 Response { status: 200, content_type, body: (*body).to_owned() }
             }
             (Ok((map, viewer)), None) => {
-                match self.report(&map, &*process).await.and_then(|report| rights::restrict(report, viewer)) {
+                let for_viewer = |report| Ok(page_json(report, viewer, SystemClock.now().wall_ms)?);
+                match self.report(&map, &*process).await.and_then(for_viewer) {
                     Ok(body) => Response { status: 200, content_type: "application/json", body },
                     Err(error) => Response::text(503, &format!("{error:#}")),
                 }

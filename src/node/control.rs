@@ -16,6 +16,7 @@ use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::{Inbox, Input};
 use ringfort_engine::internal::AcceptedLink;
 use ringfort_engine::internal::refusals::STARTING;
+use ringfort_net::internal::ProxyRegistry;
 use ringfort_net::link::{self, Link, PlainLimits};
 use ringfort_net::{faults, meta, peer, system};
 use ringfort_ring::NodeId;
@@ -85,6 +86,7 @@ pub(super) struct Control {
     pub(super) warned_us: Cell<u64>,
     /// Counts the open links that have completed their handshake.
     pub(super) links: Links,
+    pub(super) proxies: ProxyRegistry,
     /// The state that `/health/settled` reports.
     pub(super) unsettled: Unsettled,
     /// The source of the node's report to the page.
@@ -258,6 +260,10 @@ impl Control {
                     put_frame(&mut out, FrameKind::ProxyReady, |o| {
                         o.push(if is_slow { 2 } else { is_ready.into() })
                     });
+                }
+                FrameKind::ProxyHello => return Ok(self.proxies.register(stream, &body).await?),
+                FrameKind::ClusterQuery => {
+                    self.proxies.answer(&mut stream, &body, |query| self.metrics.answer_query(query)).await?;
                 }
                 FrameKind::MapGet => {
                     let mut r = frame::Reader::new(&body, "question for the map");

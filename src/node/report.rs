@@ -7,6 +7,7 @@ use ringfort_net::directory::Directory;
 use ringfort_net::http::{Request, Response};
 use ringfort_net::page::{Page, Process, end_of_interval};
 use ringfort_session::clients::Clients;
+use ringfort_session::internal::{Query, QueryFrame};
 use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::internal::{FrameKind, put_frame};
@@ -34,20 +35,46 @@ impl Metrics {
 
     /// Appends the answer to a [`FrameKind::PageReport`] on a control link.
     pub(super) fn put_report(&self, out: &mut Vec<u8>) {
-        let (view, now_ms) = (View::new(Arc::clone(&self.shared)), SystemClock.now().wall_ms);
-        let ports = [Some(&self.shared.clients), self.proxy.get()].into_iter().flatten();
-        let ports: Vec<String> = ports.map(|clients| clients.activity_json(now_ms)).collect();
-        let largest = view.largest_keys().unwrap_or_else(|| "null".to_owned());
-        let keys = self.key_history.lock().json();
-        let resident = self.shared.usage.lock().rss_bytes;
-        let activity = format!(
-            r#"{{"ports":[{}],"largest":{largest},"key_history":{keys},"resident_bytes":{resident}}}"#,
-            ports.join(",")
-        );
+        let view = View::new(Arc::clone(&self.shared));
+        let activity = self.activity();
         put_frame(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
             put_bytes(out, activity.as_bytes());
         });
+    }
+
+    /// Returns this node's own answer to a cluster query.
+    pub(super) fn answer_query(&self, QueryFrame { query, except_port, .. }: &QueryFrame) -> String {
+        match query {
+            Query::ClientList | Query::ProxyActivity => String::new(),
+            Query::Activity => self.activity(),
+            Query::LargestKeys => self.largest_keys(),
+            Query::Disconnect(user) => {
+                let ports = self.ports().filter(|port| port.cluster_queries().port_id() != *except_port);
+                ports.map(|port| port.disconnect(user, None)).sum::<usize>().to_string()
+            }
+        }
+    }
+
+    fn activity(&self) -> String {
+        let (map, now_ms) = (self.shared.map(), SystemClock.now().wall_ms);
+        let ports: Vec<String> =
+            self.ports().map(|port| port.activity_json_under(map.as_deref(), now_ms)).collect();
+        let largest = self.largest_keys();
+        let keys = self.key_history.lock().json();
+        let resident = self.shared.usage.lock().rss_bytes;
+        format!(
+            r#"{{"ports":[{}],"largest":{largest},"key_history":{keys},"resident_bytes":{resident}}}"#,
+            ports.join(",")
+        )
+    }
+
+    fn largest_keys(&self) -> String {
+        View::new(Arc::clone(&self.shared)).largest_keys().unwrap_or_else(|| "null".to_owned())
+    }
+
+    fn ports(&self) -> impl Iterator<Item = &Arc<Clients>> {
+        [&self.shared.clients].into_iter().chain(self.proxy.get())
     }
 }
 

@@ -16,6 +16,7 @@
 //!   the process's [`resolver()`].
 //! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
 //! - [`meta`], [`meta_request`]: sending a change of the cluster map to the meta group's leader.
+//! - `cluster_queries`: asking all nodes, and through them all proxies.
 //!
 //! The process: [`logging`], [`process`] (its use of memory and CPU), [`system`] (clocks and seeds), and [`faults`], which
 //! injects failures for tests.
@@ -23,6 +24,7 @@
 //! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
 //! offered to other programs, and may change in any release.
 
+mod cluster_queries;
 mod compat;
 pub mod current_map;
 pub mod directory;
@@ -51,6 +53,9 @@ pub use ringfort_resolver::{
 /// Items for the other crates of Ringfort. They are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::cluster_queries::registration::Registration;
+    pub use crate::cluster_queries::registry::ProxyRegistry;
+    pub use crate::cluster_queries::{ask_cluster, control_hello, serve_cluster_queries};
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
     pub use crate::logging::output::LogDeferral;

@@ -213,6 +213,9 @@ pub mod internal {
     /// CONFIG SET can change `repl-backlog-size`.
     pub const BACKLOG_SIZE: u16 = 8;
 
+    /// From this level on, proxies register with the nodes, which pass queries for the whole cluster on to them.
+    pub const CLUSTER_QUERIES: u16 = 9;
+
     /// A node of this level reports whether its replicas follow the settings.
     pub const SETTINGS_REPORTS: u16 = 9;
 

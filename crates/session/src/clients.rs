@@ -8,8 +8,10 @@ mod acl_log;
 mod activity;
 mod admissions;
 mod blocking;
+mod bursts;
 mod history;
 pub(crate) mod hot_keys;
+mod load;
 pub(crate) mod memory;
 mod pause;
 mod pushes;
@@ -21,6 +23,7 @@ mod waits;
 
 use crate::acknowledge::AcceptedWrites;
 use crate::advertised::Advertised;
+use crate::cluster_queries::ClusterQueries;
 use crate::data_stats::Shown;
 use crate::script_cache::{ScriptCache, ScriptUse};
 use crate::standalone::Standalone;
@@ -79,6 +82,9 @@ pub struct Clients {
     role: Mutex<role::SentinelRole>,
     /// The record of each connection, by CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
+    /// What is added to the number of a connection to give its CLIENT ID.
+    id_offset: AtomicU64,
+    cluster_queries: ClusterQueries,
     /// Open connections.
     open: AtomicU64,
     /// Connections accepted since the start, those turned away included.
@@ -216,6 +222,20 @@ impl Clients {
         self.machine_bytes.store(bytes.unwrap_or(0), Relaxed);
     }
 
+    /// Lets this proxy count its CLIENT IDs from a `random` number, so that they differ from those of other proxies even
+    /// before it has reached a node. They stay below 2^53, up to which JavaScript's numbers are exact, and above those of a
+    /// cluster port. Call it before the first client connects.
+    #[doc(hidden)]
+    pub fn start_ids_at(&self, random: u64) {
+        self.id_offset.store((1 << 50) + random % (1 << 52), Relaxed);
+    }
+
+    /// The queries of these clients for the whole cluster.
+    #[doc(hidden)]
+    pub fn cluster_queries(&self) -> &ClusterQueries {
+        &self.cluster_queries
+    }
+
     pub(crate) fn advertised(&self) -> &Advertised {
         self.advertised.get_or_init(Advertised::default)
     }
@@ -243,6 +263,8 @@ impl Clients {
             standalone: OnceLock::new(),
             machine_bytes: AtomicU64::new(0),
             role: Mutex::default(),
+            id_offset: AtomicU64::new(0),
+            cluster_queries: ClusterQueries::default(),
             open: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
             turned_away: AtomicU64::new(0),
@@ -350,7 +372,7 @@ impl Clients {
     }
 
     fn accept_below(self: &Arc<Self>, max: u64) -> Option<ConnectionPermit> {
-        let id = self.accepted.fetch_add(1, Relaxed) + 1;
+        let id = self.id_offset.load(Relaxed) + self.accepted.fetch_add(1, Relaxed) + 1;
         if self.open.fetch_add(1, Relaxed) >= max {
             self.open.fetch_sub(1, Relaxed);
             self.turned_away.fetch_add(1, Relaxed);

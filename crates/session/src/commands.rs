@@ -11,6 +11,7 @@ pub(crate) mod blocking;
 pub(crate) mod client;
 pub(crate) mod client_list;
 pub(crate) mod cluster;
+pub(crate) mod cluster_wide;
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod feed;

@@ -524,6 +524,7 @@ fn ringfort(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut Reply
             out.bulk(host.largest_keys().ok_or("ERR this is a proxy; ask a node")?.as_bytes());
             return Ok(());
         }
+        "top" | "disconnect" => return Err(crate::commands::cluster_wide::refusal(args, host)),
         "map" => RingfortQuery::Map,
         "digest" => RingfortQuery::Digest,
         _ => RingfortQuery::Node,

@@ -37,7 +37,7 @@
 //! - [`stats`], [`data_stats`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
 //! - `standalone`: SHUTDOWN and SAVE, for `ringfort up --single`.
-//! - [`viewers`]: who may see the page.
+//! - [`viewers`]: who may see the page, and its lists. `cluster_queries`: what clients ask of all processes.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
 //!
 //! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
@@ -47,6 +47,7 @@ pub mod acknowledge;
 pub mod advertised;
 mod client_command;
 pub mod clients;
+mod cluster_queries;
 mod commands;
 mod compat;
 mod connection;
@@ -89,6 +90,9 @@ pub use session::{
 pub mod internal {
     pub use crate::clients::memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
     pub use crate::clients::role::SentinelRole;
+    pub use crate::cluster_queries::{
+        Answers, ClusterQueries, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryBatch, QueryFrame,
+    };
     pub use crate::commands::info::REDIS_VERSION;
     pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
     pub use crate::platform::process_usage;

@@ -157,6 +157,8 @@ impl Session {
             }
             // The other commands would run whether or not the lock was granted.
             _ if spec.command == Command::LockAcquire => Err(NOT_ALLOWED.to_owned()),
+            // EXEC cannot wait for other processes.
+            _ if matches!(spec.name, "ringfort|top" | "ringfort|disconnect") => Err(NOT_ALLOWED.to_owned()),
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
             // Reads queued after CLIENT TRACKING ON would not be tracked.
             _ if crate::commands::tracking::is_start(spec, args) => Err(NOT_ALLOWED.to_owned()),
@@ -335,10 +337,14 @@ impl Session {
                 self.connection.log_slow(us, shown);
             }
             if clients.is_sample_due() {
-                clients.sample(|| Sample {
-                    keys: recent_args::keys(spec, &shown()).map(<[u8]>::to_vec).collect(),
-                    us: us / replies.len() as u64,
-                    bytes: command.len() + reply.len(),
+                clients.sample(|| {
+                    let keys = recent_args::keys(spec, &shown()).map(<[u8]>::to_vec).collect();
+                    Sample::new(
+                        &self.connection,
+                        keys,
+                        us / replies.len() as u64,
+                        command.len() + reply.len(),
+                    )
                 });
             }
         }

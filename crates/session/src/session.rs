@@ -27,6 +27,7 @@ mod redirection;
 pub use host::{Host, RingfortQuery};
 
 use crate::clients::{Address, ConnectionPermit, HELD_STEP, Held, WorkerClients};
+use crate::commands::cluster_wide::AwaitedQuery;
 use crate::commands::memory::MemoryStats;
 use crate::commands::script;
 use crate::commands::script::publishers::Publishers;
@@ -153,6 +154,7 @@ pub struct Session {
     pub(crate) departed_us: Option<u64>,
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaWrite)>,
+    pub(crate) cluster_query: Option<Box<AwaitedQuery>>,
     /// A command that later ones depend on, such as a meta request or WATCH. Nothing more is decoded until it is
     /// answered.
     pub(crate) awaited: Option<Ticket>,
@@ -213,6 +215,7 @@ impl Session {
             is_input_ended: false,
             departed_us: None,
             meta_request: None,
+            cluster_query: None,
             awaited: None,
             blocked: None,
             pops: blocked::PopsInFlight::default(),

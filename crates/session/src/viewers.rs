@@ -1,15 +1,32 @@
-//! Decides who may see the page, by the rules that admit a client.
+//! Decides who may see the page, by the rules that admit a client, and what each viewer gets.
 
+mod rights;
+mod top;
 mod viewer;
 
 use crate::clients::Clients;
 use ringfort_wire::ClusterMap;
+pub(crate) use top::drop_repeated_keys;
 use viewer::Viewer;
 
 /// Items for Ringfort's own crates. They are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
     pub use super::viewer::{Refusal, Viewer};
+
+    /// Returns the part of `report` that `viewer` may see, with its ranked lists as `top`. `now_ms` is the time since 1970.
+    ///
+    /// # Errors
+    /// A process has sent something that is not a report.
+    pub fn page_json(report: String, viewer: Viewer, now_ms: u64) -> serde_json::Result<String> {
+        let report = super::rights::restrict(report, viewer)?;
+        Ok(format!(r#"{{"top":{},{}"#, super::top::rank(&report, now_ms)?, &report[1..]))
+    }
+}
+
+/// Like [`internal::page_json`], but returns only the ranked lists.
+pub(crate) fn top_json(report: &str, viewer: Viewer, now_ms: u64) -> serde_json::Result<String> {
+    Ok(top::rank(&rights::restrict(report.to_owned(), viewer)?, now_ms)?.to_string())
 }
 
 /// Whether somebody may see the page.
@@ -45,6 +62,39 @@ pub fn admit(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lists_of_a_proxy_are_ranked_within_the_rights_of_the_viewer() {
+        let row = |key| serde_json::json!({ "key": key, "per_s": 4, "client": { "name": "batch" } });
+        let port = serde_json::json!({
+            "hot": [row("own"), row("foreign")], "earlier": [row("foreign")],
+            "clients": [{ "client": { "name": "batch" } }], "connections": [{ "name": "batch" }],
+        });
+        let nodes = format!(r#""node_ids":["a"],"nodes":[{{"ports":[{port}],"largest":null}}]"#);
+        let report = format!(r#"{{{nodes},"proxies":[{{"name":"p","port":{port}}}]}}"#);
+        for (rules, expected) in [
+            ("~* +@all", [true, true, true]),
+            ("~own +hotkeys|get", [true, false, false]),
+            ("~* +client|list", [false, false, true]),
+        ] {
+            let rights = ringfort_wire::acl::User::from_line(rules).unwrap().restrictions("u");
+            let seen = internal::page_json(report.clone(), Viewer::with_rights(rights), 0).unwrap();
+            assert_eq!(
+                [r#""per_s":8"#, "foreign", "batch"].map(|part| seen.contains(part)),
+                expected,
+                "{seen}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_older_process_gets_no_list_that_it_cannot_restrict() {
+        let (clients, mut map) = (Clients::new(1), crate::testing::map(3, 16));
+        for (level, has_lists) in [(8, false), (9, true)] {
+            map.feature_level = level;
+            assert_eq!(clients.activity_json_under(Some(&map), 0).contains("clients"), has_lists);
+        }
+    }
 
     #[test]
     fn another_machine_sees_no_page_of_a_cluster_whose_keys_it_cannot_read() {

@@ -4,12 +4,13 @@ use super::first_map::MapSource;
 use super::listen::listen;
 use super::stop_check::StopCheck;
 use super::{
-    Front, NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls, serve_metrics,
+    Front, NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls,
+    serve_metrics, stay_registered,
 };
 use ringfort_net::directory::Directory;
 use ringfort_net::internal::LeaderContact;
 use ringfort_net::page::Page;
-use ringfort_net::system::{now, random, runtime};
+use ringfort_net::system::{now, random, runtime, wall_us};
 use ringfort_session::clients::Clients;
 use ringfort_wire::ClusterMap;
 use std::sync::Arc;
@@ -168,6 +169,12 @@ impl ProxyBuilder {
         if let Some(map) = &first_map {
             shared.clients.follow(map);
         }
+        // A proxy without listeners is the only one of a standalone server.
+        let has_other_proxies = first_map.is_none();
+        if has_other_proxies {
+            shared.clients.start_ids_at(random());
+        }
+        shared.clients.join_cluster_view(random(), wall_us() / 1000);
         shared.clients.set_advertised(front.face);
         let (stop, stopped) = watch::channel(false);
         let mut running =
@@ -200,7 +207,12 @@ impl ProxyBuilder {
         }
         let runtime = runtime().map_err(ServerError::Start)?;
         running.threads.push(thread("proxy-accept".to_owned(), move || {
-            runtime.block_on(accept_and_fetch(&shared, listeners, &workers, stopped));
+            let work = accept_and_fetch(&shared, listeners, &workers, stopped);
+            if has_other_proxies {
+                runtime.block_on(stay_registered(&shared, work));
+            } else {
+                runtime.block_on(work);
+            }
         })?);
         Ok((running, new_workers))
     }

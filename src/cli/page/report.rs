@@ -4,14 +4,15 @@ use super::Server;
 use crate::cli::status::{self, Section, Status};
 use crate::clock::{Clock as _, SystemClock};
 use anyhow::Context as _;
+use ringfort_net::internal::{ask_cluster, control_hello};
 use ringfort_net::next_finished;
 use ringfort_net::page::Process;
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
+use ringfort_session::internal::Query;
 use ringfort_wire::frame::Reader;
-use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, level, settings};
+use ringfort_wire::{ClusterMap, level, settings};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ pub(super) fn interval(map: &ClusterMap) -> Duration {
     Duration::from_millis((4 * replicas + 250 * map.nodes.len()).max(2000) as u64)
 }
 
-/// Asks all nodes at once, and returns the JSON.
+/// Asks all nodes and proxies at once, and returns the JSON.
 ///
 /// # Errors
 /// A node is too old to report. Showing it as down would mislead.
@@ -80,18 +81,28 @@ pub(super) async fn gather(
     let mut running: Vec<_> =
         map.nodes.iter().map(|node| &node.id).enumerate().map(|node| Box::pin(ask_in_time(node))).collect();
     let mut answers = Vec::new();
-    while let Some((at, answer)) = next_finished(&mut running).await {
-        match answer {
-            Err(error) if error.is::<TooOld>() => return Err(error),
-            answer => answers.push((at, answer)),
+    let ask_nodes = async {
+        while let Some((at, answer)) = next_finished(&mut running).await {
+            match answer {
+                Err(error) if error.is::<TooOld>() => return Err(error),
+                answer => answers.push((at, answer)),
+            }
         }
-    }
+        Ok(())
+    };
+    let (asked, proxies) = tokio::join!(ask_nodes, ask_cluster(process, Query::ProxyActivity));
+    asked?;
+    let proxies = proxies.proxies_json();
+    let ids: serde_json::Value = map.nodes.iter().map(|node| node.id.0.as_str()).collect();
     answers.sort_by_key(|(at, _)| *at);
     let of_nodes =
         answers.iter().map(|(_, answer)| answer.as_ref().map_or("null", |answer| &answer.activity));
     let of_nodes = of_nodes.collect::<Vec<_>>().join(",");
     // A node has reported on its clients like any other node.
-    let of_proxy = server.node.is_none().then(|| process.clients().activity_json(SystemClock.now().wall_ms));
+    let of_proxy = server
+        .node
+        .is_none()
+        .then(|| process.clients().activity_json_under(Some(map), SystemClock.now().wall_ms));
     let nodes = answers.into_iter().map(|(_, answer)| answer.map(|answer| answer.node));
     let (status, notes) = status::merge_json(&ringfort_session::map_json(map, |_| None), nodes)?;
     let cluster = serde_json::to_string(&Report {
@@ -105,22 +116,13 @@ pub(super) async fn gather(
     })?;
     // The activities are most of the bytes, and are passed on without parsing.
     Ok(format!(
-        r#"{{"cluster":{cluster},"nodes":[{of_nodes}],"proxy":{}}}"#,
+        r#"{{"cluster":{cluster},"node_ids":{ids},"nodes":[{of_nodes}],"proxies":{proxies},"proxy":{}}}"#,
         of_proxy.as_deref().unwrap_or("null")
     ))
 }
 
 async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::Result<Answer> {
-    let hello = Hello {
-        feature_level: FEATURE_LEVEL,
-        channel: Channel::Control,
-        cluster_id: map.cluster_id,
-        node: String::new(),
-        store_id: 0,
-        worker: 0,
-        to_worker: 0,
-        nonce: None,
-    };
+    let hello = control_hello(map);
     let plain = |error: std::io::Error| anyhow::anyhow!(crate::config::reason(&error));
     let link = process.directory().connect_within(TIMEOUT, map, node, &hello, process.secret());
     let (mut stream, ack) = link.await.map_err(plain)?;

@@ -12,7 +12,7 @@ use crate::node::{
 use crate::worker::shared::{Links, Shared};
 use anyhow::Context as _;
 use ringfort_net::http;
-use ringfort_net::internal::LeaderContact;
+use ringfort_net::internal::{LeaderContact, ProxyRegistry, serve_cluster_queries};
 use ringfort_net::page::Page;
 use ringfort_wire::PeerSecret;
 use std::cell::{Cell, RefCell};
@@ -113,6 +113,7 @@ pub(super) async fn open(
         secret,
         warned_us: Cell::new(0),
         links: Links::default(),
+        proxies: ProxyRegistry::default(),
         unsettled,
         metrics,
         inboxes: RefCell::new(Vec::new()),
@@ -120,6 +121,8 @@ pub(super) async fn open(
     sentinel::start(&node, tls.as_ref(), &control).await?;
     // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
     spawn_local(Rc::clone(&control).serve(peer_listener));
+    let process = Arc::clone(&control.metrics);
+    spawn_local(async move { serve_cluster_queries(&*process).await });
     spawn_local(keep_ballast(Rc::clone(&control)));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(Arc::clone(&control.metrics).record_history());

@@ -10,6 +10,7 @@ use crate::worker::shell::Inbox;
 use anyhow::Context as _;
 use ringfort_engine::internal::ReplayFailed;
 use ringfort_net::current_map::survey;
+use ringfort_net::system::{random, wall_us};
 use ringfort_proxy::server::internal::{MapSource, ProxyBuilder, give_map};
 use ringfort_proxy::server::{ProxyOptions, Running, TlsOptions};
 use std::convert::Infallible;
@@ -74,6 +75,7 @@ pub(super) fn accept_clients(
     ports: ClientPorts,
     inboxes: &[Arc<Inbox>],
 ) -> anyhow::Result<Option<oneshot::Sender<Infallible>>> {
+    node.control.shared.clients.join_cluster_view(random(), wall_us() / 1000);
     let acceptor =
         Arc::new(listeners::ClientAcceptor::new(Arc::clone(&node.control.shared), inboxes.to_vec()));
     for listener in ports.plain {

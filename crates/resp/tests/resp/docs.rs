@@ -22,7 +22,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("client|kill", "only connections of the same port"),
     (
         "client|list",
-        "only connections of the same port; argv-mem and oll are 0, because there are no such buffers",
+        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients) that answer; on a cluster port or inside MULTI, only connections of the same port; argv-mem and oll are 0, because there are no such buffers",
     ),
     (
         "client|no-evict",

@@ -1,9 +1,13 @@
 //! What a process shows of its clients' commands on the page and in RINGFORT SLOWLOG, as JSON.
 
 use super::Clients;
+use super::load::Sender;
 use super::slow_log::SlowEntry;
+use core::cmp::Reverse;
 use core::fmt::Write as _;
+use ringfort_wire::{ClusterMap, level};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 /// Number of newest and of slowest commands, of hot keys and of kinds of error that the page gets from each port.
 const SHOWN: usize = 10;
@@ -14,16 +18,50 @@ impl Clients {
     /// Returns a JSON object with the `history`, the `errors`, the `slow` commands and the `hot` keys of these clients, and
     /// keeps sampling keys. `now_ms` is the time since 1970.
     pub fn activity_json(&self, now_ms: u64) -> String {
-        let hot = self.watch_hot_keys(now_ms, SHOWN).into_iter();
-        let hot: Value =
-            hot.map(|(key, per_s)| json!({ "key": printable(&key), "per_s": per_s.round() })).collect();
+        self.activity_json_under(None, now_ms)
+    }
+
+    /// Like [`Self::activity_json`], and adds the lists of `ringfort top` if the level of `map` allows it. An older process
+    /// would show those to every viewer of its page, whatever the viewer's rights.
+    #[doc(hidden)]
+    pub fn activity_json_under(&self, map: Option<&ClusterMap>, now_ms: u64) -> String {
+        let mut lists;
+        if let Some(map) = map.filter(|map| map.feature_level >= level::internal::CLUSTER_QUERIES) {
+            lists = self.watch_load(now_ms).json(now_ms, SHOWN, map.partitions);
+            lists["connections"] = self.connections_json();
+        } else {
+            let hot = self.watch_hot_keys(now_ms, SHOWN).into_iter();
+            let hot: Value =
+                hot.map(|(key, per_s)| json!({ "key": printable(&key), "per_s": per_s })).collect();
+            lists = json!({ "hot": hot });
+        }
         let slow = self.slow_log.lock().newest_and_slowest(SHOWN, now_ms / 1000);
-        let slow = slow_json(&slow, SHOWN_WORDS);
+        lists["slow"] = slow_json(&slow, SHOWN_WORDS);
         let errors = self.history.lock().errors_by_kind();
-        let errors: Value = errors.iter().take(SHOWN).map(|errors| json!(errors)).collect();
+        lists["errors"] = errors.iter().take(SHOWN).map(|errors| json!(errors)).collect();
         // Write the history straight to text: as a `Value`, each interval would be an allocation.
         let history = serde_json::to_string(&self.history.lock().intervals).expect("it has only numbers");
-        format!(r#"{{"history":{history},"errors":{errors},"slow":{slow},"hot":{hot}}}"#)
+        format!(r#"{{"history":{history},{}"#, &lists.to_string()[1..])
+    }
+
+    /// Lists the hosts and users with the most connections, each with its commonest client name and its number of `names`.
+    fn connections_json(&self) -> Value {
+        let mut holders = BTreeMap::<_, BTreeMap<String, usize>>::new();
+        for sender in self.records().iter().map(|record| Sender::of(record)) {
+            *holders
+                .entry((sender.host().to_owned(), sender.user))
+                .or_default()
+                .entry(sender.name)
+                .or_default() += 1;
+        }
+        let mut holders = Vec::from_iter(holders);
+        holders.sort_by_cached_key(|(_, names)| Reverse(names.values().sum::<usize>()));
+        let rows = holders.iter().take(SHOWN).map(|((host, user), names)| {
+            let name = names.iter().max_by_key(|(_, count)| **count).map(|(name, _)| name);
+            let count: usize = names.values().sum();
+            json!({ "host": host, "user": user, "name": name, "names": names.len(), "count": count })
+        });
+        rows.collect()
     }
 
     /// Returns the newest `count` entries of the slow log.

@@ -1,41 +1,63 @@
 //! Samples the keys of a process's commands, for HOTKEYS and for the page.
 //!
-//! Each worker counts its answered commands down to the next sample, which is all that the other commands pay. A sample goes
-//! into the worker's own tables, and a reader merges those of all workers. The gaps between samples are random, or a client
-//! that cycles through a few keys could show always the same one.
+//! Each worker counts its answered commands down to the next sample, which is all that the other commands pay. The gaps between
+//! samples are random, or a client that cycles through a few keys could show always the same one.
 //!
-//! There are two readers. HOTKEYS START begins a *tracking*, with a ratio of its own. An open page *watches*: it samples one
-//! command in [`WATCH_RATIO`], or at the ratio of a tracking that runs meanwhile.
+//! Every sample goes to the port's [`Load`]. A serving port samples one command in [`BACKGROUND_RATIO`], and one in
+//! [`WATCH_RATIO`] while the page or `ringfort top` *watches*. HOTKEYS START begins a *tracking*, whose ratio then holds for
+//! all. Its samples also go into the worker's own tables, and a reader merges those of all workers.
 //!
 //! # Invariants
 //! [`HotKeys::readers`] is locked before a worker's [`Sampler::tables`], never after.
 
+use super::load::{Load, Sender};
 use super::top_keys::TopKeys;
 use super::{Clients, WorkerClients};
+use crate::connection::Connection;
 use crate::random::Random;
+use crate::replies::recent_args::ARG_BYTES_MAX;
 use crate::stats::Traffic;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
+use ringfort_ring::Slot;
 use ringfort_ring::internal::ImpliedTags;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The page samples one in this many commands. A sample allocates and searches a table, and all of them must stay below 2 % of a GET.
-const WATCH_RATIO: u64 = 128;
-/// The page's counts are kept for two windows of this length, and sampling ends this long after its last request, ms.
-const WINDOW_MS: u64 = 30_000;
+/// The page samples one in this many commands. A sample allocates, and all of them must stay below 2 % of a GET.
+pub(super) const WATCH_RATIO: u64 = 128;
+/// One in this many commands is sampled while nobody watches.
+pub(super) const BACKGROUND_RATIO: u64 = 1024;
+/// A watch ends this long after its last request, ms.
+const WATCH_MS: u64 = 30_000;
 /// Commands after which a worker that samples nothing checks again, in case it has overwritten a reset of its countdown.
 const IDLE_GAP: u64 = 4096;
 
 /// One sampled command.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Sample {
     /// The command's keys, as the slow log shows them.
     pub(crate) keys: Vec<Vec<u8>>,
+    /// The slot of each key, if it is known.
+    pub(crate) slots: Vec<Option<Slot>>,
+    pub(crate) sender: Arc<Sender>,
     /// Time from decoding to reply, µs.
     pub(crate) us: u64,
     /// Bytes of the command and its reply.
     pub(crate) bytes: usize,
+}
+
+impl Sample {
+    pub(crate) fn new(connection: &Connection, keys: Vec<Vec<u8>>, us: u64, bytes: usize) -> Self {
+        let slot_of = |key: &[u8]| connection.tags.slot_in(connection.database, key);
+        // The end of a long key is replaced by a note. Its slot is known only if the end does not matter, as with a tag.
+        let known_slot = |key: &Vec<u8>| {
+            Some(slot_of(key))
+                .filter(|slot| key.len() <= ARG_BYTES_MAX || *slot == slot_of(&key[..ARG_BYTES_MAX]))
+        };
+        let slots = keys.iter().map(known_slot).collect();
+        Self { keys, slots, sender: Arc::new(Sender::of(&connection.record)), us, bytes }
+    }
 }
 
 /// The options of HOTKEYS START.
@@ -85,26 +107,21 @@ pub(crate) struct Tracking {
     pub(crate) end: Option<Moment>,
 }
 
-/// The times of the page's sampling, ms since 1970.
-#[derive(Debug, Clone, Copy)]
-struct Watch {
-    earlier_since_ms: u64,
-    current_since_ms: u64,
-    until_ms: u64,
-}
-
 /// The process-wide state of sampling.
 #[derive(Debug, Default)]
 pub(super) struct HotKeys {
     readers: Mutex<Readers>,
     /// Whether a tracking runs or the page watches.
     is_sampling: AtomicBool,
+    load: Load,
 }
 
 #[derive(Debug, Default)]
 struct Readers {
     tracking: Option<Tracking>,
-    watch: Option<Watch>,
+    /// When the watch ends, ms since 1970.
+    watched_until_ms: Option<u64>,
+    samples_always: bool,
 }
 
 impl HotKeys {
@@ -126,8 +143,8 @@ struct Tables {
     /// The options of the tracking, while it runs.
     options: Option<Arc<Options>>,
     sampled: Sampled,
-    /// The estimated numbers of commands in the earlier and the current window, while the page watches.
-    windows: Option<[TopKeys; 2]>,
+    /// The ratio while no tracking runs.
+    load_ratio: Option<u64>,
     /// The number of gaps drawn so far, which seeds the next.
     gaps: u64,
 }
@@ -135,10 +152,7 @@ struct Tables {
 impl Tables {
     /// One in this many commands is sampled; `None` if none is.
     fn ratio(&self) -> Option<u64> {
-        self.options
-            .as_ref()
-            .map(|options| options.ratio)
-            .or_else(|| self.windows.as_ref().map(|_| WATCH_RATIO))
+        self.options.as_ref().map(|options| options.ratio).or(self.load_ratio)
     }
 
     /// Draws the number of commands to pass over, whose mean is one less than the ratio.
@@ -147,10 +161,7 @@ impl Tables {
         self.ratio().map_or(IDLE_GAP, |ratio| Random::new(self.gaps).next() % (2 * ratio - 1))
     }
 
-    fn add(&mut self, Sample { keys, us, bytes }: Sample, ratio: u64) {
-        if let Some([_, current]) = &mut self.windows {
-            keys.iter().for_each(|key| current.add(key, ratio));
-        }
+    fn add(&mut self, Sample { keys, us, bytes, .. }: Sample) {
         let Some(options) = &self.options else { return };
         let is_selected =
             |key: &&Vec<u8>| options.slots.is_empty() || options.slots.contains(&options.tags.slot_of(key).0);
@@ -185,7 +196,9 @@ impl WorkerClients {
         }
         let mut tables = sampler.tables.lock();
         if let Some(ratio) = tables.ratio() {
-            tables.add(sample(), ratio);
+            let sample = sample();
+            self.clients.hot_keys.load.add(&sample, ratio);
+            tables.add(sample);
         }
         sampler.countdown.store(tables.next_gap(), Relaxed);
     }
@@ -248,43 +261,34 @@ impl Readers {
 }
 
 impl Clients {
-    /// Samples keys for the page for the next 30 s. Returns the `count` keys with the most commands in the last 30 to 60 s,
+    /// Samples keys for the page for the next 30 s. Returns the `count` keys with the most commands in the last 30 s,
     /// each with its commands per second. `now_ms` is the time since 1970.
     pub fn watch_hot_keys(&self, now_ms: u64, count: usize) -> Vec<(Vec<u8>, f64)> {
+        self.watch_load(now_ms).hot_keys(now_ms, count)
+    }
+
+    /// Samples densely for the next 30 s, and returns the samples so far.
+    pub(super) fn watch_load(&self, now_ms: u64) -> &Load {
         let mut readers = self.hot_keys.readers.lock();
-        let is_new = readers.watch.is_none();
-        let watch = readers.watch.get_or_insert(Watch {
-            earlier_since_ms: now_ms,
-            current_since_ms: now_ms,
-            until_ms: 0,
-        });
-        watch.until_ms = now_ms + WINDOW_MS;
-        let is_window_over = now_ms.abs_diff(watch.current_since_ms) >= WINDOW_MS;
-        if is_window_over {
-            watch.earlier_since_ms = core::mem::replace(&mut watch.current_since_ms, now_ms);
-        }
-        let seconds = now_ms.saturating_sub(watch.earlier_since_ms).max(1000) as f64 / 1000.0;
-        if is_new {
+        if readers.watched_until_ms.replace(now_ms + WATCH_MS).is_none() {
             self.follow_readers(&readers);
         }
-        let mut sum = TopKeys::default();
-        self.each_table(|tables| {
-            let Some([earlier, current]) = &mut tables.windows else { return };
-            if is_window_over {
-                *earlier = core::mem::take(current);
-            }
-            sum.add_all(earlier);
-            sum.add_all(current);
-        });
-        // Among many keys of equal weight, some are sampled once or twice by chance.
-        let hot = sum.heaviest(count).into_iter().filter(|(_, commands)| *commands >= 3 * WATCH_RATIO);
-        hot.map(|(key, commands)| (key.to_vec(), commands as f64 / seconds)).collect()
+        &self.hot_keys.load
+    }
+
+    /// Samples from now on even while nobody watches, so that a later viewer learns when a key became hot.
+    pub(crate) fn sample_always(&self, now_ms: u64) {
+        self.hot_keys.load.advance(now_ms);
+        let mut readers = self.hot_keys.readers.lock();
+        readers.samples_always = true;
+        self.follow_readers(&readers);
     }
 
     /// Ends the page's sampling if it has not asked for a while, and a tracking whose time is up.
     pub(super) fn expire_sampling(&self, now_ms: u64) {
+        self.hot_keys.load.advance(now_ms);
         let mut readers = self.hot_keys.readers.lock();
-        if readers.watch.take_if(|watch| watch.until_ms <= now_ms).is_some() {
+        if readers.watched_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
             self.follow_readers(&readers);
         }
         let now_us = self.workers.iter().map(|worker| worker.now_us.load(Relaxed)).max().unwrap_or(0);
@@ -309,11 +313,12 @@ impl Clients {
     /// Lets every worker sample what the readers want now.
     fn follow_readers(&self, readers: &Readers) {
         let running = readers.tracking.as_ref().filter(|tracking| tracking.end.is_none());
-        self.hot_keys.is_sampling.store(running.is_some() || readers.watch.is_some(), Relaxed);
+        self.hot_keys.is_sampling.store(running.is_some() || readers.watched_until_ms.is_some(), Relaxed);
+        let background_ratio = readers.samples_always.then_some(BACKGROUND_RATIO);
         for Sampler { countdown, tables } in self.workers.iter().map(|worker| &worker.sampler) {
             let mut tables = tables.lock();
             tables.options = running.map(|tracking| Arc::clone(&tracking.options));
-            tables.windows = readers.watch.map(|_| tables.windows.take().unwrap_or_default());
+            tables.load_ratio = readers.watched_until_ms.map(|_| WATCH_RATIO).or(background_ratio);
             countdown.store(tables.next_gap().min(IDLE_GAP), Relaxed);
         }
     }
@@ -334,7 +339,7 @@ mod tests {
 
     fn send(worker: &WorkerClients, count: usize, key: impl Fn(usize) -> String) {
         for n in (0..count).filter(|_| worker.is_sample_due()) {
-            worker.sample(|| Sample { keys: vec![key(n).into_bytes()], us: 0, bytes: 10 });
+            worker.sample(|| Sample { keys: vec![key(n).into_bytes()], bytes: 10, ..Sample::default() });
         }
     }
 

@@ -1,36 +1,18 @@
 //! CLIENT LIST, KILL and PAUSE, which concern the other connections of the process.
 
-use crate::clients::{Kind, Record};
+use crate::clients::{Clients, Kind, Record, WorkerClients};
 use crate::connection::{Connection, Outcome, integer, text};
 use crate::session::NAMES_MAX;
 use crate::{Args, Host};
 use ringfort_resp::ReplyWriter;
+use std::collections::BTreeMap;
 
 const SYNTAX: &str = "ERR syntax error";
 
 impl Connection {
-    /// `CLIENT LIST [TYPE kind] [ID id ...]`
+    /// `CLIENT LIST [TYPE kind] [ID id ...]`, for this port alone.
     pub(crate) fn list(&self, args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
-        let option = args.iter().nth(2).unwrap_or_default();
-        let is_of_kind = option.eq_ignore_ascii_case(b"type") && args.len() == 4;
-        let is_of_ids = option.eq_ignore_ascii_case(b"id") && args.len() > 3;
-        let records = if args.len() == 2 {
-            self.clients.all().records()
-        } else if is_of_kind {
-            let kind = Kind::parse(args.get(3))?;
-            self.clients.all().records().into_iter().filter(|record| record.kind() == kind).collect()
-        } else if is_of_ids && args.len() - 3 > NAMES_MAX {
-            return Err(format!("ERR at most {NAMES_MAX} ids at once"));
-        } else if is_of_ids {
-            let ids: Option<Vec<i64>> = args.iter().skip(3).map(integer).collect();
-            let ids = ids.ok_or("ERR Invalid client ID")?;
-            ids.into_iter().filter_map(|id| self.clients.all().record(id.cast_unsigned())).collect()
-        } else {
-            return Err(SYNTAX.to_owned());
-        };
-        let mut lines = String::new();
-        records.iter().for_each(|record| record.write_line(self.clients.now_us(), &mut lines));
-        text(out, &lines);
+        text(out, &ListFilter::parse(args)?.lines(&self.clients, ""));
         Ok(())
     }
 
@@ -74,6 +56,67 @@ impl Connection {
         out.ok();
         Ok(())
     }
+}
+
+/// The connections that CLIENT LIST asks for.
+#[derive(Debug)]
+pub(super) enum ListFilter {
+    All,
+    Kind(Kind),
+    Ids(Vec<u64>),
+}
+
+impl ListFilter {
+    pub(super) fn parse(args: Args<'_>) -> Result<Self, String> {
+        let Some(option) = args.iter().nth(2) else { return Ok(Self::All) };
+        if option.eq_ignore_ascii_case(b"type") && args.len() == 4 {
+            Kind::parse(args.get(3)).map(Self::Kind)
+        } else if !option.eq_ignore_ascii_case(b"id") || args.len() == 3 {
+            Err(SYNTAX.to_owned())
+        } else if args.len() - 3 > NAMES_MAX {
+            Err(format!("ERR at most {NAMES_MAX} ids at once"))
+        } else {
+            let ids: Option<_> = args.iter().skip(3).map(|id| integer(id).map(i64::cast_unsigned)).collect();
+            Ok(Self::Ids(ids.ok_or("ERR Invalid client ID")?))
+        }
+    }
+
+    /// Whether no connection of another proxy can match.
+    pub(super) fn is_local(&self, clients: &Clients) -> bool {
+        match self {
+            Self::All => false,
+            Self::Kind(kind) => *kind == Kind::Absent,
+            Self::Ids(ids) => ids.iter().all(|id| clients.record(*id).is_some()),
+        }
+    }
+
+    /// Returns the lines that match, of this port and among those of the `others`.
+    pub(super) fn lines(&self, clients: &WorkerClients, others: &str) -> String {
+        let (mut lines, others) = (String::new(), others.split_inclusive('\n'));
+        if let Self::Ids(ids) = self {
+            let others: BTreeMap<_, _> = others.map(|line| (field(line, "id="), line)).collect();
+            for id in ids {
+                match clients.all().record(*id) {
+                    Some(record) => record.write_line(clients.now_us(), &mut lines),
+                    None => lines.extend(others.get(id.to_string().as_str()).copied()),
+                }
+            }
+            return lines;
+        }
+        let is_wanted = |kind| !matches!(self, Self::Kind(wanted) if *wanted != kind);
+        for record in clients.all().records().iter().filter(|record| is_wanted(record.kind())) {
+            record.write_line(clients.now_us(), &mut lines);
+        }
+        let kind_of =
+            |line| if field(line, "flags=").contains('P') { Kind::Subscriber } else { Kind::Normal };
+        lines.extend(others.filter(|&line| is_wanted(kind_of(line))));
+        lines
+    }
+}
+
+/// The value after `prefix` in a line of CLIENT LIST.
+fn field<'a>(line: &'a str, prefix: &str) -> &'a str {
+    line.split(' ').find_map(|pair| pair.strip_prefix(prefix)).unwrap_or_default()
 }
 
 /// The filters of CLIENT KILL. A connection must match all that are given.

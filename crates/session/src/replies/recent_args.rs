@@ -7,7 +7,7 @@ use ringfort_resp::{CommandDecoder, CommandSpec, Limits};
 /// Most arguments that a slow log entry shows. If there are more, the last one is replaced by their count.
 const ARGS_MAX: usize = 32;
 /// Most bytes of one argument that an entry shows, followed by the number of bytes omitted.
-const ARG_BYTES_MAX: usize = 128;
+pub(crate) const ARG_BYTES_MAX: usize = 128;
 /// Most bytes kept for one session. For commands beyond that, the slow log shows only the name.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 

@@ -168,6 +168,11 @@ impl Session {
 
     /// Executes a command of the connection itself, whose arguments start at `start`.
     pub(crate) fn execute(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
+        if matches!(spec.command, Command::Client | Command::Ringfort)
+            && self.begin_cluster_query(spec, start, host)
+        {
+            return;
+        }
         let connection = &mut self.connection;
         let args = Args::new(&self.decoder, &self.input[start..], 0);
         let mut unseen = Vec::new();
@@ -194,8 +199,9 @@ impl Session {
 
     #[cold]
     fn log_slow(&self, asked: &CommandInfo, us: u64) {
-        // A feed's requests wait for writes, many times a second, and would push all other entries out.
-        if asked.spec.name == "ringfort|feed" {
+        // A feed's requests wait for writes, many times a second, and would push all other entries out. So would the
+        // refreshes of `ringfort top`.
+        if matches!(asked.spec.name, "ringfort|feed" | "ringfort|top") {
             return;
         }
         let (clients, mut slot) = (&self.connection.clients, None);
@@ -215,12 +221,10 @@ impl Session {
     fn sample(&self, asked: &CommandInfo, us: u64, reply_bytes: usize) {
         self.connection.clients.sample(|| {
             let args = self.recent_args.get(asked.args).unwrap_or_default();
-            Sample {
-                keys: recent_args::keys(asked.spec, &args).map(<[u8]>::to_vec).collect(),
-                // A blocked client takes none of the server's time.
-                us: if asked.spec.is_blocking { 0 } else { us },
-                bytes: self.recent_args.command_bytes(asked.args) + reply_bytes,
-            }
+            let keys = recent_args::keys(asked.spec, &args).map(<[u8]>::to_vec).collect();
+            // A blocked client takes none of the server's time.
+            let us = if asked.spec.is_blocking { 0 } else { us };
+            Sample::new(&self.connection, keys, us, self.recent_args.command_bytes(asked.args) + reply_bytes)
         });
     }
 }

@@ -65,7 +65,7 @@ impl Connection {
     #[cold]
     fn sample_fast(&self, spec: &CommandSpec, args: Args<'_>, us: u64, bytes: usize) {
         let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| recent_args::shown_arg(args.get(i)));
-        self.clients.sample(|| Sample { keys: keys.collect(), us, bytes });
+        self.clients.sample(|| Sample::new(self, keys.collect(), us, bytes));
     }
 
     /// Returns the command's spec and its key's slot, or `None` if the command needs the general path.

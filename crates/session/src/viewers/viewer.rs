@@ -69,6 +69,11 @@ impl Viewer {
         Ok(viewer)
     }
 
+    /// A client that has logged in on a port. `rights` is `None` if its user may do everything.
+    pub(crate) fn with_rights(rights: Option<Rights>) -> Self {
+        Self { rights, has_password: true, work_left: WORK_MAX }
+    }
+
     /// Whether the viewer had to know a password. A user with `nopass` accepts any.
     pub fn has_password(&self) -> bool {
         self.has_password

@@ -110,6 +110,12 @@ frame_kinds! {
     Quiet = 47,
     /// Whether a node follows the settings of an epoch, or the request for that.
     SettingsReport = 48,
+    /// A proxy registers with a node, or announces its stop.
+    ProxyHello = 49,
+    /// A query for all nodes or proxies.
+    ClusterQuery = 50,
+    /// One process's answer to such a query.
+    ClusterAnswer = 51,
 }
 
 /// A frame at the start of a link's input.

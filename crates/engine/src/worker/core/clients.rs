@@ -251,12 +251,16 @@ impl Core {
         for client in self.clients.take_signalled() {
             if let Some(state) = self.ports.clients.get_mut(client) {
                 state.session.process_signals();
+                let is_answered = state.session.finish_cluster_query();
                 // The hub checks the subscriptions of a client whose user has changed.
                 if state.session.has_hub_ops() {
                     self.local_hub.schedule(client);
                 }
                 self.local_hub.hub.wake_waiter(client);
                 self.ports.touched_clients.push(client);
+                if is_answered {
+                    self.run_general_path(client, now);
+                }
             }
         }
         if !self.paused_clients.is_empty() && !self.clients.is_paused() {

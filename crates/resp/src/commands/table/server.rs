@@ -386,6 +386,12 @@ pub(super) const ROWS: &[CommandSpec] = &[
                     "Get digests of this node's replicas as JSON, as of the last time asked",
                 )
                 .complexity("O(N) in the background where N is the bytes held"),
+            row(Command::Ringfort, "ringfort|disconnect", 3, Scope::Connection)
+                .flags(&["admin", "noscript", "stale"])
+                .level(crate::level::internal::CLUSTER_QUERIES)
+                .about("server", "0.5.0", "Close the connections of a user on all nodes and proxies")
+                .complexity("O(N) where N is the number of connections")
+                .arguments("username:string"),
             row(Command::Ringfort, "ringfort|drain", 3, Scope::Connection)
                 .flags(&["admin", "stale"])
                 .about("server", "0.1.0", "Have a node lead nothing that another one can lead")
@@ -445,6 +451,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("server", "0.3.0", "Get the slow log as JSON, with where each command waited")
                 .complexity("O(N) where N is the number of entries returned")
                 .arguments("count:integer?"),
+            row(Command::Ringfort, "ringfort|top", 2, Scope::Connection)
+                .flags(&["admin", "noscript", "stale"])
+                .level(crate::level::internal::CLUSTER_QUERIES)
+                .about("server", "0.5.0", "Get the busiest keys and clients of the whole cluster as JSON")
+                .complexity("O(N) where N is the number of connections"),
             row(Command::Ringfort, "ringfort|transfer", 4, Scope::Connection)
                 .flags(&["admin", "stale"])
                 .about("server", "0.1.0", "Make a node the preferred leader of a partition")

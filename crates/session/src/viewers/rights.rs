@@ -1,17 +1,18 @@
-//! Removes from `/page.json` what a viewer has no right to.
+//! Removes from a report what a viewer has no right to.
 //!
 //! | part | needs |
 //! | --- | --- |
 //! | `slow` | RINGFORT SLOWLOG or SLOWLOG GET |
-//! | `hot` | HOTKEYS GET |
+//! | `hot`, `earlier`, `partitions` | HOTKEYS GET |
+//! | `clients`, `connections`, and the client of a hot key | CLIENT LIST |
 //! | `largest` | RINGFORT BIGKEYS |
 //! | `errors` | INFO |
 //! | the name of a key in any of them | the right to read that key |
 //!
-//! The process that serves the page does this, so that viewers can share a report, and the nodes need not know the viewer.
+//! The process that answers the viewer does this, so that viewers can share a report, and the nodes need not know the viewer.
 
+use super::Viewer;
 use ringfort_resp::{Command, commands};
-use ringfort_session::viewers::internal::Viewer;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -20,6 +21,7 @@ use serde_json::Value;
 struct Denied {
     slow: bool,
     hot: bool,
+    clients: bool,
     largest: bool,
     errors: bool,
 }
@@ -28,13 +30,14 @@ struct Denied {
 ///
 /// # Errors
 /// A node has sent something that is not JSON.
-pub(super) fn restrict(report: String, mut viewer: Viewer) -> anyhow::Result<String> {
+pub(super) fn restrict(report: String, mut viewer: Viewer) -> serde_json::Result<String> {
     if !viewer.is_restricted() {
         return Ok(report);
     }
     let denied = Denied {
         slow: !viewer.may_run(Command::Ringfort, "slowlog") && !viewer.may_run(Command::SlowLog, "get"),
         hot: !viewer.may_run(Command::HotKeys, "get"),
+        clients: !viewer.may_run(Command::Client, "list"),
         largest: !viewer.may_run(Command::Ringfort, "bigkeys"),
         errors: !viewer.may_run(Command::Info, "errorstats"),
     };
@@ -47,6 +50,10 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> anyhow::Result<Str
             keys.retain(|entry| !denied.largest && may_read(&mut viewer, &entry["key"]));
         }
     }
+    for port in array(&mut report, "/proxies").into_iter().flatten().filter_map(|proxy| proxy.get_mut("port"))
+    {
+        restrict_port(port, &denied, &mut viewer);
+    }
     restrict_port(&mut report["proxy"], &denied, &mut viewer);
     report["denied"] = serde_json::to_value(denied)?;
     Ok(report.to_string())
@@ -57,8 +64,19 @@ fn restrict_port(port: &mut Value, denied: &Denied, viewer: &mut Viewer) {
     if let Some(errors) = array(port, "/errors").filter(|_| denied.errors) {
         errors.clear();
     }
-    if let Some(keys) = array(port, "/hot") {
+    for (list, is_denied) in
+        [("/partitions", denied.hot), ("/clients", denied.clients), ("/connections", denied.clients)]
+    {
+        if let Some(rows) = array(port, list).filter(|_| is_denied) {
+            rows.clear();
+        }
+    }
+    for list in ["/hot", "/earlier"] {
+        let Some(keys) = array(port, list) else { continue };
         keys.retain(|entry| !denied.hot && may_read(viewer, &entry["key"]));
+        for entry in keys.iter_mut().filter_map(Value::as_object_mut).filter(|_| denied.clients) {
+            entry.retain(|field, _| field != "client" && field != "connections");
+        }
     }
     let Some(entries) = array(port, "/slow") else { return };
     if denied.slow {

@@ -1,0 +1,157 @@
+//! A proxy's end of its links to all nodes, on which it answers cluster queries.
+
+use super::{HEARTBEAT_INTERVAL, connect, has_level, receive, send};
+use crate::link::Link;
+use crate::next_finished;
+use crate::page::Process;
+use crate::system::wall_us;
+use core::cell::RefCell;
+use core::convert::Infallible;
+use core::net::{IpAddr, SocketAddr};
+use core::pin::pin;
+use core::time::Duration;
+use ringfort_ring::NodeId;
+use ringfort_session::internal::{ProxyAnswer, ProxyIdentity, Query, QueryFrame};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::FrameKind;
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+/// How long a link may be silent or full before it is opened again.
+const LINK_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_mul(3);
+/// How long a stopping proxy tries to announce its stop.
+const STOP_TIMEOUT: Duration = Duration::from_millis(200);
+/// Number of queries whose further copies are recognised. A later copy is executed again.
+const ANSWERED_MAX: usize = 1024;
+
+/// A proxy as the nodes get to know it.
+pub struct Registration<'a> {
+    /// The proxy.
+    pub process: &'a dyn Process,
+    /// The address for clients.
+    pub address: SocketAddr,
+    /// Whether this is a node's proxy port.
+    pub is_in_node: bool,
+    /// Reads the clock of the proxy's workers, µs.
+    pub now_us: &'a dyn Fn() -> u64,
+}
+
+impl Registration<'_> {
+    /// Keeps a link to each node of the newest map until `work` ends, and then announces the proxy's stop.
+    pub async fn during(
+        &self,
+        mut maps: watch::Receiver<Option<Arc<ClusterMap>>>,
+        work: impl Future<Output = ()>,
+    ) {
+        let (stop, answered) = (watch::Sender::new(false), RefCell::default());
+        let (mut nodes, mut links) = (BTreeSet::new(), Vec::new());
+        let mut work = pin!(work);
+        loop {
+            let map = maps.borrow_and_update().clone().filter(|map| has_level(map));
+            for node in map.iter().flat_map(|map| &map.nodes).filter(|node| nodes.insert(node.id.clone())) {
+                links.push(Box::pin(self.keep_link(node.id.clone(), &answered, stop.subscribe())));
+            }
+            tokio::select! {
+                () = &mut work => break,
+                Ok(()) = maps.changed() => {}
+                Some(left) = next_finished(&mut links) => nodes.retain(|node| *node != left),
+            }
+        }
+        stop.send_replace(true);
+        // A node that misses the announcement only names this proxy as silent for a while.
+        let _ = timeout(STOP_TIMEOUT, async { while next_finished(&mut links).await.is_some() {} }).await;
+    }
+
+    /// Returns `node` when it has left the cluster, or the proxy stops.
+    async fn keep_link(
+        &self,
+        node: NodeId,
+        answered: &RefCell<VecDeque<u64>>,
+        mut stop: watch::Receiver<bool>,
+    ) -> NodeId {
+        let mut open = None;
+        let reconnect = async {
+            while let Some(map) = self.process.map().filter(|map| map.node(&node).is_some()) {
+                let Err(error) = match connect(self.process, &map, &node).await {
+                    Ok(link) => self.answer_queries(open.insert(link), answered).await,
+                    Err(error) => Err(error),
+                };
+                tracing::debug!(%node, %error, "the proxy is not registered with this node");
+                open = None;
+                sleep(RECONNECT_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            () = reconnect => {}
+            _ = stop.changed() => {}
+        }
+        if let Some(mut link) = open {
+            let _ = send(&mut link, FrameKind::ProxyHello, &[]).await;
+        }
+        node
+    }
+
+    async fn answer_queries(
+        &self,
+        link: &mut Link,
+        answered: &RefCell<VecDeque<u64>>,
+    ) -> io::Result<Infallible> {
+        let identity = ProxyIdentity {
+            port_id: self.process.clients().cluster_queries().port_id().unwrap_or(0),
+            name: name(self.address, link.tcp.local_addr()?.ip()),
+            is_in_node: self.is_in_node,
+        };
+        send(link, FrameKind::ProxyHello, &serde_json::to_vec(&identity)?).await?;
+        loop {
+            let mut body = timeout(LINK_TIMEOUT, receive(link, FrameKind::ClusterQuery)).await??;
+            if !body.is_empty() {
+                body = serde_json::to_vec(
+                    &self.answer(serde_json::from_slice(&body)?, &mut answered.borrow_mut()),
+                )?;
+            }
+            timeout(LINK_TIMEOUT, send(link, FrameKind::ClusterAnswer, &body)).await??;
+        }
+    }
+
+    fn answer(&self, QueryFrame { id, query, .. }: QueryFrame, answered: &mut VecDeque<u64>) -> ProxyAnswer {
+        if answered.contains(&id) {
+            return ProxyAnswer::Elsewhere;
+        }
+        answered.push_front(id);
+        answered.truncate(ANSWERED_MAX);
+        let clients = self.process.clients();
+        ProxyAnswer::Text(match query {
+            Query::ClientList => clients.list_for_others((self.now_us)()),
+            Query::Activity | Query::ProxyActivity => {
+                clients.activity_json_under(self.process.map().as_deref(), wall_us() / 1000)
+            }
+            Query::Disconnect(user) => clients.disconnect(&user, None).to_string(),
+            Query::LargestKeys => String::new(),
+        })
+    }
+}
+
+/// Names a proxy whose links come from `host`. The proxies of many machines may have one `address`.
+fn name(address: SocketAddr, host: IpAddr) -> String {
+    if address.ip().is_unspecified() {
+        SocketAddr::new(host, address.port()).to_string()
+    } else if address.ip().is_loopback() && !host.is_loopback() {
+        format!("{address} on {host}")
+    } else {
+        address.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_name_says_on_which_machine_the_proxy_is() {
+        let name = |address: &str| super::name(address.parse().unwrap(), [10, 0, 0, 7].into());
+        let expected = ["10.0.0.7:1", "127.0.0.1:1 on 10.0.0.7", "10.1.0.7:1"];
+        assert_eq!(["0.0.0.0:1", "127.0.0.1:1", "10.1.0.7:1"].map(name), expected);
+    }
+}

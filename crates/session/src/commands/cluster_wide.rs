@@ -1,0 +1,114 @@
+//! The commands that send a [cluster query](crate::cluster_queries): RINGFORT TOP and DISCONNECT, and on a proxy CLIENT LIST
+//! and RINGFORT BIGKEYS.
+
+use super::client_list::ListFilter;
+use crate::cluster_queries::{Query, QueryOutcome, Waiter};
+use crate::connection::text;
+use crate::viewers::internal::Viewer;
+use crate::{Args, Host, Mode, Session, Ticket};
+use ringfort_resp::{CommandSpec, ReplyWriter, level};
+use std::sync::{Arc, OnceLock};
+
+/// The command for whose answers a session waits.
+#[derive(Debug)]
+pub(crate) struct AwaitedQuery {
+    ticket: Ticket,
+    reply: ReplyForm,
+    outcome: Arc<OnceLock<QueryOutcome>>,
+}
+
+#[derive(Debug)]
+enum ReplyForm {
+    Json,
+    Lines(ListFilter),
+    /// The sum of this port's count and that of the others.
+    Count(usize),
+}
+
+fn has_level(host: &dyn Host) -> bool {
+    host.map().is_some_and(|map| map.feature_level >= level::internal::CLUSTER_QUERIES)
+}
+
+/// The error of a RINGFORT TOP or DISCONNECT that has sent no query.
+pub(crate) fn refusal(args: Args<'_>, host: &dyn Host) -> String {
+    match (host.map(), args.iter().nth(2)) {
+        (Some(_), _) if !has_level(host) => {
+            "ERR the feature level of the cluster lacks this command; run `ringfort upgrade`".to_owned()
+        }
+        (Some(map), Some(user)) if super::acl::user_named(user, map).is_none() => {
+            format!("ERR No such user '{:.128}'", String::from_utf8_lossy(user))
+        }
+        _ => "LOADING Ringfort is starting".to_owned(),
+    }
+}
+
+impl Session {
+    /// Sends the query of the command at `start`. Returns `false` if the connection must execute the command by itself.
+    pub(crate) fn begin_cluster_query(
+        &mut self,
+        spec: &'static CommandSpec,
+        start: usize,
+        host: &dyn Host,
+    ) -> bool {
+        let Some((query, reply)) = self.prepare_cluster_query(spec, start, host) else { return false };
+        let ticket = self.expect(spec, start);
+        let outcome = Arc::default();
+        let viewer = Viewer::with_rights(self.connection.rights.as_deref().cloned());
+        let waiter = Waiter { query, client: self.id(), viewer, outcome: Arc::clone(&outcome) };
+        if self.connection.clients.all().cluster_queries().push(waiter) {
+            // A later command could change the protocol, or this client's own line of the list.
+            self.awaited = Some(ticket);
+            self.cluster_query = Some(Box::new(AwaitedQuery { ticket, reply, outcome }));
+        } else {
+            self.answer_error(ticket, "TRYAGAIN too many commands are waiting for the other processes");
+        }
+        true
+    }
+
+    /// Chooses the query for the other ports. RINGFORT DISCONNECT acts on this port here.
+    fn prepare_cluster_query(
+        &self,
+        spec: &CommandSpec,
+        start: usize,
+        host: &dyn Host,
+    ) -> Option<(Query, ReplyForm)> {
+        let clients = self.connection.clients.all();
+        clients.cluster_queries().port_id().filter(|_| has_level(host))?;
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        match spec.name {
+            "client|list" if self.mode == Mode::Proxy && clients.standalone.get().is_none() => {
+                let filter = ListFilter::parse(args).ok().filter(|filter| !filter.is_local(clients))?;
+                Some((Query::ClientList, ReplyForm::Lines(filter)))
+            }
+            "ringfort|bigkeys" if self.mode == Mode::Proxy => Some((Query::LargestKeys, ReplyForm::Json)),
+            "ringfort|top" => Some((Query::Activity, ReplyForm::Json)),
+            "ringfort|disconnect" => {
+                let user = str::from_utf8(args.get(2)).ok()?;
+                host.map()?.user(user)?;
+                let count = clients.disconnect(user, Some(self.id()));
+                Some((Query::Disconnect(user.to_owned()), ReplyForm::Count(count)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Call this after a signal. Returns whether it has answered a command, so that decoding may resume.
+    #[doc(hidden)]
+    pub fn finish_cluster_query(&mut self) -> bool {
+        let outcome = self.cluster_query.as_ref().and_then(|query| query.outcome.get().cloned());
+        let Some(outcome) = outcome else { return false };
+        let Some(query) = self.cluster_query.take() else { return false };
+        let mut reply = Vec::new();
+        let out = &mut ReplyWriter::new(&mut reply, self.protocol());
+        match (outcome, query.reply) {
+            (Err(error), _) => out.error(&error),
+            (Ok(json), ReplyForm::Json) => out.bulk(json.as_bytes()),
+            (Ok(others), ReplyForm::Lines(filter)) => {
+                text(out, &filter.lines(&self.connection.clients, &others))
+            }
+            (Ok(others), ReplyForm::Count(own)) => out.integer(own as i64 + others.parse().unwrap_or(0)),
+        }
+        self.answer(query.ticket, &reply);
+        true
+    }
+}
