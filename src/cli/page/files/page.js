@@ -19,8 +19,8 @@ import * as tables from "./tables.js";
  * @property {{partition: number, joining: string[], planned: string[], leaving: string[]}[]} moves
  */
 /** @typedef {{name: string, history: number[][], errors?: any[], slow: any[], hot: {key: string, per_s: number}[]}} Port The clients of one port. */
-/** @typedef {{slow: boolean, hot: boolean, largest: boolean, errors: boolean}} Denied `Denied` in rights.rs. */
-/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any, key_history?: number[][], resident_bytes?: number} | null)[], proxy: Port | null, denied?: Denied}} Report */
+/** @typedef {{slow: boolean, hot: boolean, clients: boolean, largest: boolean, errors: boolean}} Denied `Denied` in rights.rs. */
+/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any, key_history?: number[][], resident_bytes?: number} | null)[], proxy: Port | null, proxies: {name: string, port?: Port}[], top: import("./tables.js").Top, denied?: Denied}} Report */
 
 /** Pause after a failed request, ms. */
 const RETRY_MS = 2000;
@@ -31,18 +31,19 @@ const TIMEOUT_MS = 6000;
 let chosen = null;
 
 /** @param {Report} report */
-function draw({ cluster, nodes, proxy, denied }) {
+function draw({ cluster, nodes, proxy, proxies, top, denied }) {
   const { status, server } = cluster;
   // A node reports its own port, and then that of its proxy.
   const portsOf = ({ id }, at) => (nodes[at]?.ports ?? []).map((port, index) => ({ ...port, name: index === 0 ? id : `${id}'s proxy` }));
-  const ports = [...status.nodes.flatMap(portsOf), ...(proxy ? [{ ...proxy, name: "this proxy" }] : [])];
+  const separate = [{ name: "this proxy", port: proxy }, ...proxies].filter(({ port }) => port);
+  const ports = [...status.nodes.flatMap(portsOf), ...separate.map(({ name, port }) => ({ ...port, name }))];
   const problems = problemsOf(cluster);
   const verdict = verdictOf(cluster, problems);
   document.title = `${verdict.title} · ${status.name} · Ringfort`;
   const from = `seen from ${server.node ? `node ${server.node}` : "a proxy"} at ${clock(status.at_ms / 1000)}`;
   show("top", html("span", "", html("span", "muted", "Ringfort cluster "), html("b", "", status.name)), html("span", "note", from));
   show("health", health(cluster, verdict));
-  show("problems", problems.map(problem));
+  show("problems", problems.map(problem), tables.silent(top));
   show("plots", plots(cluster, ports, nodes));
   show("ring", ring(cluster, chosen));
   document.getElementById("ring").onclick = ({ target }) => {
@@ -55,9 +56,12 @@ function draw({ cluster, nodes, proxy, denied }) {
   show("nodes", tables.nodes(cluster, nodes));
   const needs = (title, command) => heading(title, `This needs a user who may run ${command}; /login asks for one.`);
   show("errors", denied?.errors ? needs("Errors", "INFO") : tables.errors(ports));
-  show("slow", denied?.slow ? needs("Slow commands", "SLOWLOG GET") : tables.slow(ports, status.at_ms / 1000));
-  show("hot", denied?.hot ? needs("Hot keys", "HOTKEYS GET") : tables.hot(ports));
-  show("largest", denied?.largest ? needs("Largest keys", "RINGFORT BIGKEYS") : tables.largest(nodes));
+  show("slow", denied?.slow ? needs("Slow commands", "SLOWLOG GET") : tables.slow(top));
+  show("hot", denied?.hot ? needs("Hot keys", "HOTKEYS GET") : tables.hot(top));
+  show("clients", denied?.clients ? needs("Busiest clients", "CLIENT LIST") : tables.clients(top));
+  show("partitions", tables.partitions(top, cluster));
+  show("connections", tables.connections(top));
+  show("largest", denied?.largest ? needs("Largest keys", "RINGFORT BIGKEYS") : tables.largest(top));
   show("notes", tables.notes(cluster));
 }
 

@@ -76,7 +76,7 @@ function draw({ title, format, lines, aside }, end) {
 export function plots({ server, status }, ports, nodes) {
   const [points, end] = pointsOf(ports, nodes.map((node) => node?.key_history ?? []), status.at_ms / 1000);
   const [of, last] = [(name) => points.map((point) => point[name]), points.at(-1)];
-  // A node's page does not see the clients of separate proxies, only what those ask of the nodes.
+  // Below feature level 9, a node sees only what separate proxies ask of the nodes.
   const requests = server.node && points.some((point) => point.requests > 0);
   const commands = {
     title: "Commands per second",
@@ -107,9 +107,7 @@ export function plots({ server, status }, ports, nodes) {
     aside: `and ${grouped(last.expired)} expired`,
   };
   const clients = { title: "Connected clients", format: grouped, lines: [[of("clients"), ""]] };
-  const whose = server.node
-    ? "Keys and clients of the nodes that answer. A separate proxy shows its clients on its own page."
-    : "Keys and clients of the nodes that answer, and the clients of this proxy.";
+  const whose = "Keys and clients of the nodes and proxies that answer.";
   const total = (name) => of(name).reduce((sum, value) => sum + value);
   const saved = Math.round((100 * total("avoidable")) / total("misses"));
   const advice = total("evicted") > 0 && total("misses") > 0 ? `Twice the memory would have saved about ${saved} % of the misses in this period. ` : "";

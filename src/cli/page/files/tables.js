@@ -1,14 +1,13 @@
-// The tables: moves, nodes, errors, slow commands, hot keys and the largest keys.
+// The tables: moves, nodes, errors, and the lists of `ringfort top`.
 
 import { bar, bytes, clock, counted, duration, grouped, heading, html, listed, sum } from "./dom.js";
 
 /** @typedef {import("./page.js").Cluster} Cluster */
 /** @typedef {import("./page.js").Port} Port */
+/** @typedef {Record<string, any>} Top What `rank` in top.rs returns. */
 
 /** Most rows of a table that ranks. */
 const ROWS = 8;
-/** Age up to which a command is ranked among the slowest, s. */
-const SLOWEST_S = 3600;
 
 const WAITS = {
   lane_us: "in the proxy",
@@ -102,56 +101,78 @@ export function errors(ports) {
   return rows.length > 0 && [heading("Errors", "Those of the last hour, by their first word."), table(columns, rows.slice(0, ROWS))];
 }
 
-/** @param {Port[]} ports @param {number} now seconds since 1970 */
-export function slow(ports, now) {
-  const entries = ports.flatMap((port) => port.slow.map((entry) => ({ ...entry, port: port.name })));
+/** The part of a row that names a client. An address is never broken. */
+function from(name, address, ...rest) {
+  return html("div", "note client", `from ${name} `, html("span", "tight", address), rest);
+}
+
+const via = ({ port }) => [" via ", html("span", "tight", port)];
+const RATE = ["Commands/s", "number", ({ per_s }) => `≈ ${grouped(Number(per_s.toPrecision(2)))}`];
+const SINCE = ["Since", "number muted", (row) => [row.since_s ? clock(row.since_s) : "–", row.until_s && html("div", "note", `to ${clock(row.until_s)}`)]];
+
+/** @param {Top} top */
+export function slow({ slow }) {
   const columns = [
-    ["Time", "wide muted", (entry) => clock(entry.unix_s)],
-    ["Command", "", (entry) => [html("code", "", entry.command.join(" ")), html("div", "note client", `from ${entry.name} ${entry.client}`)]],
-    ["Sent to", "wide muted", (entry) => entry.port],
+    ["Time", "muted", (entry) => clock(entry.unix_s)],
+    ["Command", "whole", (entry) => [html("code", "", entry.command.join(" ")), from(entry.name, entry.client, via(entry))]],
     ["Took", "number", (entry) => duration(entry.us)],
-    ["Waited", "", waits],
+    ["Waited", "whole", waits],
   ];
-  // A stall delays many equal commands, which would crowd out the others.
-  const distinct = (ranked, nameOf) => {
-    const seen = new Set();
-    return ranked.filter(({ command }) => !seen.has(nameOf(command)) && seen.add(nameOf(command)));
-  };
-  const recent = entries.filter((entry) => now - entry.unix_s < SLOWEST_S);
-  const slowest = distinct(recent.sort((a, b) => b.us - a.us), ([name]) => name).slice(0, ROWS / 2);
-  const newest = distinct(entries.sort((a, b) => b.unix_s - a.unix_s || b.us - a.us), (words) => words.join());
-  const rows = [...new Set([...slowest, ...newest])].slice(0, ROWS);
-  const note = rows.length > 0 ? "The slowest of the last hour, and then the newest." : "The slow logs are empty.";
-  return [heading("Slow commands", note), table(columns, rows)];
+  const note = slow.length > 0 ? "The slowest of the last hour, and then the newest." : "The slow logs are empty.";
+  return [heading("Slow commands", note), table(columns, slow)];
 }
 
-/** @param {Port[]} ports */
-export function hot(ports) {
-  const all = ports.flatMap((port) => port.hot);
-  const rateOf = (key) => sum(all.filter((other) => other.key === key).map((other) => other.per_s));
-  const keys = [...new Set(all.map(({ key }) => key))].map((key) => ({ key, rate: rateOf(key) }));
+/** @param {Top} top */
+export function hot({ hot, earlier }) {
+  const more = ({ connections }) => connections > 1 && ` and ${connections - 1} more`;
+  const sender = (row) => row.client && from(row.client.name, row.client.addr, more(row), ` as ${row.client.user}`, via(row));
+  const columns = [["Key", "", (row) => [html("code", "", row.key), sender(row)]], SINCE, RATE];
+  const note = hot.length > 0 ? "Sampled in the last 30 s." : "No key stands out.";
+  const before = earlier.length > 0 && [heading("Hot earlier", "In the last hour."), table(columns, earlier)];
+  return [heading("Hot keys", note), table(columns, hot), before];
+}
+
+/** @param {Top} top */
+export function clients({ clients }) {
+  const who = ({ client }) => html("div", "client", `${client.name} `, html("span", "tight", client.addr));
+  const columns = [["Client", "", (row) => [who(row), html("div", "note client", `as ${row.client.user}`, via(row))]], SINCE, RATE];
+  return [heading("Busiest clients", clients.length > 0 ? "Sampled in the last 30 s." : "No client stands out."), table(columns, clients)];
+}
+
+/** @param {Top} top */
+export function connections({ connections }) {
+  const names = ({ name, names }) => `${name || "no name"}${names > 1 ? ` and ${counted(names - 1, "other name")}` : ""}`;
   const columns = [
-    ["Key", "", ({ key }) => html("code", "", key)],
-    ["Commands/s", "number", ({ rate }) => `≈ ${grouped(Number(rate.toPrecision(2)))}`],
+    ["From", "", (row) => [row.host, html("div", "note client", `${names(row)}, as ${row.user}`, via(row))]],
+    ["Connections", "number", (row) => grouped(row.count)],
   ];
-  const note = keys.length > 0 ? "Sampled in the last minute, while this page is open." : "No key stands out since this page was opened.";
-  return [heading("Hot keys", note), table(columns, keys.sort((a, b) => b.rate - a.rate).slice(0, ROWS))];
+  return connections.length > 0 && [heading("Connections", "Who holds the most."), table(columns, connections)];
 }
 
-/** @param {import("./page.js").Report["nodes"]} reports */
-export function largest(reports) {
-  const searches = reports.filter(Boolean).map((report) => report.largest);
+/** @param {Top} top @param {Cluster} cluster */
+export function partitions({ partitions }, { status }) {
+  const leader = ({ partition }) => status.partitions[partition]?.leader ?? "–";
+  const columns = [["Partition", "", (row) => String(row.partition)], ["Leader", "muted", leader], RATE];
+  return partitions.length > 0 && [heading("Busiest partitions", "Sampled in the last 30 s."), table(columns, partitions)];
+}
+
+/** The proxies that do not answer. Such nodes are among the problems. @param {Top} top */
+export function silent({ silent }) {
+  const last = ({ heard_s }) => (heard_s ? ` It last did at ${clock(heard_s)}.` : "");
+  const line = (proxy) => html("p", "warning", `Proxy ${proxy.name} does not answer.${last(proxy)} Its clients are missing below.`);
+  return silent.filter(({ kind }) => kind === "proxy").map(line);
+}
+
+/** @param {Top} top */
+export function largest({ largest, is_searching }) {
   const name = ({ key, omitted_name_bytes }) => (omitted_name_bytes ? `${key}... (${omitted_name_bytes} more bytes)` : key);
-  // After a change of leader, two nodes may have found one key.
-  const keys = [...new Map(searches.flatMap((search) => search.keys).map((key) => [`${key.database} ${name(key)}`, key])).values()];
   const columns = [
     ["Key", "", (key) => [html("code", "", name(key)), key.database > 0 && html("span", "muted", ` in database ${key.database}`)]],
     ["Type", "muted", (key) => key.type],
     ["Size", "number", (key) => bytes(key.bytes)],
   ];
-  const none = searches.some((search) => search.is_searching) ? "The nodes are searching." : "The last search found no key.";
-  const note = keys.length > 0 ? "As of each node's last search." : none;
-  return [heading("Largest keys", note), table(columns, keys.sort((a, b) => b.bytes - a.bytes).slice(0, ROWS))];
+  const none = is_searching ? "The nodes are searching." : "The last search found no key.";
+  return [heading("Largest keys", largest.length > 0 ? "As of each node's last search." : none), table(columns, largest)];
 }
 
 /** What `ringfort status` says beside the problems. @param {Cluster} cluster */
