@@ -19,6 +19,7 @@ mod proxy;
 mod settings;
 mod status;
 mod terminal;
+mod top;
 mod up;
 
 use std::path::{Path, PathBuf};
@@ -85,6 +86,7 @@ enum Command {
     Node(node::Args),
     Proxy(proxy::Args),
     Status(status::Args),
+    Top(top::Args),
     Check(ringfort_loadgen::cli::Check),
     Bench(ringfort_loadgen::cli::Bench),
     Plan(plan::Args),
@@ -126,6 +128,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Node(args) => done(node::run(args)),
         Command::Proxy(args) => done(proxy::run(args)),
         Command::Status(args) => status::run(args),
+        Command::Top(args) => done(top::run(args)),
         Command::Check(check) => Ok(loadgen::run(check.into())),
         Command::Bench(bench) => Ok(loadgen::run(bench.into())),
         Command::Plan(args) => plan::run(args),

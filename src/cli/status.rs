@@ -215,7 +215,7 @@ fn show(args: &Args, status: anyhow::Result<Status>, is_first: bool) -> anyhow::
 
 /// Returns the escape sequences that draw `text` over the top of a terminal with `height` lines. To avoid flicker, only
 /// the first call clears the screen; later ones erase the rest of each line and everything below the text.
-fn in_place(text: &str, height: usize, is_first: bool) -> String {
+pub(super) fn in_place(text: &str, height: usize, is_first: bool) -> String {
     let mut bytes = String::from(if is_first { "\x1b[2J\x1b[H" } else { "\x1b[H" });
     for line in text.lines().take(height.saturating_sub(1)) {
         bytes += line;

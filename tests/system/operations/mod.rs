@@ -16,5 +16,6 @@ mod sentinel;
 mod settings;
 mod single;
 mod status;
+mod top;
 mod transactions;
 mod two_clusters;

@@ -23,7 +23,7 @@ fn get(address: SocketAddr, path: &str, headers: &str) -> String {
 }
 
 /// Waits for a report of which `is_wanted` holds.
-fn report(address: SocketAddr, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+pub(super) fn report(address: SocketAddr, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     eventually(what, START, || {
         let response = get(address, "/page.json", "Host: localhost");
         let json = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());
