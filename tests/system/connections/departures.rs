@@ -166,7 +166,7 @@ fn whoever_falls_silent_is_asked_whether_it_is_there() {
         let client = Client::connect(address);
         let own = client.sender().local_addr().expect("its address");
         eventually("keepalive for a client", NOTICED, || {
-            let kept = established(address).iter().any(|c| c.remote == own && c.is_kept_alive);
+            let kept = established(address).iter().any(|c| c.remote == own && c.keepalive_s.is_some());
             if kept { Ok(()) } else { Err(own.to_string()) }
         });
     }
@@ -175,7 +175,7 @@ fn whoever_falls_silent_is_asked_whether_it_is_there() {
     let mut seen = BTreeSet::new();
     eventually("keepalive for links", NOTICED, || {
         let links = established(addresses.peer);
-        seen.extend(links.iter().filter(|link| link.is_kept_alive).map(|link| link.remote));
+        seen.extend(links.iter().filter(|link| link.keepalive_s.is_some()).map(|link| link.remote));
         let missing: Vec<_> =
             links.iter().map(|link| link.remote).filter(|link| !seen.contains(link)).collect();
         if seen.len() >= 5 && missing.is_empty() { Ok(()) } else { Err(format!("{missing:?}")) }
@@ -183,16 +183,16 @@ fn whoever_falls_silent_is_asked_whether_it_is_there() {
 }
 
 /// One end of a TCP connection.
-struct Connection {
+pub(crate) struct Connection {
     remote: SocketAddr,
-    /// Whether the socket's pending timer is the keepalive timer, rather than the one for retransmission.
-    is_kept_alive: bool,
+    /// The time until the next probe, unless the socket's pending timer is another one, as for retransmission.
+    pub(crate) keepalive_s: Option<u64>,
     /// The socket's name among the open files of a process, as in `socket:[1234]`.
     socket: String,
 }
 
 /// Returns the established TCP connections whose local address is `address`.
-fn established(address: SocketAddr) -> Vec<Connection> {
+pub(crate) fn established(address: SocketAddr) -> Vec<Connection> {
     const ESTABLISHED: &str = "01";
     let table = fs::read_to_string("/proc/net/tcp").expect("the table of connections");
     let parse = |text: &str| {
@@ -204,9 +204,12 @@ fn established(address: SocketAddr) -> Vec<Connection> {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let (local, remote) = (parse(fields.get(1)?)?, parse(fields.get(2)?)?);
         let is_wanted = local == address && *fields.get(3)? == ESTABLISHED;
-        let is_kept_alive = fields.get(5)?.starts_with("02:");
+        let keepalive_s = fields
+            .get(5)?
+            .strip_prefix("02:")
+            .and_then(|ticks| Some(u64::from_str_radix(ticks, 16).ok()? / 100));
         let socket = format!("socket:[{}]", fields.get(9)?);
-        is_wanted.then_some(Connection { remote, is_kept_alive, socket })
+        is_wanted.then_some(Connection { remote, keepalive_s, socket })
     };
     table.lines().filter_map(line).collect()
 }

@@ -2,7 +2,7 @@
 
 mod admissions;
 mod bad_input;
-mod departures;
+pub(crate) mod departures;
 mod guards;
 mod large_replies;
 pub(crate) mod limits;

@@ -70,6 +70,11 @@ impl Site {
         ] {
             assert!(client.call(line).starts_with(reply), "{line}");
         }
+        let mut of_functions = Client::connect(self.feed.address);
+        assert_eq!(of_functions.call("REPLCONF rdb-filter-only functions"), OK);
+        of_functions.send(b"SYNC\r\n").expect("sent");
+        let file = of_functions.rest();
+        assert!(file.contains("REDIS0010") && file.contains(LIBRARY), "{file}");
         self.write("ACL SETUSER reader off");
         assert!(client.call("PSYNC ? -1").starts_with("-WRONGPASS"));
     }

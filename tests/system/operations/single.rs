@@ -1,6 +1,7 @@
 //! `up --single` as a stand-in for `redis-server`.
 
 mod data;
+mod options;
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
@@ -31,12 +32,17 @@ impl Place {
 
     /// Starts the binary under the name `redis-server`, with a file that ends with `lines`.
     fn start(&self, lines: &str, flags: &str) -> Process {
+        Process::spawn(&mut self.command(lines, flags), &self.path("out"))
+    }
+
+    fn command(&self, lines: &str, flags: &str) -> Command {
         let address = self.0.proxy_address;
         let text = format!("bind {}\nport {}\n{lines}", address.ip(), address.port());
         fs::write(self.path("redis.conf"), text).expect("the file is written");
         let mut command = Command::new(Process::binary());
         command.arg0("redis-server").arg("redis.conf").args(flags.split_whitespace());
-        Process::spawn(command.current_dir(self.path("")).env("TMPDIR", self.path("")), &self.path("out"))
+        command.current_dir(self.path("")).env("TMPDIR", self.path(""));
+        command
     }
 
     /// Connects as soon as the port is open.

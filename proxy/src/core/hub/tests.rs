@@ -257,6 +257,23 @@ fn a_subscriber_that_may_have_missed_a_message_is_disconnected() {
 }
 
 #[test]
+fn a_pause_disconnects_only_a_subscriber_whose_leader_may_have_dropped_it() {
+    let farewell = HubEvent::Farewell { partition: LAST };
+    for (last_event, has_successor, expected) in
+        [(HubEvent::Beat {}, false, ""), (farewell, true, ""), (HubEvent::Beat {}, true, "cut")]
+    {
+        let mut bench = Bench::new();
+        bench.now_us += 60 * SECOND_US;
+        bench.send_events(0, &[last_event]);
+        bench.send_events(1, has_successor.then(|| new_term(LAST, 2, 1, false)).as_slice());
+        bench.wait(2 * SECOND_US, &[usize::from(has_successor)]);
+        assert_eq!(bench.received(), expected, "{last_event:?}");
+        bench.wait(6 * SECOND_US, &[2]);
+        assert_eq!(bench.received(), "cut", "silence after the pause counts");
+    }
+}
+
+#[test]
 fn subscriptions_are_sent_again_when_a_node_has_forgotten_them() {
     let mut bench = Bench::new();
     bench.send_events(1, &[HubEvent::Forgot {}]);

@@ -32,13 +32,13 @@ fn dump(digit: u8) -> Vec<u8> {
 }
 
 impl Place {
-    fn write(&self, name: &str, bytes: &[u8]) {
+    pub(super) fn write(&self, name: &str, bytes: &[u8]) {
         fs::create_dir_all(self.path(name).parent().expect("a folder")).expect("created");
         fs::write(self.path(name), bytes).expect("written");
     }
 
     /// Starts a server with an empty output, and waits until it serves.
-    fn serve(&self, flags: &str) -> (Process, Client) {
+    pub(super) fn serve(&self, flags: &str) -> (Process, Client) {
         self.write("out", b"");
         let server = self.start("", flags);
         server.wait_until_it_says("Ready to accept");

@@ -72,6 +72,7 @@ impl HubLinks {
             words.push(match HubEvent::decode(frame.body).ok().filter(|_| frame.kind == Kind::Note) {
                 Some(HubEvent::Entered { id, is_offered: false, .. }) => format!("{id} waits"),
                 Some(HubEvent::Offer { id, .. }) => format!("offer {id}"),
+                Some(HubEvent::Held { followers, .. }) => format!("held by {followers}"),
                 Some(HubEvent::Message { .. }) => "message".to_owned(),
                 Some(HubEvent::Published { subscribers: REFUSED, .. }) => "refused".to_owned(),
                 Some(HubEvent::Published { subscribers, hubs, .. }) => {

@@ -19,8 +19,12 @@ impl HubLinks {
 
     /// Enters a wait entry for the led key. The lower its `id`, the longer it has waited.
     fn enter(&mut self, link: u64, id: u64) {
+        self.enter_for(link, id, WaitKind::List, b"");
+    }
+
+    fn enter_for(&mut self, link: u64, id: u64, need: WaitKind, after: &[u8]) {
         let (key, partition, leader_term) = self.led();
-        let (waited_us, need, key) = ((10 - id) * 1_000_000, WaitKind::List, key.as_bytes());
+        let (waited_us, key) = ((10 - id) * 1_000_000, key.as_bytes());
         self.send(
             link,
             HubRequest::Enter {
@@ -33,7 +37,7 @@ impl HubLinks {
                 database: 0,
                 key,
                 group: b"",
-                after: b"",
+                after,
             },
         );
     }
@@ -146,4 +150,24 @@ fn a_node_that_stops_begins_no_pop() {
     node.turn(&At(now)).unwrap();
     hubs.run();
     assert!(hubs.cluster.nodes[0].has_blocked_clients() && !hubs.cluster.nodes[0].has_claims());
+}
+
+#[test]
+fn waitaof_counts_the_leader_only_after_a_sync_that_began_after_the_write() {
+    let mut hubs = HubLinks::new();
+    hubs.push_one();
+    hubs.cluster.nodes[0].inner.sync();
+    let mut jobs = hubs.cluster.nodes[0].take_jobs();
+    hubs.push_one();
+    hubs.enter_for(hubs.subscriber, 1, WaitKind::Followers, ringfort_wire::internal::SYNCED_LOG);
+    hubs.run();
+    for expected in ["held by 0", "held by 1"] {
+        let node = &mut hubs.cluster.nodes[0];
+        assert!(!jobs.is_empty());
+        jobs.into_iter().for_each(|job| node.job_done(job.run()).unwrap());
+        node.turn(&At(at(hubs.cluster.now_us))).unwrap();
+        node.inner.sync();
+        jobs = node.take_jobs();
+        assert_eq!(hubs.read(hubs.subscriber), expected);
+    }
 }
