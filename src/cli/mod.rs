@@ -9,6 +9,7 @@ mod apply;
 mod check_config;
 mod completions;
 mod data;
+mod events;
 mod loadgen;
 mod man;
 mod node;
@@ -87,6 +88,7 @@ enum Command {
     Proxy(proxy::Args),
     Status(status::Args),
     Top(top::Args),
+    Events(events::Args),
     Check(ringfort_loadgen::cli::Check),
     Bench(ringfort_loadgen::cli::Bench),
     Plan(plan::Args),
@@ -129,6 +131,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Proxy(args) => done(proxy::run(args)),
         Command::Status(args) => status::run(args),
         Command::Top(args) => done(top::run(args)),
+        Command::Events(args) => done(events::run(args)),
         Command::Check(check) => Ok(loadgen::run(check.into())),
         Command::Bench(bench) => Ok(loadgen::run(bench.into())),
         Command::Plan(args) => plan::run(args),

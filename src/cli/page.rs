@@ -29,7 +29,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const LOGIN_PATH: &str = "/login";
 
 /// The path, media type and content of each file.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("page/files/index.html")),
     ("/page.css", "text/css; charset=utf-8", include_str!("page/files/page.css")),
     ("/icon.svg", "image/svg+xml", include_str!("page/files/icon.svg")),
@@ -39,6 +39,7 @@ const FILES: [(&str, &str, &str); 9] = [
     ("/pictures.js", SCRIPT, include_str!("page/files/pictures.js")),
     ("/plots.js", SCRIPT, include_str!("page/files/plots.js")),
     ("/tables.js", SCRIPT, include_str!("page/files/tables.js")),
+    ("/timeline.js", SCRIPT, include_str!("page/files/timeline.js")),
 ];
 
 const STARTING: &str = "this process is starting, and has no current cluster map yet";

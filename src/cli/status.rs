@@ -12,6 +12,7 @@ mod merge;
 pub(super) mod recovery;
 mod split;
 mod transactions;
+mod trouble;
 mod unreachable;
 mod view;
 

@@ -16,10 +16,11 @@ use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::{Inbox, Input};
 use ringfort_engine::internal::AcceptedLink;
 use ringfort_engine::internal::refusals::STARTING;
-use ringfort_net::internal::ProxyRegistry;
+use ringfort_net::internal::{ProxyRegistry, decode_events};
 use ringfort_net::link::{self, Link, PlainLimits};
 use ringfort_net::{faults, meta, peer, system};
 use ringfort_ring::NodeId;
+use ringfort_session::internal::journal;
 use ringfort_session::open_files;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
@@ -87,6 +88,7 @@ pub(super) struct Control {
     /// Counts the open links that have completed their handshake.
     pub(super) links: Links,
     pub(super) proxies: ProxyRegistry,
+    pub(super) events: super::events::NodeEvents,
     /// The state that `/health/settled` reports.
     pub(super) unsettled: Unsettled,
     /// The source of the node's report to the page.
@@ -171,7 +173,7 @@ impl Control {
         let link = incoming.accept(&ack).await?;
         if hello.channel == Channel::Control {
             let outcome = tokio::select! {
-                outcome = self.answer_queries(link) => outcome,
+                outcome = self.answer_queries(link, &hello, from) => outcome,
                 // The link of an older process is not encrypted, and must not outlast the upgrade.
                 () = self.shared.outgrows(hello.feature_level) => Ok(()),
             };
@@ -234,7 +236,7 @@ impl Control {
     }
 
     /// Answers the requests on a control link, one at a time, until it closes.
-    async fn answer_queries(&self, mut stream: Link) -> anyhow::Result<()> {
+    async fn answer_queries(&self, mut stream: Link, hello: &Hello, from: SocketAddr) -> anyhow::Result<()> {
         let mut body = Vec::new();
         loop {
             let kind = stream.read_control_frame(&mut body).await?;
@@ -280,8 +282,17 @@ impl Control {
                 }
                 FrameKind::MetaChange if body.len() <= META_WRITE_BYTES_MAX => {
                     self.record_pending_address(&body);
-                    self.meta_write(&body).await?.encode(&mut out)
+                    let answer = self.meta_write(&body).await?;
+                    if matches!(answer, MetaAnswer::Done(_)) {
+                        super::events::record_change(hello, from, &body);
+                    }
+                    answer.encode(&mut out);
                 }
+                FrameKind::Events => {
+                    decode_events(&body).for_each(|event| journal().receive(event));
+                    put_frame(&mut out, FrameKind::Events, |_| ());
+                }
+                FrameKind::Condition => return self.report_condition(stream).await,
                 FrameKind::Map => match self.found_successor(&body).await {
                     Ok(()) => MetaAnswer::Done(self.map_for_probe()).encode(&mut out),
                     Err(error) => MetaAnswer::Refused(format!("{error:#}")).encode(&mut out),

@@ -7,6 +7,7 @@
 //! | `cluster.json` | the last cluster map seen |
 //! | `boot` | the machine's boot id at the last start, if it has one; followed by `clean` after a planned stop |
 //! | `original` | see [`original`]; only under `lost_partitions = "empty"` |
+//! | `events.jsonl` | see [`super::events`] |
 //! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
 //! | `before-flush-N/` | see [`kept`] |
@@ -293,6 +294,11 @@ impl Folder {
         } else {
             LastStop::Machine
         }
+    }
+
+    /// Whether the last process has recorded a planned stop.
+    pub(super) fn has_stopped_cleanly(&self) -> bool {
+        fs::read_to_string(self.path.join(BOOT_FILE)).is_ok_and(|boot| boot.ends_with(CLEAN))
     }
 
     /// Records a planned stop. Everything must be synced by now, so that a later reboot loses nothing.

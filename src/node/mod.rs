@@ -6,6 +6,7 @@ mod addresses;
 mod admissions;
 mod ballast;
 mod control;
+mod events;
 mod folder;
 mod key_history;
 mod leaders;

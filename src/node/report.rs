@@ -5,14 +5,18 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::View;
 use ringfort_net::directory::Directory;
 use ringfort_net::http::{Request, Response};
+use ringfort_net::internal::encode_events;
 use ringfort_net::page::{Page, Process, end_of_interval};
 use ringfort_session::clients::Clients;
-use ringfort_session::internal::{Query, QueryFrame};
+use ringfort_session::internal::{Query, QueryFrame, journal};
 use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::sync::Arc;
+
+/// As many events of one kind as the timeline shows.
+const PAGE_EVENTS_PER_KIND: usize = 5;
 
 impl Metrics {
     /// Answers a request to the metrics port, from the node's own endpoints or else from the page.
@@ -40,6 +44,8 @@ impl Metrics {
         put_frame(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
             put_bytes(out, activity.as_bytes());
+            let events = journal().newest(PAGE_EVENTS_PER_KIND);
+            put_bytes(out, &encode_events(&events));
         });
     }
 

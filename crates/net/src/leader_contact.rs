@@ -3,9 +3,12 @@
 //! One leader is enough to stay ready. A lost partition looks the same from every process, so turning clients away would
 //! only take the other partitions from them too.
 
+use crate::events::record_logged;
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
+use ringfort_session::internal::EventKind;
 use ringfort_session::metrics::{Exposition, Kind};
+use tracing::Level;
 
 /// Time without a leader after which a process is cut off. It outlasts several elections.
 const CUT_OFF_MS: u64 = 3000;
@@ -28,8 +31,16 @@ impl LeaderContact {
             self.missing_ms.fetch_add((elapsed.as_millis() as u64).min(CHECK_MS_MAX), Ordering::Relaxed);
         }
         match (was_cut_off, self.is_cut_off()) {
-            (false, true) => tracing::warn!("this process reaches no leader, and reports itself as unready"),
-            (true, false) => tracing::info!("this process reaches a leader again"),
+            (false, true) => {
+                let text = "this process reaches no leader, and reports itself as unready";
+                tracing::warn!("{text}");
+                record_logged(Level::WARN, EventKind::Unfit, text.to_owned());
+            }
+            (true, false) => {
+                let text = "this process reaches a leader again";
+                tracing::info!("{text}");
+                record_logged(Level::INFO, EventKind::Unfit, text.to_owned());
+            }
             _ => {}
         }
     }

@@ -28,6 +28,7 @@ mod cluster_queries;
 mod compat;
 pub mod current_map;
 pub mod directory;
+mod events;
 pub mod faults;
 pub mod http;
 mod leader_contact;
@@ -56,12 +57,16 @@ pub mod internal {
     pub use crate::cluster_queries::registration::Registration;
     pub use crate::cluster_queries::registry::ProxyRegistry;
     pub use crate::cluster_queries::{ask_cluster, control_hello, serve_cluster_queries};
+    pub use crate::events::{
+        EVENTS_PAUSE, EventPublisher, decode_events, encode_events, host_name, record_logged,
+    };
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
     pub use crate::logging::output::LogDeferral;
     pub use crate::logging::target::LogTarget;
     pub use crate::platform::tcp::SentSegments;
     pub use crate::platform::{can_cut, limit_unacknowledged, sysctl};
+    pub use ringfort_session::internal::EventKind;
     pub use tracing;
 
     /// Sends the log to `file` instead of stderr. Call it before the log is started.

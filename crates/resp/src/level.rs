@@ -243,6 +243,9 @@ pub mod internal {
     /// From this level on, the messages of scripts and transactions have stamps, by which they keep the order of the commits.
     pub const MESSAGE_ORDER: u16 = 9;
 
+    /// From this level on, a script reports its flushes in front of its reply. A node that knows it keeps events.
+    pub const EVENTS: u16 = 9;
+
     /// From this level on, a script can report the undeclared keys that it reads, for a client-side cache.
     pub const SCRIPT_READS: u16 = 9;
 

@@ -25,6 +25,7 @@ use crate::acknowledge::AcceptedWrites;
 use crate::advertised::Advertised;
 use crate::cluster_queries::ClusterQueries;
 use crate::data_stats::Shown;
+use crate::events::{Episode, journal};
 use crate::script_cache::{ScriptCache, ScriptUse};
 use crate::standalone::Standalone;
 use crate::stats::{Snapshot, Stats};
@@ -356,8 +357,11 @@ impl Clients {
 
     /// Like [`Clients::accept`], but also refuses a socket whose file descriptor is reserved for the process's own use.
     pub fn accept_socket(self: &Arc<Self>, socket: impl AsFd, max: u64) -> Option<ConnectionPermit> {
-        let mut permit =
-            self.accept_below(if open_files::is_reserved(socket) { 0 } else { self.max(max) })?;
+        let max = if open_files::is_reserved(socket) { 0 } else { self.max(max) };
+        let Some(mut permit) = self.accept_below(max) else {
+            journal().continue_episode(Episode::TooManyClients, wall_clock_ms());
+            return None;
+        };
         // Read the real clock. A worker's time is that of its last turn, which may precede a long pause of the process.
         permit.accepted_ms = Some(wall_clock_ms());
         Some(permit)

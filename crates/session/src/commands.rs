@@ -14,6 +14,7 @@ pub(crate) mod cluster;
 pub(crate) mod cluster_wide;
 pub(crate) mod command;
 pub(crate) mod config;
+pub(crate) mod events;
 pub(crate) mod feed;
 pub(crate) mod function;
 pub(crate) mod hot_keys;

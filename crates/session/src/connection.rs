@@ -8,8 +8,10 @@ pub(crate) mod unauthenticated;
 use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{
-    acl, cluster, command, config, hot_keys, info, latency, memory, monitor, partition, server, slow_log,
+    acl, cluster, command, config, events, hot_keys, info, latency, memory, monitor, partition, server,
+    slow_log,
 };
+use crate::events::{Episode, journal};
 use crate::replies::CommandInfo;
 use crate::replies::recent_args::{self, RecentArgs};
 use crate::{Args, Host, RingfortQuery};
@@ -206,7 +208,15 @@ impl Connection {
     pub(crate) fn count(&self, spec: &CommandSpec, us: u64, error: Option<&[u8]>) {
         self.clients.stats().answered(spec, us, error.is_some());
         if let Some(error) = error {
-            self.clients.stats().failed_with(error);
+            self.count_error(error);
+        }
+    }
+
+    #[cold]
+    fn count_error(&self, error: &[u8]) {
+        self.clients.stats().failed_with(error);
+        if error.starts_with(b"OOM ") {
+            journal().continue_episode(Episode::OutOfMemory, self.clients.wall_us() / 1000);
         }
     }
 
@@ -349,6 +359,10 @@ impl Connection {
                 self.select(database);
                 self.partition = Some(partition);
                 out.ok();
+            }
+            Command::Ringfort if spec.name == "ringfort|events" => return events::list(args, self, out),
+            Command::Ringfort if spec.name == "ringfort|backup" => {
+                return events::record_load(args, self, out);
             }
             // Only the action WRITES is a command of the connection.
             Command::Ringfort if spec.name == "ringfort|import" => {

@@ -37,6 +37,7 @@
 //! - [`stats`], [`data_stats`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
 //! - `standalone`: SHUTDOWN and SAVE, for `ringfort up --single`.
+//! - `events`: what an operator needs to know afterwards.
 //! - [`viewers`]: who may see the page, and its lists. `cluster_queries`: what clients ask of all processes.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
 //!
@@ -53,6 +54,8 @@ mod compat;
 mod connection;
 pub mod data_stats;
 mod dispatch;
+#[doc(hidden)]
+mod events;
 pub mod functions;
 pub mod hub;
 pub mod link;
@@ -95,6 +98,7 @@ pub mod internal {
     };
     pub use crate::commands::info::REDIS_VERSION;
     pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
+    pub use crate::events::{Episode, Event, EventKind, Journal, Sender, journal};
     pub use crate::platform::process_usage;
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
     pub use crate::script_client::permissions::ScriptPermissions;

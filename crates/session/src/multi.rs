@@ -23,7 +23,7 @@ use crate::session::{Due, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
 use core::mem::take;
 use core::sync::atomic::Ordering::Relaxed;
-use ringfort_resp::internal::DISCARDED;
+use ringfort_resp::internal::{DISCARDED, ErrorClass};
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::ROAMS;
@@ -313,6 +313,8 @@ impl Session {
                 self.due = Some(Due::Finish(ticket, multi, bytes.into_owned()));
                 return;
             }
+        } else if ErrorClass::of(&bytes) == Some(ErrorClass::OutcomeUnknown) {
+            self.record_unknown_exec(ticket, &multi);
         }
         self.answer_with(ticket, answer);
     }
@@ -326,6 +328,12 @@ impl Session {
         for (((spec, _), reply), command) in specs.zip(replies).zip(multi.commands()) {
             self.connection.count(spec, us, reply.strip_prefix(b"-"));
             self.notice_flush(reply.strip_prefix(b"-"));
+            if spec.scope == Scope::AllPartitions
+                && *reply == OK
+                && let Some(event) = self.queued_flush(ticket, command)
+            {
+                event.record();
+            }
             let shown = || {
                 let mut args = CommandBody::decode(command).and_then(|body| body.args()).unwrap_or_default();
                 // A function call carries an extra last argument that the client did not send.

@@ -42,6 +42,8 @@ const LOG_BYTES_MAX: usize = 1024;
 
 /// Most denied commands of one run that reach ACL LOG.
 const LOGGED_DENIALS_MAX: u8 = 16;
+/// Most flushes of one run that become events: one for each database.
+const REPORTED_FLUSHES_MAX: u8 = 32;
 /// The comparisons of a name with a pattern that are charged as one step.
 const COMPARISONS_PER_STEP: usize = 8;
 
@@ -71,6 +73,7 @@ pub struct ScriptClient {
     level: u16,
     may_write: bool,
     logged_lines: u8,
+    reported_flushes: u8,
     /// `None` if the user may do everything.
     restriction: Option<Box<Restriction>>,
     /// `None` unless a client-side cache must learn what the script reads.
@@ -90,6 +93,7 @@ impl ScriptClient {
             level,
             may_write,
             logged_lines: 0,
+            reported_flushes: 0,
             restriction: None,
             reads: None,
         }
@@ -239,6 +243,18 @@ impl ScriptClient {
             _ => return Err(NOT_ALLOWED),
         }
         Ok(())
+    }
+
+    /// Reports a command that the script is about to execute to its client's session, if it is a flush or a swap.
+    #[doc(hidden)]
+    #[inline]
+    pub fn report_flush(&mut self, command: Command) {
+        if matches!(command, Command::FlushAll | Command::FlushDb | Command::SwapDb)
+            && self.reported_flushes < REPORTED_FLUSHES_MAX
+        {
+            self.reported_flushes += 1;
+            carried::reports::put_flush(&mut self.published, command, self.database, self.time_us / 1000);
+        }
     }
 
     /// Selects the database for the script's further commands.

@@ -14,6 +14,7 @@
 //! their replies.
 
 mod answers;
+pub(crate) mod audit;
 mod blocked;
 mod decode;
 mod departed;
@@ -100,6 +101,7 @@ pub(crate) enum Pending {
     Load(ringfort_wire::functions::Text),
     /// The number of users that an ACL DELUSER deletes.
     Deletion(usize),
+    Audit(Box<audit::Audit>),
 }
 
 /// Work that must be done before anything more is decoded. Its ticket is already reserved, so the session's limits do
@@ -517,6 +519,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.show_held_lines();
+        self.record_unanswered();
         self.end_limited();
         self.connection.clients.all().count_held(&mut self.counted, 0);
     }

@@ -1,6 +1,7 @@
 //! Starts a proxy: binds its ports, and spawns its threads.
 
 use super::first_map::MapSource;
+use super::link::hello;
 use super::listen::listen;
 use super::stop_check::StopCheck;
 use super::{
@@ -8,11 +9,13 @@ use super::{
     serve_metrics, stay_registered,
 };
 use ringfort_net::directory::Directory;
-use ringfort_net::internal::LeaderContact;
+use ringfort_net::internal::{EventPublisher, LeaderContact, host_name};
 use ringfort_net::page::Page;
 use ringfort_net::system::{now, random, runtime, wall_us};
 use ringfort_session::clients::Clients;
+use ringfort_session::internal::journal;
 use ringfort_wire::ClusterMap;
+use ringfort_wire::hello::Channel;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::{Notify, mpsc, watch};
@@ -92,25 +95,37 @@ impl ProxyBuilder {
             // Tokio keeps the handler installed after the drop, so SIGHUP does not end the process.
             drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
             let tls = self.options.tls.as_ref().map(|options| Arc::clone(&options.tls));
+            let listen = self.options.listen;
+            let place = if listen.ip().is_unspecified() {
+                format!("{}:{}", host_name(), listen.port())
+            } else {
+                listen.to_string()
+            };
+            journal().set_source(format!("proxy@{place}"));
             let running = self.start()?;
+            let events =
+                EventPublisher::new(Arc::<Shared>::clone(&running.shared), hello(Channel::Control, 0, 0, 0));
             let watch_files = async {
                 match tls {
                     Some(tls) => tls.reload_on_change().await,
                     None => core::future::pending().await,
                 }
             };
-            tokio::select! {
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-                never = watch_files => match never {},
-            }
             let check = StopCheck::of(&running);
-            tracing::info!("stopping: answering the commands that were already read");
-            tokio::select! {
-                () = running.finish() => tracing::info!("stopped"),
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-            }
+            let serve = async {
+                tokio::select! {
+                    _ = terminate.recv() => {}
+                    _ = interrupt.recv() => {}
+                    never = watch_files => match never {},
+                }
+                tracing::info!("stopping: answering the commands that were already read");
+                tokio::select! {
+                    () = running.finish() => tracing::info!("stopped"),
+                    _ = terminate.recv() => {}
+                    _ = interrupt.recv() => {}
+                }
+            };
+            events.run_until(serve).await;
             Ok(check)
         })
     }

@@ -277,6 +277,7 @@ impl<'a> Loader<'a> {
         let (mut files, progress) = (receive()?, self.progress);
         let unchanged = |error: anyhow::Error| anyhow::anyhow!("{error:#}; nothing was changed");
         let plan = self.check(&mut files, scope).map_err(unchanged)?;
+        self.record_event("LOADING", 0);
         if self.options.is_missing_only {
             return self.load_missing(&plan, files, started_us);
         }
@@ -288,6 +289,7 @@ impl<'a> Loader<'a> {
             "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
         )
     })?;
+        self.record_event("LOADED", keys);
         self.finish_setup(&plan)?;
         let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
         let mut text = format!(

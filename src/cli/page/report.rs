@@ -1,14 +1,15 @@
 //! Gathers `/page.json`: the report of `ringfort status --json`, the ring, the moves, and the activity of each process.
 
 use super::Server;
+use crate::cli::events::merge::{Merged, merge};
 use crate::cli::status::{self, Section, Status};
 use crate::clock::{Clock as _, SystemClock};
 use anyhow::Context as _;
-use ringfort_net::internal::{ask_cluster, control_hello};
+use ringfort_net::internal::{ask_cluster, control_hello, decode_events};
 use ringfort_net::next_finished;
 use ringfort_net::page::Process;
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
-use ringfort_session::internal::Query;
+use ringfort_session::internal::{Event, Query};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::map::MapGroup;
@@ -33,6 +34,7 @@ struct Report<'a> {
     /// Each token's position on the ring, from 0 to 65535, and the index of its node.
     tokens: Vec<(u64, usize)>,
     moves: Vec<Move<'a>>,
+    events: Vec<Merged>,
 }
 
 /// A partition whose replicas are changing.
@@ -47,11 +49,12 @@ struct Move<'a> {
     leaving: Vec<&'a NodeId>,
 }
 
-/// A node's answer, as two JSON texts.
+/// A node's answer. The texts are JSON.
 struct Answer {
     /// The reply to RINGFORT NODE.
     node: String,
     activity: String,
+    events: Vec<Event>,
 }
 
 /// A node of an earlier version has no report.
@@ -103,6 +106,9 @@ pub(super) async fn gather(
         .node
         .is_none()
         .then(|| process.clients().activity_json_under(Some(map), SystemClock.now().wall_ms));
+    let events = merge(
+        answers.iter().flat_map(|(_, answer)| answer).flat_map(|answer| answer.events.clone()).collect(),
+    );
     let nodes = answers.into_iter().map(|(_, answer)| answer.map(|answer| answer.node));
     let (status, notes) = status::merge_json(&ringfort_session::map_json(map, |_| None), nodes)?;
     let cluster = serde_json::to_string(&Report {
@@ -113,6 +119,7 @@ pub(super) async fn gather(
         evicts: map.setting(settings::MAXMEMORY_POLICY) != "noeviction",
         tokens: tokens(map),
         moves: map.groups.iter().enumerate().filter_map(move_of).collect(),
+        events,
     })?;
     // The activities are most of the bytes, and are passed on without parsing.
     Ok(format!(
@@ -134,7 +141,12 @@ async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::
     let mut r = (kind == FrameKind::PageReport)
         .then(|| Reader::new(&bytes, "report"))
         .context("it sends no report")?;
-    Ok(Answer { node: r.text()?.to_owned(), activity: r.text()?.to_owned() })
+    Ok(Answer {
+        node: r.text()?.to_owned(),
+        activity: r.text()?.to_owned(),
+        // An older node sends no events.
+        events: decode_events(r.bytes().unwrap_or_default()).collect(),
+    })
 }
 
 fn tokens(map: &ClusterMap) -> Vec<(u64, usize)> {

@@ -20,6 +20,7 @@ use super::memory::{DatabaseSize, DatabaseStatus};
 use super::recovery::{self, Recovery, Waiting};
 use super::split::SplitStatus;
 use super::transactions::Transactions;
+use super::trouble::LastTrouble;
 use crate::config::Durability;
 use crate::meta::moves::{aim_of, received};
 use crate::shard::scripts::LongScript;
@@ -148,6 +149,10 @@ pub(super) struct NodeAnswer {
     #[serde(default)]
     slow_reason: Option<String>,
     #[serde(default)]
+    uptime_s: Option<u64>,
+    #[serde(default)]
+    last_trouble: Option<ringfort_session::internal::Event>,
+    #[serde(default)]
     unsynced_ms: Option<u64>,
     /// The node's Ringfort version. 0.1.0 does not report it, hence the default.
     #[serde(default = "first_version")]
@@ -275,6 +280,8 @@ pub(in crate::cli) struct Status {
     pub(super) feeds: Vec<FeedStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) imports: Vec<ImportStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_trouble: Option<LastTrouble>,
     pub(in crate::cli) leadership: Leadership,
     pub(in crate::cli) split: SplitStatus,
     /// The prefixes of `implied_tags`.
@@ -334,6 +341,9 @@ pub(in crate::cli) struct NodeStatus {
     /// What the node waits for, if it is slow: `cpu`, `disk` or `network`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::cli) slow_reason: Option<String>,
+    /// The time since the start of the process. An older node does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) uptime_s: Option<u64>,
     /// The age of the node's oldest write that is not synced. An older node does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::cli) unsynced_ms: Option<u64>,
@@ -505,6 +515,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             is_disk_full: answer.as_ref().is_ok_and(|answer| answer.is_disk_full),
             is_disk_slow: answer.as_ref().is_ok_and(|answer| answer.is_disk_slow),
             slow_reason: answer.as_ref().ok().and_then(|answer| answer.slow_reason.clone()),
+            uptime_s: answer.as_ref().ok().and_then(|answer| answer.uptime_s),
             unsynced_ms: answer.as_ref().ok().and_then(|answer| answer.unsynced_ms),
             version: answer.as_ref().ok().map(|answer| answer.version.clone()),
             feature_level: answer.as_ref().ok().map(|answer| answer.feature_level),
@@ -597,6 +608,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         fence,
         feeds,
         imports,
+        last_trouble: LastTrouble::among(up.iter().flat_map(|answer| &answer.last_trouble)),
         leadership: Leadership::new(&map.meta.leaders, &succession, &nodes),
         implied_tags: implied_tags::locate(&map.meta.implied_tags, count, &partitions),
         meta_leader,

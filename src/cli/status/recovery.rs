@@ -125,7 +125,7 @@ fn sentences_by_key<T, K: PartialEq>(
 }
 
 /// Formats an age such as `40 s`, `5 min`, `7 h` or `3 days`.
-fn ago(ms: u64) -> String {
+pub(super) fn ago(ms: u64) -> String {
     let s = ms / 1000;
     match s {
         0..120 => format!("{s} s"),

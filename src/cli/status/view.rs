@@ -7,7 +7,7 @@ use crate::cli::admin::upgrade::Upgrade;
 use crate::cli::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use std::collections::BTreeSet;
 
-const COLUMNS: [Column<NodeStatus>; 11] = [
+const COLUMNS: [Column<NodeStatus>; 12] = [
     Column { head: "NODE", is_right: false, cell: |node| Cell::plain(&node.id) },
     Column { head: "CLIENT", is_right: false, cell: |node| Cell::plain(&node.client) },
     Column { head: "PEER", is_right: false, cell: peer },
@@ -19,10 +19,15 @@ const COLUMNS: [Column<NodeStatus>; 11] = [
     Column { head: "BYTES", is_right: true, cell: |node| number(node.bytes, bytes) },
     Column { head: "OPS/S", is_right: true, cell: |node| number(node.ops_per_second, grouped) },
     Column { head: "LAG", is_right: true, cell: |node| number(node.lag, grouped) },
+    Column {
+        head: "UPTIME",
+        is_right: true,
+        cell: |node| number(node.uptime_s, |s| recovery::ago(s.saturating_mul(1000))),
+    },
 ];
 
 /// Columns that are dropped, in this order, while the table is wider than the terminal.
-const LEFT_OUT: [&str; 4] = ["PEER", "ZONE", "HOLDS", "LAG"];
+const LEFT_OUT: [&str; 5] = ["PEER", "ZONE", "HOLDS", "LAG", "UPTIME"];
 
 /// Formats the whole status, keeping lines within `width` where possible.
 pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
@@ -66,7 +71,12 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
             width,
         ),
     ];
-    for (title, sentences) in sections(status).iter().filter(|(_, sentences)| !sentences.is_empty()) {
+    // The page has its timeline in place of this section.
+    let trouble =
+        status.last_trouble.as_ref().map(|trouble| ("last trouble", trouble.sentences(status.at_ms)));
+    for (title, sentences) in
+        trouble.iter().chain(&sections(status)).filter(|(_, sentences)| !sentences.is_empty())
+    {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, title));
         lines
@@ -186,9 +196,9 @@ mod tests {
 cluster demo  epoch 7, 2 nodes, version 0.1.0, level 1
 14 of 16 partitions have no leader, 2 have fewer than 2 of 2 replicas
 
-NODE  CLIENT          PEER   ZONE  STATE  LEADS  HOLDS   KEYS    BYTES   OPS/S  LAG
-n1    127.0.0.1:7001  :7101  a     up         2     16  1,203  2.3 KiB  12,500    0
-n2    127.0.0.1:7002  :7102  b     down       0     16      -        -       -    3
+NODE  CLIENT          PEER   ZONE  STATE  LEADS  HOLDS   KEYS    BYTES   OPS/S  LAG  UPTIME
+n1    127.0.0.1:7001  :7101  a     up         2     16  1,203  2.3 KiB  12,500    0       -
+n2    127.0.0.1:7002  :7102  b     down       0     16      -        -       -    3       -
 
 1,200 keys, 2.3 KiB (replicas counted once) in partitions with a leader; no moves
 
@@ -224,8 +234,8 @@ problems
             assert!(width < 72 || text.lines().all(|line| line.chars().count() <= width), "{text}");
             head.split_whitespace().map(str::to_owned).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(width(83), "NODE CLIENT PEER ZONE STATE LEADS HOLDS KEYS BYTES OPS/S LAG");
-        assert_eq!(width(80), "NODE CLIENT ZONE STATE LEADS HOLDS KEYS BYTES OPS/S LAG");
+        assert_eq!(width(91), "NODE CLIENT PEER ZONE STATE LEADS HOLDS KEYS BYTES OPS/S LAG UPTIME");
+        assert_eq!(width(80), "NODE CLIENT STATE LEADS HOLDS KEYS BYTES OPS/S LAG UPTIME");
         assert_eq!(width(60), "NODE CLIENT STATE LEADS KEYS BYTES OPS/S");
         assert_eq!(width(1), "NODE CLIENT STATE LEADS KEYS BYTES OPS/S");
     }

@@ -7,7 +7,7 @@ use crate::node::control::Control;
 use crate::node::folder::{self, Folder};
 use crate::node::metrics::Metrics;
 use crate::node::{
-    CLIENTS_MAX, NodeOptions, addresses, ballast, bind, listeners, random, sentinel, settle, skips,
+    CLIENTS_MAX, NodeOptions, addresses, ballast, bind, events, listeners, random, sentinel, settle, skips,
 };
 use crate::worker::shared::{Links, Shared};
 use anyhow::Context as _;
@@ -114,6 +114,7 @@ pub(super) async fn open(
         warned_us: Cell::new(0),
         links: Links::default(),
         proxies: ProxyRegistry::default(),
+        events: events::NodeEvents::default(),
         unsettled,
         metrics,
         inboxes: RefCell::new(Vec::new()),
@@ -123,6 +124,7 @@ pub(super) async fn open(
     spawn_local(Rc::clone(&control).serve(peer_listener));
     let process = Arc::clone(&control.metrics);
     spawn_local(async move { serve_cluster_queries(&*process).await });
+    events::start(&control, has_disk.then_some(data_dir.as_path()));
     spawn_local(keep_ballast(Rc::clone(&control)));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(Arc::clone(&control.metrics).record_history());

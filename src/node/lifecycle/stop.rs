@@ -25,6 +25,7 @@ pub(super) async fn stop(
     let Workers { inboxes, mut ended } = workers;
     let shared = &control.shared;
     shared.set_state(NodeState::Leaving);
+    control.announce_stop();
     let proxy_stop = services.proxy.as_ref().map(StopCheck::of);
     let leave = async {
         let pops_timeout = sleep(POPS_GRACE);
@@ -54,6 +55,7 @@ pub(super) async fn stop(
             return Err(end_error(end));
         }
     }
+    control.finish_events().await;
     failpoint::hit(Point::StopNote)?;
     if let Some(map) = shared.map().filter(|map| shared.kept_epoch() < map.epoch)
         && let Err(error) = control.folder.keep_map(&map)

@@ -209,6 +209,9 @@ fn syncs_that_hang_under_buffered_are_reported() {
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
     cluster.node(0).wait_until_it_says("writes are not synced to the disk");
     cluster.node(0).wait_until_it_says("this node is slow");
+    eventually("the disk is an event", START, || {
+        contains(cluster.node_client(0).call("RINGFORT EVENTS"), "writes are not synced")
+    });
     eventually("status names the disk", START, || {
         let status = cluster.status();
         assert_eq!(status["nodes"][0]["is_disk_slow"], false);

@@ -4,6 +4,7 @@ pub(crate) mod backup;
 mod cli;
 mod compare;
 mod confirm;
+mod events;
 mod feed;
 mod first_hour;
 mod implied_tags;

@@ -177,6 +177,7 @@ fn a_viewer_sees_only_what_its_commands_and_key_patterns_allow() {
     for (rules, expected) in [
         ("~own:* +@all", [true; 5]),
         ("~*", [false; 5]),
+        ("+ringfort|events", [false; 5]),
         ("%W~* +@all", [false; 5]),
         ("%R~own:* +slowlog|get", [true, true, false, false, false]),
         ("~own:* +hotkeys|get", [false, false, true, true, false]),
@@ -191,9 +192,17 @@ fn a_viewer_sees_only_what_its_commands_and_key_patterns_allow() {
             let (whole, seen) = (fetch("Host: localhost")?, fetch(VIEWER)?);
             let is_same_report = whole["cluster"]["status"]["at_ms"] == seen["cluster"]["status"]["at_ms"];
             let has_both = ["own:key", "foreign:key"].iter().all(|key| parts_with(&whole, key) == [true; 5]);
-            if is_same_report && has_both { Ok(seen) } else { Err(whole.to_string()) }
+            let has_event = whole["cluster"]["events"].to_string().contains("ACL SETUSER");
+            if is_same_report && has_both && has_event { Ok(seen) } else { Err(whole.to_string()) }
         });
         assert_eq!(seen["denied"]["errors"], !rules.contains("+@all"), "{rules}");
+        let events = seen["cluster"]["events"].to_string();
+        assert_eq!(
+            events.contains("ACL SETUSER"),
+            rules.contains("+@all") || rules.contains("events"),
+            "{events}"
+        );
+        assert_eq!(events.contains("address"), rules.contains("+@all"), "{events}");
         assert!(!seen.to_string().contains("foreign"), "{rules}: {seen}");
         assert_eq!(parts_with(&seen, "own:key"), expected, "{rules}: {seen}");
     }

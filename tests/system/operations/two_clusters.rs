@@ -11,7 +11,7 @@ use crate::support::process::Process;
 use crate::support::tool::outcome;
 
 /// A command line for each subcommand that looks for a cluster. `FILE` is the config file.
-const LINES: [&str; 21] = [
+const LINES: [&str; 22] = [
     "status --config FILE",
     "bench --config FILE --cluster --mix set --keys 9 --clients 1 --duration 50ms",
     "bench fill --config FILE --keys 9 --clients 1",
@@ -31,6 +31,7 @@ const LINES: [&str; 21] = [
     "restore one.rdb --replace --config FILE",
     "import one.rdb --replace --config FILE",
     "log-level error --config FILE",
+    "events --config FILE",
     "users empty.acl --prune --config FILE",
     "users --reset-default --config FILE",
 ];

@@ -143,7 +143,7 @@ impl Group {
         running.age_ms.fetch_add(ticks * TICK_MS, Relaxed);
         self.scripts.is_overdue = self.is_overdue(&running);
         if self.scripts.is_overdue && !was_overdue && self.raft.is_leader() {
-            ringfort_net::event!(WARN, group = %self.id, script = running.name, "a script has passed busy-reply-threshold: its partition answers BUSY");
+            ringfort_net::cluster_event!(WARN, Script, "a script has passed busy-reply-threshold: its partition answers BUSY", group = %self.id, script = running.name);
         }
     }
 

@@ -159,6 +159,9 @@ pub struct Shared {
     pub(super) busy_percents: Vec<AtomicU8>,
     #[doc(hidden)]
     pub health: NodeHealth,
+    /// The newest event that was trouble, as the main thread has published it.
+    #[doc(hidden)]
+    pub last_trouble: Mutex<Option<ringfort_session::internal::Event>>,
     /// Seconds since the node started.
     pub uptime_s: AtomicU64,
     /// The process's resource usage.
@@ -252,6 +255,7 @@ impl Shared {
             feeds: super::recording::SharedFeeds::new(workers),
             commands_per_s: AtomicU64::new(0),
             health: NodeHealth::new(workers),
+            last_trouble: Mutex::default(),
             busy_percents: (0..workers).map(|_| AtomicU8::new(0)).collect(),
             uptime_s: AtomicU64::new(0),
             usage: Mutex::default(),
@@ -826,6 +830,10 @@ impl View {
         }
         if let Some(keys) = self.shared.started_with.get() {
             json["started_with"] = keys.clone();
+        }
+        json["uptime_s"] = self.shared.uptime_s.load(Ordering::Relaxed).into();
+        if let Some(trouble) = &*self.shared.last_trouble.lock() {
+            json["last_trouble"] = serde_json::json!(trouble);
         }
         json["is_out_of_memory"] = self.shared.is_out_of_memory().into();
         for problem in ringfort_net::resolver().problems() {

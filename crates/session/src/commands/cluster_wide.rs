@@ -4,6 +4,7 @@
 use super::client_list::ListFilter;
 use crate::cluster_queries::{Query, QueryOutcome, Waiter};
 use crate::connection::text;
+use crate::events::{Event, EventKind, Sender, shortened};
 use crate::viewers::internal::Viewer;
 use crate::{Args, Host, Mode, Session, Ticket};
 use ringfort_resp::{CommandSpec, ReplyWriter, level};
@@ -52,6 +53,11 @@ impl Session {
     ) -> bool {
         let Some((query, reply)) = self.prepare_cluster_query(spec, start, host) else { return false };
         let ticket = self.expect(spec, start);
+        if let Query::Disconnect(user) = &query {
+            let client = Sender { arguments: shortened(user), ..Sender::default() };
+            let event = Event::new(EventKind::Clients, "RINGFORT DISCONNECT", self.asked_ms(ticket));
+            self.connection.sign(Event { client: Some(client), ..event }).record();
+        }
         let outcome = Arc::default();
         let viewer = Viewer::with_rights(self.connection.rights.as_deref().cloned());
         let waiter = Waiter { query, client: self.id(), viewer, outcome: Arc::clone(&outcome) };

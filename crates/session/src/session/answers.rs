@@ -44,10 +44,11 @@ impl Session {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
         };
-        if error.is_some()
-            && let Some(ask) = self.ask_in_place_of(ticket, &reply.bytes())
-        {
-            return self.answer(ticket, &ask);
+        if let Some(error) = error {
+            if let Some(ask) = self.ask_in_place_of(ticket, &reply.bytes()) {
+                return self.answer(ticket, &ask);
+            }
+            self.record_limit(ticket, error);
         }
         self.notice_flush(error);
         // Check before filing the reply, which advances the queue.
@@ -113,6 +114,7 @@ impl Session {
             Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
             Pending::Script(job) => self.answer_job(ticket, job, answer),
             Pending::Joined(joined) => self.answer_joined(ticket, *joined, &answer),
+            Pending::Audit(audit) => self.answer_audited(ticket, *audit, answer),
             Pending::Load(name) => self.answer_load(ticket, &name, answer),
             Pending::Deletion(_) if answer.bytes().starts_with(b"-") => self.answer_with(ticket, answer),
             Pending::Deletion(count) => self.answer(ticket, format!(":{count}\r\n").as_bytes()),

@@ -4,6 +4,7 @@ use super::{Due, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
 use crate::commands::{auth, info, pubsub, tracking};
 use crate::dispatch::{CROSSSLOT, Dispatch, classify, cross_slot};
+use crate::events::{Episode, Event, journal};
 use crate::standalone::ServerCommand;
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
@@ -32,6 +33,9 @@ impl Session {
             }
         };
         let ticket = self.expect(spec, self.last_start);
+        if spec.scope == Scope::AllPartitions {
+            self.audit_flush(ticket, spec.command);
+        }
         let mut args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
         match spec.command {
             Command::Info | Command::Memory if spec.scope == Scope::Connection => {
@@ -64,6 +68,7 @@ impl Session {
     fn distributed_command(&mut self, spec: &'static CommandSpec, host: &dyn Host) -> ClientCommand<'_> {
         let ticket = self.expect(spec, self.last_start);
         self.follow_transaction(ticket, self.start - self.last_start, host);
+        self.audit_flush(ticket, spec.command);
         let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
         self.client_command(ticket, spec, Slots::Many, self.flush.attach(spec, args))
     }
@@ -108,6 +113,10 @@ impl Session {
         self.awaited = None;
         self.start = self.last_start;
         self.is_put_back = true;
+        // The command gets a new audit when it is decoded again.
+        if matches!(self.pending.get(&ticket), Some(Pending::Audit(_))) {
+            self.pending.remove(&ticket);
+        }
         self.replies.cancel_expected_reply();
     }
 
@@ -286,6 +295,7 @@ impl Session {
                 let ticket = self.expect(spec, start);
                 self.record_load(ticket, spec, &write);
                 self.record_deletion(ticket, &write, host);
+                self.audit(ticket, Event::of_change(&write, self.asked_ms(ticket)));
                 self.meta_request = Some((ticket, write.into()));
                 // Later commands must see the change, so stop decoding until it is answered.
                 self.awaited = Some(ticket);
@@ -320,7 +330,10 @@ impl Session {
                 self.shut_down();
             }
             Dispatch::Server(command) => self.save(command, start),
-            Dispatch::Denied => self.close_with(auth::DENIED),
+            Dispatch::Denied => {
+                journal().continue_episode(Episode::ProtectedMode, self.connection.clients.wall_us() / 1000);
+                self.close_with(auth::DENIED);
+            }
             Dispatch::Http => {
                 self.connection.warn_of_http();
                 self.is_disconnected = true;

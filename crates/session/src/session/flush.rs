@@ -5,7 +5,7 @@ use crate::{Args, Host, Mode, Session, Slots};
 use ringfort_resp::CommandSpec;
 use ringfort_wire::internal::{FlushReach, FlushTime};
 use ringfort_wire::level;
-use ringfort_wire::request::put_rights;
+use ringfort_wire::request::{put_rights, rights_at_end};
 
 /// A longer flush has invalid arguments, and is not copied.
 const FLUSH_BYTES_MAX: usize = 1024;
@@ -15,6 +15,11 @@ const FLUSH_BYTES_MAX: usize = 1024;
 pub(crate) struct TimedFlush(Box<[u8]>);
 
 impl TimedFlush {
+    /// The time that the last flush carries, ms since 1970.
+    pub(super) fn sent_ms(&self) -> Option<u64> {
+        rights_at_end(&self.0).first_chunk().copied().map(u64::from_le_bytes)
+    }
+
     /// Returns the arguments of the command just decoded, with its time if it is a flush.
     pub(crate) fn attach<'a>(&'a self, spec: &CommandSpec, args: Args<'a>) -> Args<'a> {
         match FlushTime::is_carried_by(spec.command as u16) && !self.0.is_empty() {

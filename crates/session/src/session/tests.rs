@@ -5,6 +5,7 @@ mod clients;
 mod commands;
 mod databases;
 mod distributed;
+mod events;
 mod flow;
 mod guards;
 mod memory;

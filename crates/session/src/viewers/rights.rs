@@ -7,6 +7,7 @@
 //! | `clients`, `connections`, and the client of a hot key | CLIENT LIST |
 //! | `largest` | RINGFORT BIGKEYS |
 //! | `errors` | INFO |
+//! | `events` | RINGFORT EVENTS, and ACL LOG for their clients |
 //! | the name of a key in any of them | the right to read that key |
 //!
 //! The process that answers the viewer does this, so that viewers can share a report, and the nodes need not know the viewer.
@@ -24,6 +25,7 @@ struct Denied {
     clients: bool,
     largest: bool,
     errors: bool,
+    events: bool,
 }
 
 /// Returns the part of `report` that `viewer` may see.
@@ -40,6 +42,7 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> serde_json::Result
         clients: !viewer.may_run(Command::Client, "list"),
         largest: !viewer.may_run(Command::Ringfort, "bigkeys"),
         errors: !viewer.may_run(Command::Info, "errorstats"),
+        events: !viewer.may_run(Command::Ringfort, "events"),
     };
     let mut report: Value = serde_json::from_str(&report)?;
     for node in array(&mut report, "/nodes").into_iter().flatten() {
@@ -55,6 +58,13 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> serde_json::Result
         restrict_port(port, &denied, &mut viewer);
     }
     restrict_port(&mut report["proxy"], &denied, &mut viewer);
+    match array(&mut report, "/cluster/events") {
+        Some(events) if denied.events => events.clear(),
+        Some(events) if !viewer.may_run(Command::Acl, "log") => {
+            events.iter_mut().for_each(|event| event["client"] = Value::Null)
+        }
+        _ => {}
+    }
     report["denied"] = serde_json::to_value(denied)?;
     Ok(report.to_string())
 }

@@ -116,6 +116,10 @@ frame_kinds! {
     ClusterQuery = 50,
     /// One process's answer to such a query.
     ClusterAnswer = 51,
+    /// Events for a node to keep, as lines of JSON; or the empty confirmation.
+    Events = 52,
+    /// What keeps a node from leading, in words; or the request to send that every second.
+    Condition = 53,
 }
 
 /// A frame at the start of a link's input.

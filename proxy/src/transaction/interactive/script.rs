@@ -332,6 +332,7 @@ impl ScriptHost {
         let spec = self.client.accept(words)?;
         if spec.scope != Scope::Connection {
             self.client.record_reads(&self.tags, spec, words);
+            self.client.report_flush(spec.command);
         }
         let (args, protocol, database) = (&words[1..], reply.protocol(), self.client.database);
         let encode = |args: &[&[u8]]| {

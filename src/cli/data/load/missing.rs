@@ -165,6 +165,7 @@ impl Loader<'_> {
             })?;
         }
         report_new();
+        self.record_event("LOADED", keys - skipped);
         self.finish_setup(plan)?;
         let seconds = (SystemClock.now().boot_us - started_us) as f64 / 1e6;
         let mut text = format!("loaded {}", counted(keys - skipped, "key", "keys"));

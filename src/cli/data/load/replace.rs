@@ -92,6 +92,13 @@ impl Loader<'_> {
         Ok(())
     }
 
+    /// Marks the start or the end of the load in `ringfort events`. An older node or a missing right must not fail the load.
+    pub(super) fn record_event(&self, step: &str, keys: u64) {
+        let mut batch = Batch::default();
+        batch.push(&[b"RINGFORT", b"BACKUP", step.as_bytes(), keys.to_string().as_bytes()]);
+        let _ = Connections::new(self.leaders.clone()).run(PartitionId(0), &batch);
+    }
+
     /// Records in the map that keys go on purpose, so that a second site takes the smaller copy.
     fn record_deletion(&self, existing: &Existing) -> anyhow::Result<()> {
         if existing.keys() == 0 {

@@ -7,6 +7,7 @@ import { clock, heading, html, show } from "./dom.js";
 import { placement, ring } from "./pictures.js";
 import { plots } from "./plots.js";
 import * as tables from "./tables.js";
+import { timeline } from "./timeline.js";
 
 /**
  * @typedef {object} Cluster `Report` in report.rs.
@@ -15,11 +16,12 @@ import * as tables from "./tables.js";
  * @property {any} status What `ringfort status --json` prints.
  * @property {[string, string[]][]} notes
  * @property {boolean} evicts
+ * @property {import("./timeline.js").Event[]} events
  * @property {[number, number][]} tokens
  * @property {{partition: number, joining: string[], planned: string[], leaving: string[]}[]} moves
  */
 /** @typedef {{name: string, history: number[][], errors?: any[], slow: any[], hot: {key: string, per_s: number}[]}} Port The clients of one port. */
-/** @typedef {{slow: boolean, hot: boolean, clients: boolean, largest: boolean, errors: boolean}} Denied `Denied` in rights.rs. */
+/** @typedef {{slow: boolean, hot: boolean, clients: boolean, largest: boolean, errors: boolean, events: boolean}} Denied `Denied` in rights.rs. */
 /** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any, key_history?: number[][], resident_bytes?: number} | null)[], proxy: Port | null, proxies: {name: string, port?: Port}[], top: import("./tables.js").Top, denied?: Denied}} Report */
 
 /** Pause after a failed request, ms. */
@@ -55,6 +57,7 @@ function draw({ cluster, nodes, proxy, proxies, top, denied }) {
   show("moves", tables.moves(cluster));
   show("nodes", tables.nodes(cluster, nodes));
   const needs = (title, command) => heading(title, `This needs a user who may run ${command}; /login asks for one.`);
+  show("timeline", denied?.events ? needs("Timeline", "RINGFORT EVENTS") : timeline(cluster.events, status.at_ms));
   show("errors", denied?.errors ? needs("Errors", "INFO") : tables.errors(ports));
   show("slow", denied?.slow ? needs("Slow commands", "SLOWLOG GET") : tables.slow(top));
   show("hot", denied?.hot ? needs("Hot keys", "HOTKEYS GET") : tables.hot(top));

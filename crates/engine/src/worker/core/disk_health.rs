@@ -80,12 +80,13 @@ impl DiskHealth {
         self.slow_append_ticks = cool(self.slow_append_ticks, self.append);
         self.slow_ticks = if is_fsync { cool(self.slow_ticks, self.sync) } else { 0 };
         match (was_slow, self.is_slow()) {
-            (false, true) => ringfort_net::event!(
+            (false, true) => ringfort_net::cluster_event!(
                 WARN,
-                longest_ms = SLOW_MS,
-                "the disk is slow, a sync takes too long: other nodes lead until it recovers"
+                Unfit,
+                "the disk is slow, a sync takes too long: other nodes lead until it recovers",
+                longest_ms = SLOW_MS
             ),
-            (true, false) => ringfort_net::event!(INFO, "the disk is no longer slow"),
+            (true, false) => ringfort_net::cluster_event!(INFO, Unfit, "the disk is no longer slow"),
             _ => {}
         }
     }
@@ -119,13 +120,14 @@ impl DiskHealth {
         let is_old = age_ms >= UNSYNCED_MS_MAX;
         match (std::mem::replace(&mut self.has_reported_unsynced, is_old), is_old) {
             (false, true) => {
-                ringfort_net::event!(
+                ringfort_net::cluster_event!(
                     WARN,
-                    age_ms,
-                    "writes are not synced to the disk: a power cut would lose them here"
+                    Unfit,
+                    "writes are not synced to the disk: a power cut would lose them here",
+                    age_ms
                 );
             }
-            (true, false) => ringfort_net::event!(INFO, "writes are synced again"),
+            (true, false) => ringfort_net::cluster_event!(INFO, Unfit, "writes are synced again"),
             _ => {}
         }
     }

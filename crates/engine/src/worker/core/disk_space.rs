@@ -76,12 +76,17 @@ impl DiskSpace {
         let refuses_writes =
             self.low_since.is_some_and(|since| is_overdue(since) || is_urgent || self.refuses_writes);
         match (self.refuses_writes, refuses_writes) {
-            (false, true) => ringfort_net::event!(
+            (false, true) => ringfort_net::cluster_event!(
                 ERROR,
-                "the disk is almost full, under {} MiB are free: writes are refused until there is room",
-                self.limit() >> 20
+                Unfit,
+                format!(
+                    "the disk is almost full, under {} MiB are free: writes are refused until there is room",
+                    self.limit() >> 20
+                )
             ),
-            (true, false) => ringfort_net::event!(INFO, "the disk has room again: writes are accepted"),
+            (true, false) => {
+                ringfort_net::cluster_event!(INFO, Unfit, "the disk has room again: writes are accepted")
+            }
             _ => {}
         }
         self.refuses_writes = refuses_writes;

@@ -109,9 +109,11 @@ impl FailureDetector {
         for node in &map.nodes {
             match (node.is_down, state.1.contains(&node.id)) {
                 (false, true) => {
-                    ringfort_net::event!(WARN, node = %node.id, "the node has been silent for too long: it counts as down");
+                    ringfort_net::cluster_event!(WARN, Node, format!("node {} has been silent for too long: it counts as down", node.id), node = %node.id);
                 }
-                (true, false) => ringfort_net::event!(INFO, node = %node.id, "the node is back"),
+                (true, false) => {
+                    ringfort_net::cluster_event!(INFO, Node, format!("node {} no longer counts as down", node.id), node = %node.id)
+                }
                 _ => {}
             }
         }

@@ -88,7 +88,7 @@ impl LostTime {
             self.fit_at_us = last.at_us + self.recovery_us;
         } else if now_us >= self.fit_at_us {
             self.reason = None;
-            ringfort_net::event!(INFO, "this node is no longer slow");
+            ringfort_net::cluster_event!(INFO, Unfit, "this node is no longer slow");
         }
     }
 
@@ -101,12 +101,16 @@ impl LostTime {
             let is_relapse = now_us < self.fit_at_us + RECOVERY_US_MAX;
             let doubled_us = (2 * self.recovery_us).clamp(RECOVERY_US, RECOVERY_US_MAX);
             self.recovery_us = if is_relapse { doubled_us } else { RECOVERY_US };
-            ringfort_net::event!(
+            let reason = reason.map_or("", SlowReason::as_str);
+            ringfort_net::cluster_event!(
                 WARN,
-                reason = reason.map(SlowReason::as_str),
+                Unfit,
+                format!(
+                    "this node is slow: it waits for its {reason}, and fitter nodes lead until it recovers"
+                ),
+                reason,
                 lost_ms = lost_us / 1000,
-                recovery_s = self.recovery_us / 1_000_000,
-                "this node is slow: fitter nodes lead until it recovers"
+                recovery_s = self.recovery_us / 1_000_000
             );
         }
     }

@@ -223,10 +223,11 @@ impl Core {
             // Nothing is acknowledged. The records stay staged and are retried, and other nodes may lead meanwhile.
             Err(LogError::Full { file }) => {
                 if self.log_writer.write_failed(self.time.ticks()) {
-                    ringfort_net::event!(
+                    ringfort_net::cluster_event!(
                         ERROR,
-                        file,
-                        "the disk is full: writes are refused until there is room"
+                        Unfit,
+                        "the disk is full: writes are refused until there is room",
+                        file
                     );
                     self.hand_over();
                 }

@@ -106,11 +106,13 @@ impl Core {
         SplitPoint::Stored.pass();
         self.note_flushes();
         if self.options.worker == 0 {
-            ringfort_net::event!(
+            let (from, to) = (old.partitions.get(), new.partitions.get());
+            ringfort_net::cluster_event!(
                 INFO,
-                from = old.partitions.get(),
-                to = new.partitions.get(),
-                "the partitions split"
+                Move,
+                format!("the partitions split from {from} into {to}"),
+                from,
+                to
             );
         }
         self.split_ports(&old, now);

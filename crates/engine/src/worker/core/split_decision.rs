@@ -89,7 +89,13 @@ impl SplitDecision {
             return None;
         }
         if let SplitStep::Cancel { number, reason } = &step {
-            ringfort_net::event!(WARN, attempt = number, reason, "the split is cancelled");
+            ringfort_net::cluster_event!(
+                WARN,
+                Move,
+                format!("the split is cancelled: {reason}"),
+                attempt = number,
+                reason
+            );
         }
         self.propose_at = ticks + REPEAT_TICKS;
         Some(step)

@@ -397,6 +397,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("server", "0.1.0", "Have a node lead nothing that another one can lead")
                 .complexity("O(P) where P is the number of partitions")
                 .arguments("node:string"),
+            row(Command::Ringfort, "ringfort|events", -2, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .about("server", "0.5.0", "Get the events that this process keeps as JSON")
+                .complexity("O(N) where N is the number of events")
+                .arguments("since-ms:integer?"),
             row(Command::Ringfort, "ringfort|fault", -2, Scope::Connection)
                 .flags(&["admin", "loading", "stale"])
                 .about(

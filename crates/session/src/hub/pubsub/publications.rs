@@ -10,6 +10,7 @@ use crate::commands::pubsub::{Message, Stamped, Stamper};
 use crate::hub::split::Factor;
 use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
 use crate::link::Failure;
+use crate::session::audit::flush_event;
 use crate::slab::Slab;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::slot_of;
@@ -166,6 +167,13 @@ impl Hub {
                     let now_ms = self.shared.wall_us() / 1000;
                     self.shared.all().acl_log().add_denial(user, &denial, "lua", String::new(), now_ms);
                 }
+            }
+        }
+        for (command, database, time_ms) in reports::flushes(list) {
+            let Some(event) = flush_event(command, database, " in a script", time_ms) else { continue };
+            match clients.session(caller.client) {
+                Some(session) => session.connection.sign(event).record(),
+                None => event.record(),
             }
         }
         let messages = stamped_messages(caller, list, clients);

@@ -389,6 +389,9 @@ impl Slice<'_, '_> {
         };
         calls.client.record_reads(store.implied_tags(), spec, words);
         calls.has_written |= spec.is_write;
+        if spec.scope == Scope::AllPartitions && calls.script_context.level >= level::internal::EVENTS {
+            calls.client.report_flush(command);
+        }
         calls.script_context.seed = next_seed(calls.script_context.seed);
         if let Some(effects) = calls.effects.as_mut().filter(|_| spec.is_write) {
             effects.add(calls.script_context.seed, calls.client.database, command, args);

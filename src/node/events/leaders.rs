@@ -1,0 +1,128 @@
+//! Sums up the changes of the partitions' leaders in one event, with their cause.
+
+use ringfort_ring::NodeId;
+use ringfort_session::internal::{Event, EventKind};
+use ringfort_wire::ClusterMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Changes are reported once none has followed for so long. Each node has reported its condition meanwhile.
+const QUIET_MS: u64 = 1200;
+/// Changes that keep coming are reported so often.
+const DELAY_MS_MAX: u64 = 30_000;
+/// Most nodes, and causes, that an event names.
+const NAMES_MAX: usize = 8;
+
+#[derive(Default)]
+pub(super) struct LeaderChanges {
+    /// The last known leader of each partition.
+    leaders: Vec<Option<NodeId>>,
+    /// The former leader of each partition whose change is not reported yet.
+    former: BTreeMap<usize, NodeId>,
+    /// The times of the first and the last of those changes.
+    first_ms: u64,
+    last_ms: u64,
+}
+
+impl LeaderChanges {
+    /// Takes the current leader of each partition. `problem_of` says what keeps a node from leading.
+    pub(super) fn update<'a>(
+        &mut self,
+        current: impl Iterator<Item = Option<&'a NodeId>>,
+        map: &ClusterMap,
+        problem_of: impl Fn(&NodeId) -> Option<String>,
+        now_ms: u64,
+    ) -> Option<Event> {
+        if self.leaders.len() != map.groups.len() {
+            *self = Self { leaders: vec![None; map.groups.len()], ..Self::default() };
+        }
+        let mut event = None;
+        for (partition, leader) in current.enumerate() {
+            let Some(leader) = leader.filter(|leader| self.leaders[partition].as_ref() != Some(*leader))
+            else {
+                continue;
+            };
+            // A quick return would otherwise hide that the leaders have moved at all.
+            if event.is_none() && self.former.get(&partition) == Some(leader) {
+                event = Some(self.take_event(map, &problem_of));
+            }
+            if let Some(former) = self.leaders[partition].replace(leader.clone()) {
+                if self.former.is_empty() {
+                    self.first_ms = now_ms;
+                }
+                self.former.entry(partition).or_insert(former);
+                self.last_ms = now_ms;
+            }
+        }
+        if event.is_some() || self.former.is_empty() {
+            return event;
+        }
+        let is_due =
+            now_ms.abs_diff(self.last_ms) >= QUIET_MS || now_ms.abs_diff(self.first_ms) >= DELAY_MS_MAX;
+        is_due.then(|| self.take_event(map, &problem_of))
+    }
+
+    fn causes(&self, map: &ClusterMap, problem_of: &impl Fn(&NodeId) -> Option<String>) -> BTreeSet<String> {
+        let cause = |(&partition, former): (&usize, &NodeId)| {
+            let group = &map.groups[partition];
+            match problem_of(former) {
+                Some(problem) => format!("{former} {problem}"),
+                None if map.node(former).is_some_and(|node| node.is_drained) => {
+                    format!("{former} is drained")
+                }
+                None if group.target.is_some() || group.replica_on(former).is_none() => {
+                    "replicas move".to_owned()
+                }
+                None if self.leaders[partition].as_ref() == Some(group.wanted_leader()) => {
+                    "the preferred leader takes over".to_owned()
+                }
+                None => "a leader was late or has restarted".to_owned(),
+            }
+        };
+        self.former.iter().map(cause).collect()
+    }
+
+    fn take_event(&mut self, map: &ClusterMap, problem_of: &impl Fn(&NodeId) -> Option<String>) -> Event {
+        let causes = listed(self.causes(map, problem_of));
+        let former = std::mem::take(&mut self.former);
+        let from = listed(former.values().map(NodeId::to_string).collect());
+        let to = listed(
+            former.keys().flat_map(|partition| &self.leaders[*partition]).map(NodeId::to_string).collect(),
+        );
+        let text = format!(
+            "the lead of {} has moved from {from} to {to}, because {causes}",
+            super::partitions(former.len())
+        );
+        Event::new(EventKind::Leaders, text, self.first_ms)
+    }
+}
+
+fn listed(names: BTreeSet<String>) -> String {
+    let more = (names.len() > NAMES_MAX).then(|| "more".to_owned());
+    names.into_iter().take(NAMES_MAX).chain(more).collect::<Vec<_>>().join(" and ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringfort_cluster::internal::samples::{node, sample_map};
+
+    #[test]
+    fn a_failover_is_one_event_even_if_the_leaders_return_at_once() {
+        let (map, mut changes) = (sample_map(), LeaderChanges::default());
+        let (all, nodes) = (map.groups.len(), [node(1), node(2)]);
+        // The second node leads the first `moved` partitions.
+        let mut update = |moved, now_ms| {
+            let current = (0..all).map(|partition| Some(&nodes[usize::from(partition < moved)]));
+            changes
+                .update(current, &map, |_| Some("is lost".to_owned()), now_ms)
+                .map(|event| (event.time_ms, event.text))
+        };
+        let text = |from, to| {
+            format!("the lead of {all} partitions has moved from {from} to {to}, because {from} is lost")
+        };
+        assert_eq!([update(0, 0), update(0, 9000), update(1, 9100), update(all, 9200)], [const { None }; 4]);
+        assert_eq!(update(0, 9300), Some((9100, text(&nodes[0], &nodes[1]))));
+        assert_eq!(update(0, 9300 + QUIET_MS), Some((9300, text(&nodes[1], &nodes[0]))));
+        assert_eq!(update(0, 99_000), None);
+    }
+}

@@ -1,0 +1,185 @@
+//! Notices that another node is lost or back, and learns what keeps it from leading.
+//!
+//! Raft's links cannot tell: two followers exchange nothing, and a planned stop closes a link as a crash does. So each node
+//! subscribes to the *condition* of every other, which is a few words such as `is stopping`, and empty for a fit node.
+
+use super::now_ms;
+use crate::node::control::Control;
+use ringfort_net::link::Link;
+use ringfort_ring::NodeId;
+use ringfort_session::internal::{Event, EventKind};
+use ringfort_wire::internal::{FrameKind, put_frame};
+use ringfort_wire::{ClusterMap, frame, level};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time between two reports of the condition.
+const REPORT_MS: u32 = 1000;
+/// A silence that explains a change of leaders, although the node is not lost yet.
+const OVERDUE: Duration = Duration::from_millis(1400);
+/// A link without a report for so long has failed.
+const SILENCE_MAX: Duration = Duration::from_millis(2500);
+/// How long a node that has never reported may take to start, before it is called lost.
+const START_MS: u64 = 15_000;
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+/// How long after its end a problem still explains a change of leaders.
+const EXPLAINS_FOR: Duration = Duration::from_secs(3);
+
+const STOPPING: &str = "is stopping";
+const LOST: &str = "is lost";
+
+/// The other members, each with the task that listens to it.
+#[derive(Default)]
+pub(super) struct Peers(BTreeMap<NodeId, (Rc<RefCell<Peer>>, JoinHandle<()>)>);
+
+#[derive(Default)]
+struct Peer {
+    /// `None` before the first report.
+    condition: Option<String>,
+    reported: Option<Instant>,
+    /// The last problem that has ended, and when.
+    past_problem: Option<(String, Instant)>,
+}
+
+impl Peers {
+    /// Listens to the other members of `map` from now on, as far as they have joined.
+    pub(super) fn follow(&mut self, map: &ClusterMap, control: &Rc<Control>) {
+        self.0.extract_if(.., |node, _| map.node(node).is_none()).for_each(|(_, (_, task))| task.abort());
+        for node in
+            map.nodes.iter().filter(|node| node.store_id != 0 && node.id != control.node).map(|node| &node.id)
+        {
+            self.0.entry(node.clone()).or_insert_with(|| {
+                let peer = Rc::default();
+                (Rc::clone(&peer), spawn_local(listen(Rc::clone(control), node.clone(), peer)))
+            });
+        }
+    }
+
+    pub(super) fn are_all_lost(&self) -> bool {
+        self.0.values().all(|(peer, _)| peer.borrow().condition.as_deref() == Some(LOST))
+    }
+
+    /// What keeps a node from leading, or has just done so.
+    pub(super) fn problem_of(&self, node: &NodeId, control: &Control) -> Option<String> {
+        if *node == control.node {
+            return Some(control.condition()).filter(|condition| !condition.is_empty());
+        }
+        let peer = self.0.get(node)?.0.borrow();
+        let past = peer.past_problem.clone().filter(|(_, ended)| ended.elapsed() < EXPLAINS_FOR);
+        match peer.condition.as_deref()? {
+            gone @ (LOST | STOPPING) => Some(gone.to_owned()),
+            _ if peer.reported?.elapsed() > OVERDUE => Some("does not answer".to_owned()),
+            "" => past.map(|(problem, _)| problem),
+            problem => Some(problem.to_owned()),
+        }
+    }
+}
+
+impl Peer {
+    fn handle_report(&mut self, node: &NodeId, condition: &str) {
+        self.reported = Some(Instant::now());
+        let before = self.condition.replace(condition.to_owned()).unwrap_or_default();
+        if before == condition {
+            return;
+        }
+        if condition == STOPPING {
+            planned_stop(node).record();
+        } else if before == LOST || before == STOPPING {
+            Event::new(EventKind::Node, format!("node {node} is back"), now_ms()).record();
+        }
+        if !before.is_empty() {
+            self.past_problem = Some((before, Instant::now()));
+        }
+    }
+
+    fn handle_loss(&mut self, node: &NodeId, error: &io::Error, since_ms: u64) {
+        let is_new = match self.condition.as_deref() {
+            Some(condition) => condition != LOST && condition != STOPPING,
+            None => now_ms().abs_diff(since_ms) >= START_MS,
+        };
+        if is_new {
+            self.condition = Some(LOST.to_owned());
+            let why = match error.kind() {
+                io::ErrorKind::ConnectionRefused => "nothing listens on its port",
+                _ => "it does not answer",
+            };
+            Event::trouble(EventKind::Node, format!("node {node} {LOST}: {why}"), since_ms).record();
+        }
+    }
+}
+
+pub(super) fn planned_stop(node: &NodeId) -> Event {
+    Event::new(EventKind::Node, format!("node {node} {STOPPING}, as it was asked to"), now_ms())
+}
+
+async fn listen(control: Rc<Control>, node: NodeId, peer: Rc<RefCell<Peer>>) {
+    let mut failed_ms = now_ms();
+    while let Some(map) = control.shared.map() {
+        // A failed link alone proves nothing, because this process may have been paused. A new one must fail too.
+        match control.connect(&map, &node).await {
+            Ok((link, ack)) => {
+                let Err(error) = receive(link, ack.feature_level, &node, &peer).await;
+                let silence =
+                    if error.kind() == io::ErrorKind::TimedOut { SILENCE_MAX } else { Duration::ZERO };
+                failed_ms = now_ms().saturating_sub(silence.as_millis() as u64);
+                sleep(super::EVENTS_PAUSE).await;
+            }
+            Err(error) => {
+                peer.borrow_mut().handle_loss(&node, &error, failed_ms);
+                sleep(RECONNECT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Takes the reports of a node that knows feature levels up to `known`, until the link fails.
+async fn receive(mut link: Link, known: u16, node: &NodeId, peer: &RefCell<Peer>) -> io::Result<Infallible> {
+    let (mut request, mut report) = (Vec::new(), Vec::new());
+    let has_conditions = known >= level::internal::EVENTS;
+    match has_conditions {
+        true => put_frame(&mut request, FrameKind::Condition, |_| ()),
+        // An older node answers a long poll for a map that never comes with an empty body, like a fit node.
+        false => frame::put_map_get(&mut request, u64::MAX, REPORT_MS),
+    }
+    link.write_all(&request).await?;
+    loop {
+        timeout(SILENCE_MAX, link.read_control_frame(&mut report)).await??;
+        peer.borrow_mut().handle_report(node, &String::from_utf8_lossy(&report));
+        if !has_conditions {
+            link.write_all(&request).await?;
+        }
+    }
+}
+
+impl Control {
+    /// Reports this node's condition to a subscriber, until the link fails.
+    pub(in crate::node) async fn report_condition(&self, mut link: Link) -> anyhow::Result<()> {
+        let mut is_stopping = self.events.is_stopping.subscribe();
+        loop {
+            let mut report = Vec::new();
+            put_frame(&mut report, FrameKind::Condition, |out| out.extend(self.condition().as_bytes()));
+            link.write_all(&report).await?;
+            // The reports to all peers share one wake-up.
+            let period_ms = u64::from(REPORT_MS);
+            let _ =
+                timeout(Duration::from_millis(period_ms - now_ms() % period_ms), is_stopping.changed()).await;
+        }
+    }
+
+    fn condition(&self) -> String {
+        let workers = self.shared.worker_statuses();
+        match self.shared.health.slow_reason() {
+            _ if *self.events.is_stopping.borrow() => STOPPING.to_owned(),
+            _ if workers.iter().any(|worker| worker.is_disk_full) => "has a full disk".to_owned(),
+            _ if workers.iter().any(|worker| worker.is_disk_slow) => "has a slow disk".to_owned(),
+            Some(reason) => format!("has a slow {}", reason.as_str()),
+            None => String::new(),
+        }
+    }
+}
