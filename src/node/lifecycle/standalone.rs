@@ -93,12 +93,13 @@ pub(crate) fn run_standalone(
         let serve = async {
             access_confirmed.await;
             load(&node).await?;
-            finish_upgrade(&node.control).await?;
             if let Some(load) = options.first_load.take() {
                 first_load::run(&node, &ports, inboxes, &options.settings, load).await?;
             }
             configure(&node.control, &options.users, &options.settings).await?;
             set_durability(&node.control, options.fsync).await?;
+            // This cannot be undone, so it follows the steps that wrong options can make fail.
+            finish_upgrade(&node.control).await?;
             let shutdown = Arc::new(Notify::new());
             let server =
                 OwnServer { shared: Arc::clone(&node.control.shared), inbox: Arc::clone(&inboxes[0]) };

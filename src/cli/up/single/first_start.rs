@@ -4,6 +4,7 @@
 //! the data is complete and synced, and before any client is served. So a start that finds the first name may delete the data.
 //! SAVE records its file there too. A server that keeps nothing has no such record, and loads only a file of SAVE.
 
+use std::cell::RefCell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -70,13 +71,19 @@ pub(super) fn prepare(
     })))
 }
 
+/// Whether a server without a folder loads the RDB file. A folder that it does not use may have newer data.
+fn loads_saved_file(files: &RedisFiles, options: &Options) -> bool {
+    folder::kept_path(options).is_none()
+        && !folder::has_data(&folder::path_of(options))
+        && backup::is_written_by_save(&files.dump())
+}
+
 fn choose_without_folder(
     files: &RedisFiles,
     options: &Options,
     notices: &Notices,
 ) -> anyhow::Result<Option<Chosen>> {
-    // A folder that could not be used may have newer data than the file.
-    if folder::kept_path(options).is_none() && backup::is_written_by_save(&files.dump()) {
+    if loads_saved_file(files, options) {
         return Ok(Some(Chosen::Dump(files.dump())));
     }
     if (options.defaults == Defaults::Redis || options.dir.is_some())
@@ -155,20 +162,25 @@ impl FirstLoad for Load {
 /// Returns what SAVE does: it writes the RDB file, and records it as one that needs no loading.
 pub(super) fn saver(options: &Options, folder: &DataFolder) -> std::io::Result<Save> {
     let (files, folder) = (RedisFiles::new(options)?, folder.path.clone());
+    let has_loaded = folder.is_none() && loads_saved_file(&files, options);
+    // What this process has loaded or written, whether or not a folder records it.
+    let known = RefCell::new(if has_loaded { files.fingerprints() } else { Fingerprints::new() });
     Ok(Box::new(move |server: &OwnServer, map: &ClusterMap| {
         let (name, path) = (Path::new(&files.dump_name), files.dump());
         let mut loaded = folder.as_deref().map(read_loaded).unwrap_or_default();
+        loaded.extend(known.borrow().clone());
         let is_loaded =
             files.fingerprints().get(name).is_none_or(|present| loaded.get(name) == Some(present));
         anyhow::ensure!(
-            is_loaded || backup::is_written_by_save(&path),
+            is_loaded,
             "{} has data that this server has not loaded: move it away",
             path.display()
         );
         OWN_SERVER.get_or_init(|| server.clone());
         backup::save(map, &path)?;
-        let Some(folder) = &folder else { return Ok(()) };
         loaded.extend(files.fingerprints().remove_entry(name));
+        known.replace(loaded.clone());
+        let Some(folder) = &folder else { return Ok(()) };
         let record = folder.join(LOADED_FILE);
         let options = ReplaceOptions { readers: Readers::Owner, skips_syncs: false, failpoints: None };
         Ok(files::replace(

@@ -51,10 +51,15 @@ pub(super) fn has_data(path: &Path) -> bool {
     }
 }
 
-/// The folder in which the data is to be kept, if it is. Its name comes from `dbfilename`, by which servers share a `dir`.
-pub(super) fn kept_path(options: &Options) -> Option<PathBuf> {
+/// The folder that a server with these options would keep. Its name comes from `dbfilename`, by which servers share a `dir`.
+pub(super) fn path_of(options: &Options) -> PathBuf {
     let name = &options.db_file_name;
-    let path = options.dir().join(format!("{}{SUFFIX}", name.strip_suffix(".rdb").unwrap_or(name)));
+    options.dir().join(format!("{}{SUFFIX}", name.strip_suffix(".rdb").unwrap_or(name)))
+}
+
+/// The folder in which the data is to be kept, if it is.
+pub(super) fn kept_path(options: &Options) -> Option<PathBuf> {
+    let path = path_of(options);
     // Like Redis, load what is there even under `save ""`.
     let is_loaded = (options.dir.is_some() || options.defaults == Defaults::Redis) && has_data(&path);
     (is_loaded || options.asks_for_persistence() || options.redis_would_save()).then_some(path)

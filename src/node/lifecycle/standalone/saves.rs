@@ -4,6 +4,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::Shared;
 use crate::worker::shell::{Inbox, Input};
 use anyhow::Context as _;
+use ringfort_net::process;
 use ringfort_net::stream::ClientSocket;
 use ringfort_session::internal::Saves;
 use ringfort_wire::ClusterMap;
@@ -24,6 +25,22 @@ pub(crate) struct OwnServer {
 }
 
 impl OwnServer {
+    /// Refuses a save that could get the process killed. It rebuilds one partition at a time, and without a disk also keeps
+    /// the snapshots of all in memory.
+    fn check_memory(&self) -> anyhow::Result<()> {
+        let sizes: Vec<u64> = self.shared.statuses().iter().map(|group| group.bytes).collect();
+        let snapshot_bytes: u64 = if self.shared.has_disk { 0 } else { sizes.iter().sum() };
+        let need = snapshot_bytes + sizes.iter().max().unwrap_or(&0) * 3 / 2;
+        let free = process::machine_memory().unwrap_or(u64::MAX).saturating_sub(process::usage().rss_bytes);
+        anyhow::ensure!(
+            need <= free,
+            "that needs {} MiB of memory, and only {} MiB are left",
+            need >> 20,
+            free >> 20
+        );
+        Ok(())
+    }
+
     /// Opens a connection like one to the cluster port, with all rights.
     pub(crate) fn connect(&self) -> io::Result<TcpStream> {
         let (near, far) = UnixStream::pair()?;
@@ -39,8 +56,11 @@ pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>>
     let saves = Arc::new(Saves::default());
     let served = Arc::clone(&saves);
     let save_once = move || {
-        let saved =
-            server.shared.map().context("the node has no cluster map").and_then(|map| save(&server, &map));
+        let saved = server
+            .shared
+            .map()
+            .context("the node has no cluster map")
+            .and_then(|map| server.check_memory().and_then(|()| save(&server, &map)));
         saved.map(|()| SystemClock.now().wall_ms / 1000).map_err(|error| {
             tracing::warn!("the data is not saved: {error:#}");
             format!("ERR the data is not saved: {error:#}")

@@ -82,6 +82,10 @@ fn save_needs_only_its_own_right_and_the_next_start_knows_the_file() {
     let (mut server, mut client) = place.serve("");
     assert_eq!(client.call("INCR k"), ":2\r\n");
     assert!(!server.output().contains("is not loaded"), "{}", server.output());
+    let older = fs::read(place.path("dump.rdb")).unwrap();
+    assert_eq!(client.call("SAVE"), OK);
+    place.write("dump.rdb", &older);
+    expect(&mut client, "SAVE -> has not loaded");
     server.stop();
     fs::remove_dir_all(place.path("dump.ringfort")).unwrap();
     assert_eq!(place.serve("").1.call("INCR k"), ":2\r\n");
@@ -111,7 +115,7 @@ fn a_server_that_keeps_nothing_drops_its_log_and_can_still_be_copied() {
     assert_ne!(client.call("LASTSAVE"), ":0\r\n");
     assert_eq!(client.call("INCR k"), ":13\r\n");
     server.stop();
-    assert_eq!(place.serve("--dir . --save").1.call("INCR k"), ":13\r\n");
+    expect(&mut place.serve("--dir . --save").1, "INCR k -> :13\nSAVE -> +OK");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::Core;
 use crate::log::SnapshotPoint;
 use crate::shard::raft::TICK_MS;
 
-/// Ticks for which the log is kept after a backup's last request or snapshot. A backup waits at most 2 s between attempts.
+/// Ticks for which the log is kept after a backup's last request. A backup waits at most 2 s between attempts.
 const KEEP_TICKS: u64 = 10_000 / TICK_MS;
 
 /// Until when a worker without a disk keeps its files for a backup.
@@ -46,17 +46,14 @@ impl Core {
     /// Drops all applied entries and all snapshots, once that frees a file. Pins keep their own handles.
     #[cold]
     pub(super) fn drop_applied_entries(&mut self) -> anyhow::Result<()> {
-        let ticks = self.time.ticks();
-        if self.groups.iter().any(|group| group.is_writing_snapshot())
-            || self.partitions.split.is_active(ticks)
-        {
-            self.backups.retention.extend(ticks);
-        }
         let has_snapshots = self.snapshots.files().current().next().is_some();
-        if self.keeps_log() || self.log.borrow().segments_len() == 1 && !has_snapshots {
+        if self.keeps_log()
+            || self.partitions.split.is_active(self.time.ticks())
+            || self.log.borrow().segments_len() == 1 && !has_snapshots
+        {
             return Ok(());
         }
-        for group in self.groups.iter_mut() {
+        for group in self.groups.iter_mut().filter(|group| !group.is_writing_snapshot()) {
             let stored = self.partitions.split.stored_id(group.id().0);
             let index = group.raft().applied_index();
             let Some(term) = self.log.borrow().term(stored, index) else { continue };
