@@ -51,7 +51,11 @@ impl PrefetchedKeys {
     ) {
         let further_end = self.further.len() + PREFETCH_OPS;
         for (position, op) in (position..position + PREFETCH_OPS).zip(ops) {
-            let location = if op.kind == OpKind::Command { locate_key(store, op.body) } else { None };
+            let location = match op.kind {
+                OpKind::Command => locate_key(store, op.body),
+                OpKind::Evict | OpKind::Expire => locate_removed_key(store, op.database, op.body),
+                _ => None,
+            };
             if let Some(location) = location {
                 // With many groups most entries have one key, so the other stripes would be fetched in vain.
                 if position == 0 {
@@ -60,7 +64,8 @@ impl PrefetchedKeys {
                 store.prefetch(location, PrefetchStage::Slot);
                 visit(location);
             }
-            let needs_collection = changes_collection(op.body) && location.is_some();
+            let needs_collection =
+                changes_collection(op.body) && location.is_some() && op.kind == OpKind::Command;
             self.locations.push(UpcomingOp { at: (index, position), location, needs_collection });
             if has_further_keys(op.body) {
                 prefetch_further_keys(store, op.body, &mut |location| {
@@ -118,6 +123,12 @@ impl PrefetchedKeys {
             fetch_records(self.further.iter().map(|location| (store, *location)));
         }
     }
+}
+
+/// The location of the key in the body of an `Evict` or `Expire`.
+#[inline(never)]
+fn locate_removed_key(store: &Store, database: u8, body: &[u8]) -> Option<KeyLocation> {
+    store.key_location(Name { key: body.get(size_of::<u64>()..)?, database })
 }
 
 /// Prefetches the first step of the lookup of each key of an encoded command, and visits the key's location. The caller
