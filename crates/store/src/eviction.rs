@@ -127,6 +127,7 @@ impl Store {
         }
         let (uses, keys) = (uses(record.mark()), self.candidates_len());
         self.usage.ghosts.insert(place.name_hash(), uses, keys);
+        self.usage.evicted_at_ms = Some(self.usage.log_time_ms);
         self.remove_as(Event::Evicted, place, name.key)
     }
 

@@ -368,9 +368,10 @@ impl Store {
     /// Returns whether work remains. A worker calls this between commands; writes also do a few steps. It has no
     /// observable effect.
     pub fn reclaim(&mut self, max: usize) -> bool {
-        let defrag = |Stripe { tables, .. }: &mut Stripe| {
-            tables.compact() || (0..max).all(|_| tables.defrag(DefragMode::Idle))
-        };
+        // New keys are about to fill the cells that eviction has freed, so their pages would only be faulted in again.
+        let mode = if self.usage.is_evicting() { DefragMode::Busy } else { DefragMode::Idle };
+        let defrag =
+            |Stripe { tables, .. }: &mut Stripe| tables.compact() || (0..max).all(|_| tables.defrag(mode));
         self.garbage.step_when_idle(max) || self.databases.stripes_mut().any(defrag)
     }
 

@@ -197,6 +197,8 @@ pub(crate) struct Usage {
     pub(crate) ghosts: Ghosts,
     /// Whether a hand has moved over the records, as it does on the leader of a full partition.
     pub(super) has_hand: Cell<bool>,
+    /// Log time of the last eviction.
+    pub(super) evicted_at_ms: Option<u64>,
     random: Cell<u64>,
 }
 
@@ -207,6 +209,11 @@ impl Usage {
         let drawn = next_random(&mut random);
         self.random.set(random);
         drawn
+    }
+
+    /// Whether a key was evicted in the last second of the log.
+    pub(crate) fn is_evicting(&self) -> bool {
+        self.evicted_at_ms.is_some_and(|at_ms| self.log_time_ms.saturating_sub(at_ms) < 1000)
     }
 
     /// Forgets the evicted keys and that a hand has turned, once the store is no longer a full cache.

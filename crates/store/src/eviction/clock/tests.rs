@@ -125,3 +125,17 @@ fn only_misses_of_evicted_keys_count_as_avoidable() {
         assert_eq!(avoidable(&cache), counted, "{policy:?}");
     }
 }
+
+#[test]
+fn the_cells_of_evicted_keys_are_kept_for_new_ones_while_eviction_lasts() {
+    let mut cache = Cache::new(Policy::AllKeysLru);
+    (0..2000).for_each(|n| cache.session.fill(&format!("SET {{t}}{n} {}", "v".repeat(200))));
+    let store = &mut cache.session.store;
+    while store.reclaim(1) {}
+    for victim in store.victims(&mut cache.evictor, u64::MAX, 200) {
+        assert!(store.evict(victim.name(), victim.digest));
+    }
+    assert!(!store.reclaim(1));
+    store.usage.log_time_ms += 1000;
+    assert!(store.reclaim(1));
+}

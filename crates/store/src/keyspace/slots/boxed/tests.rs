@@ -153,3 +153,11 @@ fn small_changes_of_a_long_string_do_not_copy_it() {
         assert!(allocated.bytes_max < 40_000, "{line}: {allocated:?}");
     }
 }
+
+#[test]
+fn a_body_that_has_shrunk_is_not_shared_as_after_a_snapshot() {
+    let mut model = Model::new();
+    model.add(SHARED_BYTES_MIN);
+    model.records.own_body_mut(0).unwrap().pop();
+    assert!(model.records.get(0, &LargeSlab::default()).shared_body().is_none());
+}
