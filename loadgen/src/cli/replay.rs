@@ -118,7 +118,7 @@ fn exit_with_error(error: ReplayError, name: &str, options: &Options) -> ExitCod
     let (context, cause, code) = match error {
         ReplayError::Trace(cause) => (name.to_owned(), cause, 2),
         ReplayError::Connect(cause) => (format!("cannot connect to {}", options.target), cause, 2),
-        ReplayError::Server(cause) => (format!("the replay on {} stopped", options.target), cause, 1),
+        ReplayError::Server(address, cause) => (format!("the replay on {address} stopped"), cause, 1),
     };
     warn(&format!("{context}: {cause}"));
     // A server that requires a password may close the connection or withhold its slot map, without saying why.

@@ -78,7 +78,8 @@ pub struct ReplaySummary {
 pub(crate) enum ReplayError {
     Trace(io::Error),
     Connect(io::Error),
-    Server(io::Error),
+    /// The server at this address has failed.
+    Server(String, io::Error),
 }
 
 /// A request that has not been answered yet.
@@ -133,8 +134,8 @@ impl<'a> Replay<'a> {
                 let due = Duration::from_secs(self.summary.requests) / rate.get();
                 std::thread::sleep(due.saturating_sub(start.elapsed()));
             }
-            let addresses = self.send(&batch).await.map_err(ReplayError::Server)?;
-            self.receive(batch, addresses).await.map_err(ReplayError::Server)?;
+            let addresses = self.send(&batch).await?;
+            self.receive(batch, addresses).await?;
             self.summary.seconds = start.elapsed().as_secs_f64();
             progress(&self.summary);
         }
@@ -169,7 +170,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Sends each request to its server, and returns the address of each request.
-    async fn send(&mut self, batch: &[Pending]) -> io::Result<Vec<String>> {
+    async fn send(&mut self, batch: &[Pending]) -> Result<Vec<String>, ReplayError> {
         let address_of = |key| self.routes.of_key(key).unwrap_or(&self.options.target).to_owned();
         let addresses: Vec<_> = batch.iter().map(|pending| address_of(&pending.request.key)).collect();
         let mut commands: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
@@ -177,20 +178,24 @@ impl<'a> Replay<'a> {
             encode_request(&pending.request, &mut self.rng, commands.entry(address).or_default());
         }
         for (address, out) in commands {
-            self.conn(address).await?.send(&out, Instant::now() + WAIT_MAX).await?;
+            let failed = |cause| ReplayError::Server(address.to_owned(), cause);
+            let conn = self.conn(address).await.map_err(failed)?;
+            conn.send(&out, Instant::now() + WAIT_MAX).await.map_err(failed)?;
         }
         Ok(addresses)
     }
 
     /// Counts the replies to a batch, and queues the requests that they make necessary.
-    async fn receive(&mut self, batch: Vec<Pending>, addresses: Vec<String>) -> io::Result<()> {
+    async fn receive(&mut self, batch: Vec<Pending>, addresses: Vec<String>) -> Result<(), ReplayError> {
         let mut follow_ups = VecDeque::new();
         let mut keys_to_set = HashSet::new();
         for (mut pending, address) in batch.into_iter().zip(addresses) {
-            match self.conn(&address).await?.reply(Instant::now() + WAIT_MAX).await? {
+            let failed = |cause| ReplayError::Server(address.clone(), cause);
+            let conn = self.conn(&address).await.map_err(failed)?;
+            match conn.reply(Instant::now() + WAIT_MAX).await.map_err(failed)? {
                 Reply::Error(text) => {
                     let text = String::from_utf8_lossy(text).into_owned();
-                    follow_ups.extend(self.handle_error(pending, text)?);
+                    follow_ups.extend(self.handle_error(pending, text).map_err(failed)?);
                 }
                 _ if !pending.is_read() => {}
                 Reply::Null if keys_to_set.contains(&pending.request.key) => follow_ups.push_back(pending),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use ringfort_loadgen::rng::Rng;
 use ringfort_testing::TempFolder;
 
-use crate::server::{Answer, Data, Fault, serve, serve_cluster, serve_data, serve_with};
+use crate::server::{Answer, Data, Fault, serve, serve_cluster, serve_data, serve_follower, serve_with};
 
 /// Pipes `trace` into a replay, and demands an exit code and a text in the output.
 #[track_caller]
@@ -88,6 +88,8 @@ fn a_replay_that_measures_nothing_or_too_little_fails() {
     replay(&serve(Fault::WantsPassword), &[], trace, 1, "the server requires a password");
     replay(&serve_cluster(&Arc::default())[0], &[], trace, 1, "use --cluster");
     replay(&serve_with(|(), _| Answer::Cut), &[], trace, 1, "stopped");
+    let dying = serve_with(|(), _| Answer::Cut);
+    replay(&serve_follower(&dying), &["--cluster"], trace, 1, &format!("on {dying} stopped"));
     let full = serve_with(|(), args| {
         Answer::Reply(if args[0] == b"SET" { "-OOM full\r\n" } else { "$-1\r\n" }.into())
     });
