@@ -50,7 +50,7 @@ pub(super) fn sentences(status: &Status) -> Vec<String> {
 fn warnings(nodes: &[NodeStatus]) -> Vec<String> {
     let warning = |node: &NodeStatus| {
         let (budget, memory) = node.budget_bytes.zip(node.memory_bytes)?;
-        let [budget, need, memory] = [budget, unmet_need(budget, memory)?, memory].map(bytes);
+        let [budget, need, memory] = [budget, unmet_need(budget, node.replicas, memory)?, memory].map(bytes);
         Some([
             format!("warning: {}'s share of maxmemory does not fit its machine or container", node.id),
             format!("{budget} of data may need {need}, and it has {memory}: lower maxmemory"),
