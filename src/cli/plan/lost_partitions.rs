@@ -49,3 +49,21 @@ pub(super) fn add_to(plan: &mut Plan, notes: &mut Vec<String>, map: &ClusterMap,
     }
     is_wanted
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringfort_cluster::internal::samples::sample_map;
+
+    #[test]
+    fn the_key_is_refused_until_the_other_copies_are_gone() {
+        let mut map = sample_map();
+        for replicas in [3, 1] {
+            map.replicas = replicas;
+            assert!(check(&map, true).unwrap_err()[0].text.contains("apply replicas = 1 first"));
+            assert!(check(&map, false).is_ok());
+        }
+        map.groups.iter_mut().for_each(|group| group.seats.truncate(1));
+        assert!(check(&map, true).is_ok());
+    }
+}
