@@ -66,6 +66,16 @@ impl Cluster {
         self.ask_for_views();
     }
 
+    /// Asks all nodes whether a partition has restarted since its `incarnation`.
+    pub(in crate::cli) fn has_restarted(&self, partition: PartitionId, incarnation: u32) -> bool {
+        let mut now = Self { map: self.map.clone(), views: Vec::new() };
+        now.ask_for_views();
+        let maps = now.views.iter().flatten().map(|view| &view.map);
+        maps.filter(|map| map.cluster_id == self.map.cluster_id && map.partitions == self.map.partitions)
+            .filter_map(|map| map.groups.get(usize::from(partition.0)))
+            .any(|group| group.incarnation > incarnation)
+    }
+
     fn ask_for_views(&mut self) -> Vec<anyhow::Error> {
         let views = in_parallel(&self.map.nodes, |node| {
             let view =

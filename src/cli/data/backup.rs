@@ -141,12 +141,17 @@ fn check_nothing_lost(first_map: &ClusterMap, cut: &Cut) -> anyhow::Result<()> {
     }
     for (partition, (group, probe)) in first_map.groups.iter().zip(&cut.probes).enumerate() {
         let was_restarting = group.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited);
-        anyhow::ensure!(
-            !was_restarting && probe.incarnation == group.incarnation,
-            "partition {partition} has restarted empty since the backup began: run it again to back up what is left"
-        );
+        if was_restarting || probe.incarnation != group.incarnation {
+            return Err(restarted_empty(partition));
+        }
     }
     Ok(())
+}
+
+fn restarted_empty(partition: usize) -> anyhow::Error {
+    anyhow::anyhow!(
+        "partition {partition} has restarted empty since the backup began: run it again to back up what is left"
+    )
 }
 
 /// Refuses a partition that has only a part of its keys.

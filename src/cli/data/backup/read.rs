@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
     /// Returns a partition as it was at the cut.
     ///
     /// # Errors
-    /// No replica has delivered it for a minute.
+    /// No replica has delivered it for a minute, or it is lost.
     pub(super) fn read(&mut self, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
         let (cluster, mut retry) = (self.cluster, RETRY);
         let leader = cluster.leader_of(partition).map(|node| &node.id);
@@ -52,6 +52,10 @@ impl<'a> Reader<'a> {
                     Ok(machine) => return Ok(machine),
                     Err(error) => errors.push(self.note_failure(node, partition, &error)),
                 }
+            }
+            let incarnation = self.cut.probes[usize::from(partition.0)].incarnation;
+            if cluster.map.empties_lost_partitions() && cluster.has_restarted(partition, incarnation) {
+                return Err(super::restarted_empty(partition.0.into()));
             }
             let error = anyhow::anyhow!("{}", errors.join("\n"));
             retry.wait_after(error).with_context(|| format!("partition {} cannot be read", partition.0))?;
