@@ -1,8 +1,10 @@
 //! What INFO shows of the data behind a port: a node's part of it, or at a proxy the whole cluster's.
 
+use crate::clients::Clients;
 use parking_lot::Mutex;
 use ringfort_wire::worker_stats::KeyEvents;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The data stats of one port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,7 +28,19 @@ pub struct DataStats {
 /// A proxy's workers learn of the same events at different times, and monitoring tools take a falling counter for a
 /// restart.
 #[derive(Debug, Default)]
-pub(crate) struct Shown(Mutex<BTreeMap<u16, Baseline>>);
+pub(crate) struct Shown {
+    ports: Mutex<BTreeMap<u16, Baseline>>,
+    /// The misses since the last reset that no node has counted.
+    own_misses: AtomicU64,
+}
+
+impl Clients {
+    /// Counts misses that a proxy has answered for a silent partition.
+    #[doc(hidden)]
+    pub fn count_own_misses(&self, misses: u64) {
+        self.shown.own_misses.fetch_add(misses, Ordering::Relaxed);
+    }
+}
 
 #[derive(Debug, Default)]
 struct Baseline {
@@ -39,12 +53,14 @@ struct Baseline {
 impl Shown {
     /// Returns the counts to show: the highest seen so far, less those at the last reset.
     pub(crate) fn since_reset(&self, port: u16, events: KeyEvents, evicted_misses: u64) -> (KeyEvents, u64) {
-        let mut ports = self.0.lock();
+        let mut ports = self.ports.lock();
         let baseline = ports.entry(port).or_default();
         baseline.highest = baseline.highest.zip(events, u64::max);
         baseline.highest_evicted_misses = baseline.highest_evicted_misses.max(evicted_misses);
         let evicted_misses = baseline.highest_evicted_misses - baseline.evicted_misses_at_reset;
-        (baseline.highest.zip(baseline.at_reset, u64::saturating_sub), evicted_misses)
+        let mut events = baseline.highest.zip(baseline.at_reset, u64::saturating_sub);
+        events.misses = events.misses.saturating_add(self.own_misses.load(Ordering::Relaxed));
+        (events, evicted_misses)
     }
 
     /// Restarts a port's counts from zero, for CONFIG RESETSTAT.
@@ -55,6 +71,7 @@ impl Shown {
             highest_evicted_misses: evicted_misses,
             evicted_misses_at_reset: evicted_misses,
         };
-        self.0.lock().insert(port, baseline);
+        self.own_misses.store(0, Ordering::Relaxed);
+        self.ports.lock().insert(port, baseline);
     }
 }

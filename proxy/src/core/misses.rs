@@ -6,20 +6,31 @@
 use super::Proxy;
 use super::deferred_reads::command_of;
 use ringfort_resp::{Command, ReplyWriter};
+use ringfort_ring::SLOTS;
 use ringfort_session::Answer;
+use ringfort_store::Store;
 use ringfort_wire::request::CommandBody;
+use std::cell::LazyCell;
 
 impl Proxy {
     #[cold]
     pub(super) fn answer_misses(&mut self, unblocked: &mut Vec<u64>) {
+        let empty = LazyCell::new(|| Store::new(0, SLOTS - 1));
         let misses = self.upstream.take_misses(|origin, body| {
             let (client, _) = command_of(origin, &self.gatherings)?;
             let session = &self.clients.get(client)?.session;
             // After WATCH, a false miss would let EXEC overwrite a value that its client has not seen.
             // A tracking client would cache the miss, and get no invalidation if the partition returns with the key.
-            (!session.is_watching() && !session.is_tracking() && session.import_mark() == 0)
-                .then(|| miss_reply(body))?
+            let may_miss = !session.is_watching() && !session.is_tracking() && session.import_mark() == 0;
+            let body = CommandBody::decode(body).ok()?;
+            let command = Command::from_u16(body.command)?;
+            // INFO counts the keys that can be read now.
+            (command == Command::Keyspace || may_miss && is_plain_read(command))
+                .then(|| read(&empty, command, &body))
         });
+        if !misses.is_empty() {
+            self.shared.all().count_own_misses(empty.lookups().misses);
+        }
         for (origin, reply) in misses {
             self.deliver(origin, Answer::Copied(&reply));
         }
@@ -27,39 +38,25 @@ impl Proxy {
     }
 }
 
-/// The reply to an encoded command if its keys do not exist; `None` if it is not a plain read.
-fn miss_reply(body: &[u8]) -> Option<Vec<u8>> {
+/// The reply of an empty store, which also checks the arguments and counts the misses.
+fn read(empty: &Store, command: Command, body: &CommandBody<'_>) -> Vec<u8> {
+    let (args, mut reply) = (body.each_arg().collect::<Vec<_>>(), Vec::new());
+    empty.peek(0, command, &args, &mut ReplyWriter::new(&mut reply, body.protocol), &mut Vec::new());
+    reply
+}
+
+#[rustfmt::skip]
+fn is_plain_read(command: Command) -> bool {
     use Command as C;
-    let body = CommandBody::decode(body).ok()?;
-    let mut bytes = Vec::new();
-    let mut reply = ReplyWriter::new(&mut bytes, body.protocol);
-    let after_key = body.each_arg().count().checked_sub(1)?;
-    let mut repeat = |count, element: fn(&mut ReplyWriter<'_>)| {
-        reply.array(count);
-        (0..count).for_each(|_| element(&mut reply));
-    };
-    match C::from_u16(body.command)? {
-        C::MGet => repeat(after_key + 1, |reply| reply.null()),
-        C::HMGet | C::ZMScore | C::GeoHash => repeat(after_key, |reply| reply.null()),
-        C::GeoPos => repeat(after_key, |reply| reply.null_array()),
-        C::SMIsMember => repeat(after_key, |reply| reply.integer(0)),
-        C::Get | C::HGet | C::LIndex | C::ZScore | C::GeoDist => reply.null(),
-        C::ZRank | C::ZRevRank if after_key == 1 => reply.null(),
-        C::ZRank | C::ZRevRank => reply.null_array(),
-        C::SRandMember | C::HRandField | C::ZRandMember if after_key == 0 => reply.null(),
-        C::SRandMember | C::HRandField | C::ZRandMember => reply.empty_array(),
-        C::Exists | C::Touch | C::StrLen | C::GetBit | C::BitCount | C::LLen | C::XLen => reply.integer(0),
-        C::HLen | C::HExists | C::HStrLen | C::SCard | C::SIsMember => reply.integer(0),
-        C::ZCard | C::ZCount | C::ZLexCount | C::PfCount => reply.integer(0),
-        C::Ttl | C::PTtl | C::ExpireTime | C::PExpireTime => reply.integer(-2),
-        C::GetRange | C::SubStr => reply.bulk(b""),
-        C::Type => reply.simple("none"),
-        C::HGetAll => reply.map(0),
-        C::SMembers => reply.set(0),
-        C::HKeys | C::HVals | C::LRange | C::XRange | C::XRevRange | C::GeoSearch => reply.empty_array(),
-        C::ZRange | C::ZRangeByScore | C::ZRangeByLex => reply.empty_array(),
-        C::ZRevRange | C::ZRevRangeByScore | C::ZRevRangeByLex => reply.empty_array(),
-        _ => return None,
-    }
-    Some(bytes)
+    matches!(
+        command,
+        C::Exists | C::Touch | C::Type | C::Ttl | C::PTtl | C::ExpireTime | C::PExpireTime
+            | C::Get | C::MGet | C::StrLen | C::GetRange | C::SubStr | C::GetBit | C::BitCount | C::PfCount
+            | C::HGet | C::HMGet | C::HGetAll | C::HKeys | C::HVals | C::HLen | C::HExists | C::HStrLen | C::HRandField
+            | C::LIndex | C::LLen | C::LRange | C::XLen | C::XRange | C::XRevRange
+            | C::SCard | C::SIsMember | C::SMIsMember | C::SMembers | C::SRandMember
+            | C::ZScore | C::ZMScore | C::ZRank | C::ZRevRank | C::ZCard | C::ZCount | C::ZLexCount | C::ZRandMember
+            | C::ZRange | C::ZRangeByScore | C::ZRangeByLex | C::ZRevRange | C::ZRevRangeByScore | C::ZRevRangeByLex
+            | C::GeoHash | C::GeoPos | C::GeoDist | C::GeoSearch
+    )
 }
