@@ -6,10 +6,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 
 use ringfort_net::internal::sysctl;
 use ringfort_resp::internal::is_portable;
 use rustix::fs::{AtFlags, CWD};
+use rustix::mm::{MapFlags, ProtFlags, mmap};
 
 /// The limit of open files that every version of macOS grants (`OPEN_MAX`).
 const PORTABLE_OPEN_FILES: u64 = 10_240;
@@ -25,6 +27,24 @@ pub(crate) fn boot_id() -> Option<String> {
     }
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(id.trim().to_owned()).filter(|id| !id.is_empty())
+}
+
+/// A folder for small files that outlast a process, and that are on no data volume.
+pub(crate) fn shared_memory_folder() -> PathBuf {
+    if is_portable() { std::env::temp_dir() } else { "/dev/shm".into() }
+}
+
+/// Maps a whole file for the rest of the process. A store to it needs no system call, and survives a kill.
+#[expect(unsafe_code, reason = "mmap has no safe wrapper")]
+pub(crate) fn map_words(file: &File) -> io::Result<&'static [AtomicU64]> {
+    let bytes = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
+    // SAFETY: The kernel chooses a free range that is aligned to a page, and it is never unmapped. Any bits are a valid
+    // atomic, and atomics may change behind a shared reference.
+    unsafe {
+        let start =
+            mmap(std::ptr::null_mut(), bytes, ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED, file, 0)?;
+        Ok(std::slice::from_raw_parts(start.cast(), bytes / size_of::<u64>()))
+    }
 }
 
 /// Creates a file in `folder` that has no name until [`link_unnamed`]. `None` if that is not possible.

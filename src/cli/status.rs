@@ -1,6 +1,7 @@
 //! `ringfort status` fetches the cluster map and each node's replicas, and merges them into one report.
 
 mod acknowledge;
+mod cuts;
 mod feeds;
 mod health;
 mod implied_tags;
@@ -95,7 +96,7 @@ fn fetch_checked(target: &Target, wait_us: u64) -> anyhow::Result<Status> {
     Ok(status)
 }
 
-/// Like [`fetch_status`], but believes in a leader that does not answer only if others still name it after `wait_us`.
+/// Like [`fetch_status`], but believes in a cut, or in a leader that does not answer, only if it is still reported after `wait_us`.
 ///
 /// # Errors
 /// No process answers.
@@ -106,7 +107,9 @@ pub(super) fn fetch_confirmed(target: &Target, wait_us: u64) -> anyhow::Result<S
         let is_last = SystemClock.now().boot_us >= deadline_us;
         let status = fetch_status(target)?;
         let leads = |node: &NodeStatus| node.leaders > 0 || status.meta_leader.as_ref() == Some(&node.id);
-        if is_last || !status.nodes.iter().any(|node| node.state == NodeState::Down && leads(node)) {
+        let has_silent_leader = status.nodes.iter().any(|node| node.state == NodeState::Down && leads(node));
+        // A node that has just returned answers before the others have linked to it again.
+        if is_last || !has_silent_leader && cuts::problems(&status.nodes).is_empty() {
             return Ok(status);
         }
         super::process::pause(CONFIRM_POLL);

@@ -257,10 +257,13 @@ impl Control {
                 FrameKind::PageReport => self.metrics.put_report(&mut out),
                 FrameKind::ProxyReady => {
                     let is_ready = self.metrics.proxy_not_ready().is_none();
-                    // Version 0.4.0 asks with an empty body, and would take a 2 for "not ready".
+                    // Version 0.4.0 asks with an empty body, and would take any answer but a 1 for "not ready".
                     let is_slow = is_ready && !body.is_empty() && self.shared.health.slow_reason().is_some();
                     put_frame(&mut out, FrameKind::ProxyReady, |o| {
-                        o.push(if is_slow { 2 } else { is_ready.into() })
+                        o.push(if is_slow { 2 } else { is_ready.into() });
+                        if !body.is_empty() {
+                            o.extend(super::sentinel::reached_partitions(&self.shared).to_le_bytes());
+                        }
                     });
                 }
                 FrameKind::ProxyHello => return Ok(self.proxies.register(stream, &body).await?),
@@ -390,16 +393,7 @@ impl Control {
 
     /// Builds the handshake message for a control link.
     pub(super) fn hello(&self) -> Hello {
-        Hello {
-            feature_level: FEATURE_LEVEL,
-            channel: Channel::Control,
-            cluster_id: 0,
-            node: self.node.0.clone(),
-            store_id: self.store_id,
-            worker: 0,
-            to_worker: 0,
-            nonce: None,
-        }
+        control_hello(&self.node, self.store_id)
     }
 
     /// Opens a control link to a member.
@@ -659,10 +653,13 @@ impl Control {
                 SplitPoint::Decided.pass();
             }
             if map.empties_lost_partitions() && !kept.empties_lost_partitions() {
-                self.folder.mark_original();
+                self.folder.begin_note(&self.shared);
             }
             match self.folder.keep_map_in_background(&map).await {
                 Ok(()) => {
+                    if kept.empties_lost_partitions() && !map.empties_lost_partitions() {
+                        self.folder.end_note();
+                    }
                     kept = map;
                     self.shared.set_kept(kept.epoch);
                     let _ = tokio::time::timeout(KEEP_INTERVAL, self.urgent_map(&kept)).await;
@@ -718,5 +715,19 @@ impl Control {
             }
             tokio::time::sleep(MAP_WAIT).await;
         }
+    }
+}
+
+/// The handshake message for a control link from `node`.
+pub(super) fn control_hello(node: &NodeId, store_id: u128) -> Hello {
+    Hello {
+        feature_level: FEATURE_LEVEL,
+        channel: Channel::Control,
+        cluster_id: 0,
+        node: node.0.clone(),
+        store_id,
+        worker: 0,
+        to_worker: 0,
+        nonce: None,
     }
 }

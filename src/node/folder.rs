@@ -6,8 +6,8 @@
 //! | `node.json` | [`Identity`]: written at the first start, and when the number of workers changes |
 //! | `cluster.json` | the last cluster map seen |
 //! | `boot` | the machine's boot id at the last start, if it has one; followed by `clean` after a planned stop |
-//! | `original` | see [`original`]; only under `lost_partitions = "empty"` |
 //! | `events.jsonl` | see [`super::events`] |
+//! | `run` | see [`progress`]; only under `lost_partitions = "empty"` |
 //! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
 //! | `before-flush-N/` | see [`kept`] |
@@ -18,7 +18,7 @@
 mod keeper;
 mod kept;
 pub(super) mod layout;
-mod original;
+pub(super) mod progress;
 mod rebuild;
 mod stopped;
 
@@ -41,6 +41,8 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 
 /// The path of a [`Folder::without_disk`]. No real folder can have it.
@@ -73,6 +75,8 @@ pub(super) struct Folder {
     boot_id: Option<String>,
     /// The thread that stored a map last, and may still be doing so.
     map_thread: Mutex<Option<JoinHandle<()>>>,
+    /// The shared memory of [`progress`], once this process has needed it.
+    note: OnceLock<&'static [AtomicU64]>,
     /// `None` for a node without a disk.
     lock: Option<File>,
 }
@@ -173,8 +177,14 @@ impl Folder {
         );
         // A folder that this build cannot use must be refused before anything in it changes.
         read_map(path)?;
-        let mut folder =
-            Self { path: path.to_owned(), identity, boot_id, map_thread: Mutex::default(), lock: Some(lock) };
+        let mut folder = Self {
+            path: path.to_owned(),
+            identity,
+            boot_id,
+            map_thread: Mutex::default(),
+            note: OnceLock::new(),
+            lock: Some(lock),
+        };
         folder.adjust_ballast();
         if folder.identity.workers != workers {
             let divided =
@@ -208,7 +218,14 @@ impl Folder {
     pub(super) fn without_disk(node: &NodeId, workers: u16, store_id: u128) -> Self {
         let store_id = format!("{store_id:032x}");
         let identity = Identity { node: node.clone(), store_id, workers, generation: 1, has_run: false };
-        Self { path: NO_FOLDER.into(), identity, boot_id: None, map_thread: Mutex::default(), lock: None }
+        Self {
+            path: NO_FOLDER.into(),
+            identity,
+            boot_id: None,
+            map_thread: Mutex::default(),
+            note: OnceLock::new(),
+            lock: None,
+        }
     }
 
     /// Allocates or frees the [`super::ballast`], as the free space requires.
@@ -285,15 +302,7 @@ impl Folder {
     /// Determines from the boot id whether only the last process stopped, or the whole machine. Without a boot id,
     /// every unplanned stop counts as a stop of the machine.
     pub(super) fn last_stop(&self) -> LastStop {
-        // On a folder that has run, a missing boot file is what `forget_boot` leaves after a failed sync.
-        let Ok(then) = fs::read_to_string(self.path.join(BOOT_FILE)) else {
-            return if self.identity.has_run { LastStop::Machine } else { LastStop::Process };
-        };
-        if then.ends_with(CLEAN) || self.boot_id.as_ref() == Some(&then) {
-            LastStop::Process
-        } else {
-            LastStop::Machine
-        }
+        last_stop(&self.path, &self.identity, self.boot_id.as_deref())
     }
 
     /// Whether the last process has recorded a planned stop.
@@ -433,6 +442,14 @@ impl Folder {
         }
         Ok(())
     }
+}
+
+fn last_stop(path: &Path, identity: &Identity, boot_id: Option<&str>) -> LastStop {
+    // On a folder that has run, a missing boot file is what `forget_boot` leaves after a failed sync.
+    let Ok(then) = fs::read_to_string(path.join(BOOT_FILE)) else {
+        return if identity.has_run { LastStop::Machine } else { LastStop::Process };
+    };
+    if then.ends_with(CLEAN) || boot_id == Some(&then) { LastStop::Process } else { LastStop::Machine }
 }
 
 fn copy_snapshots(from: &Path, to: &Path, group: u16) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 mod join;
 mod open;
 mod serve;
+mod stale;
 pub(super) mod standalone;
 mod stop;
 mod workers;
@@ -25,6 +26,8 @@ struct Node {
     config: NodeConfig,
     /// The certificate for TLS clients.
     tls: Option<Arc<Tls>>,
+    /// Whether the replicas of partitions may be [`stale`].
+    may_be_stale: bool,
 }
 
 /// The bound client ports of the node and its workers.

@@ -11,6 +11,7 @@ mod addresses;
 mod connection;
 mod masters;
 mod peers;
+mod reach;
 mod replies;
 
 use super::control::Control;
@@ -22,6 +23,8 @@ use crate::worker::shared::NodeState;
 use connection::{Connection, Step};
 use masters::{Masters, Readiness, View};
 use peers::Peers;
+use reach::Reach;
+pub(super) use reach::reached_partitions;
 use ringfort_net::stream::{ClientSocket, ClientStream};
 use ringfort_net::tls::Tls;
 use ringfort_session::internal::SentinelRole;
@@ -92,6 +95,7 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
     let (shared, metrics) = (&control.shared, &control.metrics);
     let mut masters = Masters::new(shared.node.clone());
     let mut peers = Peers::default();
+    let mut reach = Reach::default();
     loop {
         tokio::time::sleep(POLL).await;
         let Some(map) = shared.map().filter(|_| shared.state() != NodeState::Loading) else { continue };
@@ -100,13 +104,22 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
             (None, Some(_)) => Readiness::Slow,
             (None, None) => Readiness::Fit,
         };
+        let now_us = SystemClock.now().boot_us;
+        let own_count = (own != Readiness::Down).then(|| (&shared.node, reached_partitions(shared)));
+        reach.update(&peers.reached_partitions().chain(own_count).collect(), now_us);
         let view = masters.update(
             &map,
             |partition| shared.leaders.of(partition, &map),
             |node| {
-                if *node == shared.node { own } else { peers.readiness(node) }
+                if reach.is_partial(node, now_us) {
+                    Readiness::Partial
+                } else if *node == shared.node {
+                    own
+                } else {
+                    peers.readiness(node)
+                }
             },
-            SystemClock.now().boot_us,
+            now_us,
         );
         if map.feature_level >= SENTINEL_REPLICAS {
             peers.follow(&view.others, &control);

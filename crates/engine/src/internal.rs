@@ -14,6 +14,7 @@ pub use crate::worker::leaders::Leaders;
 pub use crate::worker::node_health::{NodeHealth, SlowReason, UNSYNCED_MS_MAX};
 pub use crate::worker::recording::SharedFeeds;
 pub use crate::worker::shell::links::AcceptedLink;
+pub use crate::worker::unreached::UnreachedPeers;
 
 #[cfg(debug_assertions)]
 pub mod hosts {

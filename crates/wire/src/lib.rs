@@ -87,7 +87,7 @@ pub mod internal {
     pub use crate::hub::order::{OrderEvent, OrderRequest, is_about_order};
     pub use crate::hub::sealed::SealedEvent;
     pub use crate::map::leaders::LeaderPreference;
-    pub use crate::map::leases::{LeaseRequest, LeaseStep, NodeLeases};
+    pub use crate::map::leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
     pub use crate::map::split;
     pub use crate::map::succession::{
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,

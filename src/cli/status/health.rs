@@ -188,6 +188,10 @@ pub(super) fn problems(
     }
     for node in nodes {
         match node.state {
+            NodeState::Up if node.is_replaced => problems.push(format!(
+                "{} runs, but counts as down until the meta group has heard it for 5 s",
+                node.id
+            )),
             NodeState::Up => {}
             NodeState::Loading => {
                 problems.push(format!("{} is loading its data and does not serve yet", node.id))

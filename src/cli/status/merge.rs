@@ -164,6 +164,8 @@ pub(super) struct NodeAnswer {
     #[serde(default)]
     lookup_problems: lookups::Problems,
     #[serde(default)]
+    unreached: BTreeSet<NodeId>,
+    #[serde(default)]
     feeds: Vec<FeedStatus>,
     #[serde(default)]
     imports: Vec<ImportStatus>,
@@ -372,6 +374,9 @@ pub(in crate::cli) struct NodeStatus {
     /// The largest number of log entries by which one of the node's replicas is behind, according to the leaders.
     /// `None` if no leader reports on the node.
     pub(in crate::cli) lag: Option<u64>,
+    /// The peers to which the node cannot open a link.
+    #[serde(skip)]
+    pub(super) unreached: BTreeSet<NodeId>,
     /// Number of the node's worker threads.
     #[serde(skip)]
     pub(in crate::cli) workers: Option<u16>,
@@ -512,6 +517,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             drained: node.is_drained,
             problem: answer.as_ref().err().cloned(),
             is_replaced: node.is_down,
+            unreached: answer.as_ref().map(|answer| answer.unreached.clone()).unwrap_or_default(),
             is_disk_full: answer.as_ref().is_ok_and(|answer| answer.is_disk_full),
             is_disk_slow: answer.as_ref().is_ok_and(|answer| answer.is_disk_slow),
             slow_reason: answer.as_ref().ok().and_then(|answer| answer.slow_reason.clone()),
@@ -553,6 +559,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     let leaderless = up.iter().filter(|answer| answer.knows_no_leader());
     problems.extend(leaderless.filter_map(|answer| health::cut_off(&answer.id, &partitions)));
+    problems.extend(super::cuts::problems(&nodes));
     problems.extend(health::absences(&nodes, &partitions, replicas, &awaited, map.moving.down_after_s));
     problems.extend(health::out_of_memory(
         up.iter().filter(|answer| answer.is_out_of_memory()).map(|answer| &answer.id),

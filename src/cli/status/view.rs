@@ -149,6 +149,7 @@ fn state(node: &NodeStatus) -> Cell {
         NodeState::Down => Paint::Red,
     };
     match node.state {
+        NodeState::Up if node.is_replaced => Cell::painted(Paint::Red, "unheard"),
         NodeState::Up if node.drained => Cell::painted(Paint::Yellow, "drained"),
         NodeState::Up if node.slow_reason.is_some() => Cell::painted(Paint::Yellow, "slow"),
         state => Cell::painted(paint, state.as_str()),

@@ -17,8 +17,8 @@ pub(in crate::node) const NODE_FILE: &str = "node.json";
 pub(super) const MAP_FILE: &str = "cluster.json";
 pub(super) const BOOT_FILE: &str = "boot";
 pub(in crate::node) const SKIPS_FILE: &str = "skips.json";
-pub(super) const ORIGINAL_FILE: &str = "original";
 pub(in crate::node) const EVENTS_FILE: &str = "events.jsonl";
+pub(super) const RUN_FILE: &str = "run";
 pub(super) const LOCK_FILE: &str = "lock";
 
 pub(super) fn generation_path(folder: &Path, generation: u32) -> PathBuf {
@@ -34,7 +34,7 @@ pub(super) fn is_state_file(name: &str) -> bool {
     let stem = name.strip_suffix(".tmp");
     // `ringfort recover --skip` holds no lock, so its temporary file has the process id in its name.
     let process_id = stem.and_then(|stem| stem.strip_prefix(SKIPS_FILE)?.strip_prefix('.'));
-    [NODE_FILE, MAP_FILE, BOOT_FILE, ORIGINAL_FILE, EVENTS_FILE].contains(&stem.unwrap_or(name))
+    [NODE_FILE, MAP_FILE, BOOT_FILE, RUN_FILE, EVENTS_FILE].contains(&stem.unwrap_or(name))
         || name == SKIPS_FILE
         || process_id.and_then(parse_number::<u32>).is_some()
 }

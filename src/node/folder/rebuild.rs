@@ -54,9 +54,14 @@ pub(in crate::node) fn set_aside(folder: &Path, node: &NodeId) -> anyhow::Result
          disk, or remove the folder by hand and see `ringfort recover`",
         folder.display()
     );
-    let aside = Rebuild::new(folder, NODE_FILE).run()?;
+    let aside = move_files(folder)?;
     tracing::warn!(%node, folder = %aside.display(), "the data folder was set aside; this node is seeded from the others");
     Ok(())
+}
+
+/// Moves the node's files, and returns the subfolder that holds them. The caller holds the folder's lock.
+pub(super) fn move_files(folder: &Path) -> anyhow::Result<PathBuf> {
+    Rebuild::new(folder, NODE_FILE).run()
 }
 
 /// Finishes a rebuild that a crash has interrupted, if there is one. The caller holds the folder's lock.

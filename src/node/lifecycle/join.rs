@@ -26,12 +26,6 @@ pub(super) async fn join(
         never = &mut waiting => match never {},
         () = signals.requested() => return Ok(None),
     };
-    // A copy may have forgotten votes and entries of the meta group, even if its old map shows no seat there.
-    anyhow::ensure!(
-        !(map.empties_lost_partitions() && control.folder.has_run() && control.folder.is_copy()),
-        "the data folder is a copy, which may hold old values and votes: empty the folder; or, only if the node was stopped \
-         before the copy was made and has not run since, as when a whole cluster is moved, delete the file `original` in it"
-    );
     let own_peer = node.config.advertised_peer();
     tokio::select! {
         checked = control.refuse_duplicate(&map, &own_peer) => checked?,
@@ -49,8 +43,8 @@ pub(super) async fn join(
     let kept = Arc::new(map.clone());
     // In `buffered` mode, a machine crash may have lost acknowledged entries, so the replicas must be quarantined.
     // The stored map decides, not a newer one: the workers kept their promises by this one.
-    let is_suspect =
-        !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
+    let is_suspect = node.may_be_stale
+        || !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
     // The workers write nothing until this is set. If the start fails before that, the next start still classifies the
     // logs by the same last stop.
     let may_work = Arc::new(OnceLock::new());
@@ -67,7 +61,9 @@ pub(super) async fn join(
     control.folder.record_boot()?;
     control.folder.record_run()?;
     if kept.empties_lost_partitions() {
-        control.folder.mark_original();
+        control.folder.begin_note(shared);
+    } else {
+        control.folder.end_note();
     }
     may_work.get_or_init(|| ());
     *control.inboxes.borrow_mut() = workers.inboxes.clone();

@@ -1,6 +1,6 @@
 //! Locks the data folder, binds the ports, and starts the tasks that need no cluster.
 
-use super::{ClientPorts, Node};
+use super::{ClientPorts, Node, stale};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint;
 use crate::node::control::Control;
@@ -58,8 +58,11 @@ pub(super) async fn open(
     if rebuild {
         folder::set_aside(&data_dir, &id)?;
     }
+    let boot_id = has_disk.then(folder::boot_id).flatten();
+    let may_be_stale = has_disk
+        && stale::check_folder(&data_dir, &config, &node, secret.as_ref(), boot_id.as_deref()).await?;
     let folder = if has_disk {
-        Folder::open(&data_dir, &id, workers, random()?, folder::boot_id())?
+        Folder::open(&data_dir, &id, workers, random()?, boot_id)?
     } else {
         Folder::without_disk(&id, workers, random()?)
     };
@@ -128,7 +131,10 @@ pub(super) async fn open(
     spawn_local(keep_ballast(Rc::clone(&control)));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(Arc::clone(&control.metrics).record_history());
-    Ok((Node { control, config: node, tls }, ClientPorts { plain: listeners, tls: tls_listeners }))
+    Ok((
+        Node { control, config: node, tls, may_be_stale },
+        ClientPorts { plain: listeners, tls: tls_listeners },
+    ))
 }
 
 /// Periodically allocates or frees the [`ballast`].

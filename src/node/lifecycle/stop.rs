@@ -65,9 +65,6 @@ pub(super) async fn stop(
             "the cluster map could not be kept: an older one is there"
         );
     }
-    if shared.map().is_some_and(|map| map.empties_lost_partitions()) {
-        control.folder.mark_original();
-    }
     // This is the last write, because it tells the next start that everything is synced.
     control.folder.record_clean_stop()?;
     tracing::info!(node = %control.node, "stopped");

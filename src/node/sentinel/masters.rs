@@ -32,6 +32,8 @@ const SENTINEL_NAMES_MAX: usize = 16;
 pub(super) enum Readiness {
     Fit,
     Slow,
+    /// It [reaches](super::reach) fewer partitions than another one.
+    Partial,
     Down,
 }
 
@@ -126,6 +128,7 @@ impl Masters {
             // Leaders without a Sentinel port are left out. `None` stands for a partition without a leader.
             let mut candidates = (0..count)
                 .filter_map(|step| match leader_of(PartitionId((first + step) % count)) {
+                    Some(leader) if readiness(leader) == Readiness::Partial => None,
                     Some(leader) => self.table.get(leader).map(Some),
                     None => Some(None),
                 })
@@ -161,7 +164,12 @@ impl Masters {
             let View { masters, replicas, down, .. } = &mut self.view;
             replicas.clone_from(&self.table);
             replicas.retain(|_, addresses| masters.values().all(|master| master.addresses != *addresses));
-            *down = self.table.keys().filter(|node| readiness(node) == Readiness::Down).cloned().collect();
+            *down = self
+                .table
+                .keys()
+                .filter(|node| matches!(readiness(node), Readiness::Partial | Readiness::Down))
+                .cloned()
+                .collect();
             // Some clients fail without any replica, so a slow one is better than none.
             if replicas.keys().any(|node| readiness(node) == Readiness::Fit) {
                 down.extend(replicas.keys().filter(|node| readiness(node) == Readiness::Slow).cloned());
@@ -289,6 +297,15 @@ mod tests {
         assert!(view(3, &[1, 2]).down.is_empty());
         assert_eq!(view(2, &[1]).masters["mymaster"].addresses.proxy(false).unwrap().0, "h2");
         assert!(view(2, &[1, 2]).has_masters());
+    }
+
+    #[test]
+    fn a_leader_that_reaches_only_some_partitions_is_not_named() {
+        let (mut masters, leader) = (Masters::new(id(1)), id(1));
+        let readiness = |node: &NodeId| if *node == id(3) { Readiness::Fit } else { Readiness::Partial };
+        let view = masters.update(&map_with(3), |_| Some(&leader), readiness, 0);
+        assert_eq!(view.masters["mymaster"].addresses.proxy(false).unwrap().0, "h3");
+        assert_eq!(view.down, [id(1), id(2)].into());
     }
 
     #[test]

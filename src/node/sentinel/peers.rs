@@ -24,8 +24,17 @@ pub(super) const DOWN_AFTER: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Peers(BTreeMap<NodeId, Peer>);
 
+#[derive(Clone, Copy)]
+struct Answer {
+    readiness: Readiness,
+    /// The partitions that the node reaches. Version 0.4.0 does not say.
+    count: Option<u16>,
+}
+
+const DOWN: Answer = Answer { readiness: Readiness::Down, count: None };
+
 struct Peer {
-    readiness: Rc<Cell<Readiness>>,
+    answer: Rc<Cell<Answer>>,
     task: JoinHandle<()>,
 }
 
@@ -41,39 +50,46 @@ impl Peers {
         self.0.retain(|node, _| table.contains_key(node));
         for node in table.keys() {
             self.0.entry(node.clone()).or_insert_with(|| {
-                let readiness = Rc::new(Cell::new(Readiness::Down));
-                let task = spawn_local(watch(Rc::clone(control), node.clone(), Rc::clone(&readiness)));
-                Peer { readiness, task }
+                let answer = Rc::new(Cell::new(DOWN));
+                let task = spawn_local(watch(Rc::clone(control), node.clone(), Rc::clone(&answer)));
+                Peer { answer, task }
             });
         }
     }
 
     pub(super) fn readiness(&self, node: &NodeId) -> Readiness {
-        self.0.get(node).map_or(Readiness::Down, |peer| peer.readiness.get())
+        self.0.get(node).map_or(Readiness::Down, |peer| peer.answer.get().readiness)
+    }
+
+    /// How many partitions each ready node reaches.
+    pub(super) fn reached_partitions(&self) -> impl Iterator<Item = (&NodeId, u16)> {
+        self.0.iter().filter_map(|(node, peer)| Some((node, peer.answer.get().count?)))
     }
 }
 
-async fn watch(control: Rc<Control>, node: NodeId, readiness: Rc<Cell<Readiness>>) {
+async fn watch(control: Rc<Control>, node: NodeId, answer: Rc<Cell<Answer>>) {
     loop {
-        keep_asking(&control, &node, &readiness).await;
-        readiness.set(Readiness::Down);
+        keep_asking(&control, &node, &answer).await;
+        answer.set(DOWN);
         sleep(QUERY_PAUSE).await;
     }
 }
 
 /// Returns when the link fails.
-async fn keep_asking(control: &Control, node: &NodeId, readiness: &Cell<Readiness>) -> Option<Infallible> {
+async fn keep_asking(control: &Control, node: &NodeId, answer: &Cell<Answer>) -> Option<Infallible> {
     let (mut link, _) = control.connect(&*control.shared.map()?, node).await.ok()?;
     loop {
         let mut bytes = Vec::new();
-        // A request with a body allows the answer 2, "ready but slow".
+        // A request with a body allows the answer 2, "ready but slow", and the count after it.
         put_frame(&mut bytes, FrameKind::ProxyReady, |body| body.push(1));
         link.write_all(&bytes).await.ok()?;
         let kind = timeout(DOWN_AFTER, link.read_control_frame(&mut bytes)).await.ok()?.ok()?;
-        readiness.set(match (kind, &bytes[..]) {
-            (FrameKind::ProxyReady, [1]) => Readiness::Fit,
-            (FrameKind::ProxyReady, [2]) => Readiness::Slow,
-            _ => Readiness::Down,
+        let (state, count) = bytes.split_first()?;
+        let count = count.try_into().ok().map(u16::from_le_bytes);
+        answer.set(match (kind, state) {
+            (FrameKind::ProxyReady, 1) => Answer { readiness: Readiness::Fit, count },
+            (FrameKind::ProxyReady, 2) => Answer { readiness: Readiness::Slow, count },
+            _ => DOWN,
         });
         sleep(QUERY_PAUSE).await;
     }

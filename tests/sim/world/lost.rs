@@ -12,7 +12,10 @@ use crate::options::{FaultMix, LOST_BIT, Options, SECOND};
 use crate::{distributed, settings, transaction, unsharded};
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::log::{LastStop, MemDisk};
-use ringfort_engine::shard::invariants::internal::{no_old_value, one_incarnation_serves};
+use ringfort_engine::shard::Machine;
+use ringfort_engine::shard::invariants::internal::{
+    no_old_value, one_incarnation_serves, tokens_outlast_a_loss,
+};
 use ringfort_loadgen::linear::Op;
 use ringfort_testing::Rng;
 use ringfort_wire::internal::{LeaseStep, MetaChange};
@@ -96,6 +99,8 @@ pub(super) fn adjust_map(options: &Options, map: &mut ClusterMap) {
 pub(super) struct Losses {
     /// The latest incarnation that has started, by the number of splits and the group.
     started: BTreeMap<(u8, GroupId), u32>,
+    /// The latest time that a fencing token can have stood for, by the same key.
+    token_ms: BTreeMap<(u8, GroupId), u64>,
     /// The writes of each key that may have been executed. A deletion has no value.
     writes: BTreeMap<Key, Vec<(Option<u64>, Span)>>,
     hits: Vec<(Key, u64, Span)>,
@@ -161,6 +166,15 @@ impl World {
             let started = self.losses.started.entry((core.splits(), group.id())).or_default();
             let is_new = group.incarnation() > *started;
             self.report.replacements += u64::from(is_new && *started != 0);
+            if let Machine::Partition(machine) = group.machine() {
+                let reached_ms = self.losses.token_ms.entry((core.splits(), group.id())).or_default();
+                let last_ms = machine.store().lock_tokens().last_ms();
+                if is_new && *started != 0 {
+                    tokens_outlast_a_loss(last_ms, *reached_ms)
+                        .map_err(|v| format!("{v} in {}", group.id()))?;
+                }
+                *reached_ms = machine.log_time_ms().max(last_ms).max(*reached_ms);
+            }
             *started = group.incarnation().max(*started);
             for other in if is_new { &self.nodes[..] } else { &self.nodes[node..=node] } {
                 let Some(replica) = other.replica(group.id(), core.splits()) else { continue };
@@ -190,6 +204,11 @@ impl World {
             }
             Scenario::Recoveries => self.recover_by_hand(&map, is_due && self.now < 8 * SECOND),
             Scenario::Copies if is_due => self.copy_or_put_back(&map),
+            // A clock jumps beyond the reserved tokens, or is corrected.
+            Scenario::Faults if is_due => {
+                let node = self.rng.index(self.nodes.len());
+                self.nodes[node].clocks.wall_error_ms = self.rng.below(3).cast_signed() * 86_400_000;
+            }
             _ => {}
         }
         if !self.is_healed && self.rng.one_in(10) {
@@ -246,7 +265,7 @@ impl World {
         self.die(node, Death::Kill);
         let state = &mut self.nodes[node];
         state.kept = Some(old);
-        // A real node refuses a copy. Here it stands for a power cut that loses a long end of the logs.
+        // A real node that keeps such a folder treats it as after a power cut.
         state.last_stop = LastStop::Machine;
         state.workers.iter_mut().zip(disks).for_each(|(worker, disk)| worker.disk = disk);
         // The next process does not know of the copy, and must still report the replicas that it lacks.

@@ -1,22 +1,27 @@
 //! A cache with one copy, under `lost_partitions = "empty"`.
 
+use super::faults::require_cuts;
 use super::recovery::lose_folder;
-use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
+use crate::support::client::call_at;
+use crate::support::cluster::{Cluster, HAND_OVER, Options, START, free_ports};
 use crate::support::tool::{exits_with, stdout_of, subcommand};
-use crate::support::wait::{equals, eventually};
+use crate::support::wait::{contains, equals, eventually};
 use ringfort_testing::client::encode_line;
 use std::fs;
-use std::process::Command;
+use std::io::Read as _;
+use std::path::Path;
+use std::process::Stdio;
 
+const SET_ASIDE: &str = "it was set aside";
 const NIL: &str = "$-1\r\n";
-/// Every form of read that misses. `@` stands for the key.
+/// Every form of read that misses, and some with bad arguments. `@` stands for the key.
 const READS: &str = "GET @;MGET @ @;HMGET @ a b;ZMSCORE @ a;GEOHASH @ a;GEOPOS @ a;SMISMEMBER @ a;HGET @ a;LINDEX @ 0;\
     ZSCORE @ a;GEODIST @ a b;ZRANK @ a;ZREVRANK @ a WITHSCORE;SRANDMEMBER @;SRANDMEMBER @ 2;HRANDFIELD @;HRANDFIELD @ 2;\
     ZRANDMEMBER @;ZRANDMEMBER @ 2;EXISTS @;TOUCH @;STRLEN @;GETBIT @ 1;BITCOUNT @;LLEN @;XLEN @;HLEN @;HEXISTS @ a;\
     HSTRLEN @ a;SCARD @;SISMEMBER @ a;ZCARD @;ZCOUNT @ 0 1;ZLEXCOUNT @ - +;PFCOUNT @;TTL @;PTTL @;EXPIRETIME @;\
     PEXPIRETIME @;GETRANGE @ 0 1;SUBSTR @ 0 1;TYPE @;HGETALL @;SMEMBERS @;HKEYS @;HVALS @;LRANGE @ 0 1;XRANGE @ - +;\
     XREVRANGE @ + -;GEOSEARCH @ FROMLONLAT 0 0 BYRADIUS 1 m;ZRANGE @ 0 1;ZRANGEBYSCORE @ 0 1;ZRANGEBYLEX @ - +;\
-    ZREVRANGE @ 0 1;ZREVRANGEBYSCORE @ 1 0;ZREVRANGEBYLEX @ + -";
+    ZREVRANGE @ 0 1;ZREVRANGEBYSCORE @ 1 0;ZREVRANGEBYLEX @ + -;LRANGE @ a b;ZCOUNT @ a b";
 
 fn prepare() -> Cluster {
     Cluster::prepare(Options { replicas: 1, leaders: None, ..Options::default() })
@@ -51,6 +56,19 @@ fn wait_for_share(cluster: &Cluster, partitions: usize) {
     });
 }
 
+/// Copies a data folder over the files of another one, which keep their inodes.
+fn copy_in_place(from: &Path, to: &Path) {
+    fs::create_dir_all(to).expect("the folder is made");
+    // The lock file has only the ballast, which is large.
+    for entry in fs::read_dir(from).expect("a folder").flatten().filter(|entry| entry.file_name() != "lock") {
+        match fs::read(entry.path()) {
+            Ok(bytes) => fs::write(to.join(entry.file_name()), bytes).expect("the file is written"),
+            Err(_) if entry.path().is_dir() => copy_in_place(&entry.path(), &to.join(entry.file_name())),
+            Err(_) => {} // a temporary file of a running node
+        }
+    }
+}
+
 #[test]
 fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     let mut cluster = prepare();
@@ -67,8 +85,13 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     assert_eq!(caching.call("CLIENT TRACKING ON"), "+OK\r\n");
     let lock = format!("LOCK.ACQUIRE {{{}}}lock owner 600000", lost[0]);
     let token = cluster.client().value(&lock).as_integer().unwrap();
+    // This backup blocks on its pipe before it has read the last partition of n3.
+    wait_for(&cluster, &lost[..1], "SETRANGE {@}large 2999999 x", ":3000000\r\n");
+    let mut running = cluster.tool("backup -").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    running.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
 
     lose_folder(&mut cluster, 2);
+    let running = std::thread::spawn(move || running.wait_with_output().unwrap());
     let mut backup = subcommand(["backup", "--config"]);
     backup.arg(cluster.config_path()).arg(cluster.folder.0.join("cache.rdb"));
     let backup = std::thread::spawn(move || exits_with(&mut backup, 1, "has restarted empty"));
@@ -88,6 +111,11 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
         }
     }
     wait_for(&cluster, &lost, &format!("MGET @ {}", kept[0]), "*2\r\n$-1\r\n$1\r\n1\r\n");
+    let mut client = cluster.client();
+    client.call(&format!("MGET{}", format!(" {}", lost[0]).repeat(1000)));
+    let info = client.call("INFO");
+    let misses = info.lines().find_map(|line| line.strip_prefix("keyspace_misses:")?.parse::<u64>().ok());
+    assert!(misses > Some(1000) && info.contains(&format!("db0:keys={},", kept.len())), "{info}");
     for reply in
         refused.map(|mut client| client.reply()).into_iter().chain([watcher.reply(), caching.reply()])
     {
@@ -103,6 +131,7 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     assert!(cluster.client().value(&lock).as_integer().unwrap() > token);
 
     backup.join().unwrap().unwrap();
+    contains(String::from_utf8(running.join().unwrap().stderr).unwrap(), "has restarted empty").unwrap();
 
     cluster.start_node(2);
     wait_for_share(&cluster, 5);
@@ -111,7 +140,7 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
 }
 
 #[test]
-fn a_restart_keeps_the_data_but_a_copy_of_the_folder_is_refused() {
+fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     let mut cluster = prepare();
     cluster.start_all();
     add_key(&cluster, "5m");
@@ -121,26 +150,74 @@ fn a_restart_keeps_the_data_but_a_copy_of_the_folder_is_refused() {
     eventually("all nodes confirm", START, || {
         equals(cluster.map_json()["meta"]["node_leases"]["unconfirmed"].to_string(), "[]")
     });
-    let keys = keys(&cluster, true);
-    wait_for(&cluster, &keys, "SET @ old", "+OK\r\n");
-    cluster.kill(2);
+    let (keys, kept) = (keys(&cluster, true), keys(&cluster, false));
+    wait_for(&cluster, &[&keys[..], &kept].concat(), "SET @ old", "+OK\r\n");
     let (folder, copy) = (cluster.node_folder(2), cluster.folder.0.join("copy"));
-    // The lock file has only the ballast, which is large.
-    fs::remove_file(folder.join("lock")).unwrap();
-    stdout_of(Command::new("cp").arg("-Rp").args([&folder, &copy]));
+    cluster.kill(2);
     cluster.start_node(2);
     wait_for(&cluster, &keys, "GET @", "$3\r\nold\r\n");
+    copy_in_place(&folder, &copy);
     wait_for(&cluster, &keys, "SET @ new", "+OK\r\n");
+    let is_empty_after_start = |cluster: &mut Cluster, warning| {
+        cluster.start_node(2);
+        cluster.node(2).wait_until_it_says(warning);
+        (0..2).filter(|_| warning != SET_ASIDE).for_each(|n| cluster.start_node(n));
+        // Unlike a read, this waits for the partition.
+        let mut client = cluster.client();
+        for key in &keys {
+            let reply = eventually("an answer", HAND_OVER, || {
+                let reply = client.call(&format!("GETEX {key}"));
+                if reply.starts_with('$') { Ok(reply) } else { Err(reply) }
+            });
+            assert_eq!(reply, NIL);
+        }
+        wait_for(cluster, &keys, "SET @ new", "+OK\r\n");
+    };
+    cluster.kill(2);
+    copy_in_place(&copy, &folder);
+    is_empty_after_start(&mut cluster, SET_ASIDE);
 
-    lose_folder(&mut cluster, 2);
-    fs::rename(copy, folder).unwrap();
-    cluster.start_node(2);
-    cluster.node(2).fails_with("the data folder is a copy");
-    lose_folder(&mut cluster, 2);
-    cluster.start_node(2);
-    wait_for(&cluster, &keys, "SET {@}other 1", "+OK\r\n");
-    keys.iter().for_each(|key| assert_eq!(cluster.client().call(&format!("GET {key}")), NIL));
+    // The folder has run on another machine, and the meta group may need its vote.
+    (0..3).for_each(|n| cluster.kill(n));
+    fs::write(folder.join("run"), (1_u64 << 60).to_string()).unwrap();
+    is_empty_after_start(&mut cluster, "its partitions restart empty");
+    wait_for(&cluster, &kept, "GET @", "$3\r\nold\r\n");
     let at = cluster.proxy_address.to_string();
     let check = ["check", "--cache", "--at", &at, "--duration", "1s", "--rate", "300", "--keys", "20"];
     exits_with(&mut subcommand(check), 0, "stale 0").unwrap();
+}
+
+#[test]
+fn a_one_way_cut_is_reported_and_sentinel_names_the_third_node() {
+    if !require_cuts() {
+        return;
+    }
+    let (mut cluster, sentinels) = (prepare(), free_ports(3));
+    let mut text = cluster.config_text();
+    for (n, sentinel) in (1..).zip(&sentinels) {
+        text = text.replace(&format!("\"n{n}\"\n"), &format!("\"n{n}\"\nsentinel = \"{sentinel}\"\n"));
+    }
+    // The key stays off, so that it does not matter which node leads the meta group.
+    cluster.write_config(text);
+    (0..3).for_each(|n| cluster.start_node_with(n, &["--faults"]));
+    cluster.start_all();
+    let master = cluster.leader_of("mymaster");
+    let [other, third] = [(master + 1) % 3, (master + 2) % 3];
+    assert!(
+        cluster
+            .node_client(other)
+            .call(&format!("RINGFORT FAULT CUT n{} 600000", master + 1))
+            .starts_with('$')
+    );
+    cluster.node(master).wait_until_it_says("cannot reach a peer");
+    let cut = format!("n{} cannot reach n{}:", master + 1, other + 1);
+    eventually(&cut, HAND_OVER, || exits_with(&mut cluster.tool("status --exit-code"), 3, &cut));
+    let port = cluster.addresses[third].proxy.port().to_string();
+    for at in sentinels {
+        eventually("the master", HAND_OVER, || {
+            contains(call_at(at, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?, &port)
+        });
+    }
+    cluster.node_client(other).call("RINGFORT FAULT HEAL");
+    eventually("health", HAND_OVER, || exits_with(&mut cluster.tool("status --exit-code"), 0, ""));
 }

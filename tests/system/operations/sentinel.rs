@@ -59,6 +59,8 @@ fn a_process_that_is_cut_off_is_unready_and_sends_sentinels_clients_away() {
         wait_for_health(metrics, "/health/live", 200);
     }
     wait_for_status(cluster.proxy_address, &[], 3, "does not serve all keys");
+    wait_for_status(other.client, &[], 3, &format!("n{} cannot reach n{}:", others[0] + 1, master + 1));
+    cluster.node(master).wait_until_it_says("cannot reach a peer");
     assert_eq!(idle.rest_until_eof(), "");
     assert!(Client::connect(cut_off.proxy).reply().starts_with("-CLUSTERDOWN"));
     assert!(Client::try_connect(sentinels[master]).is_err());

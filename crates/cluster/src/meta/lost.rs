@@ -9,9 +9,9 @@
 
 use super::{moves, recover, successor};
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::{LeaseStep, NodeLeases, is_stopped};
-use ringfort_wire::map::MapGroup;
+use ringfort_wire::map::{MapChange, MapGroup};
+use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
 
 /// Applies a step, and raises the epoch if it has an effect.
@@ -40,6 +40,11 @@ pub(super) fn apply(map: &mut ClusterMap, step: &LeaseStep, at_ms: u64) -> Resul
                 map.epoch += 1;
             }
         }
+        LeaseStep::Reserve(time_ms) => {
+            if map.node_leases_mut().as_mut().is_some_and(|leases| leases.tokens.reserve(time_ms)) {
+                map.epoch += 1;
+            }
+        }
         LeaseStep::Request(..) | LeaseStep::Grant(..) => return Err(super::MALFORMED),
     }
     Ok(())
@@ -57,16 +62,48 @@ pub fn has_several_copies(map: &ClusterMap) -> bool {
 fn set(map: &mut ClusterMap, is_on: bool, at_ms: u64) {
     map.epoch += 1;
     let unconfirmed = map.nodes.iter().filter(|_| is_on).map(|node| node.id.clone()).collect();
-    *map.node_leases_mut() = Some(Box::new(NodeLeases { is_on, epoch: map.epoch, unconfirmed }));
+    let NodeLeases { before, mut tokens, .. } = map.node_leases().cloned().unwrap_or_default();
+    let can_abort = map.change.as_ref().is_some_and(|change| !change.is_repair && !change.is_abort);
+    let before = can_abort.then_some(before.unwrap_or(!is_on));
+    tokens.reserve(at_ms);
+    *map.node_leases_mut() =
+        Some(Box::new(NodeLeases { is_on, epoch: map.epoch, unconfirmed, before, tokens }));
     // A replica reports its quarantine only once, and its partition may have waited for a node to confirm.
     for group in map.groups.iter_mut().filter(|_| !is_on) {
         recover::restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
     }
 }
 
+/// Restores the key at the end of an aborted change. Until then, a partition may have several copies.
+pub(super) fn end_change(map: &mut ClusterMap, change: &MapChange) {
+    if let Some(was_on) = map.node_leases_mut().as_mut().and_then(|leases| leases.before.take())
+        && change.is_abort
+        && was_on != map.empties_lost_partitions()
+    {
+        set(map, was_on, change.at_ms);
+    }
+}
+
+/// A number that changes whenever a partition restarts, for whatever reason.
+pub(super) fn restarts(map: &ClusterMap) -> u64 {
+    map.groups.iter().map(|group| u64::from(group.incarnation.saturating_sub(1))).sum()
+}
+
+/// Gives the partitions that have just restarted fencing tokens above all reserved ones.
+pub(super) fn skip_tokens(map: &mut ClusterMap) {
+    map.node_leases_mut().iter_mut().for_each(|leases| leases.tokens.skip());
+}
+
+/// Whether only a report with a replica's id ends the restart of a group. A report without one could come from the last
+/// incarnation, and an empty founder would then never start.
+pub fn reports_start_by_id(map: &ClusterMap, id: GroupId) -> bool {
+    let recovery = map.group(id).and_then(|group| group.recovery.as_ref());
+    map.feature_level >= NodeLeases::LEVEL && recovery.is_some_and(|recovery| recovery.from.is_none())
+}
+
 /// Turns the key on in a cluster's first map. No node has an older map, so none needs to confirm.
 pub(super) fn set_at_first(map: &mut ClusterMap) {
-    let leases = NodeLeases { is_on: true, epoch: map.epoch, unconfirmed: BTreeSet::new() };
+    let leases = NodeLeases { is_on: true, epoch: map.epoch, ..NodeLeases::default() };
     *map.node_leases_mut() = Some(Box::new(leases));
 }
 

@@ -110,6 +110,7 @@ impl MetaMachine {
                 continue;
             }
             let epoch = self.epoch();
+            let restarts = self.map.as_ref().map(lost::restarts);
             // A malformed operation is refused, and is not an error of `apply`. Every replica parses the same bytes, so
             // an error would stop all of them for good.
             let outcome = match serde_json::from_slice(op.body) {
@@ -124,6 +125,9 @@ impl MetaMachine {
                 recover::tell_imports(map);
                 split::cancel_if_obstructed(map);
                 moves::advance(map);
+                if restarts.is_some_and(|before| before != lost::restarts(map)) {
+                    lost::skip_tokens(map);
+                }
                 split::settle_absent(map);
                 map.advance_durability();
                 // A changed map needs a new epoch, unless this operation has already raised it.

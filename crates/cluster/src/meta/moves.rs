@@ -31,10 +31,10 @@
 mod room;
 
 use ringfort_ring::{NodeId, Seats};
-use ringfort_wire::ClusterMap;
 use ringfort_wire::level::internal::CLUSTER_RECOVERY;
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapSeat};
 use ringfort_wire::meta::{Apply, Down, Member};
+use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::VecDeque;
 
 use super::plan::FORMER_NODES_MAX;
@@ -171,12 +171,11 @@ pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
 
 /// Records that new or returning replicas have become voters. `replicas` lists their ids by group id.
 ///
-/// A founder that waits for leases reports its start in this way too. A report without a replica id could come from the
-/// last incarnation during that wait, and the founder would then never start.
+/// From feature level 9 on, a founder that begins empty reports its start in this way too.
 pub fn arrived(map: &mut ClusterMap, replicas: &[(u16, Vec<u64>)]) {
     let mut is_changed = false;
-    let confirms_start = map.node_leases().is_some();
     for (id, replicas) in replicas {
+        let confirms_start = super::lost::reports_start_by_id(map, GroupId(*id));
         let Some(group) = groups_mut(map).nth(usize::from(*id)) else { continue };
         let unproven = |group: &MapGroup| group.joining.len() + group.returned.len();
         let before = unproven(group);
@@ -315,14 +314,15 @@ fn turned(group: &MapGroup, target: &Seats, room: &mut MoveCapacity) -> Option<V
 
 /// Ends the change: removes the leaving nodes, which hold no replicas any more, and forgets the earlier placement.
 fn end(map: &mut ClusterMap) {
-    let before = map.change.take().map_or_else(Vec::new, |change| change.nodes);
+    let Some(change) = map.change.take() else { return };
     let left = map.nodes.iter().filter(|node| node.is_leaving).map(|node| node.id.clone());
     // Retire only the ids of earlier members. A node that was added by an aborted change may be added again.
-    map.former_nodes.extend(left.filter(|id| before.iter().any(|node| node.id == *id)));
+    map.former_nodes.extend(left.filter(|id| change.nodes.iter().any(|node| node.id == *id)));
     while map.former_nodes.len() > FORMER_NODES_MAX {
         map.former_nodes.pop_first();
     }
     map.nodes.retain(|node| !node.is_leaving);
+    super::lost::end_change(map, &change);
     map.change_leader_preference(|preference| preference.before = None);
     for group in groups_mut(map) {
         group.before = None;

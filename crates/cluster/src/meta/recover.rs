@@ -558,7 +558,8 @@ mod tests {
         super::super::replace::replace(&mut map, &node, &hex(store), &hex(99)).unwrap();
         assert_eq!(group(&map).founders(), replicas(&map), "the one in the new folder founds it");
         assert!(group(&map).leaving.is_empty());
-        super::super::replace::left(&mut map, &[(GROUP, Vec::new())]);
+        let founders = replicas(&map);
+        moves::arrived(&mut map, &[(GROUP, founders)]);
         assert!(!group(&map).recovery.as_ref().unwrap().is_awaited);
         let error = super::super::replace::replace(&mut map, &node, &hex(99), &hex(100));
         assert!(error.is_err(), "it has begun: another loss needs another word");

@@ -115,11 +115,11 @@ fn begins_empty_on(group: &MapGroup, node: &NodeId) -> bool {
 /// Forgets the replicas that their groups have removed. `gone` lists their ids by group id.
 ///
 /// A replica that got its seat back after it was removed is replaced by a new one. Any report, even with an empty list,
-/// also confirms that the group's current incarnation has started, unless its founder [waits for leases](super::moves::arrived).
+/// also confirms that the group's current incarnation has started, unless its founder [began empty](super::moves::arrived).
 pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
     let mut is_changed = false;
     for (id, replicas) in gone {
-        let confirms_start = map.node_leases().is_none();
+        let confirms_start = !super::lost::reports_start_by_id(map, GroupId(*id));
         let group = match GroupId(*id).partition() {
             None => Some(&mut map.meta),
             Some(p) => map.groups.get_mut(usize::from(p.0)),

@@ -65,6 +65,7 @@ pub fn first_map(
         succession::stop(group);
         recover::restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
     }
+    super::lost::skip_tokens(&mut map);
     moves::start_repair(&mut map, &placement, at_ms);
     Some(map)
 }

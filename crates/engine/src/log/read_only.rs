@@ -3,7 +3,8 @@
 //! Opening a log or its snapshots repairs them: it cuts off a torn tail, writes the last bytes again, and removes obsolete
 //! files. None of that alters what is read afterwards, so this [`Disk`] ignores those repairs.
 
-use super::{Disk, DiskFile, names};
+use super::record::SEGMENT_HEADER_BYTES;
+use super::{Disk, DiskFile, DynDisk, Log, LogError, LogOptions, names};
 use crate::files::{self, PathContext as _};
 use std::fs::File;
 use std::io;
@@ -31,6 +32,17 @@ impl ReadOnlyDisk {
     /// The size of all segments, including a torn tail.
     pub fn segments_bytes(&self) -> io::Result<u64> {
         files::list(&self.path, names::is_segment)?.iter().map(|name| self.open(name)?.bytes()).sum()
+    }
+
+    /// Reads the whole log, and returns the number of its last write; 0 if it is empty or damaged.
+    pub fn last_write(self) -> anyhow::Result<u64> {
+        if self.segments_bytes()? <= SEGMENT_HEADER_BYTES as u64 {
+            return Ok(0);
+        }
+        match Log::open(DynDisk::new(self), LogOptions::default()) {
+            Err(LogError::Damaged { .. }) => Ok(0),
+            opened => Ok(opened?.0.written()),
+        }
     }
 }
 

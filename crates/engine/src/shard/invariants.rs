@@ -41,7 +41,7 @@
 //! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
 //! | `slow_node_leads_nothing`, `few_useless_moves`, `rarer_relapses`, `no_ignored_transfer` | our own: `docs/internals/slow-nodes.md` |
 //! | `one_owner`, `whole_children`, `durable_child`, `split_ends` | our own: `docs/internals/splits.md` |
-//! | `one_incarnation_serves`, `no_old_value` | leases (Gray and Cheriton 1989): `docs/internals/lost-partitions.md` |
+//! | `one_incarnation_serves`, `no_old_value`, `tokens_outlast_a_loss` | leases (Gray and Cheriton 1989): `docs/internals/lost-partitions.md` |
 //! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`], `one_moment` | our own: `docs/internals/distributed-transactions.md` |
@@ -89,7 +89,7 @@ pub mod internal {
         complete_import, known_history, one_side_writes, source_resumes, whole_batches,
     };
     pub use super::leaders::{lowest_tier_leads, transfers_end};
-    pub use super::lost::{no_old_value, one_incarnation_serves};
+    pub use super::lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
     pub use super::messages::commit_order;
     pub use super::splits::{durable_child, one_owner, split_ends, whole_children};
 }

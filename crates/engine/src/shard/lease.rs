@@ -29,11 +29,20 @@ pub struct Lease {
     members_since_us: u64,
     /// The end of the node's own lease, which this one never outlasts; `u64::MAX` if the node needs none.
     node_until_us: u64,
+    /// The log time from which the replica may not lead, because its fencing tokens would not be reserved.
+    pub(super) time_limit_ms: Option<u64>,
 }
 
 impl Default for Lease {
     fn default() -> Self {
-        Self { until_us: 0, term: 0, is_void: false, members_since_us: 0, node_until_us: u64::MAX }
+        Self {
+            until_us: 0,
+            term: 0,
+            is_void: false,
+            members_since_us: 0,
+            node_until_us: u64::MAX,
+            time_limit_ms: None,
+        }
     }
 }
 
@@ -54,6 +63,11 @@ impl Lease {
     pub(super) fn limit(&mut self, node_until_us: u64) {
         self.node_until_us = node_until_us;
         self.until_us = self.until_us.min(node_until_us);
+    }
+
+    /// Whether the node needs a lease of its own.
+    pub(super) fn is_limited(&self) -> bool {
+        self.node_until_us != u64::MAX
     }
 
     /// Whether the node may lead at `now_us`.

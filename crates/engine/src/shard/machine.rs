@@ -280,6 +280,16 @@ impl PartitionMachine {
         self.log_time_ms
     }
 
+    /// Makes all later fencing tokens exceed those of the log time `time_ms`.
+    pub(crate) fn skip_tokens(&mut self, time_ms: u64) {
+        // The snapshot of a lower level has no tokens.
+        self.level = self.level.max(level::BOUNDS);
+        self.store.set_level(self.level);
+        let mut tokens = *self.store.lock_tokens();
+        tokens.skip_to(time_ms);
+        self.store.set_lock_tokens(tokens);
+    }
+
     /// The feature level of the state, which also determines its snapshot format.
     pub fn level(&self) -> u16 {
         self.level

@@ -557,6 +557,21 @@ impl Group {
         was_leader && !self.raft.is_leader()
     }
 
+    /// Lets the replica of a partition log entries only before the time `limit_ms`, if that is `Some`.
+    pub(crate) fn limit_time(&mut self, limit_ms: Option<u64>) {
+        self.lease.time_limit_ms = limit_ms.filter(|_| self.id != GroupId::META);
+    }
+
+    #[inline]
+    pub(crate) fn is_past_time_limit(&self, now: Now) -> bool {
+        self.lease.time_limit_ms.is_some_and(|limit_ms| self.time_ms(now) >= limit_ms)
+    }
+
+    /// The time that the partition's next fencing token would stand for.
+    pub(crate) fn token_time_ms(&self, now: Now) -> u64 {
+        self.time_ms(now).max(self.store().map_or(0, |store| store.lock_tokens().last_ms()))
+    }
+
     /// Whether this replica leads, and its node's lease would let it serve at `now`.
     #[doc(hidden)]
     pub fn may_serve(&self, now: Now) -> bool {

@@ -180,6 +180,10 @@ impl Group {
         if !self.lease.covers_node(now.boot_us) {
             self.raft.allow_leading(false);
         }
+        // The clock may have jumped since the last tick, and the next incarnation's tokens must exceed all of this one.
+        if self.is_past_time_limit(now) {
+            self.raft.allow_leading(false);
+        }
         self.check_role(ports);
         while self.has_proposable() {
             let (mut batch, change) = if self.is_seal_next() {

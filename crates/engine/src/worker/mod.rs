@@ -25,6 +25,7 @@ mod splits;
 pub mod status;
 #[doc(hidden)]
 pub(crate) mod totals;
+pub(crate) mod unreached;
 
 pub use core::{Job, JobDone, SnapshotReceive, SnapshotSend, WorkerCore, WorkerOptions};
 pub use exchange::Batch;

@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_grant_counts_from_its_request_in_its_process_and_with_its_map() {
         let (mut map, shared) = (sample_map(), SharedLease::default());
-        *map.node_leases_mut() = Some(Box::new(NodeLeases { is_on: true, epoch: 1, unconfirmed: [].into() }));
+        *map.node_leases_mut() = Some(Box::new(NodeLeases { is_on: true, epoch: 1, ..Default::default() }));
         let mut lease = NodeLease::new(&map);
         for (run, granted_epoch, epoch, until_us) in
             [(8, 1, 1, 0), (7, 2, 1, 0), (7, 2, 2, 100 + NODE_LEASE_US)]

@@ -8,6 +8,7 @@ use super::node_lease::SharedLease;
 use super::splits::NodeSplits;
 use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
+use super::unreached::UnreachedPeers;
 use super::worker_of;
 use crate::shard::GroupStatus;
 use crate::shard::StuckSlots;
@@ -135,6 +136,11 @@ pub struct Shared {
     pub(super) memory: Arc<NodeMemory>,
     pub(super) splits: NodeSplits,
     pub(super) lease: SharedLease,
+    /// For each worker, a word outside the data folder in which it notes the number of its log's last write.
+    #[doc(hidden)]
+    pub noted_writes: OnceLock<Vec<&'static AtomicU64>>,
+    #[doc(hidden)]
+    pub unreached: UnreachedPeers,
     totals: Vec<Mutex<Totals>>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
     /// For each worker, the sizes of its replicas' databases.
@@ -241,6 +247,8 @@ impl Shared {
             memory: Arc::default(),
             splits: NodeSplits::new(workers),
             lease: SharedLease::default(),
+            noted_writes: OnceLock::new(),
+            unreached: UnreachedPeers::default(),
             totals: (0..workers).map(|_| Mutex::default()).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             databases: (0..workers).map(|_| Mutex::default()).collect(),
@@ -836,6 +844,7 @@ impl View {
             json["last_trouble"] = serde_json::json!(trouble);
         }
         json["is_out_of_memory"] = self.shared.is_out_of_memory().into();
+        json["unreached"] = serde_json::json!(self.shared.unreached.all());
         for problem in ringfort_net::resolver().problems() {
             json["lookup_problems"][problem.host] = problem.text.into();
         }

@@ -97,6 +97,28 @@ impl LockTokens {
         self.last
     }
 
+    /// The log time that would have caused the last token.
+    #[doc(hidden)]
+    pub fn last_ms(&self) -> u64 {
+        self.last / TOKENS_PER_MS
+    }
+
+    /// Leaves out the tokens up to the log time `time_ms`, which a lost state of the partition may have issued.
+    #[doc(hidden)]
+    pub fn skip_to(&mut self, time_ms: u64) {
+        let is_unused = self.last == 0;
+        self.issue(time_ms);
+        if is_unused {
+            self.revoked.fill(self.last);
+        }
+    }
+
+    /// Whether a token was issued, other than those that were skipped or are revoked everywhere.
+    #[doc(hidden)]
+    pub fn is_in_use(&self) -> bool {
+        self.revoked.iter().any(|revoked| *revoked < self.last)
+    }
+
     /// Ends all present locks of a database that is being swapped. Otherwise a second swap would bring an old token back
     /// after a newer one has held the same name.
     pub(crate) fn revoke(&mut self, database: u8) {

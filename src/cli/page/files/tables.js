@@ -49,7 +49,7 @@ export function moves({ status, moves }) {
 export function nodes({ status, evicts }, reports) {
   const number = (name) => (node) => (node[name] === null ? "–" : grouped(node[name]));
   const state = (node) => {
-    const whileUp = node.drained ? "drained" : node.slow_reason ? "slow" : "up";
+    const whileUp = node.is_replaced ? "unheard" : node.drained ? "drained" : node.slow_reason ? "slow" : "up";
     const word = node.state === "up" ? whileUp : node.state;
     return html("span", { up: "", down: "danger" }[word] ?? "warning", word);
   };

@@ -128,8 +128,13 @@ fn full_map(config: &Config) -> ClusterMap {
     ringfort_wire::internal::change_cluster_id(&mut map, 2);
     map.record_access_change(1);
     let unconfirmed = [map.nodes[0].id.clone()].into();
-    *map.node_leases_mut() =
-        Some(Box::new(ringfort_wire::internal::NodeLeases { is_on: true, epoch: 1, unconfirmed }));
+    *map.node_leases_mut() = Some(Box::new(ringfort_wire::internal::NodeLeases {
+        is_on: true,
+        epoch: 1,
+        unconfirmed,
+        before: Some(true),
+        tokens: ringfort_wire::internal::TokenRange { floor_ms: 1, limit_ms: 2 },
+    }));
     let (partitions, unsettled) = (map.partitions, [map.nodes[0].id.clone()].into());
     *map.split_state_mut() = SplitState {
         number: 2,
@@ -208,6 +213,7 @@ fn full_node(map: &ClusterMap) -> View {
     ];
     let node = node(map);
     node.publish_digests(0, groups.iter().map(|group| (group.id, 1, 1)).collect());
+    node.unreached.add(&map.nodes[1].id, &std::io::ErrorKind::TimedOut.into());
     let running = Some(LongScript { name: "f".to_owned(), ms: 1, is_killable: true });
     node.publish_scripts(0, [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into());
     let stuck = serde_json::json!([{"partition": 0, "slots": 1, "slot": 1, "home": 0, "since_ms": 1}]);

@@ -107,15 +107,18 @@ fn a_suspect_log_or_a_new_folder_restarts_a_partition_empty_on_its_node() {
 
 #[test]
 fn a_report_of_the_last_incarnation_does_not_end_a_restart() {
-    let mut map = cache();
-    let old = map.groups[0].founders();
-    lose_node(&mut map);
-    commit(&mut map, MetaChange::Left(vec![(1, Vec::new())]));
-    commit(&mut map, MetaChange::Arrived(vec![(1, old)]));
-    assert!(map.groups[0].is_recovering());
-    let new = map.groups[0].founders();
-    commit(&mut map, MetaChange::Arrived(vec![(1, new)]));
-    assert!(map.groups[0].is_settled());
+    for has_key in [true, false] {
+        let mut map = cache();
+        let old = map.groups[0].founders();
+        lose_node(&mut map);
+        map.node_leases_mut().take_if(|_| !has_key);
+        commit(&mut map, MetaChange::Left(vec![(1, Vec::new())]));
+        commit(&mut map, MetaChange::Arrived(vec![(1, old)]));
+        assert!(map.groups[0].is_recovering());
+        let new = map.groups[0].founders();
+        commit(&mut map, MetaChange::Arrived(vec![(1, new)]));
+        assert!(map.groups[0].is_settled());
+    }
 }
 
 #[test]
@@ -124,4 +127,50 @@ fn a_successor_keeps_nothing_because_its_survivor_may_have_been_replaced() {
     let mut map = successor::first_map(&old, &[old.nodes[0].id.clone()].into(), 8, 0).unwrap();
     commit(&mut map, MetaChange::Left(Vec::new()));
     assert!(map.groups.iter().all(has_restarted_empty));
+}
+
+#[test]
+fn a_restart_skips_all_reserved_tokens() {
+    let (mut map, jumped_ms) = (cache(), 1 << 42);
+    commit(&mut map, MetaChange::Lease(LeaseStep::Reserve(jumped_ms)));
+    commit(&mut map, MetaChange::Lease(LeaseStep::Reserve(1)));
+    let before = map.node_leases().unwrap().tokens;
+    lose_node(&mut map);
+    let after = map.node_leases().unwrap().tokens;
+    assert!(
+        before.limit_ms > jumped_ms && after.floor_ms > before.limit_ms && !after.is_short_at(after.floor_ms)
+    );
+}
+
+#[test]
+fn an_abort_restores_the_key_once_the_added_copies_are_gone() {
+    for is_aborted in [true, false] {
+        let mut map = cache();
+        let wanted = ringfort_wire::meta::Apply {
+            planned_epoch: map.planned_epoch,
+            nodes: map.nodes.iter().map(moves::member_of).collect(),
+            replicas: 3,
+            moving: map.moving,
+            meta: map.meta.placed(),
+            partitions: vec![map.meta.placed(); map.groups.len()],
+        };
+        commit(&mut map, MetaChange::Apply(Box::new(wanted)));
+        if is_aborted {
+            commit(&mut map, MetaChange::Abort);
+        }
+        assert!(!map.empties_lost_partitions());
+        while map.change.is_some() {
+            let listed =
+                |ids: fn(&MapGroup) -> Vec<u64>| map.all_groups().map(|(id, g)| (id.0, ids(g))).collect();
+            let arrived = listed(|group| group.joining.clone());
+            let gone = listed(|group| group.leaving.iter().map(|seat| seat.replica).collect());
+            commit(&mut map, MetaChange::Arrived(arrived));
+            commit(&mut map, MetaChange::Left(gone));
+        }
+        let leases = map.node_leases().unwrap();
+        assert_eq!(
+            (leases.is_on, leases.unconfirmed.is_empty(), leases.before),
+            (is_aborted, !is_aborted, None)
+        );
+    }
 }

@@ -36,7 +36,7 @@ fn any_survivors_restart_every_group_and_get_the_placement_back() {
             let listed = |ids: fn(&MapGroup) -> Vec<u64>| -> Vec<_> {
                 map.all_groups().map(|(id, group)| (id.0, ids(group))).collect()
             };
-            let arrived = listed(|group| group.joining.clone());
+            let arrived = listed(|group| [group.founders(), group.joining.clone()].concat());
             let gone = listed(|group| group.leaving.iter().map(|seat| seat.replica).collect());
             moves::arrived(&mut map, &arrived);
             replace::left(&mut map, &gone);

@@ -25,6 +25,16 @@ pub fn no_old_value(written_us: u64, replaced_us: u64) -> CheckResult {
     })
 }
 
+/// The fencing tokens of an incarnation begin above all that an earlier one could have issued, whatever the clocks did.
+///
+/// # Errors
+/// The new tokens begin at the time `first_ms`, and the old ones had reached `reached_ms`.
+pub fn tokens_outlast_a_loss(first_ms: u64, reached_ms: u64) -> CheckResult {
+    require("tokens rise across a loss", first_ms > reached_ms, || {
+        format!("the tokens begin at {first_ms}, and had reached {reached_ms}")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -33,5 +43,6 @@ mod tests {
     fn an_earlier_incarnation_or_value_is_a_violation() {
         assert!(one_incarnation_serves(2, 2).is_ok() && one_incarnation_serves(1, 2).is_err());
         assert!(no_old_value(5, 5).is_ok() && no_old_value(4, 5).is_err());
+        assert!(tokens_outlast_a_loss(6, 5).is_ok() && tokens_outlast_a_loss(5, 5).is_err());
     }
 }

@@ -166,7 +166,7 @@ impl Group {
         }
         // The victims are in held slots, where the writes may add more, or are too few for eviction to keep up.
         // Locks and the keys of following databases are no victims either, and would pile up without a bound.
-        let may_have_spared = machine.store().lock_tokens().last() != 0 || machine.store().following() != 0;
+        let may_have_spared = machine.store().lock_tokens().is_in_use() || machine.store().following() != 0;
         (policy.is_volatile() || self.has_queues() || may_have_spared).then_some(MemoryLimit::NO_ROOM)
     }
 

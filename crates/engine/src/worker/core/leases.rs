@@ -7,6 +7,7 @@ use crate::worker::node_lease::LeaseRequests;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use ringfort_wire::internal::{LeaseStep, MetaChange};
+use std::sync::atomic::Ordering;
 
 impl Core {
     /// Runs at every tick, before the replicas tick.
@@ -15,15 +16,27 @@ impl Core {
         let Some(leases) = map.node_leases() else { return Ok(()) };
         let (node, worker) = (self.options.node.clone(), self.options.worker);
         self.lease.follow(&map, &node, &self.shared.lease, now.boot_us);
+        let mut token_ms = 0;
         for group in self.groups.iter_mut() {
-            if group.set_node_lease(self.lease.until_us(), now.boot_us) {
+            token_ms = token_ms.max(group.token_time_ms(now));
+            group.limit_time(leases.time_limit_ms());
+            let until_us = if group.is_past_time_limit(now) { Some(0) } else { self.lease.until_us() };
+            if group.set_node_lease(until_us, now.boot_us) {
                 self.run_queue.push(group.id().0);
             }
         }
+        let lacks_tokens = leases.is_on && leases.tokens.is_short_at(token_ms);
+        if lacks_tokens && self.time.is_every(REPORT_TICKS) {
+            self.report_to_meta(&MetaChange::Lease(LeaseStep::Reserve(token_ms)));
+        }
         // Confirm only a stored map, or the node's next process could serve without a lease.
+        let is_stored = self.shared.kept_epoch() >= leases.epoch;
+        // The note begins before that map is stored, and must cover the earlier writes too.
+        self.note_write(self.log.borrow().written());
         if leases.unconfirmed.contains(&node)
+            && is_stored
+            && !lacks_tokens
             && self.shared.lease.follow(worker, leases.epoch) == usize::from(self.shared.workers)
-            && self.shared.kept_epoch() >= leases.epoch
             && self.time.is_every(REPORT_TICKS)
         {
             self.report_to_meta(&MetaChange::Lease(LeaseStep::Confirm(node.clone(), leases.epoch)));
@@ -42,6 +55,14 @@ impl Core {
             self.start_missing(&map)?;
         }
         Ok(())
+    }
+
+    /// Notes a write of the log before anything in it is acknowledged, so that the next process can tell a folder that lacks it.
+    #[inline]
+    pub(super) fn note_write(&self, write: u64) {
+        if let Some(words) = self.shared.noted_writes.get() {
+            words[usize::from(self.options.worker)].store(write, Ordering::Release);
+        }
     }
 
     fn send_lease_step(&mut self, to: &NodeId, step: LeaseStep) {
@@ -65,7 +86,7 @@ impl Core {
             LeaseStep::Grant(request, epoch) => {
                 self.shared.lease.receive(self.shared.run_id as u64, request, epoch)
             }
-            LeaseStep::Set { .. } | LeaseStep::Confirm(..) => {}
+            LeaseStep::Set { .. } | LeaseStep::Confirm(..) | LeaseStep::Reserve(_) => {}
         }
     }
 

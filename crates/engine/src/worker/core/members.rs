@@ -11,6 +11,7 @@ use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
 use ringfort_cluster::internal::leaders::Tiers;
+use ringfort_cluster::internal::reports_start_by_id;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::internal::split::SplitStep;
@@ -184,7 +185,7 @@ impl Core {
                             .map
                             .iter()
                             .any(|map| self.feeds.delays_departure(group, map, self.time.ticks()));
-                    if is_awaited && self.ports.map.iter().any(|map| map.node_leases().is_some()) {
+                    if is_awaited && self.ports.map.iter().any(|map| reports_start_by_id(map, GroupId(id))) {
                         arrived.push((id, vec![group.raft().replica()]));
                     } else if !left.is_empty() && !is_delayed || is_awaited {
                         gone.push((id, left));
@@ -236,7 +237,7 @@ impl Core {
                 | MetaChange::Left(_)
                 | MetaChange::Aside(_)
                 | MetaChange::Reseat(_)
-                | MetaChange::Lease(LeaseStep::Confirm(..))
+                | MetaChange::Lease(LeaseStep::Confirm(..) | LeaseStep::Reserve(_))
                 | MetaChange::Split(
                     SplitStep::Sealed { .. } | SplitStep::Waiting { .. } | SplitStep::Settled { .. },
                 )

@@ -377,6 +377,9 @@ impl Core {
                     None if id == GroupId::META => Machine::Meta(Box::new(MetaMachine::of(map.clone()))),
                     None => new_machine(map, id),
                 };
+                if let (Machine::Partition(machine), Some(leases)) = (&mut machine, map.node_leases()) {
+                    machine.skip_tokens(leases.tokens.floor_ms);
+                }
                 let header = SnapshotHeader {
                     group: stored,
                     feature_level: machine.level(),

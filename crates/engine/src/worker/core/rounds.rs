@@ -264,6 +264,7 @@ impl Core {
     /// Notifies the groups of the rounds that are now as durable as their mode requires.
     pub(super) fn release(&mut self) {
         let (written, synced) = (self.log.borrow().written(), self.log.borrow().synced());
+        self.note_write(written);
         self.log_writer.release(written, synced, self.durability.is_fsync(), |id, number| {
             if let Some(group) = self.groups.get_mut(id) {
                 group.persisted(number, &mut self.ports);

@@ -396,6 +396,7 @@ impl Core {
         let reader = Rc::new(LogReader { log: Rc::clone(&self.log), stored_id });
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         group.set_tiers(tiers);
+        group.limit_time(map.node_leases().and_then(|leases| leases.time_limit_ms()));
         group.set_node_lease(self.lease.until_us(), self.ports.now_us);
         // A change of the map must not wait behind clients' values.
         if id != GroupId::META {

@@ -1,6 +1,7 @@
 //! Links to and from other nodes, which carry Raft messages and meta requests.
 
 use super::super::ports::{LINK_BYTES_KEPT, PEER_BYTES_MAX};
+use super::super::unreached::UNREACHED_AFTER_US;
 use super::refusals::Refusals;
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
@@ -45,8 +46,15 @@ impl Shell {
     }
 
     async fn keep_peer(self: Rc<Self>, node: NodeId, worker: u16, link: Rc<OutgoingLink>) {
-        let handler = PeerHandler { shell: &self, node: &node, worker, refusals: Refusals::default() };
+        let handler = PeerHandler {
+            shell: &self,
+            node: &node,
+            worker,
+            refusals: Refusals::default(),
+            trying_since_us: None,
+        };
         link.run(handler, &self.read_buffer).await;
+        self.shared.unreached.remove(&node);
         self.peers.borrow_mut().remove(&(node, worker));
     }
 
@@ -179,6 +187,24 @@ struct PeerHandler<'a> {
     node: &'a NodeId,
     worker: u16,
     refusals: Refusals,
+    /// When the first of the attempts began that have all failed.
+    trying_since_us: Option<u64>,
+}
+
+impl PeerHandler<'_> {
+    /// Records how an attempt to connect has ended that began at `began_us`.
+    fn record_attempt(&mut self, began_us: u64, error: Option<&io::Error>) {
+        let unreached = &self.shell.shared.unreached;
+        let Some(error) = error else {
+            if self.trying_since_us.take().is_some() && unreached.remove(self.node) {
+                ringfort_net::event!(INFO, peer = %self.node, "this node reaches the peer again");
+            }
+            return;
+        };
+        if *self.trying_since_us.get_or_insert(began_us) + UNREACHED_AFTER_US <= SystemClock.now().boot_us {
+            unreached.add(self.node, error);
+        }
+    }
 }
 
 impl LinkHandler for PeerHandler<'_> {
@@ -190,7 +216,12 @@ impl LinkHandler for PeerHandler<'_> {
     }
 
     async fn connect(&mut self) -> io::Result<(Link, HelloAck)> {
+        let began_us = SystemClock.now().boot_us;
         let connected = self.shell.connect_long_lived(self.node, Channel::Raft, self.worker).await;
+        // This link carries the node's heartbeats, so it notices a cut even in an idle cluster.
+        if self.shell.worker == 0 && self.worker == 0 {
+            self.record_attempt(began_us, connected.as_ref().err());
+        }
         match &connected {
             Ok(_) => self.refusals = Refusals::default(),
             Err(error) => {

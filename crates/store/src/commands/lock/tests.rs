@@ -265,3 +265,13 @@ fn tokens_are_decoded_as_they_were_encoded() {
     bytes[..8].fill(0);
     assert_eq!(LockTokens::decode(&bytes), None, "a token was revoked before it was issued");
 }
+
+#[test]
+fn skipped_tokens_are_neither_issued_nor_taken_for_locks() {
+    let mut tokens = LockTokens::default();
+    tokens.skip_to(9);
+    assert!(!tokens.is_in_use());
+    assert_eq!(tokens.issue(1), 9001);
+    tokens.skip_to(20);
+    assert!(tokens.is_in_use() && !tokens.is_revoked(0, 9001));
+}

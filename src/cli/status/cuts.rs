@@ -1,0 +1,33 @@
+//! Names the running nodes that cannot reach each other. Does no I/O.
+
+use super::merge::{NodeState, NodeStatus};
+
+/// One sentence for each node that cannot reach others, although they answer this process.
+pub(super) fn problems(nodes: &[NodeStatus]) -> Vec<String> {
+    let up = || nodes.iter().filter(|node| node.state == NodeState::Up);
+    let sentence = |node: &NodeStatus| {
+        let others = up().filter(|other| node.unreached.contains(&other.id));
+        let names = others.map(|other| other.id.0.as_str()).collect::<Vec<_>>().join(", ");
+        (!names.is_empty()).then(|| {
+            format!("{} cannot reach {names}: check both directions between the `peer` addresses", node.id)
+        })
+    };
+    up().filter_map(sentence).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{health, sample};
+    use super::*;
+
+    #[test]
+    fn a_cut_is_named_only_if_both_nodes_run() {
+        let mut nodes = sample().nodes;
+        nodes[0].unreached = [nodes[1].id.clone()].into();
+        assert!(problems(&nodes).is_empty());
+        nodes[1].state = NodeState::Up;
+        assert!(problems(&nodes).concat().starts_with("n1 cannot reach n2:"));
+        nodes[1].is_replaced = true;
+        assert!(health::problems(&nodes, &[], true).concat().starts_with("n2 runs, but counts as down"));
+    }
+}

@@ -1,0 +1,53 @@
+//! Finds the nodes whose proxies reach fewer partitions than another one, as during a cut between two nodes. Does no I/O.
+//!
+//! A partition without a leader is missing everywhere, and so counts against no node.
+
+use crate::worker::Shared;
+use ringfort_ring::NodeId;
+use std::collections::BTreeMap;
+
+/// How long a node must stay behind. The nodes learn of new leaders, and are asked, at different times.
+const BEHIND_US: u64 = 3_000_000;
+
+/// The number of partitions whose leader this node knows and can reach.
+pub(in crate::node) fn reached_partitions(shared: &Shared) -> u16 {
+    let (Some(map), unreached) = (shared.map(), shared.unreached.all()) else { return 0 };
+    let leaders = map.partitions.iter().filter_map(|partition| shared.leaders.of(partition, &map));
+    leaders.filter(|leader| !unreached.contains(leader)).count() as u16
+}
+
+/// For each node that is behind, since when, and the best count at that time.
+#[derive(Debug, Default)]
+pub(super) struct Reach(BTreeMap<NodeId, (u64, u16)>);
+
+impl Reach {
+    /// Takes the [`reached_partitions`] of the nodes that are ready.
+    pub(super) fn update(&mut self, counts: &BTreeMap<&NodeId, u16>, now_us: u64) {
+        let best = counts.values().copied().max().unwrap_or(0);
+        // A node that has reached the earlier best count only lags while the counts rise.
+        self.0.retain(|node, (_, then)| counts.get(node).is_some_and(|count| *count < best.min(*then)));
+        for (&node, _) in counts.iter().filter(|(_, count)| **count < best) {
+            self.0.entry(node.clone()).or_insert((now_us, best));
+        }
+    }
+
+    pub(super) fn is_partial(&self, node: &NodeId, now_us: u64) -> bool {
+        self.0.get(node).is_some_and(|(since_us, _)| since_us + BEHIND_US <= now_us)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::addresses::tests::id;
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_stays_behind_is_partial() {
+        let mut reach = Reach::default();
+        let steps = [(9, 9, false), (9, 12, false), (12, 16, false), (12, 16, true), (12, 12, false)];
+        for (step, (own, other, expected)) in (0..).zip(steps) {
+            reach.update(&[(&id(1), own), (&id(2), other)].into(), step * BEHIND_US);
+            assert_eq!([1, 2].map(|n| reach.is_partial(&id(n), step * BEHIND_US)), [expected, false]);
+        }
+    }
+}
