@@ -28,7 +28,7 @@ use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, level};
 use std::io;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// How long a node may take, with its wait for the proxies.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,13 +41,18 @@ const RUNNING_MAX: usize = 8;
 /// Least time between the starts of two queries of one port. Each opens a link to every node, so a client that asks in a
 /// loop could otherwise use up the machine's ports.
 const START_INTERVAL: Duration = Duration::from_millis(20);
+/// Longest pause before a query is repeated. One that took longer has waited rather than worked.
+const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Carries out the queries of the clients of the process's main port, for as long as it is polled.
 pub async fn serve_cluster_queries(process: &dyn Process) -> Infallible {
     let clients = process.clients();
     let run = async |batch: QueryBatch| {
         let query = batch.query.clone();
+        let started = Instant::now();
         batch.finish(&ask_cluster(process, query.clone()).await, clients, wall_us() / 1000);
+        // Long lists are work for the threads that accept connections. A client that asks in a loop gets half of their time.
+        sleep(started.elapsed().min(REPEAT_PAUSE_MAX)).await;
         query
     };
     let (mut queries, mut running) = (Vec::new(), Vec::new());

@@ -10,6 +10,7 @@ use crate::viewers::internal::Viewer;
 pub use answers::{Answers, NodeFrame, ProxyAnswer, ProxyIdentity};
 use core::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
+use ringfort_wire::acl::Rights;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
 
@@ -54,7 +55,8 @@ pub(crate) type QueryOutcome = Result<Arc<str>, String>;
 pub(crate) struct Waiter {
     pub(crate) query: Query,
     pub(crate) client: u64,
-    pub(crate) viewer: Viewer,
+    /// `None` if the user may do everything.
+    pub(crate) rights: Option<Arc<Rights>>,
     pub(crate) outcome: Arc<OnceLock<QueryOutcome>>,
 }
 
@@ -116,17 +118,30 @@ impl QueryBatch {
     /// Passes the outcome to each session. `now_ms` is the time since 1970.
     pub fn finish(self, answers: &Answers, clients: &Clients, now_ms: u64) {
         let joined: QueryOutcome = answers.join(&self.query).map(Arc::from);
-        for Waiter { query, client, viewer, outcome } in self.waiters {
+        // Thousands of clients may wait, and this thread also accepts connections. So parse once for equal rights.
+        let mut by_rights: Vec<(Option<Arc<Rights>>, QueryOutcome)> = Vec::new();
+        for Waiter { query, client, rights, outcome } in self.waiters {
             let Some(record) = clients.record(client) else { continue };
-            outcome.get_or_init(|| match (&joined, query) {
-                (Ok(report), Query::Activity) => crate::viewers::top_json(report, viewer, now_ms)
-                    .map(Arc::from)
-                    .map_err(|error| format!("ERR a process has sent an invalid report: {error}")),
-                _ => joined.clone(),
-            });
+            let index = by_rights.iter().position(|(known, _)| *known == rights).unwrap_or(by_rights.len());
+            if index == by_rights.len() {
+                let viewer = Viewer::with_rights(rights.as_deref().cloned());
+                by_rights
+                    .push((rights, joined.clone().and_then(|text| for_viewer(&query, text, viewer, now_ms))));
+            }
+            outcome.get_or_init(|| by_rights[index].1.clone());
             clients.signal(&record);
         }
     }
+}
+
+/// Returns what `viewer` gets of the joined answers.
+fn for_viewer(query: &Query, joined: Arc<str>, viewer: Viewer, now_ms: u64) -> QueryOutcome {
+    let json = match query {
+        Query::Activity => crate::viewers::top_json(&joined, viewer, now_ms),
+        Query::LargestKeys => crate::viewers::restrict_largest(&joined, viewer),
+        Query::ClientList | Query::ProxyActivity | Query::Disconnect(_) => return Ok(joined),
+    };
+    json.map(Arc::from).map_err(|error| format!("ERR a process has sent an invalid report: {error}"))
 }
 
 #[doc(hidden)]

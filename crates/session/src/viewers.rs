@@ -5,6 +5,7 @@ mod top;
 mod viewer;
 
 use crate::clients::Clients;
+pub(crate) use rights::restrict_largest;
 use ringfort_wire::ClusterMap;
 pub(crate) use top::drop_repeated_keys;
 use viewer::Viewer;

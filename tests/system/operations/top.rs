@@ -118,6 +118,8 @@ fn top_names_who_hammers_a_key_behind_another_proxy_and_a_proxy_that_is_silent()
         contains(hammer.call("RINGFORT TOP"), r#""clients":true"#)
     });
     eventually("the large key", START, || contains(admin.call("RINGFORT BIGKEYS"), "[2J"));
+    assert_eq!(admin.call("ACL SETUSER batch resetkeys"), "+OK\r\n");
+    eventually("no foreign key", START, || contains(hammer.call("RINGFORT BIGKEYS"), r#""keys":[]"#));
 
     let silent = [far.to_string()];
     proxy.signal(Signal::STOP);

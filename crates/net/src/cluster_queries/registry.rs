@@ -10,7 +10,7 @@ use ringfort_wire::internal::FrameKind;
 use std::io;
 use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 /// How long a query waits for a proxy. Later queries do not wait for it at all until it has answered.
 const PROXY_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -28,8 +28,17 @@ const IDENTITY_BYTES_MAX: usize = 1024;
 type Request = (Rc<[u8]>, oneshot::Sender<ProxyAnswer>);
 
 /// The proxies that have a link to this node, or have recently lost it.
-#[derive(Debug, Default)]
-pub struct ProxyRegistry(RefCell<Vec<Rc<KnownProxy>>>);
+#[derive(Debug)]
+pub struct ProxyRegistry {
+    proxies: RefCell<Vec<Rc<KnownProxy>>>,
+    started: Instant,
+}
+
+impl Default for ProxyRegistry {
+    fn default() -> Self {
+        Self { proxies: RefCell::default(), started: Instant::now() }
+    }
+}
 
 #[derive(Debug)]
 struct KnownProxy {
@@ -54,12 +63,12 @@ impl ProxyRegistry {
             Rc::new(KnownProxy { identity, requests, heard_s: now_s().into(), asked_at: None.into() });
         self.insert(&proxy)?;
         proxy.relay(link, queue).await?;
-        self.0.borrow_mut().retain(|known| !Rc::ptr_eq(known, &proxy));
+        self.proxies.borrow_mut().retain(|known| !Rc::ptr_eq(known, &proxy));
         Ok(())
     }
 
     fn insert(&self, new: &Rc<KnownProxy>) -> io::Result<()> {
-        let mut proxies = self.0.borrow_mut();
+        let mut proxies = self.proxies.borrow_mut();
         let is_full = proxies.len() >= PROXIES_MAX;
         proxies.retain(|known| {
             let is_replaced = known.is_silent() && (is_full || known.identity.name == new.identity.name);
@@ -83,6 +92,10 @@ impl ProxyRegistry {
         own: impl FnOnce(&QueryFrame) -> String,
     ) -> io::Result<()> {
         let frame: QueryFrame = serde_json::from_slice(body)?;
+        if matches!(frame.query, Query::Disconnect(_)) {
+            // A node that has just started knows no proxy yet, and would report success without having asked them.
+            sleep_until(self.started + PROXY_TIMEOUT).await;
+        }
         let own = own(&frame);
         let deadline = Instant::now() + PROXY_TIMEOUT;
         let mut reply = async |part: NodeFrame| {
@@ -103,7 +116,7 @@ impl ProxyRegistry {
         frame: &QueryFrame,
         body: &Rc<[u8]>,
     ) -> Vec<(Rc<KnownProxy>, oneshot::Receiver<ProxyAnswer>)> {
-        let mut proxies = self.0.borrow_mut();
+        let mut proxies = self.proxies.borrow_mut();
         proxies.retain(|proxy| {
             !proxy.requests.is_closed() || now_s().abs_diff(proxy.heard_s.get()) < LOST_KEPT_S
         });

@@ -5,7 +5,6 @@ use super::client_list::ListFilter;
 use crate::cluster_queries::{Query, QueryOutcome, Waiter};
 use crate::connection::text;
 use crate::events::{Event, EventKind, Sender, shortened};
-use crate::viewers::internal::Viewer;
 use crate::{Args, Host, Mode, Session, Ticket};
 use ringfort_resp::{CommandSpec, ReplyWriter, level};
 use std::sync::{Arc, OnceLock};
@@ -59,8 +58,8 @@ impl Session {
             self.connection.sign(Event { client: Some(client), ..event }).record();
         }
         let outcome = Arc::default();
-        let viewer = Viewer::with_rights(self.connection.rights.as_deref().cloned());
-        let waiter = Waiter { query, client: self.id(), viewer, outcome: Arc::clone(&outcome) };
+        let rights = self.connection.rights.clone();
+        let waiter = Waiter { query, client: self.id(), rights, outcome: Arc::clone(&outcome) };
         if self.connection.clients.all().cluster_queries().push(waiter) {
             // A later command could change the protocol, or this client's own line of the list.
             self.awaited = Some(ticket);

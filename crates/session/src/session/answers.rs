@@ -202,8 +202,8 @@ impl Session {
     #[cold]
     fn log_slow(&self, asked: &CommandInfo, us: u64) {
         // A feed's requests wait for writes, many times a second, and would push all other entries out. So would the
-        // refreshes of `ringfort top`.
-        if matches!(asked.spec.name, "ringfort|feed" | "ringfort|top") {
+        // cluster queries of a dashboard.
+        if matches!(asked.spec.name, "ringfort|feed" | "ringfort|top" | "ringfort|bigkeys" | "client|list") {
             return;
         }
         let (clients, mut slot) = (&self.connection.clients, None);

@@ -101,6 +101,15 @@ fn restrict_port(port: &mut Value, denied: &Denied, viewer: &mut Viewer) {
     }
 }
 
+/// Returns a reply to RINGFORT BIGKEYS with only the keys that `viewer` may read.
+pub(crate) fn restrict_largest(reply: &str, mut viewer: Viewer) -> serde_json::Result<String> {
+    let mut reply: Value = serde_json::from_str(reply)?;
+    if let Some(keys) = array(&mut reply, "/keys") {
+        keys.retain(|entry| may_read(&mut viewer, &entry["key"]));
+    }
+    Ok(reply.to_string())
+}
+
 fn has_subcommand(words: &[Value]) -> bool {
     let [Value::String(name), Value::String(second), ..] = words else { return false };
     commands::lookup(name.as_bytes()).is_some_and(|spec| spec.subcommand(second.as_bytes()).is_some())
