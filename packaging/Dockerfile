@@ -3,6 +3,11 @@
 ARG BASE=debian:13-slim
 FROM ${BASE}
 
+# Debian's images trust no certificate authority, and `ringfort import rediss://...` needs them.
+RUN if command -v apt-get; then \
+      apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*; \
+    fi
+
 COPY target/dist/ringfort/bin/ /usr/local/bin/
 # If ringfort does not start here, the base has an older glibc than the binary needs: pass --build-arg BASE=IMAGE.
 RUN ringfort --version && install -d -o 10001 -g 10001 /var/lib/ringfort
