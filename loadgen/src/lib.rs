@@ -24,6 +24,7 @@ pub mod linear;
 pub mod load;
 pub mod nemesis;
 mod platform;
+mod plural;
 mod replay;
 pub mod reply;
 pub mod report;

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::conn::Conn;
 use crate::nemesis::{self, Nemesis, ProxyFault, Slowdown};
+use crate::plural::counted;
 use crate::routes::Routes;
 
 /// Everything that configures a check. A new option belongs here, because the public [`Options`] cannot grow.
@@ -113,7 +114,12 @@ impl Check {
         let problem = if options.clients == 0 || options.pipeline == 0 || options.targets.is_empty() {
             "at least one target, one client and a pipeline of 1 are needed".to_owned()
         } else if options.keys < least {
-            format!("{} clients need at least {least} keys", options.clients)
+            format!(
+                "{} need{} at least {}",
+                counted(options.clients, "client"),
+                if options.clients == 1 { "s" } else { "" },
+                counted(least, "key")
+            )
         } else if options.keys >= 1 << 18 {
             format!("at most {} keys are supported", (1 << 18) - 1)
         } else if options.reads_percent > 100 {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::check::{Check, Delivery, Findings, Locking, Options, Report, Transactions};
 use crate::nemesis::{self, Kind, ProxyFault, Row, Slowdown};
+use crate::plural::counted;
 use crate::terminal::escape;
 use ringfort_resp::internal::ErrorClass;
 use tokio::signal::unix::{SignalKind, signal};
@@ -283,7 +284,11 @@ fn describe(report: &Report, proxy_faults: &[Row], was_cluster: bool) -> String 
         let _ = writeln!(text, "{n:8} x {}", escape(error));
     }
     if report.keys_unread > 0 {
-        let _ = writeln!(text, "{} keys could not be read at the end: not verified", report.keys_unread);
+        let _ = writeln!(
+            text,
+            "{} could not be read at the end: not verified",
+            counted(report.keys_unread, "key")
+        );
     }
     if report.is_cut_short {
         let _ =
@@ -299,11 +304,11 @@ fn describe(report: &Report, proxy_faults: &[Row], was_cluster: bool) -> String 
     let [first, last] = report.longest_outage_slots;
     let _ = writeln!(
         text,
-        "run {}: {:.1} s, {} keys, reads {}, reads failed {}, not done {}, connections broken {}; longest outage from {:.3} s in slots \
+        "run {}: {:.1} s, {}, reads {}, reads failed {}, not done {}, connections broken {}; longest outage from {:.3} s in slots \
          {first}-{last}, {} of 64 buckets out for more than 100 ms",
         report.run,
         report.seconds,
-        report.keys,
+        counted(report.keys, "key"),
         report.reads,
         report.reads_failed,
         report.failed,

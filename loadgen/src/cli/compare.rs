@@ -9,6 +9,7 @@ use ringfort_client::{TargetError, install_targets};
 use crate::compare::{self, Comparison, Figures, Options, Spread, Target};
 use crate::load::LoadError;
 use crate::load::timeline::Origin;
+use crate::plural::counted;
 use crate::{load, report, server};
 
 use super::advice;
@@ -130,7 +131,7 @@ impl Args {
 /// Describes the comparison in one line.
 fn heading(options: &Options) -> String {
     let seconds = options.load.duration.as_secs_f64();
-    format!("{}, {} rounds of {seconds} s", title(&options.load), options.rounds)
+    format!("{}, {} of {seconds} s", title(&options.load), counted(options.rounds, "round"))
 }
 
 /// Returns what the user should know about one target's figures, under the target's name.

@@ -10,6 +10,7 @@ use crate::load::timeline::{self, Origin, Row};
 use crate::load::workload::{Commands, Distribution, ELEMENTS, ELEMENTS_MAX, Mix, Verb, Workload};
 use crate::load::ycsb::{Form, Letter, Ycsb};
 use crate::load::{self, LoadError, Options, Summary};
+use crate::plural::counted;
 use crate::terminal::escape;
 use crate::{report, server};
 
@@ -285,12 +286,12 @@ pub(super) fn title(options: &Options) -> String {
         options.rate.map_or_else(|| format!("P={}", options.pipeline), |rate| format!("rate {rate}/s"));
     let workload = &options.workload;
     format!(
-        "{} {}, {} keys, {} B, {} clients, {loop_kind}",
+        "{} {}, {}, {} B, {}, {loop_kind}",
         workload.commands,
         workload.distribution(),
-        workload.keys,
+        counted(workload.keys, "key"),
         workload.value_bytes,
-        options.clients,
+        counted(options.clients, "client"),
     )
 }
 
@@ -342,7 +343,10 @@ fn describe(summary: &Summary) -> Vec<String> {
         return vec![format!("{what} in {seconds:.2} s, so no rate is shown; {failures}")];
     }
     let mut lines = vec![
-        format!("{operations} operations in {seconds:.2} s: {ops_per_second:.0} op/s; {failures}"),
+        format!(
+            "{} in {seconds:.2} s: {ops_per_second:.0} op/s; {failures}",
+            counted(operations, "operation")
+        ),
         format!(
             "latency ms: mean {:.3}, p50 {:.3}, p90 {:.3}, p99 {:.3}, p99.9 {:.3}, p99.99 {:.3}, max {:.3}",
             latency.mean_us / 1000.0,

@@ -6,6 +6,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use crate::plural::counted;
 use crate::replay::{Input, Options, Replay, ReplayError, ReplaySummary, Trace};
 use crate::server;
 use crate::terminal::escape;
@@ -66,7 +67,10 @@ pub(super) fn main(args: Args) -> ExitCode {
     };
     let ReplaySummary { requests, seconds, errors, .. } = summary;
     let warmup = options.warmup.min(requests);
-    let totals = format!("{requests} requests in {seconds:.2} s, {warmup} of them warm-up; errors {errors}");
+    let totals = format!(
+        "{} in {seconds:.2} s, {warmup} of them warm-up; errors {errors}",
+        counted(requests, "request")
+    );
     let error = summary.first_error.iter().map(|error| format!("first error: {}", escape(error)));
     let lines = [totals, describe_misses(&summary)].into_iter().chain(error);
     print_summary(&format!("replay {} -> {}", escape(&name), options.target), lines);
