@@ -4,7 +4,7 @@
 
 use super::addresses::HostPort;
 use super::masters::View;
-use super::replies::{Replies, VERSION};
+use super::replies::{Instance, Replies, VERSION};
 use bytes::{Buf as _, BytesMut};
 use ringfort_resp::{CommandDecoder, Glob, Limits, Protocol, ReplyWriter, Status};
 use std::collections::BTreeSet;
@@ -87,24 +87,35 @@ impl Connection {
                 );
             }
         }
-        self.publish_replicas(Replies { view: &old, is_tls: self.is_tls }, out);
+        let (old, new) = (Replies { view: &old, is_tls: self.is_tls }, self.replies());
+        for replica in new.replicas() {
+            let (host, port) = replica.address;
+            self.publish_change("slave", &format!("{host}:{port}"), &replica, old.replicas(), out);
+        }
+        // Lettuce waits for these events to subscribe at a Sentinel that was down at its start.
+        for other in new.others() {
+            self.publish_change("sentinel", other.id, &other, old.others(), out);
+        }
     }
 
-    /// Writes an event for each replica that is new, has failed or is back.
-    fn publish_replicas(&self, old: Replies<'_>, out: &mut Vec<u8>) {
-        for replica in self.replies().replicas() {
-            let was_down = old.replicas().find(|it| it.address == replica.address).map(|it| it.is_down);
-            let channel = match (was_down, replica.is_down) {
-                (None, false) => "+slave",
-                (Some(false), true) => "+sdown",
-                (Some(true), false) => "-sdown",
-                _ => continue,
-            };
-            let (host, port) = replica.address;
-            for (name, master) in self.replies().masters() {
-                let message = format!("slave {host}:{port} {host} {port} @ {name} {} {}", master.0, master.1);
-                self.publish(channel, &message, out);
-            }
+    /// Writes an event if a replica or Sentinel is not among the `old` ones, has failed or is back.
+    fn publish_change<'a>(
+        &self,
+        role: &str,
+        name: &str,
+        new: &Instance<'_>,
+        mut old: impl Iterator<Item = Instance<'a>>,
+        out: &mut Vec<u8>,
+    ) {
+        let channel = match (old.find(|it| it.address == new.address).map(|it| it.is_down), new.is_down) {
+            (None, false) => &format!("+{role}"),
+            (Some(false), true) => "+sdown",
+            (Some(true), false) => "-sdown",
+            _ => return,
+        };
+        let (host, port) = new.address;
+        for (master, at) in self.replies().masters() {
+            self.publish(channel, &format!("{role} {name} {host} {port} @ {master} {} {}", at.0, at.1), out);
         }
     }
 
@@ -355,10 +366,16 @@ mod tests {
         let down = Rc::new(View { down: [id(2)].into(), ..View::clone(&up) });
         let mut connection = Connection::new(Rc::clone(&up), false);
         call(&mut connection, "SUBSCRIBE +sdown -sdown");
-        assert_eq!(follow(&mut connection, down), "*3 message +sdown slave h2:3 h2 3 @ mymaster h1 3");
+        assert_eq!(
+            follow(&mut connection, down),
+            "*3 message +sdown slave h2:3 h2 3 @ mymaster h1 3 *3 message +sdown sentinel n2 h2 4 @ mymaster h1 3"
+        );
         assert!(call(&mut connection, "SENTINEL SLAVES mymaster").contains("flags s_down,slave,"));
         assert!(call(&mut connection, "SENTINEL CKQUORUM mymaster").starts_with("+OK 1 usable"));
-        assert_eq!(follow(&mut connection, up), "*3 message -sdown slave h2:3 h2 3 @ mymaster h1 3");
+        assert_eq!(
+            follow(&mut connection, up),
+            "*3 message -sdown slave h2:3 h2 3 @ mymaster h1 3 *3 message -sdown sentinel n2 h2 4 @ mymaster h1 3"
+        );
     }
 
     #[test]
@@ -381,5 +398,14 @@ mod tests {
         assert!(call(&mut connection, "PSUBSCRIBE *").starts_with("-ERR"));
         connection.push_input(b"*1\r\n$5000\r\n");
         assert_eq!(connection.next(&mut Vec::new()), Step::Close);
+    }
+
+    #[test]
+    fn a_new_sentinel_is_announced() {
+        let [both] = views([1]);
+        let mut connection =
+            Connection::new(Rc::new(View { others: [].into(), ..View::clone(&both) }), false);
+        call(&mut connection, "SUBSCRIBE +sentinel");
+        assert_eq!(follow(&mut connection, both), "*3 message +sentinel sentinel n2 h2 4 @ mymaster h1 3");
     }
 }

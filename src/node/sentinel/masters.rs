@@ -61,7 +61,10 @@ impl View {
     /// The role in which this node's proxy is named.
     pub(super) fn own_role(&self) -> SentinelRole {
         if self.replicas.keys().any(|node| node.0 == self.own_id)
-            && let Some((host, port)) = self.masters.values().find_map(|master| master.addresses.proxy(false))
+            && let Some((host, port)) = self
+                .masters
+                .values()
+                .find_map(|master| master.addresses.proxy(false).or(master.addresses.proxy(true)))
             && let Ok(port) = port.parse()
         {
             return SentinelRole::ReplicaOf(host.to_owned(), port);
@@ -189,7 +192,10 @@ impl Masters {
 }
 
 fn listed_names(map: &ClusterMap) -> impl Iterator<Item = &str> {
-    map.setting(SENTINEL_NAMES).split_whitespace().take(SENTINEL_NAMES_MAX)
+    map.setting(SENTINEL_NAMES)
+        .split(|c: char| c == ',' || c.is_whitespace())
+        .filter(|name| !name.is_empty())
+        .take(SENTINEL_NAMES_MAX)
 }
 
 /// The partition whose leader is the master of `name`.
@@ -338,5 +344,12 @@ mod tests {
         map.epoch += 1;
         assert_eq!(host(&mut masters, &map, [1, 1], 1), None);
         assert_eq!(masters.view.masters.keys().collect::<Vec<_>>(), ["demo", "jobs", "web"]);
+    }
+
+    #[test]
+    fn commas_separate_names_too() {
+        let mut map = map_with(1);
+        map.settings.insert(SENTINEL_NAMES.to_owned(), "mymaster, web,jobs".to_owned());
+        assert_eq!(listed_names(&map).collect::<Vec<_>>(), ["mymaster", "web", "jobs"]);
     }
 }

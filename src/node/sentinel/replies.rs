@@ -30,7 +30,7 @@ pub(super) struct Replies<'a> {
 
 /// A replica, or another Sentinel.
 pub(super) struct Instance<'a> {
-    id: &'a str,
+    pub(super) id: &'a str,
     pub(super) address: HostPort<'a>,
     pub(super) is_down: bool,
 }
@@ -82,7 +82,10 @@ impl<'a> Replies<'a> {
                  sentinel-names has the names",
             ),
             (_, 1, None) if self.view.masters.keys().any(|name| is_named(name)) => {
-                reply.error("ERR the master has no TLS address: give every node a tls_proxy");
+                reply.error(match self.is_tls {
+                    true => "ERR the master has no TLS address: give every node a tls_proxy",
+                    false => "ERR the master has only a TLS address: connect by TLS",
+                });
             }
             (b"get-master-addr-by-name" | b"get-primary-addr-by-name", 1, None) => reply.null_array(),
             (b"master" | b"primary" | b"sentinels" | b"replicas" | b"slaves" | b"ckquorum", 1, None) => {
@@ -128,7 +131,7 @@ impl<'a> Replies<'a> {
         self.instances(&self.view.replicas, Addresses::proxy)
     }
 
-    fn others(self) -> impl Iterator<Item = Instance<'a>> {
+    pub(super) fn others(self) -> impl Iterator<Item = Instance<'a>> {
         self.instances(&self.view.others, Addresses::sentinel)
     }
 
