@@ -49,7 +49,12 @@ pub(super) fn worker_ports(
             room.workers
         );
     }
-    Ok(node.worker_port.map(|first| WorkerPorts { workers, first, tls_first: node.tls_worker_port }))
+    // As with `client`, the map repeats the TLS port where there is no plain one.
+    Ok(node.worker_port.or(node.tls_worker_port).map(|first| WorkerPorts {
+        workers,
+        first,
+        tls_first: node.tls_worker_port,
+    }))
 }
 
 /// Binds the node's client port and the workers' ports, either the TLS or the plaintext ones.
@@ -62,9 +67,9 @@ pub(super) async fn listen(
     is_tls: bool,
 ) -> anyhow::Result<Vec<Listener>> {
     let (address, key, worker_key) = match (is_tls, node.tls_client) {
-        (false, _) => (node.client, "client", "worker_port"),
+        (false, _) if node.has_plain_client() => (node.client, "client", "worker_port"),
         (true, Some(address)) => (address, "tls_client", "tls_worker_port"),
-        (true, None) => return Ok(Vec::new()),
+        _ => return Ok(Vec::new()),
     };
     let mut listeners = vec![Listener { socket: bind(address, key).await?, worker: None }];
     let Some(ports) = ports else { return Ok(listeners) };

@@ -58,14 +58,17 @@ pub(super) async fn start(
     tls: Option<&Arc<Tls>>,
     control: &Rc<Control>,
 ) -> anyhow::Result<()> {
-    let Some(address) = node.keys().sentinel else { return Ok(()) };
-    let (sender, views) = watch::channel(Rc::default());
+    let plain = node.keys().sentinel.map(|address| (address, "sentinel", None));
     let encrypted = node
         .keys()
         .tls_sentinel
         .zip(tls)
         .map(|(address, tls)| (address, "tls_sentinel", Some(Arc::clone(tls))));
-    for (address, key, tls) in std::iter::once((address, "sentinel", None)).chain(encrypted) {
+    if plain.is_none() && encrypted.is_none() {
+        return Ok(());
+    }
+    let (sender, views) = watch::channel(Rc::default());
+    for (address, key, tls) in plain.into_iter().chain(encrypted) {
         // The port opens later, but a conflict must show before the node joins a cluster.
         drop(bind(address, key).await?);
         spawn_local(serve_while_masters_are_known(address, key, tls, views.clone()));

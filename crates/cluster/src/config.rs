@@ -155,7 +155,7 @@ pub struct FileKey {
 /// The `[proxy]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxyConfig {
-    /// The address for plaintext clients.
+    /// The address for plaintext clients. It equals `tls_listen` if the proxy serves none.
     pub listen: SocketAddr,
     /// The address for TLS clients.
     pub tls_listen: Option<SocketAddr>,
@@ -188,18 +188,19 @@ pub struct NodeConfig {
     /// The node's id. It allows the same characters as the cluster's name.
     pub id: NodeId,
     /// The listen address for cluster-aware clients. The advertised address is [`Self::advertised_client`].
+    /// It equals `tls_client` if the node has no plain cluster port, here and in the cluster map.
     pub client: SocketAddr,
     /// The listen address for cluster-aware TLS clients. Set on all nodes or on none.
     pub tls_client: Option<SocketAddr>,
     /// The port of the first worker, at the IP of `client`; each further worker has the next one.
     pub worker_port: Option<u16>,
-    /// The TLS port of the first worker, at the IP of `tls_client`. Requires `tls_client` and `worker_port`.
+    /// The TLS port of the first worker, at the IP of `tls_client`. Beside a plain cluster port, it requires `worker_port`.
     pub tls_worker_port: Option<u16>,
     /// The listen address for other nodes and proxies. The advertised address is [`Self::advertised_peer`].
     pub peer: SocketAddr,
     /// The address at which the node also serves as a proxy.
     pub proxy: Option<SocketAddr>,
-    /// The TLS address of the node's built-in proxy. Requires `proxy`.
+    /// The TLS address of the node's built-in proxy.
     pub tls_proxy: Option<SocketAddr>,
     /// The HTTP address of `/metrics` and `/health`.
     pub metrics: Option<SocketAddr>,

@@ -152,10 +152,14 @@ impl ProxyBuilder {
         if options.seeds.is_empty() {
             return Err(ServerError::NoSeeds);
         }
+        // One address for both means that there is no plain port.
+        let is_tls_only =
+            options.tls.as_ref().is_some_and(|tls| tls.listen == options.listen && tls.listen.port() != 0);
         // Bind every port before starting a thread, so that a failure leaves nothing running.
-        let (listeners, addr) = match first_map {
-            Some(_) => (Vec::new(), options.listen),
-            None => listen(options.listen, &front.more_listen)?,
+        let (listeners, addr) = if first_map.is_some() || is_tls_only {
+            (Vec::new(), options.listen)
+        } else {
+            listen(options.listen, &front.more_listen)?
         };
         let tls = options
             .tls

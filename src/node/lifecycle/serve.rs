@@ -92,10 +92,10 @@ pub(super) fn accept_clients(
 
 /// Starts the node's proxy on the workers' threads, if the node has a proxy port.
 fn start_proxy(node: &Node, inboxes: &[Arc<Inbox>]) -> anyhow::Result<Option<Running>> {
-    let Some(listen) = node.config.proxy else { return Ok(None) };
     let control = &node.control;
     let seeds = control.config.nodes.iter().map(|n| n.advertised_peer()).collect();
     let tls = node.config.tls_proxy.zip(node.tls.clone()).map(|(listen, tls)| TlsOptions { listen, tls });
+    let Some(listen) = node.config.proxy.or(tls.as_ref().map(|tls| tls.listen)) else { return Ok(None) };
     let options = ProxyOptions {
         tls,
         workers: inboxes.len(),

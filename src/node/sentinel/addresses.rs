@@ -19,7 +19,7 @@ const SENTINELS_MAX: usize = 32;
 /// The members that have a Sentinel port.
 pub(super) type Table = BTreeMap<NodeId, Addresses>;
 
-/// What clients are told about one node, each as `HOST:PORT`.
+/// What clients are told about one node, each as `HOST:PORT`. A plain port that is off is empty, since older versions need a text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Addresses {
     sentinel: String,
@@ -34,6 +34,7 @@ pub(super) type HostPort<'a> = (&'a str, &'a str);
 impl Addresses {
     /// Returns the addresses of a node, or `None` if it has no Sentinel port.
     fn of(node: &NodeConfig) -> Option<Self> {
+        node.keys().sentinel.or(node.keys().tls_sentinel)?;
         let client = node.advertised_client();
         let (client_host, _) = client.rsplit_once(':')?;
         let advertised = |key, address: Option<SocketAddr>| {
@@ -45,19 +46,19 @@ impl Addresses {
             })
         };
         Some(Self {
-            sentinel: advertised("sentinel", node.keys().sentinel)?,
-            proxy: advertised("proxy", node.proxy)?,
+            sentinel: advertised("sentinel", node.keys().sentinel).unwrap_or_default(),
+            proxy: advertised("proxy", node.proxy).unwrap_or_default(),
             tls_sentinel: advertised("tls_sentinel", node.keys().tls_sentinel),
             tls_proxy: advertised("tls_proxy", node.tls_proxy),
         })
     }
 
-    /// The node's Sentinel port; `None` for a TLS client if it has no TLS one.
+    /// The node's Sentinel port; `None` if it has none of this kind.
     pub(super) fn sentinel(&self, is_tls: bool) -> Option<HostPort<'_>> {
         split(if is_tls { self.tls_sentinel.as_ref()? } else { &self.sentinel })
     }
 
-    /// The node's proxy port; `None` for a TLS client if it has no TLS one.
+    /// The node's proxy port; `None` if it has none of this kind.
     pub(super) fn proxy(&self, is_tls: bool) -> Option<HostPort<'_>> {
         split(if is_tls { self.tls_proxy.as_ref()? } else { &self.proxy })
     }

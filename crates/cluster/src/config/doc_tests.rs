@@ -66,7 +66,8 @@ fn file(without: Option<(&str, &str)>, more: Option<(&str, &str)>) -> String {
                 _ => format!("{key} = \"x{port}\"\n"),
             };
         }
-        if section == "[proxy]" {
+        // With a TLS address, the plain one would not be required.
+        if section == "[proxy]" && without.is_none() {
             text += "tls_listen = \"127.0.0.1:6999\"\n";
         }
         text +=

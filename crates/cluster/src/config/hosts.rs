@@ -19,6 +19,8 @@ const ADVERTISED: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hosts {
     pub(super) bind: Option<IpAddr>,
+    /// The key `host` of a node, with an IPv6 address in brackets.
+    pub(super) host: Option<String>,
     by_key: BTreeMap<&'static str, String>,
     pub(super) extension: ConfigExtension,
 }
@@ -45,7 +47,7 @@ impl Hosts {
         if port == 0 {
             return Err(wrong("port 0 is not a fixed address; use 1 to 65535"));
         }
-        let is_advertised = ADVERTISED.contains(&key);
+        let is_advertised = ADVERTISED.contains(&key) || self.host() == Some(host);
         let ip = match (text.parse::<SocketAddr>(), self.bind) {
             (Ok(address), _) if is_advertised && address.ip().is_unspecified() => {
                 return Err(wrong("this address is advertised, so use one that others can reach"));
@@ -59,6 +61,19 @@ impl Hosts {
         };
         self.by_key.insert(key, host.to_owned());
         Ok(SocketAddr::new(ip, port))
+    }
+
+    /// The key `host` of a node, with an IPv6 address in brackets.
+    #[doc(hidden)]
+    pub fn host(&self) -> Option<&str> {
+        self.host.as_deref()
+    }
+
+    /// Gives the key `to` the host that is written for the key `from`.
+    pub(super) fn copy(&mut self, from: &str, to: &'static str) {
+        if let Some(host) = self.by_key.get(from).cloned() {
+            self.by_key.insert(to, host);
+        }
     }
 
     /// Returns the `HOST:PORT` written for a key that listens at `address`, or `None` if the file gives that IP address
@@ -135,6 +150,12 @@ impl Hosts {
 }
 
 impl NodeConfig {
+    /// Whether the node has a cluster port without TLS.
+    #[doc(hidden)]
+    pub fn has_plain_client(&self) -> bool {
+        self.tls_client != Some(self.client)
+    }
+
     /// Returns the address advertised to clients.
     pub fn advertised_client(&self) -> String {
         self.hosts.written("client", self.client)
@@ -156,6 +177,10 @@ impl NodeConfig {
         let mut node = self.clone();
         let keys = node.addresses_mut();
         self.hosts.look_up(keys, "correct the name, or say where to listen with 'bind' in [[node]]")?;
+        // Two lookups of one name may differ, which must not open a plain port.
+        if !self.has_plain_client() {
+            node.tls_client = Some(node.client);
+        }
         Ok(node)
     }
 }
@@ -171,7 +196,31 @@ impl ProxyConfig {
             ("metrics", proxy.metrics.as_mut()),
         ];
         self.hosts.look_up(keys, "correct the name in [proxy], or write an IP address")?;
+        if !self.has_plain_listen() {
+            proxy.tls_listen = Some(proxy.listen);
+        }
         Ok(proxy)
+    }
+}
+
+/// Checks the key `host`, and returns it as it stands before `:PORT`. The error text is meant to follow the key's name.
+pub(super) fn parse_host(text: &str) -> Result<String, String> {
+    let wrong = |why: &str| Err(format!("is '{}': {why}", super::values::printable(text)));
+    match text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text).parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => {
+            wrong("others must reach the node there; to listen on all addresses, add 'bind'")
+        }
+        Ok(IpAddr::V4(ip)) => Ok(ip.to_string()),
+        Ok(IpAddr::V6(ip)) => Ok(format!("[{ip}]")),
+        Err(_) if is_name(text) => Ok(text.to_owned()),
+        // A URL is not quoted, because it may have a password.
+        Err(_) if text.contains(['/', '@']) => {
+            Err("must be only a name or an IP address, without a scheme, a login or a '/'".to_owned())
+        }
+        Err(_) if Hosts::default().read("host", text).is_ok() => {
+            wrong("leave out the port; each port has a key of its own, as in proxy = 6379")
+        }
+        Err(_) => wrong("write a name or an IP address, for example cache-1, 10.0.0.1 or fd00::1"),
     }
 }
 

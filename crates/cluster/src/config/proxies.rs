@@ -6,10 +6,28 @@ use ringfort_session::advertised::Advertised;
 use std::net::SocketAddr;
 
 impl ProxyConfig {
+    /// Whether the proxy has a port without TLS.
+    #[doc(hidden)]
+    pub fn has_plain_listen(&self) -> bool {
+        self.tls_listen != Some(self.listen)
+    }
+
+    /// Returns the first `HOST:PORT` with or without TLS, if there is one.
+    #[doc(hidden)]
+    pub fn address(&self, is_tls: bool) -> Option<String> {
+        let wanted = if is_tls { "tls_listen" } else { "listen" };
+        self.addresses().find(|(key, _)| *key == wanted).map(|(key, at)| self.hosts.written(key, at))
+    }
+
     /// Returns every listen address of the proxy, with its key.
     #[doc(hidden)]
     pub fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
-        let plain = [&self.listen].into_iter().chain(&self.front.more_listen).map(|at| ("listen", *at));
+        let plain = self
+            .has_plain_listen()
+            .then_some(&self.listen)
+            .into_iter()
+            .chain(&self.front.more_listen)
+            .map(|at| ("listen", *at));
         let tls = self.tls_listen.iter().chain(&self.front.more_tls_listen).map(|at| ("tls_listen", *at));
         plain.chain(tls).chain(self.metrics.map(|at| ("metrics", at)))
     }

@@ -1,5 +1,7 @@
 //! Parses TOML text into a [`Config`], collecting every problem with its line number.
 
+mod node;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -7,18 +9,18 @@ use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
 use ringfort_proxy::server::Front;
-use ringfort_ring::{NodeId, PartitionCount};
+use ringfort_ring::PartitionCount;
 use ringfort_session::advertised::Advertised;
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::extension::{ClusterKeys, NodeKeys};
+use super::extension::ClusterKeys;
 use super::values::{
-    announced, auth_clients, down_after, durability, file, implied_tags, io, ip, is_loopback, kind, listens,
-    log_format, log_level, memory, move_rate, moves_at_once, name, partitions, policy, port, printable,
-    replicas, string, switch, weight, zone,
+    announced, as_switch, auth_clients, down_after, durability, file, implied_tags, io, is_loopback, kind,
+    listens, log_format, log_level, memory, move_rate, moves_at_once, name, partitions, policy, printable,
+    replicas, string, switch,
 };
 use super::{
     ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NODES_MAX, NodeConfig, ProxyConfig,
@@ -57,13 +59,14 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "protected_mode",
         ],
     ),
-    (TLS, &["cert_file", "key_file", "ca_file", "auth_clients"]),
+    (TLS, &["cert_file", "key_file", "ca_file", "auth_clients", "only"]),
     (PROXY, &["listen", "tls_listen", "metrics", "announce", "tls_announce", "cluster"]),
     (LOG, &["level", "format"]),
     (
         NODE,
         &[
             "id",
+            "host",
             "client",
             "tls_client",
             "worker_port",
@@ -105,8 +108,13 @@ pub(super) fn config(text: &str) -> Result<Config, Vec<Problem>> {
             return Err(vec![mistakes::explain(text, line).unwrap_or_else(unexplained)]);
         }
     };
-    let mut reader =
-        Reader { text, problems: Vec::new(), addresses: Vec::new(), keys: ClusterKeys::DEFAULT.clone() };
+    let mut reader = Reader {
+        text,
+        problems: Vec::new(),
+        addresses: Vec::new(),
+        keys: ClusterKeys::DEFAULT.clone(),
+        is_tls_only: false,
+    };
     let config = reader.root(root.get_ref());
     match config {
         Some(config) if reader.problems.is_empty() => Ok(config),
@@ -127,11 +135,6 @@ fn given<T>(value: Option<At<Option<T>>>) -> Option<At<T>> {
     Some(At { line, value: value? })
 }
 
-/// Combines the IP of `address` with `port`, keeping the port's line number.
-fn with_port(address: Option<At<SocketAddr>>, port: Option<At<u16>>) -> Option<At<SocketAddr>> {
-    Some(At { line: port?.line, value: SocketAddr::new(address?.value.ip(), port?.value) })
-}
-
 /// A listen address and its purpose, for the checks across all addresses.
 struct Address {
     line: usize,
@@ -142,6 +145,8 @@ struct Address {
     /// The address as written in the file.
     written: String,
     is_tls: bool,
+    /// The key that would replace this address, if it is a default.
+    default_of: Option<&'static str>,
     value: SocketAddr,
 }
 
@@ -164,6 +169,8 @@ struct Reader<'t> {
     problems: Vec<Problem>,
     addresses: Vec<Address>,
     keys: ClusterKeys,
+    /// The key `only` of `[tls]`, which is read before any address.
+    is_tls_only: bool,
 }
 
 impl Reader<'_> {
@@ -257,17 +264,21 @@ impl Reader<'_> {
     fn proxy(&mut self, section: &Section<'_, '_>) -> Option<ProxyConfig> {
         self.refuse_unknown_keys(section);
         let (mut hosts, mut front) = (Hosts::default(), Front::default());
-        let listen =
-            self.required(section, "listen", |v| listens("listen", v, &mut hosts, &mut front.more_listen));
-        let tls_listen = self.maybe(section, "tls_listen", |v| {
-            listens("tls_listen", v, &mut hosts, &mut front.more_tls_listen)
+        let listen = self.unless_off(section, self.source_of(section, "listen"), |value| {
+            listens("listen", value, &mut hosts, &mut front.more_listen)
         });
-        let metrics = self.address(section, "metrics", &mut hosts);
+        let tls_listen = self.unless_off(section, self.source_of(section, "tls_listen"), |value| {
+            listens("tls_listen", value, &mut hosts, &mut front.more_tls_listen)
+        });
+        let metrics =
+            self.unless_off(section, Some("metrics"), |value| hosts.read("metrics", &string(value)?));
         let announce = self.maybe(section, "announce", announced);
-        let tls_announce = self.maybe(section, "tls_announce", announced);
+        let has_taken_listen = self.source_of(section, "tls_listen") == Some("listen");
+        let source = self.source_of(section, "tls_announce").filter(|_| has_taken_listen);
+        let tls_announce = self.maybe(section, source.unwrap_or("tls_announce"), announced);
         let cluster = self.optional(section, "cluster", switch, || Ok(true));
         for (key, first, more) in [
-            ("listen", listen, &front.more_listen[..]),
+            ("listen", given(listen), &front.more_listen[..]),
             ("tls_listen", given(tls_listen), &front.more_tls_listen[..]),
             ("metrics", given(metrics), &[]),
         ] {
@@ -281,13 +292,15 @@ impl Reader<'_> {
             tls_announce: tls_announce?.value,
             refuses_cluster: !cluster?.value,
         };
-        Some(ProxyConfig {
-            listen: listen?.value,
-            tls_listen: tls_listen?.value,
-            metrics: metrics?.value,
-            hosts,
-            front,
-        })
+        let listen = match (listen?.value, tls_listen?.value) {
+            (Some(plain), _) => plain,
+            (None, Some(tls)) => {
+                hosts.copy("tls_listen", "listen");
+                tls
+            }
+            (None, None) => return self.problem(section.line, format!("key 'listen' is missing in {PROXY}")),
+        };
+        Some(ProxyConfig { listen, tls_listen: tls_listen?.value, metrics: metrics?.value, hosts, front })
     }
 
     fn tls(&mut self, section: &Section<'_, '_>) -> Option<TlsConfig> {
@@ -296,6 +309,7 @@ impl Reader<'_> {
         let key = self.required(section, "key_file", file);
         let ca = self.maybe(section, "ca_file", file);
         let auth = self.maybe(section, "auth_clients", auth_clients);
+        self.is_tls_only = self.optional(section, "only", switch, || Ok(false))?.value;
         let (ca, auth) = (ca?, auth?);
         if ca.value.is_none() && auth.value.is_some_and(|auth| auth != AuthClients::No) {
             return self.problem(
@@ -324,8 +338,7 @@ impl Reader<'_> {
 
     fn nodes(&mut self, root: &Section<'_, '_>) -> Option<Vec<NodeConfig>> {
         let Some(value) = root.get("node") else {
-            return self
-                .problem(1, "no node: add [[node]] sections with 'id', 'client' and 'peer'".to_owned());
+            return self.problem(1, "no node: add [[node]] sections with 'id' and 'host'".to_owned());
         };
         let line = self.line(value);
         let DeValue::Array(list) = value.get_ref() else {
@@ -363,91 +376,41 @@ impl Reader<'_> {
             );
             return self.problem(node.line, text);
         }
+        let is_plain = |node: &At<NodeConfig>| node.value.has_plain_client();
+        if let Some(node) = nodes.iter().find(|node| !is_plain(node)).filter(|_| nodes.iter().any(is_plain)) {
+            let text = format!(
+                "node {} has no 'client' but others do: clients are redirected between nodes, so set it in every \
+                 [[node]] or in none",
+                node.value.id
+            );
+            return self.problem(node.line, text);
+        }
         if nodes.len() < list.len() { None } else { Some(nodes.into_iter().map(|node| node.value).collect()) }
     }
 
-    fn node(&mut self, section: &Section<'_, '_>) -> Option<At<NodeConfig>> {
-        self.refuse_unknown_keys(section);
-        let id = self.required(section, "id", name);
-        let mut hosts = Hosts::bound_to(self.maybe(section, "bind", ip).and_then(|bind| bind.value));
-        let client = self.required(section, "client", |value| hosts.read("client", &string(value)?));
-        let tls_client = self.address(section, "tls_client", &mut hosts);
-        let worker_port = self.maybe(section, "worker_port", port);
-        let tls_worker_port = self.maybe(section, "tls_worker_port", port);
-        let peer = self.required(section, "peer", |value| hosts.read("peer", &string(value)?));
-        let proxy = self.address(section, "proxy", &mut hosts);
-        let tls_proxy = self.address(section, "tls_proxy", &mut hosts);
-        let sentinel = self.address(section, "sentinel", &mut hosts);
-        let tls_sentinel = self.address(section, "tls_sentinel", &mut hosts);
-        let metrics = self.address(section, "metrics", &mut hosts);
-        let weight = self.optional(section, "weight", weight, || Ok(1));
-        let zone = self.optional(section, "zone", zone, || Ok(String::new()));
-
-        let of = id.as_ref().map_or_else(|| "a node".to_owned(), |id| id.value.clone());
-        let machine = peer.as_ref().map(|peer| hosts.machine(peer.value));
-        for (key, address) in [
-            ("client", client),
-            ("tls_client", given(tls_client)),
-            ("worker_port", with_port(client, given(worker_port))),
-            ("tls_worker_port", with_port(given(tls_client), given(tls_worker_port))),
-            ("peer", peer),
-            ("proxy", given(proxy)),
-            ("tls_proxy", given(tls_proxy)),
-            ("sentinel", given(sentinel)),
-            ("tls_sentinel", given(tls_sentinel)),
-            ("metrics", given(metrics)),
-        ] {
-            self.record_address(key, &of, machine.clone(), &hosts, address);
+    /// Returns the key whose value gives the client port `key` its address, or `None` if `[tls] only` closes that port.
+    /// Under `only`, a TLS port without an address of its own takes that of the plain port.
+    fn source_of(&self, section: &Section<'_, '_>, key: &'static str) -> Option<&'static str> {
+        if !self.is_tls_only {
+            return Some(key);
         }
-        if let (Some(At { line, .. }), None) = (given(tls_proxy), given(proxy)) {
-            return self.problem(
-                line,
-                "'tls_proxy' in [[node]] needs 'proxy': it is the same proxy by TLS".to_owned(),
-            );
-        }
-        if let Some(At { line, .. }) = given(tls_worker_port)
-            && (tls_client?.value.is_none() || worker_port?.value.is_none())
-        {
-            let text = "'tls_worker_port' in [[node]] needs 'tls_client' and 'worker_port': add them";
-            return self.problem(line, text.to_owned());
-        }
-        if let (Some(At { line, .. }), None) = (given(sentinel), given(proxy)) {
-            return self
-                .problem(line, "'sentinel' in [[node]] needs 'proxy': it sends clients there".to_owned());
-        }
-        if let (Some(At { line, .. }), None) = (given(tls_sentinel), given(sentinel).zip(given(tls_proxy))) {
-            return self.problem(
-                line,
-                "'tls_sentinel' in [[node]] needs 'sentinel' and 'tls_proxy': add them".to_owned(),
-            );
-        }
-        let id = id?;
-        let mut value = NodeConfig {
-            id: NodeId(id.value),
-            client: client?.value,
-            tls_client: tls_client?.value,
-            worker_port: worker_port?.value,
-            tls_worker_port: tls_worker_port?.value,
-            peer: peer?.value,
-            proxy: proxy?.value,
-            tls_proxy: tls_proxy?.value,
-            metrics: metrics?.value,
-            hosts,
-            weight: weight?.value,
-            zone: zone?.value,
-        };
-        value.set_keys(NodeKeys { sentinel: sentinel?.value, tls_sentinel: tls_sentinel?.value });
-        Some(At { line: id.line, value })
+        key.strip_prefix("tls_").map(|plain| if section.get(key).is_some() { key } else { plain })
     }
 
-    /// Reads an optional `HOST:PORT`.
-    fn address(
+    /// Reads the key of a port. The inner value is `None` if there is no such key, or if it switches the port off.
+    fn unless_off<T>(
         &mut self,
         section: &Section<'_, '_>,
-        key: &'static str,
-        hosts: &mut Hosts,
-    ) -> Option<At<Option<SocketAddr>>> {
-        self.maybe(section, key, |value| hosts.read(key, &string(value)?))
+        key: Option<&str>,
+        read: impl FnOnce(&DeValue<'_>) -> Result<T, String>,
+    ) -> Option<At<Option<T>>> {
+        let Some(key) = key else { return Some(At { line: section.line, value: None }) };
+        self.optional(
+            section,
+            key,
+            |value| (as_switch(value) != Some(false)).then(|| read(value)).transpose(),
+            || Ok(None),
+        )
     }
 
     /// Records an address for the checks across all addresses.
@@ -462,7 +425,7 @@ impl Reader<'_> {
         if let Some(At { line, value }) = address {
             let is_tls = key.starts_with("tls_");
             let (label, written) = (format!("{key} of {of}"), hosts.written(key, value));
-            self.addresses.push(Address { line, label, machine, written, is_tls, value });
+            self.addresses.push(Address { line, label, machine, written, is_tls, default_of: None, value });
         }
     }
 
@@ -472,8 +435,11 @@ impl Reader<'_> {
         addresses.sort_by_key(|address| address.line);
         for (at, second) in addresses.iter().enumerate() {
             if let Some(first) = addresses[..at].iter().find(|first| clash(first, second)) {
+                let cure =
+                    second.default_of.map(|key| format!("; give this node another port by {key} = NUMBER"));
+                let cure = cure.unwrap_or_default();
                 let text = format!(
-                    "address {} ({}) is taken: line {} has {} ({})",
+                    "address {} ({}) is taken: line {} has {} ({}){cure}",
                     second.written, second.label, first.line, first.written, first.label
                 );
                 let _: Option<()> = self.problem(second.line, text);
@@ -499,9 +465,9 @@ impl Reader<'_> {
                 let text = format!("{label} needs a section [tls] with 'cert_file' and 'key_file'");
                 let _: Option<()> = self.problem(line, text);
             }
-            (Some(line), None) => {
-                let text = "section [tls] serves no address: give 'tls_listen' in [proxy], or 'tls_client' or \
-                            'tls_proxy' in [[node]], or leave the section out";
+            (Some(line), None) if !self.is_tls_only => {
+                let text = "section [tls] serves no address: add only = true for TLS on every client port, give \
+                            'tls_listen' in [proxy], or 'tls_client' or 'tls_proxy' in [[node]], or leave the section out";
                 let _: Option<()> = self.problem(line, text.to_owned());
             }
             _ => {}

@@ -13,7 +13,7 @@ use ringfort_wire::settings::{
 use toml::de::{DeTable, DeValue};
 
 use super::read::{DEFAULT_MAXMEMORY_BYTES, Problem, line_of, nearest};
-use super::values::{kind, memory, printable};
+use super::values::{kind, memory, printable, seconds};
 use super::{Config, place};
 
 const NO_PASSWORDS: &str =
@@ -140,11 +140,21 @@ fn parse(setting: &Setting, value: &DeValue<'_>) -> Result<String, String> {
         (Kind::Text | Kind::Percentiles, DeValue::Array(items)) => {
             items.iter().map(|item| text_of(item.get_ref())).collect::<Result<Vec<_>, _>>()?.join(" ")
         }
+        (_, DeValue::String(text))
+            if setting.name == settings::TIMEOUT
+                && let Some(seconds) = seconds(text) =>
+        {
+            seconds.to_string()
+        }
         _ => text_of(value)?,
     };
     match setting.parse(text.as_bytes()) {
         Ok(parsed) if parsed.is_empty() && setting.name == CLIENT_OUTPUT_BUFFER_LIMIT => {
             Err("must name the class pubsub, as in \"pubsub 32mb 8mb 60\"".to_owned())
+        }
+        // The description names the unit.
+        Err(why) if matches!(setting.kind, Kind::Integer { .. }) => {
+            Err(format!("is '{}': {why}. {}", printable(&text), setting.doc))
         }
         parsed => parsed.map_err(|why| format!("is '{}': {why}", printable(&text))),
     }
@@ -220,6 +230,7 @@ mod tests {
             ("appendonly = false", "see 'durability'"),
             ("maxclients = 0", "between 1 and"),
             ("timeout = 1.5", "into an integer"),
+            ("busy-reply-threshold = '5s'", "this many ms"),
             ("timeout = true", "not true or false"),
             ("maxmemory = ''", "write bytes with"),
             ("client-output-buffer-limit = 'slave 0 0 0'", "class pubsub"),
@@ -250,5 +261,10 @@ mod tests {
         let path = folder.write("x.toml", &text);
         let stated = Config::load(&path).unwrap().settings_of_cluster_section(&path);
         assert_eq!(Vec::from_iter(stated.into_keys()), [MAXMEMORY_POLICY]);
+    }
+
+    #[test]
+    fn the_timeout_may_have_a_unit() {
+        assert_eq!(with("timeout = '5m'").unwrap().settings()["timeout"], "300");
     }
 }

@@ -29,8 +29,8 @@ impl StartKeys {
             "[cluster]" => matches!(key, "io" | "protected_mode" | "peer_secret_file"),
             "[settings]" => false,
             "[tls]" => has_tls,
-            "[proxy]" => node.is_none_or(|node| key == "cluster" && node.proxy.is_some()),
-            _ => !matches!(key, "id" | "weight" | "zone"),
+            "[proxy]" => node.is_none_or(|node| key == "cluster" && node.proxy.or(node.tls_proxy).is_some()),
+            _ => !matches!(key, "id" | "host" | "weight" | "zone"),
         };
         // The written form has one line for each key, and is the same however the file spells a value or a default.
         let text = Config { nodes: Vec::from_iter(node.cloned()), ..config.clone() }.to_toml();
@@ -39,7 +39,7 @@ impl StartKeys {
         for line in text.lines() {
             match line.split_once(" = ") {
                 None => section = line,
-                Some((key, value)) if needs_restart(section, key) => {
+                Some((key, value)) if value != "false" && needs_restart(section, key) => {
                     let path = serde_json::from_str::<String>(value).ok().filter(|_| key.ends_with("_file"));
                     let hashes = match path {
                         Some(path) => hashes_of_path(Path::new(&path), file),

@@ -99,7 +99,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "weight = 1",
             "colour = 1",
-            "x.toml:12: unknown key 'colour' in [[node]]; keys: id, client, tls_client, worker_port, tls_worker_port, \
+            "x.toml:12: unknown key 'colour' in [[node]]; keys: id, host, client, tls_client, worker_port, tls_worker_port, \
              peer, proxy, tls_proxy, sentinel, tls_sentinel, metrics, bind, weight, zone",
         ),
         (
@@ -242,7 +242,7 @@ fn missing_sections_are_named() {
         lines(""),
         [
             "x.toml:1: section [cluster] with the key 'name' is missing",
-            "x.toml:1: no node: add [[node]] sections with 'id', 'client' and 'peer'",
+            "x.toml:1: no node: add [[node]] sections with 'id' and 'host'",
         ]
     );
     assert_eq!(
@@ -468,7 +468,8 @@ mod tls {
             ),
             (
                 no_addresses,
-                "x.toml:24: section [tls] serves no address: give 'tls_listen' in [proxy], or 'tls_client' or 'tls_proxy' in \
+                "x.toml:24: section [tls] serves no address: add only = true for TLS on every client port, \
+                 give 'tls_listen' in [proxy], or 'tls_client' or 'tls_proxy' in \
                  [[node]], or leave the section out",
             ),
             (
@@ -477,8 +478,8 @@ mod tls {
                  it in every [[node]]",
             ),
             (
-                good.replace("weight = 1", "tls_proxy = \"127.0.0.1:1\""),
-                "x.toml:17: 'tls_proxy' in [[node]] needs 'proxy': it is the same proxy by TLS",
+                good.replace("weight = 1", "tls_sentinel = \"127.0.0.1:1\""),
+                "x.toml:17: 'tls_sentinel' in [[node]] needs 'tls_proxy': it sends clients there",
             ),
             (
                 good.replace("7402", "7401"),

@@ -40,6 +40,12 @@ impl TlsConfig {
 }
 
 impl Config {
+    /// Whether the tools reach the nodes only by TLS.
+    #[doc(hidden)]
+    pub fn needs_tls(&self) -> bool {
+        self.nodes.iter().any(|node| !node.has_plain_client())
+    }
+
     /// Reads and validates the files named in `[tls]`. Returns `None` without that section. `config_file` is used only
     /// in errors.
     ///

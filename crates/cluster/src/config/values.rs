@@ -170,6 +170,15 @@ pub(super) fn switch(value: &DeValue<'_>) -> Result<bool, String> {
     }
 }
 
+/// Whether the value of a port switches it on or off; `None` if it is anything else. As in Redis, port 0 is off.
+pub(super) fn as_switch(value: &DeValue<'_>) -> Option<bool> {
+    match (value, value.as_str().map(str::to_ascii_lowercase).as_deref()) {
+        (DeValue::Boolean(true), _) | (_, Some("true" | "on" | "yes")) => Some(true),
+        (DeValue::Boolean(false), _) | (_, Some("false" | "off" | "no" | "none" | "0")) => Some(false),
+        _ => (integer(value) == Ok(0)).then_some(false),
+    }
+}
+
 pub(super) fn policy(value: &DeValue<'_>) -> Result<Policy, String> {
     let name = string(value)?;
     Policy::parse(&name).ok_or_else(|| {
@@ -219,10 +228,7 @@ pub(super) fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
     let seconds = if matches!(value, DeValue::Integer(_)) {
         Some(integer(value)?)
     } else if let DeValue::String(text) = value {
-        let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-        let units = [("", 1), ("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
-        let factor = units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
-        factor.and_then(|factor: u64| number.parse::<u64>().ok()?.checked_mul(factor))
+        seconds(text)
     } else {
         return Err(format!("must be text such as \"5m\" or a number of seconds, not {}", kind(value)));
     };
@@ -232,6 +238,14 @@ pub(super) fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
     in_range.ok_or_else(|| {
         "is not a duration from \"10s\" to \"30d\": write a number with s, m, h or d".to_owned()
     })
+}
+
+/// Converts a text such as `5m` to seconds.
+pub(super) fn seconds(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+    let units = [("", 1), ("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
+    let factor = units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
+    factor.and_then(|factor: u64| number.parse::<u64>().ok()?.checked_mul(factor))
 }
 
 pub(super) fn integer(value: &DeValue<'_>) -> Result<u64, String> {

@@ -29,6 +29,20 @@ impl Config {
         }
     }
 
+    /// Returns a warning if a new cluster would refuse the tools, because they do not reach the nodes by loopback.
+    #[doc(hidden)]
+    pub fn lock_out_warning(&self) -> Option<String> {
+        let Exposure { addresses, is_protected } = self.exposure();
+        let address =
+            self.nodes.iter().map(|node| node.advertised_client()).find(|at| addresses.contains(at))?;
+        (is_protected && self.password_file().is_none()).then(|| {
+            format!(
+                "until there is a password, protected mode refuses clients and tools at {address}: set password_file; if the \
+                 cluster has formed without a password, then run `ringfort users --reset-default`"
+            )
+        })
+    }
+
     /// Returns a warning if `maxmemory` seems to lack its unit.
     pub fn maxmemory_warning(&self) -> Option<String> {
         let bytes = self

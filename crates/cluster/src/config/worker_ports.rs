@@ -27,7 +27,7 @@ impl NodeConfig {
     #[doc(hidden)]
     pub fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> + use<> {
         let named = [
-            ("client", Some(self.client)),
+            ("client", self.has_plain_client().then_some(self.client)),
             ("tls_client", self.tls_client),
             ("peer", Some(self.peer)),
             ("proxy", self.proxy),

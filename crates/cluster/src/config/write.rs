@@ -108,7 +108,7 @@ impl Text {
         let ProxyConfig { listen, tls_listen, metrics, hosts, front } = proxy;
         self.section("[proxy]");
         for (key, first, more) in [
-            ("listen", Some(listen), &front.more_listen),
+            ("listen", proxy.has_plain_listen().then_some(listen), &front.more_listen),
             ("tls_listen", tls_listen.as_ref(), &front.more_tls_listen),
         ] {
             if more.is_empty() {
@@ -147,7 +147,10 @@ impl Text {
         } = node;
         self.section("[[node]]");
         self.string("id", &id.0);
-        self.address("client", hosts, Some(client));
+        if let Some(host) = hosts.host() {
+            self.string("host", host);
+        }
+        self.address("client", hosts, node.has_plain_client().then_some(client));
         self.address("tls_client", hosts, tls_client.as_ref());
         for (key, port) in [("worker_port", worker_port), ("tls_worker_port", tls_worker_port)] {
             if let Some(port) = *port {
@@ -184,6 +187,8 @@ impl Text {
     fn address(&mut self, key: &str, hosts: &Hosts, value: Option<&SocketAddr>) {
         if let Some(value) = value {
             self.string(key, &hosts.written(key, *value));
+        } else if hosts.host().is_some() {
+            self.line(&format!("{key} = false"));
         }
     }
 

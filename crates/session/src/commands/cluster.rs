@@ -264,7 +264,8 @@ fn write_shards(map: &ClusterMap, view: &Announced<'_>, is_tls: bool, out: &mut 
         out.array(replicas.nodes.len());
         for (i, node) in replicas.nodes.into_iter().enumerate() {
             let (ip, _) = split_address(node.address(is_tls));
-            let plain = Some(&node.client).filter(|address| !address.is_empty());
+            let plain = Some(&node.client)
+                .filter(|address| !address.is_empty() && Some(*address) != node.tls_client.as_ref());
             let ports = [("port", plain), ("tls-port", node.tls_client.as_ref())];
             let ports = ports.into_iter().filter_map(|(key, address)| Some((key, split_address(address?).1)));
             out.map(6 + ports.clone().count());
