@@ -1,6 +1,7 @@
 //! `ringfort apply` changes the cluster to match a config file and shows the progress. `ringfort abort` reverts that
 //! change.
 
+mod pace;
 mod split;
 mod steps;
 
@@ -19,9 +20,11 @@ use super::plan::{Planned, fetch_cluster};
 use super::settings;
 use super::status::{Moves, NodeState, Status, durability_sentence, split_progress};
 use super::terminal::confirm::{Consent, announcement};
-use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
+use super::terminal::output::{ColorChoice, Style, bar, bytes, counted, cut, out, out_in_place, width};
+use crate::cli::terminal::waiting::{Muted, name_wait};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
+pub(super) use pace::Pace;
 use ringfort_cluster::internal::split_plan::listed;
 use steps::PlanSteps;
 
@@ -256,7 +259,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
     let is_terminal = std::io::stdout().is_terminal();
     let started_us = SystemClock.now().boot_us;
     let (mut poller, mut last) = (Poller::default(), String::new());
-    let mut bytes_first = None;
+    let mut pace = Pace::default();
     loop {
         let Some((map, status)) = poller.record(fetch_cluster(config, target))? else { continue };
         // A lagging node may answer with a map from before the change. That map must not be mistaken for completion.
@@ -266,7 +269,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
             if is_terminal && !last.is_empty() {
                 out_in_place("");
             }
-            if is_new || bytes_first.is_some() {
+            if is_new || !last.is_empty() {
                 out(&format!("done in {seconds:.1} s: cluster {} at epoch {}", map.name, map.epoch));
             }
             return Ok(());
@@ -275,17 +278,20 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
             map.planned_epoch <= epoch,
             "another change has replaced this one: `ringfort status --watch` shows the progress"
         );
+        let mut has_news = false;
         if !is_old {
-            let moves = &status.moves;
-            let first = *bytes_first.get_or_insert(moves.bytes_left);
-            let line = progress_of(&map, &status, first.saturating_sub(moves.bytes_left), seconds, width());
+            let line = progress_of(&map, &status, &mut pace, seconds, width());
+            has_news = line != last;
             if is_terminal {
                 out_in_place(&line);
-            } else if line != last {
+            } else if has_news {
                 out(&line);
             }
             last = line;
         }
+        // The pause after a new line is no sign of trouble.
+        let _muted = has_news.then(Muted::default);
+        name_wait("the change to go on; `ringfort status` shows what holds it up");
         pause(&map, if is_terminal { MAP_POLLS.0 } else { MAP_POLLS.1 });
     }
 }
@@ -312,6 +318,7 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
             out(&format!("other nodes lead until {nodes} can: see `ringfort status`"));
             return Ok(());
         }
+        name_wait("the leaders to move");
         Poller::pause();
     }
 }
@@ -339,7 +346,7 @@ pub(super) fn is_changing(map: &ClusterMap) -> bool {
 pub(super) fn progress_of(
     map: &ClusterMap,
     status: &Status,
-    sent: u64,
+    pace: &mut Pace,
     seconds: f64,
     width: usize,
 ) -> String {
@@ -351,15 +358,32 @@ pub(super) fn progress_of(
         Some(sentence) if map.change.is_none() => {
             cut(&format!("{silent}{sentence}"), width.saturating_sub(1))
         }
-        _ => progress(&status.moves, sent, seconds, &waits(map), width),
+        _ => {
+            let sent = pace.sent(&status.moves, seconds);
+            let waits = waits(map, status, sent.is_none());
+            progress(&status.moves, sent.filter(|_| waits.is_empty()).unwrap_or(0), seconds, &waits, width)
+        }
     }
 }
 
-/// Returns a suffix for the progress line that names the new nodes which have not joined yet. Empty if there are none.
-fn waits(map: &ClusterMap) -> String {
+/// Returns a suffix for the progress line that names the nodes which hold the moves up. Empty if there are none.
+fn waits(map: &ClusterMap, status: &Status, is_stalled: bool) -> String {
     let absent: Vec<&str> =
         map.nodes.iter().filter(|n| n.store_id == 0 && !n.is_leaving).map(|n| n.id.0.as_str()).collect();
-    if absent.is_empty() { String::new() } else { format!("; waiting for {} to start", absent.join(", ")) }
+    if !absent.is_empty() {
+        return format!("; waiting for {} to start", absent.join(", "));
+    }
+    let joining = map
+        .groups
+        .iter()
+        .flat_map(|group| group.seats.iter().filter(|seat| group.joining.contains(&seat.replica)));
+    let receivers: BTreeSet<_> = joining.map(|seat| &seat.node).collect();
+    let silent =
+        status.nodes.iter().filter(|node| node.state == NodeState::Down && receivers.contains(&node.id));
+    let silent = listed(silent.map(|node| &node.id)).map(|nodes| format!("; no answer from {nodes}"));
+    let overdue =
+        listed(receivers.into_iter().filter(|_| is_stalled)).map(|nodes| format!("; waiting for {nodes}"));
+    silent.or(overdue).unwrap_or_default()
 }
 
 /// Formats a progress line such as `[=====>    ] 12 of 48 replicas, 2 in progress, 1.2 MiB left, 3.1 MiB/s, 4 s left`.
@@ -372,7 +396,7 @@ fn progress(moves: &Moves, sent: u64, seconds: f64, waits: &str, width: usize) -
         Default::default()
     };
     let bar = bar(moves.done, moves.total);
-    let count = format!("{} of {} replicas", moves.done, moves.total);
+    let count = format!("{} of {}", moves.done, counted(moves.total, "replica", "replicas"));
     let forms = [
         format!(
             "{bar} {count}, {} in progress, {} left{speed}{time}{waits}",

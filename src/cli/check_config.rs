@@ -1,17 +1,20 @@
 //! `ringfort check-config` validates a config file.
 
+use std::net::UdpSocket;
+
 use ringfort_session::protected_mode;
 
-use crate::config::{Config, ConfigError, LogConfig, Place};
+use crate::config::{Config, ConfigError, LogConfig, NodeConfig, Place};
 
 use super::access::config_path::ConfigPath;
+use super::access::find::{in_parallel, resolve};
 use super::process;
 use super::terminal::output::out;
 
 /// Check a config file without starting anything.
 ///
-/// Prints one line if the file is valid. Otherwise prints each problem with its file, line, key and remedy, and exits
-/// with 1.
+/// For a valid file, prints a summary and the ports of each node that has a `host`. Otherwise prints each problem with its
+/// file, line, key and remedy, and exits with 1.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  ringfort check-config configs/production.toml")]
 pub(super) struct Args {
@@ -35,9 +38,15 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         config.load_password()?;
     }
     out(&format!("{}: ok: {}", args.file.display(), summary(&config)));
+    for line in config.nodes.iter().filter_map(ports) {
+        out(&line);
+    }
     let open = protected_mode::warning(&config.exposure().addresses)
         .filter(|_| !config.is_protected() && config.password_file().is_none());
-    let warnings = [("protected_mode", open), ("maxmemory", config.maxmemory_warning())];
+    let warnings = [
+        ("protected_mode", open.or_else(|| config.lock_out_warning())),
+        ("maxmemory", config.maxmemory_warning()),
+    ];
     let placed = warnings.into_iter().filter_map(|(key, text)| Some((Place::Cluster(key), text?)));
     for line in ConfigError::at(&args.file, placed).lines() {
         out(&format!("warning: {line}"));
@@ -51,12 +60,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if let Some(file) = missing_password {
         out(&format!("not checked: the password {} is not on this machine", file.display()));
     }
-    for (who, address) in config.advertised_tls_addresses() {
-        if tls.as_ref().is_some_and(|tls| !tls.covers(&address)) {
-            out(&format!(
-                "warning: {who} sends cluster-aware clients to {address}, and the certificate on this machine is not \
-                 valid for that host: add it to the certificate, or write a name that the certificate has"
-            ));
+    if let Some(tls) = tls {
+        for warning in
+            certificate_warnings(&config.advertised_tls_addresses(), |at| tls.covers(at), is_of_this_machine)
+        {
+            out(&format!("warning: {warning}"));
         }
     }
     for node in &config.nodes {
@@ -65,6 +73,47 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Lists the ports of a node with a `host`, since the file does not show the defaults.
+fn ports(node: &NodeConfig) -> Option<String> {
+    let host = node.hosts.host()?;
+    let ports = node.addresses().map(|(key, address)| {
+        let written = if key.ends_with("_port") {
+            address.port().to_string()
+        } else {
+            node.hosts.written(key, address)
+        };
+        format!("{key} {}", written.strip_prefix(&format!("{host}:")).unwrap_or(&written))
+    });
+    Some(format!("node {} at {host}: {}", node.id, ports.collect::<Vec<_>>().join(", ")))
+}
+
+/// Names the `advertised` addresses that this machine's certificate should cover, and does not. Other machines have their
+/// own certificates.
+fn certificate_warnings(
+    advertised: &[(String, String)],
+    covers: impl Fn(&str) -> bool,
+    is_here: fn(&str) -> bool,
+) -> Vec<String> {
+    let (covered, lacking): (Vec<_>, Vec<_>) = advertised.iter().partition(|(_, address)| covers(address));
+    let is_own = in_parallel(&lacking, |(who, address)| {
+        covered.iter().any(|(other, _)| other == who) || is_here(address)
+    });
+    // Behind NAT no address is this machine's, but a certificate that fits no process is wrong anywhere.
+    let fits_nobody = covered.is_empty() && !is_own.contains(&true);
+    let own = lacking.iter().zip(is_own).filter(|(_, is_own)| *is_own || fits_nobody);
+    let warnings = own.map(|((who, address), _)| {
+        format!(
+            "{who} sends cluster-aware clients to {address}, and the certificate on this machine is not valid for that \
+             host: add it to the certificate, or write a name that the certificate has"
+        )
+    });
+    warnings.collect()
+}
+
+fn is_of_this_machine(address: &str) -> bool {
+    resolve(address).unwrap_or_default().iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
 }
 
 fn summary(config: &Config) -> String {
@@ -86,5 +135,20 @@ mod tests {
     fn summarizes_a_file() {
         let local = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
         assert_eq!(summary(&local), "cluster \"demo\", 3 nodes, 16 partitions, replicas 3");
+    }
+
+    #[test]
+    fn only_the_hosts_of_this_machine_need_its_certificate() {
+        let advertised = ["a", "b", "c"].map(|host| (host.to_owned(), host.to_owned()));
+        let warned = |certificate: &str, is_here: fn(&str) -> bool| -> String {
+            certificate_warnings(&advertised, |at| at == certificate, is_here)
+                .iter()
+                .map(|text| &text[..1])
+                .collect()
+        };
+        assert_eq!(warned("a", |at| at == "a"), "");
+        assert_eq!(warned("b", |at| at == "a"), "a");
+        assert_eq!(warned("b", |_| false), "");
+        assert_eq!(warned("x", |_| false), "abc");
     }
 }

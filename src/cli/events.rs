@@ -53,6 +53,7 @@ pub(super) struct Args {
 type Printed = BTreeMap<merge::EventId, (u64, u64)>;
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
+    let args = Args { target: args.target.or_installed(), ..args };
     let (mut printed, mut warned) = (Printed::new(), Vec::new());
     let mut fetched = fetch(&args)?;
     if fetched.events.is_empty() && !args.json {

@@ -45,11 +45,7 @@ fn find_addresses(ConfigTarget { file, tls, is_cluster }: ConfigTarget) -> anyho
 /// The separate proxy comes first, because `--nemesis kill-proxy` acts on the first address.
 fn proxy_addresses(config: &Config) -> Vec<String> {
     let is_tls = tls::installed().is_some();
-    let separate = config.proxy.iter().filter_map(|proxy| {
-        let (key, address) =
-            if is_tls { ("tls_listen", proxy.tls_listen?) } else { ("listen", proxy.listen) };
-        Some(proxy.hosts.written(key, address))
-    });
+    let separate = config.proxy.iter().filter_map(|proxy| proxy.address(is_tls));
     let of_nodes = config.nodes.iter().filter_map(|node| {
         let (key, address) = if is_tls { ("tls_proxy", node.tls_proxy?) } else { ("proxy", node.proxy?) };
         if !address.ip().is_unspecified() {

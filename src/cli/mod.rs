@@ -27,9 +27,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::builder::styling::{AnsiColor, Styles};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
 use ringfort_net::logging::{self, Format};
 
+use access::find::installed;
 use admin::{drain, log_level, recover, restart_all, transfer, upgrade, users};
 use data::{backup, compare, feed, import, promote, restore};
 use terminal::output;
@@ -55,7 +57,19 @@ impl Cli {
     /// Parses the arguments of this process, which may be those of `redis-server`. Exits if they are wrong.
     #[doc(hidden)]
     pub fn of_process() -> Self {
-        Self::parse_from(up::single::for_clap(std::env::args_os().collect()))
+        let args = up::single::for_clap(std::env::args_os().collect());
+        Self::try_parse_from(&args).unwrap_or_else(|mut error| {
+            if error.kind() == ErrorKind::MissingRequiredArgument
+                && args
+                    .get(1)
+                    .is_some_and(|name| ["plan", "apply", "check-config"].iter().any(|it| name == it))
+                && let Some(path) = installed::config()
+            {
+                let tip = format!("the file of the cluster that is installed here is {}", path.display());
+                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+            }
+            error.exit()
+        })
     }
 }
 
@@ -113,6 +127,39 @@ enum Command {
     Man(man::Args),
 }
 
+impl Command {
+    /// Lets a tool end on signals, and say when it waits.
+    fn prepare_process(&self) {
+        match self {
+            // These handle signals, and may be quiet for any time.
+            Self::Up(_) | Self::Node(_) | Self::Proxy(_) | Self::Check(_) => {}
+            Self::Feed(args) if !args.cut_over => {}
+            Self::Plan(_)
+            | Self::Apply(_)
+            | Self::Abort(_)
+            | Self::Drain(_)
+            | Self::Undrain(_)
+            | Self::RestartAll(_)
+            | Self::Transfer(_)
+            | Self::Recover(_)
+            | Self::Import(_)
+            | Self::Promote(_)
+            | Self::Feed(_)
+            | Self::Compare(_)
+            | Self::Upgrade(_)
+            | Self::Backup(_)
+            | Self::Restore(_)
+            | Self::Users(_)
+            | Self::LogLevel(_) => {
+                process::end_on_signals();
+                terminal::waiting::start();
+            }
+            // The others draw their own output, or end at once.
+            _ => process::end_on_signals(),
+        }
+    }
+}
+
 /// The exit code of a node that a recovery has left out. A service manager must not restart it: at a moment when no
 /// survivor answers, it would serve again.
 const EXIT_GIVEN_UP: u8 = 3;
@@ -124,6 +171,7 @@ const EXIT_WRONG_USAGE: u8 = 2;
 pub fn run(cli: Cli) -> ExitCode {
     #[cfg(debug_assertions)]
     ringfort_engine::internal::hosts::install();
+    cli.command.prepare_process();
     let done = |result: anyhow::Result<()>| result.map(|()| ExitCode::SUCCESS);
     let result = match cli.command {
         Command::Up(args) => done(up::run(args)),
@@ -158,7 +206,7 @@ pub fn run(cli: Cli) -> ExitCode {
     match result {
         Ok(code) => code,
         Err(error) => {
-            for line in format!("{error:#}").lines() {
+            for line in format!("{error:#}").lines().chain(installed::hint().as_deref()) {
                 // A program that parses a JSON log must not meet a plain-text line at its end.
                 if logging::format() == Some(Format::Json) && tracing::enabled!(tracing::Level::ERROR) {
                     tracing::error!("{line}");

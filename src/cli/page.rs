@@ -44,7 +44,7 @@ const FILES: [(&str, &str, &str); 10] = [
 
 const STARTING: &str = "this process is starting, and has no current cluster map yet";
 const UNAUTHENTICATED: &str = "give the name and the password of a user who may run RINGFORT NODE";
-const PROTECTED: &str = "without a password, the page is served only on loopback: run `redis-cli config set requirepass PASSWORD` there";
+const PROTECTED: &str = "without a password, the page is served only on loopback: set password_file, and run `ringfort users --reset-default`";
 const UNKNOWN_HOST: &str = "without a password, the page is served only at an IP address, `localhost` or a name from the config file";
 
 /// The state of one process's page.
@@ -69,12 +69,15 @@ struct Server {
     config: String,
     /// The folder in which `ringfort up` keeps the logs, as a word of the shell; `None` if they go to its stderr.
     log_dir: Option<String>,
+    /// Whether the cluster ports speak only TLS.
+    needs_tls: bool,
 }
 
 /// Creates the page of a node, or of a proxy if `node` is `None`. `file` is the path of `config`.
 pub(super) fn new(config: &Config, file: &Path, node: Option<&NodeId>, is_under_up: bool) -> Page {
     let server = Server {
         node: node.cloned(),
+        needs_tls: config.needs_tls(),
         launcher: if is_under_up { "up" } else { launcher() },
         program: super::terminal::program::typed(),
         config: super::terminal::program::word(file),

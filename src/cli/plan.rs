@@ -15,7 +15,8 @@ use serde::Deserialize as _;
 use super::access::find::{IS_IT_RUNNING, OtherName, Proposal, Target, check_new_addresses, map_of};
 use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
-use super::terminal::output::{ColorChoice, Style, out, width};
+use super::terminal::output::{ColorChoice, Style, counted, out, width};
+use crate::cli::terminal::waiting::name_wait;
 use crate::config::{Config, ConfigError};
 use crate::meta::plan::{
     ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan, plan_change,
@@ -146,6 +147,7 @@ impl Planned {
                 }
                 Err(refusals) if attempt < ATTEMPTS && refusals.iter().all(|refusal| refusal.may_pass) => {
                     attempt += 1;
+                    name_wait("the cluster to be ready for this change");
                     pause(RETRY_DELAY);
                 }
                 Err(refusals) => return Err(refused(file, refusals)),
@@ -286,9 +288,9 @@ fn leave_out_new_nodes(wanted: &mut Wanted, map: &ClusterMap) -> anyhow::Result<
     wanted.replicas = wanted.replicas.min(map.replicas);
     anyhow::ensure!(
         wanted.nodes.len() >= usize::from(wanted.replicas),
-        "only {} of the cluster's nodes would stay, for {} replicas: add the new nodes first, then remove the old ones",
+        "only {} of the cluster's nodes would stay, for {}: add the new nodes first, then remove the old ones",
         wanted.nodes.len(),
-        wanted.replicas
+        counted(wanted.replicas.into(), "replica", "replicas")
     );
     Ok(())
 }

@@ -146,6 +146,27 @@ pub(super) fn stop_with_parent() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Lets SIGTERM and SIGINT end this process even if it is the first of a container, which gets only the signals that it
+/// handles (pid_namespaces(7)).
+pub(super) fn end_on_signals() {
+    use tokio::signal::unix::{SignalKind, signal};
+    let wait = || -> std::io::Result<()> {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let mut terminate = signal(SignalKind::terminate())?;
+            let received = tokio::select! {
+                _ = terminate.recv() => Signal::TERM,
+                Ok(()) = tokio::signal::ctrl_c() => Signal::INT,
+            };
+            // A shell reports this code for a process that the signal has ended.
+            std::process::exit(128 + received.as_raw())
+        })
+    };
+    if getpid().is_init() {
+        // Without the thread, the container's stop still ends the process by SIGKILL.
+        let _ = std::thread::Builder::new().name("signals".to_owned()).spawn(wait);
+    }
+}
+
 #[expect(
     clippy::disallowed_methods,
     reason = "polling other processes, or delaying SIGKILL: there is nothing to wait on"

@@ -43,7 +43,8 @@ pub(super) type Section = (&'static str, Vec<String>);
 
 /// Show nodes, groups, leaders and keys of a running cluster.
 ///
-/// Queries the nodes in the file, or all nodes known to the address given with --at.
+/// Queries the nodes in the file, or all nodes known to the address given with --at. Without either, and without a
+/// default file, it takes /etc/ringfort/cluster.toml.
 ///
 /// LEADS counts the partitions that a node leads, and HOLDS those of which it has a replica. LAG is the largest number
 /// of log entries by which one of its replicas is behind. Columns are dropped to fit a narrow terminal.
@@ -73,8 +74,12 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let args = Args { target: args.target.or_installed(), ..args };
     if args.watch {
         return watch(args).map(|()| ExitCode::SUCCESS);
+    }
+    if !args.json {
+        super::terminal::waiting::start();
     }
     let mut status = fetch_checked(&args.target, CONFIRM_US)?;
     if args.exit_code && status.health != Health::Down {

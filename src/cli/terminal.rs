@@ -5,3 +5,4 @@ pub(super) mod output;
 pub(super) mod program;
 pub(super) mod progress;
 pub(super) mod time;
+pub(super) mod waiting;

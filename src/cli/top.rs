@@ -51,6 +51,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
+    let args = Args { target: args.target.or_installed(), ..args };
     let is_in_place = std::io::stdout().is_terminal() && !args.once && !args.json;
     let mut source = Source { target: &args.target, client: None };
     let first = source.fetch()?;

@@ -31,8 +31,9 @@ use ringfort_net::logging::{self, Format};
 
 use crate::config::{Config, Durability};
 
+use super::access::find;
 use super::access::port_offset::PortOffset;
-use super::terminal::output::{ColorChoice, Style, labelled, out};
+use super::terminal::output::{ColorChoice, Style, counted, labelled, out};
 use super::terminal::program;
 use super::{default_data_dir, process};
 use child::{Child, ChildSpec, Phase};
@@ -128,9 +129,17 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let proxy = config.proxy.as_ref().with_context(|| {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
-    super::access::find::look_up_listeners(&config);
+    find::look_up_listeners(&config);
     let crate::config::ProxyConfig { listen, metrics, .. } = proxy.looked_up()?;
     config.load_tls(&file)?;
+    anyhow::ensure!(
+        proxy.has_plain_listen() || config.needs_tls(),
+        "`up` needs 'listen' in [proxy] of {}, or only = true in [tls]",
+        file.display()
+    );
+    if config.needs_tls() {
+        find::install_tls(&ringfort_client::tls::Flags::default(), &config)?;
+    }
     config.load_peer_secret()?;
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
     // Take the lock before reading the nodes' maps or writing any file, so that two `up`s cannot share a folder.
@@ -201,16 +210,18 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
     let mut stop_signals = StopSignals::new().context("cannot watch for signals")?;
     let (phase, phases) = watch::channel(Phase::Run);
     report(&format!(
-        "starting {} nodes and a proxy, data in {}",
-        plan.running.nodes.len(),
+        "starting {} and a proxy, data in {}",
+        counted(plan.running.nodes.len() as u64, "node", "nodes"),
         plan.data_dir.display()
     ));
     let mut reconciler = Reconciler::new(plan, phases.clone());
     let proxy = Child::start(proxy_spec(plan), Phase::StopProxy, phases);
 
     let serve = async {
-        ready::wait(plan.listen, |problem| report(&format!("still waiting for the cluster: {problem}")))
-            .await;
+        ready::wait(ready::Proxy::of(plan), |problem| {
+            report(&format!("still waiting for the cluster: {problem}"))
+        })
+        .await;
         reconciler.upgrade_before_ready().await;
         announce(plan, reconciler.children()).await;
         reconciler.run().await;
@@ -242,7 +253,7 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
 async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     let program = program::typed();
     let pids: Vec<(String, Option<u32>)> = nodes.map(|node| (node.label().to_owned(), node.pid())).collect();
-    let default = super::access::find::config_file(None);
+    let default = find::config_file(super::config_path(None, None).or_else(find::installed::config));
     let map = prepare::newest_map(&plan.data_dir).ok().flatten();
     let banner = ready::Banner {
         can_gather: map
@@ -260,7 +271,9 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
         has_log_files: plan.has_log_files,
     };
     out(&banner.text(Style::of_stdout(ColorChoice::Auto)));
-    for warning in ready::open_warning(plan.listen).await.into_iter().chain(plan.config.maxmemory_warning()) {
+    for warning in
+        ready::open_warning(ready::Proxy::of(plan)).await.into_iter().chain(plan.config.maxmemory_warning())
+    {
         report(&format!("warning: {warning}"));
     }
 }

@@ -207,7 +207,17 @@ fn write_feeds(shared: &Shared, out: &mut Exposition) {
         "ringfort_import_lag_seconds",
         Kind::Gauge,
         "How far a second site is behind.",
-        shared.feeds.imports.lock().all().iter().map(ImportStatus::lag_ms).max().unwrap_or(0) as f64 / 1e3,
+        shared
+            .feeds
+            .imports
+            .lock()
+            .all()
+            .iter()
+            .filter(|it| it.state != 0)
+            .map(ImportStatus::lag_ms)
+            .max()
+            .unwrap_or(0) as f64
+            / 1e3,
     );
     out.single(
         "ringfort_fenced",

@@ -16,6 +16,7 @@ pub(crate) mod memory;
 mod metrics;
 pub(crate) mod presence;
 mod readiness;
+mod refusals;
 mod report;
 mod sentinel;
 mod settle;

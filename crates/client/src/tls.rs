@@ -49,6 +49,16 @@ impl Flags {
     /// # Errors
     /// A file is unreadable or invalid.
     pub fn install(&self) -> Result<(), TlsError> {
+        self.install_for(None)
+    }
+
+    /// Like [`Self::install`], but a server's own `chain` of certificates asks for TLS too. Unless the user names the
+    /// authorities, the certificates in that PEM file are trusted beside the system's, if it can be read.
+    ///
+    /// # Errors
+    /// A file of the flags is unreadable or invalid.
+    #[doc(hidden)]
+    pub fn install_for(&self, chain: Option<&Path>) -> Result<(), TlsError> {
         if INSTALLED.get().is_some() {
             return Ok(());
         }
@@ -59,6 +69,7 @@ impl Flags {
             cert: path(&self.cert, "RINGFORT_CERT"),
             key: path(&self.key, "RINGFORT_KEY"),
             server_name: self.sni.clone().or_else(|| variable("RINGFORT_SNI")),
+            chain: chain.map(Path::to_owned),
         };
         let is_asked = variable("RINGFORT_TLS").is_some_and(|value| !matches!(value.as_str(), "no" | "0"));
         if self.tls || is_asked || options != Options::default() {
@@ -91,6 +102,8 @@ pub struct Options {
     pub key: Option<PathBuf>,
     /// The name that a server's certificate must have. `None`: the host that is connected to.
     pub server_name: Option<String>,
+    /// See [`Flags::install_for`].
+    chain: Option<PathBuf>,
 }
 
 /// Why no [`Connector`] can be made, and what to do.
@@ -120,7 +133,10 @@ impl Connector {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let trusted = match &options.ca {
             Some(path) => certificates(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
+            None => {
+                let chain = options.chain.as_deref().and_then(|path| certificates(path).ok());
+                [rustls_native_certs::load_native_certs().certs, chain.unwrap_or_default()].concat()
+            }
         };
         let verifier = Verifier::new(trusted, Arc::clone(&provider)).ok_or_else(|| match &options.ca {
             Some(path) => TlsError::of_file(path, "holds only damaged certificates"),

@@ -38,7 +38,8 @@ pub(in crate::cli) enum AccessDenied {
     #[error("the user lacks a right that this command needs, which ACL LOG names: set {USER} to another")]
     NotPermitted,
     #[error(
-        "protected mode serves only loopback: run `redis-cli config set requirepass PASSWORD` there, and set {PASSWORD}"
+        "protected mode serves only loopback until there is a password: put one into {PASSWORD} or the password_file, and run \
+         `ringfort users --reset-default --config FILE`; for a single server, set requirepass"
     )]
     Protected,
     #[error("the port speaks TLS: add --tls, or --cacert FILE")]

@@ -4,6 +4,7 @@
 //! answers, and remembers its id. Every later search and every [`connect`] checks that id.
 
 mod identity;
+pub(in crate::cli) mod installed;
 mod search;
 
 use std::io::ErrorKind;
@@ -79,8 +80,13 @@ impl Proposal {
     /// # Errors
     /// The file is unreadable or invalid.
     pub(in crate::cli) fn config(&self) -> anyhow::Result<Config> {
+        let config = load(&self.file, self.port)?;
+        if self.at.is_none() {
+            install_tls(&self.tls, &config)?;
+        }
         self.target().address()?;
-        load(&self.file, self.port).inspect(offer_password)
+        offer_password(&config);
+        Ok(config)
     }
 
     /// Returns where to find the cluster: at `--at` if given, otherwise at the file's addresses.
@@ -91,12 +97,24 @@ impl Proposal {
 }
 
 impl Target {
+    /// Falls back to the installed config file, if nothing else names a cluster. Only for subcommands that change nothing.
+    pub(in crate::cli) fn or_installed(self) -> Self {
+        if self.at.is_some() || config_path(self.config.clone(), None).is_some() {
+            return self;
+        }
+        Self { config: installed::config(), ..self }
+    }
+
     /// Returns the `HOST:PORT` of `--at`, and installs the login and the TLS settings. Messages must show this, and never
     /// the flag's text, which may have a password.
     ///
     /// # Errors
     /// The URL or a file of the TLS flags is invalid.
     pub(in crate::cli) fn address(&self) -> anyhow::Result<Option<String>> {
+        // Without `--at`, the config file has a say in the TLS settings, which are installed only once.
+        if self.at.is_none() {
+            return Ok(None);
+        }
         let mut at = self.at.clone();
         install_targets(at.iter_mut().collect(), &self.tls)?;
         Ok(at)
@@ -107,8 +125,13 @@ impl Target {
     /// # Errors
     /// The file is unreadable or invalid.
     pub(in crate::cli) fn file(&self) -> anyhow::Result<(Config, String)> {
-        self.tls.install()?;
-        config_file(self.config.clone()).inspect(|(config, _)| offer_password(config))
+        if self.config.is_none() {
+            installed::note_passed_over();
+        }
+        let (config, name) = config_file(self.config.clone())?;
+        install_tls(&self.tls, &config)?;
+        offer_password(&config);
+        Ok((config, name))
     }
 
     /// Finds the cluster, and returns its map with the greatest `order`, usually the epoch.
@@ -154,6 +177,15 @@ pub(in crate::cli) fn config_file(named: Option<PathBuf>) -> anyhow::Result<(Con
 /// Returns the address at which this process reaches a node: with TLS its `tls_client`, otherwise its `client`.
 pub(in crate::cli) fn address_of(node: &MapNode) -> &str {
     node.address(tls::installed().is_some())
+}
+
+/// Makes this process connect by TLS if `flags` ask for it, or if the nodes of `config` have no plain cluster port.
+///
+/// # Errors
+/// A file of the flags is invalid.
+pub(in crate::cli) fn install_tls(flags: &tls::Flags, config: &Config) -> anyhow::Result<()> {
+    let section = config.tls.as_ref().filter(|_| config.needs_tls());
+    Ok(flags.install_for(section.map(|section| section.cert_file.path.as_path()))?)
 }
 
 /// Lets a subcommand that was given no login use the config's `password_file`. Often only the nodes can read that, so a

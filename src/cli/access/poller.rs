@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::find::OtherCluster;
 use crate::cli::process::pause;
+use crate::cli::terminal::waiting::name_wait;
 
 /// Time between two polls.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -23,7 +24,11 @@ impl Poller {
     /// # Errors
     /// Too many polls in a row have failed, or another cluster has taken the address of `--at`. The error is the last poll's.
     pub(in crate::cli) fn record<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
-        if result.as_ref().is_err_and(|error| !error.is::<OtherCluster>()) && self.failed < FAILED_MAX {
+        if let Err(error) = &result
+            && !error.is::<OtherCluster>()
+            && self.failed < FAILED_MAX
+        {
+            name_wait(format!("the cluster: {error:#}"));
             self.failed += 1;
             Self::pause();
             return Ok(None);

@@ -9,6 +9,7 @@ use crate::cli::access::find::{Target, connect};
 use crate::cli::access::poller::Poller;
 use crate::cli::status::{NodeState, NodeStatus, Status, fetch_status};
 use crate::cli::terminal::output::{bar, out, out_in_place};
+use crate::cli::terminal::waiting::name_wait;
 
 /// Move all leaderships off a node, so that it can be stopped.
 ///
@@ -72,6 +73,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
             }
             last_shown = left;
         }
+        name_wait(format!("other nodes to take over from {node}; `ringfort status` shows whether they can"));
         Poller::pause();
     }
     if is_terminal && last_shown != usize::MAX {

@@ -14,6 +14,7 @@ use crate::cli::access::find::Target;
 use crate::cli::process::pause;
 use crate::cli::status::{PartitionStatus, Status, fetch_confirmed, fetch_status};
 use crate::cli::terminal::confirm::Consent;
+use crate::cli::terminal::waiting::name_wait;
 use crate::clock::{Clock as _, SystemClock};
 use ringfort_engine::internal::skip::LogPosition;
 
@@ -111,6 +112,7 @@ fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec
             return Ok((status, now_lost));
         }
         lost = Some(now_lost);
+        name_wait("the partitions to elect leaders");
         pause(LEADER_POLL);
     }
 }

@@ -10,7 +10,7 @@ use crate::cli::access::client::AccessDenied;
 use crate::cli::access::find::{Target, connect, in_parallel, query_json};
 use crate::cli::access::poller::Poller;
 use crate::cli::status::{NodeState, NodeStatus, Status, fetch_status};
-use crate::cli::terminal::output::out;
+use crate::cli::terminal::output::{counted, out};
 use crate::clock::{Clock as _, SystemClock};
 
 /// Time between two lines that say what is being waited for.
@@ -63,7 +63,11 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
             .restart(node, command)
             .with_context(|| format!("stopped at {id} (go on with --from {id})"))?;
     }
-    out(&format!("done: {} of {} nodes restarted", commands.len(), status.nodes.len()));
+    out(&format!(
+        "done: {} of {} restarted",
+        commands.len(),
+        counted(status.nodes.len() as u64, "node", "nodes")
+    ));
     Ok(())
 }
 
@@ -143,7 +147,11 @@ impl Cluster {
     fn restart_drained(&self, node: &NodeStatus, command: &str) -> anyhow::Result<()> {
         let id = node.id.0.as_str();
         self.wait_until(|status| {
-            anyhow::ensure!(leads(status, id) == 0, "{id} still leads {} groups", leads(status, id));
+            anyhow::ensure!(
+                leads(status, id) == 0,
+                "{id} still leads {}",
+                counted(leads(status, id) as u64, "group", "groups")
+            );
             // Another node may have failed during the drain.
             check_settled(status)
         })?;
@@ -211,7 +219,11 @@ fn check_settled(status: &Status) -> anyhow::Result<()> {
         anyhow::ensure!(!node.is_disk_full, "the disk of {} is full", node.id);
     }
     let behind = status.partitions.iter().filter(|partition| !partition.lagging.is_empty()).count();
-    anyhow::ensure!(behind == 0, "{behind} partitions have a replica that is not up to date");
+    anyhow::ensure!(
+        behind == 0,
+        "{} a replica that is not up to date",
+        counted(behind as u64, "partition has", "partitions have")
+    );
     let is_still =
         status.moves.done == status.moves.total && status.learners == 0 && status.waiting.is_empty();
     anyhow::ensure!(is_still, "replicas are being moved or rebuilt");

@@ -8,6 +8,7 @@ use crate::cli::access::find::{Target, connect};
 use crate::cli::process::pause;
 use crate::cli::status::{NodeState, PartitionStatus, Status, fetch_status};
 use crate::cli::terminal::output::out;
+use crate::cli::terminal::waiting::name_wait;
 use crate::clock::{Clock as _, SystemClock};
 
 /// Timeout for the new leader to take over. A leader transfers its leadership only after it has led for 5 s.
@@ -65,6 +66,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
             "{node} is the preferred leader of partition {number} now, but does not lead it after {} s: see `ringfort status`",
             WAIT_US / 1_000_000
         );
+        name_wait("the new leader to take over");
         pause(POLL);
     }
 }

@@ -17,7 +17,7 @@ use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, Us
 use crate::cli::access::client::{AccessDenied, CHANGE_TIMEOUT, Client};
 use crate::cli::access::find::{IS_IT_RUNNING, Process, Target};
 use crate::cli::terminal::confirm::Consent;
-use crate::cli::terminal::output::{err, out};
+use crate::cli::terminal::output::{counted, err, out};
 use crate::config::{FILE_BYTES_MAX, reason};
 
 /// The auxiliary field of a backup that holds its users, as the text of an ACL file.
@@ -299,9 +299,9 @@ impl Plan {
             };
             self.client.call(&command).with_context(|| {
                 format!(
-                    "stopped at the user '{}', after {done} of {} changes",
+                    "stopped at the user '{}', after {done} of {}",
                     escape(name),
-                    self.edits.len()
+                    counted(self.edits.len() as u64, "change", "changes")
                 )
             })?;
         }

@@ -11,6 +11,7 @@ use ringfort_wire::internal::split::SplitStep;
 use super::PLAN_AGAIN;
 use super::steps::PlanSteps;
 use crate::cli::process::pause;
+use crate::cli::terminal::waiting::name_wait;
 use crate::meta::plan::Wanted;
 use ringfort_cluster::internal::split::needs_placement;
 
@@ -76,6 +77,7 @@ fn attempt(
         if map.split_attempt().is_none() {
             return Ok(map);
         }
+        name_wait("all nodes to be ready for the split");
         pause(POLL);
     }
     Err("the meta group has neither decided nor cancelled the split yet: see `ringfort status`".to_owned())

@@ -82,7 +82,7 @@ pub(in crate::cli) struct Args {
     accept_loss: bool,
     /// Have the feed that runs in DIR end the cluster's writes for good, once its replicas have them all
     #[arg(long)]
-    cut_over: bool,
+    pub(in crate::cli) cut_over: bool,
     /// How long --cut-over waits for the replicas to catch up, while clients go on
     #[arg(long, value_name = "SECONDS", default_value_t = 30, requires = "cut_over")]
     timeout: u16,

@@ -45,7 +45,8 @@ use crate::cli::access::find::Target;
 use crate::cli::settings::values_of;
 use crate::cli::status::fetch_status;
 use crate::cli::terminal::confirm::Consent;
-use crate::cli::terminal::output::{bytes, grouped};
+use crate::cli::terminal::output::bytes;
+pub(in crate::cli) use crate::cli::terminal::output::counted;
 use crate::cli::terminal::progress::{Progress, Total, duration};
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
@@ -472,11 +473,6 @@ impl<'a> Loader<'a> {
     pub(in crate::cli) fn writer(&self) -> anyhow::Result<Writer> {
         Writer::start(&self.leaders, None)
     }
-}
-
-/// Formats a number with its noun, as in `1 key` or `1,200 keys`.
-pub(in crate::cli) fn counted(count: u64, one: &str, many: &str) -> String {
-    format!("{} {}", grouped(count), if count == 1 { one } else { many })
 }
 
 /// Quotes a key for a message, shortened and with its special characters escaped.

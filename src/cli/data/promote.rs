@@ -16,6 +16,7 @@ use crate::cli::access::find::Target;
 use crate::cli::process::pause;
 use crate::cli::terminal::output::{err, out};
 use crate::cli::terminal::progress::duration;
+use crate::cli::terminal::waiting::name_wait;
 use crate::clock::{Clock as _, SystemClock};
 use request::{REPEAT_US, Request};
 
@@ -150,6 +151,7 @@ fn cut_over(registry: &mut Registry, args: &Args, mut map: ClusterMap) -> anyhow
         if notice_us.take_if(|at_us| SystemClock.now().boot_us > *at_us).is_some() {
             err("waiting for each import to catch up; it cuts over even if this command is interrupted");
         }
+        name_wait(requests.iter().filter_map(Request::awaited).collect::<Vec<_>>().join(", and "));
         pause(POLL);
         map = registry.map()?;
     }

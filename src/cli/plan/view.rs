@@ -1,7 +1,9 @@
 //! Formats a [`Plan`] as text. Does no I/O.
 
 use crate::cli::settings::shown;
-use crate::cli::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
+use crate::cli::terminal::output::{
+    Cell, Column, Paint, Style, bytes, counted, cut, fitted_table, grouped, wrap,
+};
 use crate::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::Moving;
@@ -147,7 +149,10 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
     lines.push(("leaders", format!("{} of {partitions} change", plan.leader_changes)));
     if plan.replicas_moved > 0 {
         let (keys, percent) = (grouped(plan.cost.keys), plan.cost.keys_percent);
-        lines.push(("keys", format!("{keys} of {} copies change node ({percent:.1} %)", grouped(copies))));
+        lines.push((
+            "keys",
+            format!("{keys} of {} node ({percent:.1} %)", counted(copies, "copy changes", "copies change")),
+        ));
         lines.push((
             "time",
             format!(

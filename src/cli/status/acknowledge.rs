@@ -1,6 +1,6 @@
 //! Says what `acknowledge leader` gives up, and sums up the writes that the nodes have answered under it. Does no I/O.
 
-use crate::cli::terminal::output::grouped;
+use crate::cli::terminal::output::{counted, grouped};
 use serde::{Deserialize, Serialize};
 
 /// The setting and the counts of one node's own port, or their sums over all nodes that answer.
@@ -32,12 +32,13 @@ impl LeaderAcknowledged {
             (false, 1..) => "majority, but some connections have chosen leader",
             (false, 0) => return Vec::new(),
         };
-        let [writes, unconfirmed, lost] = [self.writes, self.unconfirmed, self.lost].map(grouped);
+        let writes = counted(self.writes, "such write", "such writes");
+        let [unconfirmed, lost] = [self.unconfirmed, self.lost].map(grouped);
         vec![
             who.to_owned(),
             "without WAIT, it can be lost with its leader on a node's port,".to_owned(),
             "and with both its leader and its proxy otherwise".to_owned(),
-            format!("on nodes' ports: {writes} such writes, {unconfirmed} unconfirmed, {lost} may be lost"),
+            format!("on nodes' ports: {writes}, {unconfirmed} unconfirmed, {lost} may be lost"),
         ]
     }
 }

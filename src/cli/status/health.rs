@@ -4,6 +4,7 @@ use ringfort_wire::map::MapGroup;
 use serde::Serialize;
 
 use super::merge::{NodeState, NodeStatus, PartitionStatus};
+use crate::cli::terminal::output::counted;
 use crate::meta::partitions_named;
 use crate::shard::scripts::LongScript;
 use ringfort_engine::internal::UNSYNCED_MS_MAX;
@@ -58,10 +59,11 @@ pub(super) fn summarize(partitions: &[PartitionStatus], seats: usize) -> String 
     );
     let led = match leaderless {
         0 => format!("all {count} partitions have a leader"),
+        1 => format!("1 of {count} partitions has no leader"),
         _ => format!("{leaderless} of {count} partitions have no leader"),
     };
     match (leaderless, under_replicated) {
-        (0, 0) => format!("{led} and {seats} of {seats} replicas"),
+        (0, 0) => format!("{led} and {seats} of {}", counted(seats as u64, "replica", "replicas")),
         (_, 0) => led,
         _ => format!("{led}, {lacking}"),
     }
@@ -72,6 +74,11 @@ pub(super) fn out_of_memory<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Opti
     let names: Vec<&str> = nodes.map(|id| id.0.as_str()).collect();
     (!names.is_empty())
         .then(|| format!("the memory of {} is full: writes get OOM, or soon will", names.join(", ")))
+}
+
+/// Describes a port that refuses clients.
+pub(super) fn refusal(port: &str) -> String {
+    format!("{port} refuses clients at maxclients: see `ringfort top`")
 }
 
 fn lacks_replica(partition: &PartitionStatus) -> bool {

@@ -1,10 +1,13 @@
 //! Shows where the keys of each implied tag are. Does no I/O.
 
 use super::merge::PartitionStatus;
-use crate::cli::terminal::output::{bytes, grouped};
+use crate::cli::terminal::output::{bytes, counted};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 use serde::Serialize;
+
+/// A smaller partition is not worth a line, however empty the others are.
+const LARGE_BYTES_MIN: u64 = 1 << 20;
 
 /// One prefix of `implied_tags`.
 #[derive(Debug, Serialize)]
@@ -38,16 +41,43 @@ pub(super) fn locate(
     located.collect()
 }
 
-/// One line for each prefix.
-pub(super) fn sentences(tags: &[ImpliedTagStatus]) -> Vec<String> {
-    let sentence = |tag: &ImpliedTagStatus| {
-        let state = tag.leader.as_ref().map_or_else(
-            || "no leader".to_owned(),
-            |leader| {
-                format!("{} keys and {} on {leader}", grouped(tag.partition_keys), bytes(tag.partition_bytes))
-            },
+/// One line for all prefixes, and one for each whose partition is far above the mean size. The nodes do not count a
+/// prefix's own keys, so any other size would mostly be that of other keys.
+pub(super) fn sentences(tags: &[ImpliedTagStatus], mean_bytes: u64) -> Vec<String> {
+    let all = tags.iter().map(|tag| format!("{:?}", tag.prefix)).reduce(|all, next| format!("{all}, {next}"));
+    let large =
+        tags.iter().filter(|tag| tag.partition_bytes > mean_bytes.saturating_mul(2).max(LARGE_BYTES_MIN));
+    let large = large.filter_map(|tag| {
+        Some(format!(
+            "{:?} is in partition {}, which has {} and {} on {}",
+            tag.prefix,
+            tag.partition.0,
+            counted(tag.partition_keys, "key", "keys"),
+            bytes(tag.partition_bytes),
+            tag.leader.as_ref()?
+        ))
+    });
+    all.into_iter().chain(large).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_partition_gets_a_line_of_its_own() {
+        let tags = [("a:", 100), ("b:", 3 << 20)].map(|(prefix, partition_bytes)| ImpliedTagStatus {
+            prefix: prefix.to_owned(),
+            slot: 0,
+            partition: PartitionId(4),
+            leader: Some(NodeId("n1".to_owned())),
+            partition_keys: 1,
+            partition_bytes,
+        });
+        assert_eq!(sentences(&tags, 2 << 20), [r#""a:", "b:""#]);
+        assert_eq!(
+            sentences(&tags, 10)[1..],
+            [r#""b:" is in partition 4, which has 1 key and 3.0 MiB on n1"#]
         );
-        format!("{:?} is in partition {}, which has {state}", tag.prefix, tag.partition.0)
-    };
-    tags.iter().map(sentence).collect()
+    }
 }

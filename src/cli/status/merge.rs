@@ -166,6 +166,8 @@ pub(super) struct NodeAnswer {
     #[serde(default)]
     unreached: BTreeSet<NodeId>,
     #[serde(default)]
+    refusing_ports: Vec<String>,
+    #[serde(default)]
     feeds: Vec<FeedStatus>,
     #[serde(default)]
     imports: Vec<ImportStatus>,
@@ -564,6 +566,11 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems.extend(health::out_of_memory(
         up.iter().filter(|answer| answer.is_out_of_memory()).map(|answer| &answer.id),
     ));
+    for answer in &up {
+        problems.extend(
+            answer.refusing_ports.iter().map(|port| health::refusal(&format!("{}'s {port} port", answer.id))),
+        );
+    }
     problems.extend(health::regrowing(&map.groups));
     problems.extend(crate::cli::data::promote::problems(&map.meta.following));
     problems.extend(recovery::problems(&waiting));

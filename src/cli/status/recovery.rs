@@ -4,6 +4,7 @@ use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
 use serde::Serialize;
 
+use crate::cli::terminal::output::counted;
 use crate::meta::partitions_named;
 use crate::meta::recover::unreported;
 
@@ -101,7 +102,10 @@ pub(in crate::cli) fn sentences(recoveries: &[Recovery], now_ms: u64) -> Vec<Str
                     format!("with what {node} held: up to a second of writes before it may be gone")
                 }
             };
-            format!("{partitions} restarted {ago} ago {lost} ({heard} of {replicas} replicas reported)")
+            format!(
+                "{partitions} restarted {ago} ago {lost} ({heard} of {} reported)",
+                counted((*replicas).into(), "replica", "replicas")
+            )
         },
     )
 }

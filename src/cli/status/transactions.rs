@@ -1,6 +1,6 @@
 //! Sums up what the nodes report of transactions over several slots, and describes stuck slots. Does no I/O.
 
-use crate::cli::terminal::output::grouped;
+use crate::cli::terminal::output::{counted, grouped};
 use crate::shard::StuckSlots;
 use ringfort_engine::internal::ProxyScript;
 use serde::{Deserialize, Serialize};
@@ -84,10 +84,10 @@ impl Transactions {
 /// Describes a script that has run in a proxy for a second or more.
 fn long_script(script: &ProxyScript) -> Option<String> {
     let ProxyScript { name, client, .. } = script;
-    let (slots, seconds) = (grouped(u64::from(script.slots)), script.ms / 1000);
+    let (slots, seconds) = (counted(script.slots.into(), "slot", "slots"), script.ms / 1000);
     let (kind, command) = if script.is_function { ("function", "FUNCTION") } else { ("script", "SCRIPT") };
     (seconds != 0).then(|| {
-        format!("{kind} {name} of client ({client}) has held {slots} slots for {seconds} s: {command} KILL ends it")
+        format!("{kind} {name} of client ({client}) has held {slots} for {seconds} s: {command} KILL ends it")
     })
 }
 

@@ -50,6 +50,22 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
             style.paint(Paint::Dim, &about)
         ),
         style.paint(paint, &wrap(&status.summary, 0, width)),
+    ];
+    // Problems come first, because `--watch` cuts off what does not fit the terminal.
+    if !status.problems.is_empty() {
+        lines.push(String::new());
+        lines.push(style.paint(Paint::Bold, "problems"));
+        let line = |problem| {
+            format!("  {}", style.paint(paint_of_problems(status), &cut(problem, width.saturating_sub(2))))
+        };
+        lines.extend(status.problems.iter().map(|problem| line(problem.as_str())));
+    }
+    if let Some(warning) = ringfort_session::protected_mode::warning(&status.open_addresses) {
+        lines.push(String::new());
+        lines.push(style.paint(Paint::Bold, "warning"));
+        lines.push(format!("  {}", style.paint(Paint::Yellow, &wrap(&warning, 2, width))));
+    }
+    lines.extend([
         String::new(),
         fitted_table(&COLUMNS, &LEFT_OUT, &status.nodes, style, width),
         String::new(),
@@ -70,7 +86,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
             0,
             width,
         ),
-    ];
+    ]);
     // The page has its timeline in place of this section.
     let trouble =
         status.last_trouble.as_ref().map(|trouble| ("last trouble", trouble.sentences(status.at_ms)));
@@ -86,19 +102,6 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, "upgrade"));
         lines.push(format!("  {}", cut(&sentence, width.saturating_sub(2))));
-    }
-    if let Some(warning) = ringfort_session::protected_mode::warning(&status.open_addresses) {
-        lines.push(String::new());
-        lines.push(style.paint(Paint::Bold, "warning"));
-        lines.push(format!("  {}", style.paint(Paint::Yellow, &wrap(&warning, 2, width))));
-    }
-    if !status.problems.is_empty() {
-        lines.push(String::new());
-        lines.push(style.paint(Paint::Bold, "problems"));
-        let line = |problem| {
-            format!("  {}", style.paint(paint_of_problems(status), &cut(problem, width.saturating_sub(2))))
-        };
-        lines.extend(status.problems.iter().map(|problem| line(problem.as_str())));
     }
     lines.join("\n")
 }
@@ -120,7 +123,13 @@ pub(super) fn sections(status: &Status) -> Vec<Section> {
         ("fence", super::feeds::fence_sentences(status.fence)),
         ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
         ("memory", memory::sentences(status)),
-        ("implied tags", super::implied_tags::sentences(&status.implied_tags)),
+        (
+            "implied tags",
+            super::implied_tags::sentences(
+                &status.implied_tags,
+                status.bytes / status.partitions.len().max(1) as u64,
+            ),
+        ),
         ("transactions", status.transactions.sentences()),
         ("acknowledge", status.leader_acknowledged.sentences()),
         ("recovered", recovery::sentences(&status.recoveries, status.at_ms)),
@@ -197,17 +206,17 @@ mod tests {
 cluster demo  epoch 7, 2 nodes, version 0.1.0, level 1
 14 of 16 partitions have no leader, 2 have fewer than 2 of 2 replicas
 
-NODE  CLIENT          PEER   ZONE  STATE  LEADS  HOLDS   KEYS    BYTES   OPS/S  LAG  UPTIME
-n1    127.0.0.1:7001  :7101  a     up         2     16  1,203  2.3 KiB  12,500    0       -
-n2    127.0.0.1:7002  :7102  b     down       0     16      -        -       -    3       -
-
-1,200 keys, 2.3 KiB (replicas counted once) in partitions with a leader; no moves
-
 problems
   no leader: partitions 2-15; their keys cannot be read or written
   1 of 2 replicas: partitions 0-1
   n2 does not answer at 127.0.0.1:7002: connection refused
-  the replicas of n2 cannot move while their partitions have no leader";
+  the replicas of n2 cannot move while their partitions have no leader
+
+NODE  CLIENT          PEER   ZONE  STATE  LEADS  HOLDS   KEYS    BYTES   OPS/S  LAG  UPTIME
+n1    127.0.0.1:7001  :7101  a     up         2     16  1,203  2.3 KiB  12,500    0       -
+n2    127.0.0.1:7002  :7102  b     down       0     16      -        -       -    3       -
+
+1,200 keys, 2.3 KiB (replicas counted once) in partitions with a leader; no moves";
         assert_eq!(render(&sample(), Style::PLAIN, 200), expected);
     }
 
@@ -215,7 +224,7 @@ problems
     fn a_full_node_is_named() {
         let mut status = sample();
         (status.nodes[0].budget_bytes, status.nodes[0].is_memory_full) = (Some(2048), true);
-        let text = render(&status, Style::PLAIN, 80);
+        let text = render(&status, Style::PLAIN, 80) + "\n";
         assert!(text.contains("memory\n  n1 is full: it holds 2.3 KiB of a budget of 2.0 KiB\n"), "{text}");
     }
 

@@ -90,6 +90,7 @@ pub(in crate::cli) fn announcement(what: &str) -> String {
 
 /// Prints the question on the terminal, and reads one line from it.
 fn read_answer(unseen: Option<&str>) -> io::Result<Vec<u8>> {
+    let _muted = super::waiting::Muted::default();
     let mut screen = terminal(stderr(), stdin())?;
     if let Some(announcement) = unseen {
         writeln!(screen, "{}", escape(announcement))?;

@@ -5,10 +5,11 @@ use std::os::fd::AsFd;
 
 use ringfort_client::terminal::escape;
 
-use super::program;
+use super::{program, waiting};
 
 /// Writes `text` and a newline to stdout. Returns `false` if the write fails, for example because the pipe is closed.
 pub(in crate::cli) fn out(text: &str) -> bool {
+    waiting::note_output(false);
     write_line(&mut std::io::stdout().lock(), text.as_bytes())
 }
 
@@ -25,6 +26,7 @@ pub(in crate::cli) fn bar(done: u64, of: u64) -> String {
 /// Overwrites the current line of the terminal on stdout.
 pub(in crate::cli) fn out_in_place(line: &str) {
     use std::io::Write as _;
+    waiting::note_output(!line.is_empty());
     let mut stdout = std::io::stdout().lock();
     // A closed stdout must not stop the command.
     let _ = write!(stdout, "\r{line}\x1b[K").and_then(|()| stdout.flush());
@@ -32,6 +34,12 @@ pub(in crate::cli) fn out_in_place(line: &str) {
 
 /// Writes `text` and a newline to stderr. Control characters are escaped, because an error may quote a server.
 pub(in crate::cli) fn err(text: &str) {
+    waiting::note_output(false);
+    notice(text);
+}
+
+/// Like [`err`], but the tool goes on [waiting].
+pub(super) fn notice(text: &str) {
     let text = text.split('\n').map(escape).collect::<Vec<_>>().join("\n");
     write_line(&mut std::io::stderr().lock(), text.as_bytes());
 }
@@ -272,6 +280,11 @@ pub(in crate::cli) fn grouped(number: u64) -> String {
         text.push(digit);
     }
     text
+}
+
+/// Formats a number with its noun, as in `1 key` or `1,200 keys`.
+pub(in crate::cli) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{} {}", grouped(count), if count == 1 { one } else { many })
 }
 
 /// Formats a size in binary units, such as `1.5 GiB`.

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::output::{self, bytes, grouped};
+use super::waiting::Muted;
 use crate::clock::{Clock as _, SystemClock};
 
 /// Number of steps of a full bar.
@@ -55,6 +56,8 @@ pub(in crate::cli) struct Progress {
     shared: Arc<Shared>,
     /// The reporting thread, which ends when the sender is dropped.
     reporter: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+    /// A program that reads JSON must not meet a line of text.
+    _muted: Option<Muted>,
 }
 
 struct Shared {
@@ -82,6 +85,8 @@ struct Phase {
     started_us: u64,
     /// Text and JSON fields that describe the phase's state beyond its counts.
     detail: Option<(String, Value)>,
+    /// A phase reports by itself.
+    _muted: Muted,
 }
 
 /// A phase at one moment.
@@ -111,7 +116,11 @@ impl Progress {
             }
         });
         // Without the thread the work still runs, and its messages are still printed.
-        Self { shared, reporter: reporter.ok().map(|reporter| (stop, reporter)) }
+        Self {
+            shared,
+            reporter: reporter.ok().map(|reporter| (stop, reporter)),
+            _muted: options.json.then(Muted::default),
+        }
     }
 
     /// Starts a phase, such as `loading`, with both counts at 0.

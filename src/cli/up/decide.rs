@@ -146,6 +146,10 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     // time.
     for node in running.nodes.iter_mut().filter(|node| node.hosts.is_literal()) {
         let Some((client, peer)) = map.node(&node.id).and_then(addresses) else { continue };
+        // The old address must neither open nor close a plain port.
+        if !node.has_plain_client() || node.tls_client == Some(client) {
+            continue;
+        }
         if (client == node.client || !is_taken(client)) && (peer == node.peer || !is_taken(peer)) {
             (node.client, node.peer) = (client, peer);
         }

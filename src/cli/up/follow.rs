@@ -107,8 +107,7 @@ enum State {
         /// The epoch at which the change was accepted.
         epoch: u64,
         started_us: u64,
-        /// The highest number of bytes left to move that was seen, used as the total.
-        bytes: u64,
+        pace: apply::Pace,
         /// When the last progress line was printed.
         shown_us: u64,
         /// The last progress line.
@@ -128,7 +127,13 @@ impl State {
 
     fn in_progress(epoch: u64) -> Self {
         let started_us = SystemClock.now().boot_us;
-        Self::InProgress { epoch, started_us, bytes: 0, shown_us: 0, shown: String::new() }
+        Self::InProgress {
+            epoch,
+            started_us,
+            pace: apply::Pace::default(),
+            shown_us: 0,
+            shown: String::new(),
+        }
     }
 }
 
@@ -538,6 +543,11 @@ impl<'a> Reconciler<'a> {
     async fn readdress(&mut self, node: NodeConfig, view: ClusterView) {
         let id = node.id.clone();
         let Some(old) = self.running.node(&id).cloned() else { return };
+        if !old.has_plain_client() || !node.has_plain_client() {
+            return self.refused(&format!(
+                "without a plain port, {id} takes new addresses only when `up` starts again"
+            ));
+        }
         if let Some(obstacle) = obstacle(&view.1, &id) {
             return self.report_waiting(&format!("{id} stays at its addresses for now: {obstacle}"));
         }
@@ -604,7 +614,7 @@ impl<'a> Reconciler<'a> {
     /// Prints the progress of the change, and settles when it is done or has been replaced.
     fn report_progress(&mut self, map: &ClusterMap, status: &Status) {
         let file = self.file_name();
-        let State::InProgress { epoch, started_us, bytes, shown_us, shown } = &mut self.state else { return };
+        let State::InProgress { epoch, started_us, pace, shown_us, shown } = &mut self.state else { return };
         // This map is from before the change was accepted.
         if map.planned_epoch < *epoch {
             return;
@@ -633,9 +643,7 @@ impl<'a> Reconciler<'a> {
             self.state = State::SETTLED;
             return;
         }
-        *bytes = (*bytes).max(status.moves.bytes_left);
-        let sent = bytes.saturating_sub(status.moves.bytes_left);
-        let line = apply::progress_of(map, status, sent, seconds, width().saturating_sub(LABEL.len()));
+        let line = apply::progress_of(map, status, pace, seconds, width().saturating_sub(LABEL.len()));
         if line != *shown && *shown_us + PROGRESS_US <= now_us {
             report(&line);
             (*shown, *shown_us) = (line, now_us);

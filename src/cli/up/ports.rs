@@ -1,9 +1,10 @@
 //! Checks that the ports of a config file are free, and suggests a remedy if they are not.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::num::NonZeroU16;
 use std::path::Path;
+use std::time::Duration;
 
 use ringfort_proxy::server::listen_among;
 
@@ -13,9 +14,19 @@ use crate::config::{Config, NodeConfig, reason};
 /// Offsets at which to search for free ports. They are round, so that the file's ports stay recognisable.
 const DISTANCES: [u16; 6] = [10_000, 20_000, 1_000, 2_000, 3_000, 4_000];
 
+/// On macOS, 127.0.0.1 can be bound beside a listener on all addresses, and then takes that server's new local clients.
+const BIND_SHOWS_CONFLICTS: bool = cfg!(target_os = "linux");
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Whether `address` cannot be bound now, usually because another process listens on it.
 pub(super) fn is_taken(address: SocketAddr) -> bool {
-    TcpListener::bind(address).is_err()
+    !BIND_SHOWS_CONFLICTS && answers(address) || TcpListener::bind(address).is_err()
+}
+
+/// Whether a process of this machine accepts connections at `address`.
+fn answers(address: SocketAddr) -> bool {
+    UdpSocket::bind((address.ip(), 0)).is_ok()
+        && TcpStream::connect_timeout(&super::ready::reached_at(address), CONNECT_TIMEOUT).is_ok()
 }
 
 /// The address at which the proxy serves the page and its metrics.
@@ -81,8 +92,10 @@ pub(super) fn check_node_ports(
 /// # Errors
 /// A port cannot be bound for another reason.
 fn taken(ports: impl IntoIterator<Item = Port>, file: &Path) -> anyhow::Result<Vec<Port>> {
-    let (mut open, mut taken) = (Vec::new(), Vec::new());
-    let ports: Vec<Port> = ports.into_iter().collect();
+    let mut open = Vec::new();
+    // Connect before any port is bound, or this process would answer itself.
+    let (mut taken, ports): (Vec<Port>, Vec<Port>) =
+        ports.into_iter().partition(|port| !BIND_SHOWS_CONFLICTS && answers(port.address));
     let all: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
     for port in ports {
         let Port { address, key, of } = &port;
@@ -181,5 +194,12 @@ mod tests {
         config.nodes[2].metrics = Some("127.0.0.1:7303".parse().unwrap());
         let ports: Vec<u16> = ports(&config).iter().map(|port| port.address.port()).collect();
         assert_eq!(ports, [6379, 7001, 7101, 7201, 7002, 7102, 7202, 7003, 7103, 7203, 7303]);
+    }
+
+    #[test]
+    fn a_listener_on_all_addresses_takes_the_port_on_loopback() {
+        let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+        let address = (Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port()).into();
+        assert!(answers(address) && is_taken(address));
     }
 }

@@ -9,9 +9,9 @@ use anyhow::Context as _;
 use tokio::time::sleep;
 
 use crate::cli::access::client::{AccessDenied, Client};
-use crate::cli::access::find::query_json;
+use crate::cli::access::find::{query_json, try_each_address};
 use crate::cli::status::ClusterMap;
-use crate::cli::terminal::output::{Paint, Style, wrap};
+use crate::cli::terminal::output::{Paint, Style, counted, wrap};
 use crate::cli::terminal::program::word;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::{Config, Durability, NodeConfig};
@@ -28,13 +28,38 @@ const WIDTH: usize = 80;
 /// Column in which the banner's commands start.
 const INDENT: usize = 20;
 
-/// Waits until every partition answers through the proxy at `listen`. Calls `report` with the current problem every
+/// How `up` reaches its proxy.
+#[derive(Clone)]
+pub(super) enum Proxy {
+    Plain(SocketAddr),
+    /// The `HOST:PORT` for which the certificate must be valid.
+    Tls(String),
+}
+
+impl Proxy {
+    pub(super) fn of(plan: &super::Plan) -> Self {
+        match plan.config.proxy.as_ref().filter(|proxy| !proxy.has_plain_listen()) {
+            Some(proxy) => Self::Tls(proxy.hosts.written("tls_listen", reached_at(plan.listen))),
+            None => Self::Plain(plan.listen),
+        }
+    }
+
+    fn connect(&self) -> anyhow::Result<Client> {
+        match self {
+            Self::Plain(address) => Client::connect(*address),
+            Self::Tls(address) => try_each_address(address, Ok),
+        }
+    }
+}
+
+/// Waits until every partition answers through `proxy`. Calls `report` with the current problem every
 /// few seconds.
-pub(super) async fn wait(listen: SocketAddr, report: impl Fn(&str)) {
+pub(super) async fn wait(proxy: Proxy, report: impl Fn(&str)) {
     let mut report_at_us = SystemClock.now().boot_us + REPORT_INTERVAL_US;
     loop {
+        let proxy = proxy.clone();
         let Err(error) =
-            tokio::task::spawn_blocking(move || probe(listen)).await.unwrap_or_else(|e| Err(e.into()))
+            tokio::task::spawn_blocking(move || probe(&proxy)).await.unwrap_or_else(|e| Err(e.into()))
         else {
             return;
         };
@@ -49,21 +74,21 @@ pub(super) async fn wait(listen: SocketAddr, report: impl Fn(&str)) {
 
 /// Returns a warning if the cluster serves remote clients without a password. Returns `None` if the map cannot be
 /// fetched, as when access is denied.
-pub(super) async fn open_warning(listen: SocketAddr) -> Option<String> {
-    let ask = move || query_json::<ClusterMap>(&mut Client::connect(listen)?, "MAP");
+pub(super) async fn open_warning(proxy: Proxy) -> Option<String> {
+    let ask = move || query_json::<ClusterMap>(&mut proxy.connect()?, "MAP");
     let map = tokio::task::spawn_blocking(ask).await.ok()?.ok()?;
     ringfort_session::protected_mode::warning(&map.open_addresses)
 }
 
 /// Returns the address at which local clients reach a listener, replacing a wildcard with loopback.
-fn reached_at(listen: SocketAddr) -> SocketAddr {
+pub(super) fn reached_at(listen: SocketAddr) -> SocketAddr {
     let host = if listen.ip().is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { listen.ip() };
     SocketAddr::new(host, listen.port())
 }
 
 /// Sends DBSIZE to the proxy, which needs an answer from every partition's leader.
-pub(super) fn probe(listen: SocketAddr) -> anyhow::Result<()> {
-    match Client::connect(listen).and_then(|mut client| client.call(&["DBSIZE"])) {
+pub(super) fn probe(proxy: &Proxy) -> anyhow::Result<()> {
+    match proxy.connect().and_then(|mut client| client.call(&["DBSIZE"])) {
         // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
         Err(error) if error.is::<AccessDenied>() => Ok(()),
         // The import that ends this state needs a running cluster.
@@ -109,7 +134,9 @@ impl Banner<'_> {
             let gap = if fits { " ".repeat(INDENT - 2 - what.len()) } else { "\n    ".to_owned() };
             let _ = writeln!(text, "  {}{gap}{command}", style.paint(Paint::Dim, what));
         };
-        line("connect", format!("redis-cli {}", redis_address(target)));
+        if config.proxy.as_ref().is_none_or(|proxy| proxy.has_plain_listen()) {
+            line("connect", format!("redis-cli {}", redis_address(target)));
+        }
         if let Some(tls) = config.proxy.as_ref().and_then(|proxy| proxy.tls_listen) {
             line(
                 "connect by TLS",
@@ -133,18 +160,24 @@ impl Banner<'_> {
             line(
                 "cluster client",
                 format!(
-                    "redis-cli -c {}",
+                    "redis-cli -c {}{}",
+                    if config.needs_tls() { "--tls --cacert FILE " } else { "" },
                     redis_address(reached_at(node.looked_up().map_or(node.client, |node| node.client)))
                 ),
             );
         }
-        let at = if self.is_default { String::new() } else { format!(" --at {target}") };
+        let flag = if config.needs_tls() {
+            format!("--config {}", word(self.file))
+        } else {
+            format!("--at {target}")
+        };
+        let at = if self.is_default { String::new() } else { format!(" {flag}") };
         if let Some(page) = self.page {
             line("in a browser", format!("http://{}/", reached_at(page)));
         }
         line("look inside", format!("{program} status --watch{at}"));
-        line("benchmark", format!("{program} bench --at {target}"));
-        line("check for losses", format!("{program} check --at {target}"));
+        line("benchmark", format!("{program} bench {flag}"));
+        line("check for losses", format!("{program} check {flag}"));
         // Only the death of a node that leads something causes a failover.
         let leading = leader.and_then(|node| pids.iter().find(|(id, _)| *id == node.id.0));
         if let Some((id, Some(pid))) = leading.or_else(|| pids.get(1)).or_else(|| pids.first()) {
@@ -157,7 +190,11 @@ impl Banner<'_> {
         }
         line("stop", wrap(&format!("Ctrl-C; the data stays in {data_dir}"), INDENT, WIDTH));
         let known = pids.iter().filter_map(|(id, pid)| Some(format!("{id} {}", (*pid)?)));
-        let shape = format!("{} partitions, {} replicas each", cluster.partitions.get(), cluster.replicas);
+        let shape = format!(
+            "{} partitions, {} each",
+            cluster.partitions.get(),
+            counted(cluster.replicas.into(), "replica", "replicas")
+        );
         let pids = format!("node pids: {}", known.collect::<Vec<_>>().join(", "));
         // Scripts read the pids from one line.
         let gap = if shape.len() + pids.len() + 4 <= WIDTH { "; " } else { "\n  " };

@@ -129,6 +129,7 @@ pub(super) async fn open(
     spawn_local(async move { serve_cluster_queries(&*process).await });
     events::start(&control, has_disk.then_some(data_dir.as_path()));
     spawn_local(keep_ballast(Rc::clone(&control)));
+    spawn_local(crate::node::refusals::watch(Arc::clone(&control.metrics)));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(Arc::clone(&control.metrics).record_history());
     Ok((

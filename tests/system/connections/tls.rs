@@ -4,8 +4,8 @@ use crate::connections::departures::others;
 use crate::connections::worker_ports::FIRST_PORT;
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::tool::{outcome, subcommand};
-use crate::support::wait::{allowed, equals, eventually};
+use crate::support::tool::{exits_with, outcome, subcommand};
+use crate::support::wait::{allowed, contains, equals, eventually};
 use ringfort_resp::reply::{Value, frame_len, parse};
 use rustix::process::Signal;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -496,4 +496,72 @@ fn the_tools_connect_by_tls() {
         let (is_ok, text) = run(format!("status --at {proxy}{flags}"));
         assert!(!is_ok && text.contains(expected), "{flags}: {text}");
     }
+}
+
+#[test]
+fn a_cluster_needs_no_plain_port() {
+    let mut cluster = Cluster::prepare(Options::default());
+    let authority = Authority::new();
+    let (folder, host) = (cluster.folder.0.clone(), cluster.proxy_address.ip());
+    let (cert, key) = authority.sign(vec![host.to_string()]);
+    fs::write(folder.join("server.crt"), cert.pem() + &authority.pem).expect("written");
+    fs::write(folder.join("server.key"), key.serialize_pem()).expect("written");
+    let sentinels = crate::support::cluster::free_ports(3);
+    let mut text =
+        cluster.config_text() + "[tls]\ncert_file = 'server.crt'\nkey_file = 'server.key'\nonly = true\n";
+    for (addresses, sentinel) in cluster.addresses.iter().zip(&sentinels) {
+        let short = format!("host = '{host}'\nclient = {}\nsentinel = '{sentinel}'", addresses.client.port());
+        text = text.replace(&format!("client = \"{}\"", addresses.client), &short);
+    }
+    cluster.write_config(text);
+    (0..3).for_each(|n| cluster.start_node(n));
+    cluster.start_proxy();
+    let first = cluster.addresses[0];
+    for (line, part) in [
+        ("check-config", &*format!("node n1 at {host}: tls_client {}, peer", first.client.port())),
+        ("status", "all 16 partitions have a leader and 3 of 3 replicas"),
+        ("plan", "nothing to do"),
+        ("events", "n1"),
+        ("top --once", ""),
+        ("backup all.rdb", "wrote 0 keys"),
+    ] {
+        eventually(line, START, || exits_with(cluster.tool(line).current_dir(&folder), 0, part));
+    }
+    // A Sentinel port closes during an election, so even the connection may fail.
+    let call = |address: SocketAddr, line: &str| {
+        let tcp = TcpStream::connect(address).map_err(|error| error.to_string())?;
+        tcp.set_read_timeout(Some(allowed(TIMEOUT))).expect("set");
+        let session = ClientConnection::new(authority.client(false), ServerName::IpAddress(host.into()))
+            .expect("a client");
+        TlsClient { stream: StreamOwned::new(session, tcp), input: Vec::new() }
+            .try_call(line)
+            .map_err(|error| error.to_string())
+    };
+    for proxy in [cluster.proxy_address, first.proxy] {
+        eventually("a write", START, || equals(call(proxy, "SET key 1")?, "+OK\r\n"));
+    }
+    eventually("a redirection and Sentinel's answer", START, || {
+        let replies = cluster
+            .addresses
+            .iter()
+            .map(|at| call(at.client, "GET mymaster"))
+            .collect::<Result<Vec<_>, _>>()?;
+        let leader = replies.iter().position(|reply| reply == "$-1\r\n").ok_or("no leader")?;
+        let (at, other) = (cluster.addresses[leader], (leader + 1) % 3);
+        contains(replies[other].clone(), &format!(" {}\r\n", at.client))?;
+        contains(
+            call(sentinels[other], "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?,
+            &at.proxy.port().to_string(),
+        )?;
+        contains(call(cluster.addresses[other].proxy, "ROLE")?, "slave")
+    });
+    let shards = call(first.client, "CLUSTER SHARDS").unwrap();
+    assert!(shards.contains("tls-port") && !shards.contains("\nport"), "{shards}");
+    let mut import = cluster.tool(&format!(
+        "import rediss://{} --check --source-cacert server.crt --source-sni {host}",
+        sentinels[0]
+    ));
+    eventually("the import's refusal", START, || {
+        exits_with(import.current_dir(&folder), 1, "it is a Sentinel")
+    });
 }

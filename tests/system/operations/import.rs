@@ -210,3 +210,35 @@ fn a_flushed_primary_takes_only_its_own_keys_from_an_implied_tag() {
     }
     wait_for(&mut client, "DBSIZE", ":600\r\n");
 }
+
+#[cfg(debug_assertions)]
+#[test]
+fn the_nodes_hear_from_an_import_and_promote_says_what_it_waits_for() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.write("SET key 1");
+    let mut import = pair.spawn("import URL");
+    import.wait_until_it_says("following the source");
+    eventually("the import's report", START, || {
+        equals(pair.cluster.node_json(0)?["imports"][0]["id"].is_u64(), true)
+    });
+    import.kill();
+    let mut promote = pair.cluster.tool("promote");
+    Process::spawn(promote.env("RINGFORT_WAITING_TICK_MS", "10"), &pair.cluster.folder.0.join("promote.log"))
+        .wait_until_it_says("waiting for the import into database 0");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn an_import_ends_on_sigterm_as_the_first_process_of_a_container() {
+    use std::process::Command;
+    if !Command::new("unshare").args(["-rpf", "true"]).output().is_ok_and(|it| it.status.success()) {
+        return eprintln!("skipped: this user cannot make a PID namespace");
+    }
+    let folder = ringfort_testing::TempFolder::new();
+    let mut command = Command::new("unshare");
+    // The shell becomes the import, which waits for its stdin. Its child sends signals until the namespace ends.
+    let script = r#"(while kill -TERM 1; do sleep 0.05; done) & exec "$0" import - --check"#;
+    command.args(["-rpf", "--kill-child", "sh", "-c", script]).arg(Process::binary());
+    let mut import = Process::spawn(command.env("TMPDIR", &folder.0), &folder.0.join("log"));
+    assert_eq!(import.exit_status(START).code(), Some(143), "{}", import.output());
+}

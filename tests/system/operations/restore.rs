@@ -74,8 +74,9 @@ fn saved(cluster: &Cluster, file: &[u8]) -> PathBuf {
 }
 
 fn command(cluster: &Cluster, flags: &str) -> Command {
-    let mut command = Command::new(Process::binary());
-    command.args(["restore", "--at", &cluster.proxy_address.to_string()]).args(flags.split_whitespace());
+    let mut command =
+        crate::support::tool::subcommand(["restore", "--at", &cluster.proxy_address.to_string()]);
+    command.args(flags.split_whitespace());
     command.env("TMPDIR", &cluster.folder.0);
     command
 }

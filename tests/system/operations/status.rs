@@ -34,6 +34,13 @@ fn the_exit_code_says_what_clients_experience() {
     assert_eq!(client.call("CONFIG SET maxmemory-policy allkeys-lru"), "+OK\r\n");
     wait_for_status(proxy, &[], 0, "all 16 partitions have a leader");
 
+    assert_eq!(client.call("CONFIG SET maxclients 8"), "+OK\r\n");
+    let (mut status, mut held) = (cluster.tool("status --exit-code"), Vec::new());
+    eventually("a refused client", START, || {
+        held.extend((0..3).map(|_| std::net::TcpStream::connect(node.proxy)));
+        exits_with(&mut status, 3, "n1's proxy port refuses clients")
+    });
+
     cluster.kill(0);
     wait_for_status(proxy, &[], 4, "16 of 16 partitions have no leader");
 }
@@ -56,4 +63,29 @@ fn a_leader_that_cannot_be_asked_still_counts() {
     let status = cluster.status();
     assert_eq!(status["summary"], "all 16 partitions have a leader and 3 of 3 replicas");
     assert_eq!(status["keys"], 1);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn only_a_tool_that_changes_nothing_takes_the_installed_file() {
+    let cluster = Cluster::one_node();
+    let (folder, file) = (&cluster.folder.0, cluster.config_path().display().to_string());
+    let run = |line: &str, code, part: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringfort"));
+        command.args(line.split(' ')).current_dir(folder).env("RINGFORT_INSTALLED_CONFIG", &file);
+        eventually(line, START, || exits_with(&mut command, code, part))
+    };
+    run("status", 0, "all 16 partitions have a leader and 1 of 1 replica\n");
+    run("events", 0, "n1");
+    run("top --once", 0, "");
+    run("apply", 2, &format!("installed here is {file}"));
+    // This default file keeps the tool away from a demo that may be running on this machine.
+    let ports = crate::support::cluster::free_ports(2);
+    let stopped = format!(
+        "[cluster]\nname = 'demo'\nreplicas = 1\n[[node]]\nid = 'n1'\nclient = '{}'\npeer = '{}'",
+        ports[0], ports[1]
+    );
+    std::fs::create_dir(folder.join("configs")).unwrap();
+    std::fs::write(folder.join("configs/local.toml"), stopped).unwrap();
+    assert!(!run("drain n1", 1, &format!("add --config {file}")).contains("ringfort up"));
 }

@@ -77,8 +77,8 @@ fn command(own: &Cluster, config: &str, line: &str) -> Command {
     for (name, content) in [(FILE, config.as_bytes()), ("one.rdb", ONE_KEY), ("empty.acl", b"")] {
         fs::write(folder.join(name), content).expect("the file is written");
     }
-    let mut command = Command::new(Process::binary());
-    command.args(line.replace("FILE", FILE).split(' ')).current_dir(folder);
+    let mut command = crate::support::tool::subcommand(line.replace("FILE", FILE).split(' '));
+    command.current_dir(folder);
     if line.contains("--reset-default") {
         command.env("RINGFORT_PASSWORD", "new");
     }

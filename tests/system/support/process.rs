@@ -23,7 +23,7 @@ pub(crate) struct Process {
 impl Process {
     /// Starts `ringfort` with these arguments, appending its output to `log`.
     pub(crate) fn start(args: &[&str], log: &Path) -> Self {
-        Self::spawn(Command::new(Self::binary()).args(args), log)
+        Self::spawn(&mut super::tool::subcommand(args), log)
     }
 
     /// The path of `ringfort`. `RINGFORT_BIN` names another folder of binaries, such as that of the release build.

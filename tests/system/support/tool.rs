@@ -7,7 +7,8 @@ use std::process::{Command, Output};
 /// Prepares a run of `ringfort`.
 pub(crate) fn subcommand(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
     let mut command = Command::new(Process::binary());
-    command.args(args);
+    // A busy machine must not add notices of waiting to the output, and no test may reach an installed cluster.
+    command.args(args).env("RINGFORT_WAITING_TICK_MS", "600000").env("RINGFORT_INSTALLED_CONFIG", "");
     command
 }
 

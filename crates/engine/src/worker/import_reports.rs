@@ -1,4 +1,4 @@
-//! What the imports with `--state` have last told this node, for the status and the metrics.
+//! What the live imports have last told this node, for the status and the metrics.
 //!
 //! The reports are not in the cluster map, because each change of that is sent to every process.
 
@@ -8,15 +8,18 @@ use serde::{Deserialize, Serialize};
 /// Silence from which an import counts as away. It reports every two seconds, and a dead node may delay that.
 const AWAY_MS: u64 = 15_000;
 
-/// One entry for each import of the map that has a folder and databases.
+/// One entry for each import of the map that has a folder and databases, or no folder.
 #[derive(Debug, Default)]
 pub struct ImportReports(Vec<ImportStatus>);
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImportStatus {
-    /// The number of the import's folder, which outlasts its restarts.
+    /// The number of the import's folder, which outlasts its restarts; 0 without `--state`.
     pub state: u32,
+    /// The id of an import without a folder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<u32>,
     /// `None` until this node has had a report.
     pub reported_lag_ms: Option<u64>,
     /// The time since the report, or since this node has learned of the import.
@@ -25,26 +28,49 @@ pub struct ImportStatus {
 
 impl ImportReports {
     pub fn all(&self) -> Vec<ImportStatus> {
-        self.0.clone()
+        // Without a folder, an import of 0.4.0 never reports, so silence counts only after a first report.
+        self.0
+            .iter()
+            .filter(|import| import.id.is_none() || import.reported_lag_ms.is_some())
+            .copied()
+            .collect()
     }
 
     pub(super) fn tick(&mut self, following: &Following, elapsed_ms: u64) {
-        let listed = following.imports().iter().filter(|import| import.state != 0 && import.databases != 0);
+        let listed = following
+            .imports()
+            .iter()
+            .filter(|import| if import.state == 0 { !import.is_replaced } else { import.databases != 0 });
         let aged = listed.map(|import| {
-            let known = self.0.iter().find(|known| known.state == import.state).copied().unwrap_or_default();
-            ImportStatus { state: import.state, age_ms: known.age_ms + elapsed_ms, ..known }
+            let new = ImportStatus {
+                state: import.state,
+                id: (import.state == 0).then_some(import.id),
+                ..ImportStatus::default()
+            };
+            // An import reports only while it has databases.
+            let known = self
+                .0
+                .iter()
+                .find(|known| known.number() == new.number() && import.databases != 0)
+                .unwrap_or(&new);
+            ImportStatus { age_ms: known.age_ms + elapsed_ms, ..*known }
         });
         self.0 = aged.collect();
     }
 
-    pub(super) fn record(&mut self, state: u32, lag_ms: u64) {
-        if let Some(known) = self.0.iter_mut().find(|known| known.state == state) {
-            *known = ImportStatus { state, reported_lag_ms: Some(lag_ms), age_ms: 0 };
+    pub(super) fn record(&mut self, number: u32, lag_ms: u64) {
+        if let Some(known) = self.0.iter_mut().find(|known| known.number() == number) {
+            *known = ImportStatus { reported_lag_ms: Some(lag_ms), age_ms: 0, ..*known };
         }
     }
 }
 
 impl ImportStatus {
+    /// The number under which the import reports.
+    pub fn number(&self) -> u32 {
+        self.id.unwrap_or(self.state)
+    }
+
     pub fn is_away(&self) -> bool {
         self.age_ms >= AWAY_MS
     }
@@ -74,6 +100,20 @@ mod tests {
         reports.tick(&following, AWAY_MS);
         assert_eq!(reports.all()[0].lag_ms(), AWAY_MS + 500);
         following.apply(Change::Promote(1));
+        reports.tick(&following, 1);
+        assert!(reports.all().is_empty());
+    }
+
+    #[test]
+    fn an_import_without_a_folder_is_missed_once_it_has_reported() {
+        let (mut following, mut reports) = (Following::default(), ImportReports::default());
+        following.apply(Change::Begin(5, 1));
+        reports.tick(&following, AWAY_MS);
+        assert!(reports.all().is_empty());
+        reports.record(5, 0);
+        reports.tick(&following, AWAY_MS);
+        assert!(matches!(reports.all()[..], [only] if only.is_away()));
+        following.apply(Change::Promote(5));
         reports.tick(&following, 1);
         assert!(reports.all().is_empty());
     }

@@ -131,6 +131,9 @@ pub struct Shared {
     /// Why the node has no map yet, once it has asked the other nodes.
     #[doc(hidden)]
     pub join_obstacle: Mutex<Option<String>>,
+    /// The names of the ports that refuse clients at their limit.
+    #[doc(hidden)]
+    pub refusing_ports: Mutex<Vec<&'static str>>,
     #[doc(hidden)]
     pub leaders: Arc<Leaders>,
     pub(super) memory: Arc<NodeMemory>,
@@ -243,6 +246,7 @@ impl Shared {
             kept_epoch: AtomicU64::new(0),
             compaction_needs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
             synced_epochs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
+            refusing_ports: Mutex::default(),
             join_obstacle: Mutex::default(),
             memory: Arc::default(),
             splits: NodeSplits::new(workers),
@@ -828,6 +832,9 @@ impl View {
         }
         if let feeds @ [_, ..] = &super::feed_reports::FeedStatus::all(&self.shared)[..] {
             json["feeds"] = serde_json::json!(feeds);
+        }
+        if let ports @ [_, ..] = &self.shared.refusing_ports.lock()[..] {
+            json["refusing_ports"] = serde_json::json!(ports);
         }
         if let imports @ [_, ..] = &self.shared.feeds.imports.lock().all()[..] {
             json["imports"] = serde_json::json!(imports);

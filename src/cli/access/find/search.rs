@@ -8,7 +8,7 @@ use ringfort_wire::ClusterMap;
 use serde::de::DeserializeOwned;
 
 use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
-use super::{IS_IT_RUNNING, address_of, in_parallel, query_json, resolve, try_each_address};
+use super::{IS_IT_RUNNING, address_of, in_parallel, installed, query_json, resolve, try_each_address};
 use crate::cli::access::client::{AccessDenied, Client, not_permitted};
 use crate::cli::access::meta_group::{MetaGroup, PeerPortsUnreachable};
 use crate::cli::terminal::output::err;
@@ -51,7 +51,16 @@ pub(in crate::cli) fn map_of<T: DeserializeOwned, K: Ord>(
 /// Returns the map of the process at `at`.
 pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
     resolve(at)?;
-    match search_at(at).and_then(|(answer, _)| parse(answer)) {
+    let reply = search_at(at);
+    // The caller asks the nodes next, and would send its password in the clear to their TLS ports.
+    let nodes = reply.as_ref().ok().and_then(|(answer, _)| answer.map["nodes"].as_array());
+    let is_tls_only =
+        |node: &serde_json::Value| node["tls_client"].as_str().is_some_and(|tls| node["client"] == tls);
+    anyhow::ensure!(
+        tls::installed().is_some() || !nodes.into_iter().flatten().any(is_tls_only),
+        "the cluster at {at} has nodes that speak only TLS: give --config, or a TLS address with --tls"
+    );
+    match reply.and_then(|(answer, _)| parse(answer)) {
         Err(error) if let Some(text) = forming(&error) => anyhow::bail!(text),
         Err(error) if error.is::<OtherCluster>() => {
             Err(error.context(format!("the process at {at} has changed")))
@@ -198,9 +207,7 @@ fn processes_of(config: &Config) -> anyhow::Result<Vec<Process>> {
         Some(Process { name: node.id.to_string(), address, is_proxy: false })
     });
     let proxy = config.proxy.iter().filter_map(|proxy| {
-        let (key, address) =
-            if is_tls { ("tls_listen", proxy.tls_listen?) } else { ("listen", proxy.listen) };
-        Some(Process { name: "proxy".to_owned(), address: proxy.hosts.written(key, address), is_proxy: true })
+        Some(Process { name: "proxy".to_owned(), address: proxy.address(is_tls)?, is_proxy: true })
     });
     let all: Vec<_> = nodes.chain(proxy).collect();
     anyhow::ensure!(!all.is_empty(), "the config file has no TLS address: give each node a `tls_client`");
@@ -226,14 +233,19 @@ fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
         listening.map(|(process, error)| format!(" ({}: {error:#})", process.address)).unwrap_or_default();
     // A proxy, or another cluster, may well listen while this cluster is stopped.
     let node = listening.filter(|(process, error)| !process.is_proxy && !error.is::<OtherCluster>());
-    let advice = node.map_or(IS_IT_RUNNING, |(process, _)| advice(&process.address));
+    let advice = node.map_or_else(|| installed::how_to_start(file), |(process, _)| advice(&process.address));
     anyhow::anyhow!("no node of {file} answers{why}; {advice}")
 }
 
 /// Says what to check about an address that has given no map. Starting a cluster does not help if something listens there.
 fn advice(at: &str) -> &'static str {
     if resolve(at).unwrap_or_default().into_iter().any(|address| Client::open(at, address, None).is_ok()) {
-        "a process listens there: is this a node's `client` port or a proxy, and is it ready?"
+        match tls::installed() {
+            Some(_) => {
+                "a process listens there: check --cacert and --cert, and that it was restarted since TLS was set up"
+            }
+            None => "a process listens there: is this a node's `client` port or a proxy, and is it ready?",
+        }
     } else {
         IS_IT_RUNNING
     }

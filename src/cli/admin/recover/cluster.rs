@@ -15,6 +15,7 @@ use crate::cli::process::pause;
 use crate::cli::status::{NodeState, Status};
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::out;
+use crate::cli::terminal::waiting::name_wait;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use crate::meta::partitions_named;
@@ -172,6 +173,7 @@ fn wait(
     let mut changed_us = SystemClock.now().boot_us;
     let mut answered_us = changed_us;
     loop {
+        name_wait("the surviving nodes");
         pause(POLL);
         let survey = Survey::of(meta_group, config, &map);
         let now_us = SystemClock.now().boot_us;

@@ -15,7 +15,8 @@ use crate::cli::access::meta_group::MetaGroup;
 use crate::cli::process::pause;
 use crate::cli::status::{NodeState, PartitionStatus, Status};
 use crate::cli::terminal::confirm::Consent;
-use crate::cli::terminal::output::out;
+use crate::cli::terminal::output::{counted, out};
+use crate::cli::terminal::waiting::name_wait;
 use crate::clock::{Clock as _, SystemClock};
 use crate::meta::partitions_named;
 use crate::meta::recover::unreported;
@@ -97,8 +98,12 @@ pub(super) fn run(
                     names(awaited)
                 ),
             };
-            anyhow::bail!("{} partitions have not restarted in time: {cure}", waiting.len());
+            anyhow::bail!(
+                "{} not restarted in time: {cure}",
+                counted(waiting.len() as u64, "partition has", "partitions have")
+            );
         }
+        name_wait("the partitions to restart");
         pause(POLL);
     };
     for (partition, group) in selected(&map, lost) {

@@ -25,6 +25,7 @@ use crate::cli::data::checks::{KeyCounts, LAST_LOOK, Omission, Omissions};
 use crate::cli::data::fence::{Fence, Successor};
 use crate::cli::process::pause;
 use crate::cli::terminal::output;
+use crate::cli::terminal::waiting::name_wait;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 use crate::shard::backup::Probe;
@@ -73,6 +74,9 @@ pub(super) fn ask(folder: &Path, timeout_s: u16, flags: ReplicaFlags) -> anyhow:
             reason(&error)
         )
     })?;
+    name_wait(format!(
+        "the replicas to catch up within {timeout_s} s, and to be compared; a paused one needs CLIENT UNPAUSE"
+    ));
     let mut answer = String::new();
     let exchanged = socket.write_all(request.as_bytes()).and_then(|()| socket.read_to_string(&mut answer));
     anyhow::ensure!(

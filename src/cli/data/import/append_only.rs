@@ -21,7 +21,7 @@ use super::apply::Applier;
 use super::live::{self, Live};
 use super::source::Source;
 use crate::cli::data::load::{Input, Options};
-use crate::cli::terminal::output::grouped;
+use crate::cli::terminal::output::{counted, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::internal::AppendOnlyReader;
@@ -58,8 +58,11 @@ pub(in crate::cli) fn load(
         let name = || path.display().to_string();
         let offset = if nth == 0 { load_base(&live, file).with_context(name)? } else { 0 };
         if let bytes @ 1.. = apply(&live, file, offset).with_context(name)? {
-            truncation =
-                Some(format!("{} ends with {bytes} bytes of an incomplete command or transaction", name()));
+            truncation = Some(format!(
+                "{} ends with {} of an incomplete command or transaction",
+                name(),
+                counted(bytes, "byte", "bytes")
+            ));
         }
     }
     live.cluster.promote()?;

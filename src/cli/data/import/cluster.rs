@@ -37,7 +37,7 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct Cluster {
     proxy: Running,
     /// The import's id in the map.
-    id: u32,
+    pub(super) id: u32,
     /// The databases that follow this import, with bit n for database n.
     databases: AtomicU32,
     /// The connection for reading and changing the map.

@@ -15,7 +15,7 @@ use super::server::Server;
 use super::way_back::OwnFeeds;
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
-use crate::cli::terminal::output::grouped;
+use crate::cli::terminal::output::{counted, grouped};
 use crate::cli::terminal::progress::Total;
 use crate::replication::internal::Info;
 use crate::replication::internal::cut_over::{Hold, HoldAction, PAUSE, POLL, Renewal};
@@ -68,7 +68,7 @@ pub(super) fn run<'a>(
     // The failure of another thread has not ended the hold, but still fails the import.
     live.check_threads()?;
     let [commands, skipped] = [&live.commands, &live.skipped].map(|count| count.load(SeqCst));
-    let mut text = format!("followed {} commands", grouped(commands));
+    let mut text = format!("followed {}", counted(commands, "command", "commands"));
     text.extend((skipped != 0).then(|| format!(", of which {} were skipped", grouped(skipped))));
     let has_released = holds.iter().any(|hold| hold.core.infos().any(|info| info.is_none()));
     let follows = has_released && holds.iter().all(|hold| hold.core.are_gone(uptime()));

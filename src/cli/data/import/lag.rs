@@ -43,12 +43,12 @@ fn stale_us(reached_ms: Option<u64>, now_ms: u64) -> u64 {
     reached_ms.map(|ms| now_ms.saturating_sub(ms)).filter(|age_ms| *age_ms > STALE_MS).unwrap_or(0) * 1000
 }
 
-/// Sends the lag of an import with `--state` to all nodes, until the import ends.
+/// Sends the lag to all nodes until the import ends. They take its silence for its death.
 ///
 /// # Errors
 /// The import's proxy does not answer.
 pub(super) fn report(live: &Live<'_>) -> anyhow::Result<()> {
-    let Some(state) = live.state.map(|state| state.saved().number) else { return Ok(()) };
+    let state = live.state.map_or(live.cluster.id, |state| state.saved().number);
     let mut due = uptime();
     while !live.is_over() {
         if uptime() >= due && live.cluster.databases() != 0 {

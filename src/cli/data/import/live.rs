@@ -35,7 +35,7 @@ use crate::cli::access::client::Client;
 use crate::cli::data::load::{Expired, Filter, Input, Loader, Plan, Scope};
 use crate::cli::data::promote::{databases_named, set_of};
 use crate::cli::process::pause;
-use crate::cli::terminal::output::{bytes, grouped};
+use crate::cli::terminal::output::{bytes, counted, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::internal::cut_over::{POLL, Plan as CutOverPlan, Refusal, Writes};
@@ -492,8 +492,8 @@ impl<'a> Live<'a> {
             let (commands, lag_s) = (self.commands.load(SeqCst), lag.time_us as f64 / 1e6);
             if self.progress.is_in("following") {
                 let text = format!(
-                    "{} commands applied, {lag_s:.1} s behind ({})",
-                    grouped(commands),
+                    "{} applied, {lag_s:.1} s behind ({})",
+                    counted(commands, "command", "commands"),
                     if lag.is_connected { bytes(lag.bytes) } else { "not connected".to_owned() }
                 );
                 let fields = json!({ "commands": commands, "lag_seconds": lag_s, "lag_bytes": lag.bytes });

@@ -13,6 +13,7 @@ use crate::cli::access::client::{AccessDenied, Client};
 use crate::cli::access::cluster::with_connection;
 use crate::cli::access::find::{Target, address_of, connect, query_json};
 use crate::cli::access::poller::Poller;
+use crate::cli::terminal::waiting::name_wait;
 
 /// An id that no import has, so that a change of it only brings a node's map up to date.
 pub(super) const NO_IMPORT: u32 = u32::MAX;
@@ -94,6 +95,7 @@ impl Registry {
                 Some(listed) if listed.answered_probes < probe => import = listed,
                 _ => return Ok(None),
             }
+            name_wait("an import to answer, which may have died");
             Poller::pause();
         }
         Ok(Some(import))

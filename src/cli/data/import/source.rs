@@ -81,6 +81,11 @@ impl Source {
         (source.feed_of, source.primaries) = source.ask(&source.url.address, |mut connection| {
             drop(connection.try_call(&["PING"])?);
             let info = inspect::try_info(&mut connection, "server")?.ok();
+            let modes = ["redis_mode", "server_mode"].map(|field| info.as_ref()?.get(field));
+            anyhow::ensure!(
+                !modes.contains(&Some("sentinel")),
+                "it is a Sentinel, which has no keys: name the server that `SENTINEL MASTERS` shows there"
+            );
             let feed_of = info.and_then(|info| info.feed_of().map(str::to_owned));
             Ok((feed_of, source.find_primaries(&mut connection)?))
         })?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_wire::FEATURE_LEVEL;
-use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE};
+use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE};
 use serde_json::json;
 
 use super::{Loader, Plan};
@@ -74,6 +74,7 @@ impl Loader<'_> {
             (changes.settings, refusals) =
                 compare(wanted, &settings::read(&mut client)?, status.feature_level);
             refusals.iter().for_each(|refusal| progress.warn(refusal));
+            changes.settings.iter().filter_map(memory_warning).for_each(|warning| progress.warn(&warning));
         } else if let Some(wanted) = &setup.settings {
             match connect_to_newest(status).and_then(|mut client| settings::read(&mut client)) {
                 Ok(present) => list_settings(wanted, "in the backup", Some(&present), progress),
@@ -221,6 +222,40 @@ fn list_users(file: &str, present: &Users, progress: &Progress) -> anyhow::Resul
     Ok(())
 }
 
+/// Warns of a new memory limit or policy. The cluster's were chosen for its machines, and for all of its applications.
+fn memory_warning(SettingChange { name, from, to }: &SettingChange) -> Option<String> {
+    let effect = match (*name, to.as_str()) {
+        (MAXMEMORY, "0") => {
+            "removes the cluster's memory limit, so its nodes can run out of memory".to_owned()
+        }
+        (MAXMEMORY | MAXMEMORY_POLICY, _) => {
+            format!("sets {name} to {} for all databases of the cluster", settings::shown(name, to))
+        }
+        _ => return None,
+    };
+    let back = SettingChange { name, from: to.clone(), to: from.clone() };
+    Some(format!("--settings {effect}; `{}` sets it back", back.command()))
+}
+
 fn concerns_memory(name: &str) -> bool {
     [MAXMEMORY, "hash-max-", "set-max-", "zset-max-"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_memory_limit_is_warned_of() {
+        let warning = |name, to: &str| {
+            memory_warning(&SettingChange { name, from: (24_u64 << 30).to_string(), to: to.to_owned() })
+        };
+        assert!(
+            warning(MAXMEMORY, "0")
+                .unwrap()
+                .ends_with("out of memory; `CONFIG SET maxmemory 24gb` sets it back")
+        );
+        assert!(warning(MAXMEMORY, "8388608").unwrap().contains("to 8mb for all databases"));
+        assert_eq!(warning("timeout", "0"), None);
+    }
 }

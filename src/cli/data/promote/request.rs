@@ -95,6 +95,17 @@ impl Request {
         Ok(())
     }
 
+    /// Says what the import has yet to do, unless its outcome is known.
+    pub(super) fn awaited(&self) -> Option<String> {
+        (self.is_listed && self.failure.is_none()).then(|| match (self.databases, self.unanswered) {
+            (0, _) => "an import to receive its copy".to_owned(),
+            (set, 0 | 1) => {
+                format!("the import into {} to catch up and compare both sides", databases_named(set))
+            }
+            (set, _) => format!("the import into {}, which does not answer", databases_named(set)),
+        })
+    }
+
     /// Judges an import that has left the map, which it also does when it is replaced or promoted by force.
     fn judge_end(&mut self, following: &Following, has_records: bool, now_us: u64) {
         let completed = following.completed(self.id);

@@ -27,7 +27,7 @@ function tools({ server, status }) {
   const [host, port] = hostAndPort((status.nodes.find((node) => node.state === "up") ?? status.nodes[0]).client);
   return {
     ringfort: (words) => `${server.program} ${words} --config ${server.config}`,
-    redis: (words) => `redis-cli -h ${host} -p ${port} ${words}`,
+    redis: (words) => `redis-cli ${server.needs_tls ? "--tls --cacert FILE " : ""}-h ${host} -p ${port} ${words}`,
   };
 }
 

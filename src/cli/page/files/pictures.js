@@ -2,7 +2,7 @@
 //
 // Shapes of one kind and node share a path, so that 1,024 partitions make only a few elements.
 
-import { bytes, grouped, heading, html, sum, svg } from "./dom.js";
+import { bytes, counted, grouped, heading, html, sum, svg } from "./dom.js";
 
 /** @typedef {import("./page.js").Cluster} Cluster */
 /** @typedef {[string, string]} Shape Its classes, of which the first is its kind, and its outline. */
@@ -165,7 +165,7 @@ export function placement({ status, moves }) {
   const shapes = nodes.map(shapesOf);
   const height = isDense ? Math.max(12, 4 * lines, Math.round(340 / nodes.length)) : Math.min(100, Math.round(320 / nodes.length));
   const row = (node, at) => {
-    const label = `${node.id} leads ${node.leaders} and holds ${node.replicas} partitions`;
+    const label = `${node.id} leads ${node.leaders} and holds ${counted(node.replicas, "partition")}`;
     const box = { viewBox: `0 0 ${columns} ${lines}`, preserveAspectRatio: "none", height, role: "img", "aria-label": label };
     const about = node.state === "up" ? node.zone && `zone ${node.zone}` : node.state;
     return [

@@ -159,6 +159,7 @@ fn an_import_lists_settings_and_users_or_takes_them_over() {
     pair.expect("import URL --scan", true, "`CONFIG SET maxmemory-policy volatile-lfu`");
     let import = pair.spawn("import URL --replace --settings --users");
     import.wait_until_it_says("the user default stays as it is");
+    import.wait_until_it_says("warning: --settings sets maxmemory-policy to volatile-lfu");
     import.wait_until_it_says("following the source");
     for line in ["CONFIG GET maxmemory-policy", "CONFIG GET notify-keyspace-events", "ACL USERS"] {
         assert_eq!(pair.cluster.node_client(0).call(line), pair.source.call(line));
