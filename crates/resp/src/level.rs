@@ -185,6 +185,12 @@ pub mod internal {
     /// From this level on, the record of an import's cut-over says what it has not checked.
     pub const CUT_OVER_CHECKS: u16 = 9;
 
+    /// A node may lack a plain cluster port. The map then has its TLS address as `client` too.
+    pub const TLS_ONLY: u16 = 9;
+
+    /// Commas separate the names of `sentinel-names`.
+    pub const SENTINEL_COMMAS: u16 = 9;
+
     /// From this level on, an import can store its place in the partitions, and continue after its restart.
     pub const IMPORT_PLACES: u16 = 8;
 

@@ -6,6 +6,7 @@ use super::{ClientPorts, Node};
 use crate::failpoint::{self, Point};
 use crate::log::LastStop;
 use crate::node::{leaders, random, waiting};
+use ringfort_wire::level::internal::TLS_ONLY;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use tokio::task::spawn_local;
@@ -26,6 +27,11 @@ pub(super) async fn join(
         never = &mut waiting => match never {},
         () = signals.requested() => return Ok(None),
     };
+    // Older nodes and tools would take the TLS port for a plain one.
+    anyhow::ensure!(
+        node.config.has_plain_client() || map.feature_level >= TLS_ONLY,
+        "a node without a plain `client` port needs feature level {TLS_ONLY}: start it with one until `ringfort upgrade --finish`"
+    );
     let own_peer = node.config.advertised_peer();
     tokio::select! {
         checked = control.refuse_duplicate(&map, &own_peer) => checked?,

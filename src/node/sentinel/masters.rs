@@ -11,7 +11,7 @@ use super::addresses::{self, Addresses, Table};
 use ringfort_ring::{NodeId, PartitionId, slot_of};
 use ringfort_session::internal::SentinelRole;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::internal::SENTINEL_REPLICAS;
+use ringfort_wire::level::internal::{SENTINEL_COMMAS, SENTINEL_REPLICAS};
 use ringfort_wire::settings::SENTINEL_NAMES;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -193,7 +193,7 @@ impl Masters {
 
 fn listed_names(map: &ClusterMap) -> impl Iterator<Item = &str> {
     map.setting(SENTINEL_NAMES)
-        .split(|c: char| c == ',' || c.is_whitespace())
+        .split(move |c: char| c == ',' && map.feature_level >= SENTINEL_COMMAS || c.is_whitespace())
         .filter(|name| !name.is_empty())
         .take(SENTINEL_NAMES_MAX)
 }
@@ -351,5 +351,7 @@ mod tests {
         let mut map = map_with(1);
         map.settings.insert(SENTINEL_NAMES.to_owned(), "mymaster, web,jobs".to_owned());
         assert_eq!(listed_names(&map).collect::<Vec<_>>(), ["mymaster", "web", "jobs"]);
+        map.feature_level = SENTINEL_COMMAS - 1;
+        assert_eq!(listed_names(&map).count(), 2, "as on older nodes");
     }
 }

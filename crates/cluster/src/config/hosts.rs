@@ -40,6 +40,22 @@ impl Hosts {
     /// follow the key's name.
     #[doc(hidden)]
     pub fn read(&mut self, key: &'static str, text: &str) -> Result<SocketAddr, String> {
+        self.read_as(key, text, ADVERTISED.contains(&key))
+    }
+
+    /// Like [`Self::read`], for a port of the node's `host`. It listens at `bind` whatever the key is.
+    pub(super) fn read_port(&mut self, key: &'static str, port: u16) -> Result<SocketAddr, String> {
+        let host = self.host().ok_or("names no host: add 'host' to this node, or write \"HOST:PORT\"")?;
+        let text = format!("{host}:{port}");
+        self.read_as(key, &text, true)
+    }
+
+    /// Whether `key` listens at `bind` only because it was given as a port, and not as a whole address.
+    pub(super) fn is_bound_as_port(&self, key: &str) -> bool {
+        !ADVERTISED.contains(&key) && self.by_key.get(key).is_some_and(|host| !is_name(host))
+    }
+
+    fn read_as(&mut self, key: &'static str, text: &str, is_advertised: bool) -> Result<SocketAddr, String> {
         let wrong = |why: &str| format!("is '{}': {why}", super::values::printable(text));
         let malformed = || wrong("write HOST:PORT, for example 127.0.0.1:7001, [::1]:7001 or cache-1:7001");
         let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
@@ -47,7 +63,6 @@ impl Hosts {
         if port == 0 {
             return Err(wrong("port 0 is not a fixed address; use 1 to 65535"));
         }
-        let is_advertised = ADVERTISED.contains(&key) || self.host() == Some(host);
         let ip = match (text.parse::<SocketAddr>(), self.bind) {
             (Ok(address), _) if is_advertised && address.ip().is_unspecified() => {
                 return Err(wrong("this address is advertised, so use one that others can reach"));

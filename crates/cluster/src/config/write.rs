@@ -185,7 +185,9 @@ impl Text {
     }
 
     fn address(&mut self, key: &str, hosts: &Hosts, value: Option<&SocketAddr>) {
-        if let Some(value) = value {
+        if let Some(value) = value.filter(|_| hosts.is_bound_as_port(key)) {
+            self.number(key, value.port().into());
+        } else if let Some(value) = value {
             self.string(key, &hosts.written(key, *value));
         } else if hosts.host().is_some() {
             self.line(&format!("{key} = false"));

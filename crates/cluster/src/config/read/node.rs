@@ -8,7 +8,7 @@ use toml::de::DeValue;
 use super::{At, NODE, Reader, Section, given};
 use crate::config::extension::NodeKeys;
 use crate::config::hosts::parse_host;
-use crate::config::values::{as_switch, ip, name, port, string, weight, zone};
+use crate::config::values::{as_switch, ip, is_loopback, name, port, string, weight, zone};
 use crate::config::{Hosts, NodeConfig};
 
 /// The ports of a node with a `host`. Those for TLS are off unless the file names them.
@@ -37,10 +37,13 @@ impl Reader<'_> {
             .map(|key| self.address(section, key, self.source_of(section, key), &mut hosts));
         let [sentinel, tls_sentinel] =
             [("sentinel", proxy), ("tls_sentinel", tls_proxy)].map(|(key, proxy)| {
-                // A Sentinel port names the proxy, so it has no default without one.
+                // A Sentinel port names the proxy, so it has no default without one that its clients can reach.
+                let is_local =
+                    given(client).or_else(|| given(tls_client)).is_some_and(|at| is_loopback(at.value));
+                let has_default = given(proxy).is_some_and(|at| is_local || !is_loopback(at.value));
                 let source = self
                     .source_of(section, key)
-                    .filter(|source| given(proxy).is_some() || section.get(source).is_some());
+                    .filter(|source| has_default || section.get(source).is_some());
                 self.address(section, key, source, &mut hosts)
             });
         let [worker_port, tls_worker_port] =
@@ -132,9 +135,10 @@ impl Reader<'_> {
         let default = DEFAULT_PORTS.iter().find(|(key, _)| Some(*key) == source).map(|(_, port)| *port);
         let has_default =
             source.is_some_and(|source| !source.starts_with("tls_") && section.get(source).is_none());
-        let host = hosts.host.clone();
-        let mut read =
-            |value: &DeValue<'_>| hosts.read(key, &whole_address(value, host.as_deref(), default)?);
+        let mut read = |value: &DeValue<'_>| match bare_port(value, default)? {
+            Some(port) => hosts.read_port(key, port),
+            None => hosts.read(key, &string(value)?),
+        };
         match section.get("host").filter(|_| has_default) {
             Some(host) => self.value(section, "host", host, |_| read(&DeValue::Boolean(true)).map(Some)),
             None => self.unless_off(section, source, read),
@@ -157,19 +161,14 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the `HOST:PORT` for a value that is one already, only a port, or `true` for the `default` port.
-fn whole_address(value: &DeValue<'_>, host: Option<&str>, default: Option<u16>) -> Result<String, String> {
-    let number = match value {
+/// Returns the port of a value that is only a number, or `true` for the `default` port.
+fn bare_port(value: &DeValue<'_>, default: Option<u16>) -> Result<Option<u16>, String> {
+    Ok(match value {
         DeValue::Integer(_) => Some(port(value)?),
         _ if as_switch(value) == Some(true) => default,
-        DeValue::String(text) => host.and_then(|_| text.strip_prefix(':').unwrap_or(text).parse().ok()),
+        DeValue::String(text) => text.strip_prefix(':').unwrap_or(text).parse().ok(),
         _ => None,
-    };
-    match (number, host) {
-        (Some(number), Some(host)) => Ok(format!("{host}:{number}")),
-        (Some(_), None) => Err("names no host: add 'host' to this node, or write \"HOST:PORT\"".to_owned()),
-        (None, _) => string(value),
-    }
+    })
 }
 
 /// Combines the IP of `address` with `port`, keeping the port's line number.
@@ -205,6 +204,10 @@ mod tests {
     fn a_node_opens_the_default_ports_of_its_host_and_no_others() {
         for (lines, expected) in [
             ("host = 'h'", "client h:7000 peer h:7100 proxy h:7200 sentinel h:26379 metrics h:7300"),
+            (
+                "host = 'h'; proxy = '127.0.0.1:1'; metrics = false",
+                "client h:7000 peer h:7100 proxy 127.0.0.1:1",
+            ),
             ("client = 'h:1'; peer = 'h:2'; proxy = false", "client h:1 peer h:2"),
             ("host = '::1'; proxy = 'Off'; metrics = 0", "client [::1]:7000 peer [::1]:7100"),
             (
@@ -248,7 +251,9 @@ mod tests {
     }
 
     #[test]
-    fn behind_nat_all_ports_listen_at_bind() {
+    fn behind_nat_all_ports_but_whole_addresses_listen_at_bind() {
+        let config = parse("host = '192.0.2.1'; bind = '0.0.0.0'; metrics = '192.0.2.1:1'").unwrap();
+        assert_eq!(config.nodes[0].metrics, "192.0.2.1:1".parse().ok());
         let node = &parse("host = '192.0.2.1'; bind = '0.0.0.0'").unwrap().nodes[0];
         for (key, at) in node.addresses() {
             assert!(
