@@ -1,6 +1,8 @@
 //! Notices the ports that refuse clients at their limit, for `ringfort status`.
 
 use super::metrics::Metrics;
+use crate::clock::{Clock as _, SystemClock};
+use ringfort_session::internal::journal;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,12 +24,14 @@ pub(super) async fn watch(metrics: Arc<Metrics>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let ports = [("cluster", Some(&shared.clients)), ("proxy", metrics.proxy.get())];
-        let mut refusing = Vec::new();
+        let mut refusing = journal().refusing(SystemClock.now().wall_ms);
+        // Only separate proxies are judged by their events. Each node answers for itself, and knows which port is full.
+        refusing.retain(|source| source.starts_with("proxy@"));
         for ((name, clients), refusals) in ports.into_iter().zip(&mut refusals) {
             let Some(clients) = clients else { continue };
             let is_full = clients.open() >= clients.max(shared.clients_max);
             if refusals.update(clients.totals().rejected_connections, is_full) {
-                refusing.push(name);
+                refusing.push(format!("{}'s {name} port", shared.node));
             }
         }
         *shared.refusing_ports.lock() = refusing;

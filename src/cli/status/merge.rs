@@ -566,11 +566,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems.extend(health::out_of_memory(
         up.iter().filter(|answer| answer.is_out_of_memory()).map(|answer| &answer.id),
     ));
-    for answer in &up {
-        problems.extend(
-            answer.refusing_ports.iter().map(|port| health::refusal(&format!("{}'s {port} port", answer.id))),
-        );
-    }
+    let refusing: BTreeSet<&String> = up.iter().flat_map(|answer| &answer.refusing_ports).collect();
+    problems.extend(refusing.into_iter().map(|port| health::refusal(port)));
     problems.extend(health::regrowing(&map.groups));
     problems.extend(crate::cli::data::promote::problems(&map.meta.following));
     problems.extend(recovery::problems(&waiting));

@@ -35,11 +35,19 @@ fn the_exit_code_says_what_clients_experience() {
     wait_for_status(proxy, &[], 0, "all 16 partitions have a leader");
 
     assert_eq!(client.call("CONFIG SET maxclients 8"), "+OK\r\n");
-    let (mut status, mut held) = (cluster.tool("status --exit-code"), Vec::new());
-    eventually("a refused client", START, || {
-        held.extend((0..3).map(|_| std::net::TcpStream::connect(node.proxy)));
-        exits_with(&mut status, 3, "n1's proxy port refuses clients")
-    });
+    for (address, name) in [(node.proxy, "n1's proxy port"), (proxy, "proxy@")] {
+        let mut held = Vec::new();
+        eventually("a refused client", START, || {
+            held.truncate(8);
+            held.extend((0..9).map(|_| std::net::TcpStream::connect(address)));
+            let said = exits_with(&mut cluster.tool("status --exit-code"), 3, "")?;
+            if said.lines().any(|line| line.contains(name) && line.contains("refuses clients")) {
+                Ok(())
+            } else {
+                Err(said)
+            }
+        });
+    }
 
     cluster.kill(0);
     wait_for_status(proxy, &[], 4, "16 of 16 partitions have no leader");

@@ -131,9 +131,9 @@ pub struct Shared {
     /// Why the node has no map yet, once it has asked the other nodes.
     #[doc(hidden)]
     pub join_obstacle: Mutex<Option<String>>,
-    /// The names of the ports that refuse clients at their limit.
+    /// The names of this node's ports, and of the separate proxies, that refuse clients at their limit.
     #[doc(hidden)]
-    pub refusing_ports: Mutex<Vec<&'static str>>,
+    pub refusing_ports: Mutex<Vec<String>>,
     #[doc(hidden)]
     pub leaders: Arc<Leaders>,
     pub(super) memory: Arc<NodeMemory>,

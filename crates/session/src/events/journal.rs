@@ -17,6 +17,8 @@ const BURST_MS: u64 = 1000;
 const LOG_AGAIN_MS: u64 = 10_000;
 /// The time without a refusal after which an episode has ended.
 const EPISODE_END_MS: u64 = 5000;
+/// How often a process repeats that it still refuses clients. One that is killed meanwhile reports no end.
+const STILL_REFUSING_MS: u64 = 30_000;
 
 /// A series of refusals, of which only the start and the end are events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -133,6 +135,12 @@ impl Journal {
                 self.record(Event::new(kind, end, now_ms), false);
             }
         }
+        if self.episodes.contains_key(&Episode::TooManyClients)
+            && !self.refusing_within(STILL_REFUSING_MS, now_ms).contains(&self.source)
+        {
+            let (kind, start, _) = Episode::TooManyClients.describe();
+            self.record(Event::trouble(kind, start, now_ms), false);
+        }
         let mut due = Vec::new();
         if core::mem::take(&mut self.has_unlogged) {
             for entry in self.kinds.values_mut().flatten().filter(|entry| !entry.is_logged) {
@@ -173,6 +181,24 @@ impl Journal {
         let troubles =
             self.kinds.values().flatten().map(|entry| &*entry.event).filter(|event| event.is_trouble);
         troubles.max_by_key(|event| event.last_ms).map(|event| Event { client: None, ..event.clone() })
+    }
+
+    /// The processes that refuse clients at their limit, as far as their events tell.
+    pub fn refusing(&self, now_ms: u64) -> Vec<String> {
+        self.refusing_within(STILL_REFUSING_MS + EPISODE_END_MS, now_ms)
+    }
+
+    fn refusing_within(&self, age_ms: u64, now_ms: u64) -> Vec<String> {
+        let (kind, start, end) = Episode::TooManyClients.describe();
+        let events = self.kinds.get(&kind).into_iter().flatten().map(|entry| &*entry.event);
+        let mut last: BTreeMap<&str, &Event> = BTreeMap::new();
+        for event in events.filter(|event| event.text == start || event.text == end) {
+            last.insert(&event.source, event);
+        }
+        let open = last
+            .into_values()
+            .filter(|event| event.text == start && now_ms.saturating_sub(event.last_ms) < age_ms);
+        open.map(|event| event.source.clone()).collect()
     }
 
     /// Takes the entry in which `event` must be counted, if any.
@@ -258,5 +284,18 @@ mod tests {
             seen.extend(journal.tick(NOW_MS + 1000 * s).iter().map(|event| (s, event.is_trouble)));
         }
         assert_eq!(seen, [(0, true), (17, false)]);
+    }
+
+    #[test]
+    fn a_process_counts_as_refusing_until_its_end_or_its_silence() {
+        let mut journal = Journal::new();
+        for now_ms in (0..200_000).step_by(1000) {
+            journal.continue_episode(Episode::TooManyClients, now_ms);
+            journal.tick(now_ms);
+            assert_eq!(journal.refusing(now_ms).len(), 1);
+        }
+        assert!(journal.refusing(240_000).is_empty());
+        journal.tick(205_000);
+        assert!(journal.refusing(205_000).is_empty());
     }
 }
