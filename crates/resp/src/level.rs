@@ -210,6 +210,12 @@ pub mod internal {
     /// A cluster that forms at this level or a later one can have implied tags.
     pub const IMPLIED_TAGS: u16 = 8;
 
+    /// A cluster that forms at this level or a later one can have `sharded = false`.
+    pub const UNSHARDED_CLUSTERS: u16 = 9;
+
+    /// From this level on, a script that keeps calling SCAN gets larger batches, and pays for no write behind its cursor.
+    pub const SCRIPT_SCANS: u16 = 9;
+
     /// From this level on, the map can gather the leaders on a node or in a zone.
     pub const LEADERS: u16 = 8;
 

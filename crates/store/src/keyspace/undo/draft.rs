@@ -12,6 +12,8 @@
 use core::ops::Bound;
 use std::collections::{BTreeMap, btree_map};
 
+use ringfort_resp::{Cursor, level};
+
 use super::log::{Old, Position};
 use super::marks::Marks;
 use crate::{
@@ -51,6 +53,8 @@ struct DraftedKeys {
     copied_bytes: u64,
     /// The sum over all [`Drafted::large_growth`].
     large_growth: i64,
+    /// The cursor of the key that SCAN would visit last.
+    last_cursor: Option<Cursor>,
 }
 
 /// How far [`Store::draft_install_all`] or [`Store::draft_capture`] has got. The default is the start.
@@ -122,6 +126,13 @@ impl Store {
         }
     }
 
+    /// Whether a SCAN of `database` from `cursor` needs no key installed, because it has passed all drafted ones.
+    #[doc(hidden)]
+    pub fn draft_is_behind(&self, draft: &Draft, database: u8, cursor: Cursor) -> bool {
+        self.level >= level::internal::SCRIPT_SCANS
+            && draft.databases.get(&database).is_none_or(|drafted| drafted.last_cursor < Some(cursor))
+    }
+
     /// Gives `key` its drafted state, in every database in which it has one. Does nothing if the key is installed already.
     ///
     /// # Panics
@@ -183,6 +194,9 @@ impl Store {
                 self.count_work(SEARCH + WRITE);
                 self.count_bytes(new.copied_bytes(key) as usize);
                 let keys = draft.databases.entry(entry.place.database).or_default();
+                let at =
+                    Cursor::new(self.first_slot() + entry.place.table, Cursor::position_of(entry.place.hash));
+                keys.last_cursor = keys.last_cursor.max(Some(at));
                 if let Some(Drafted { value: Value::Large(large), .. }) = keys.insert(key, new) {
                     self.garbage.push_large(large.body);
                 }

@@ -1,7 +1,7 @@
 //! Finds the keys of a hold's draft that the commands of a `Try` may touch, and installs those in the store.
 
 use crate::shard::machine::parse;
-use ringfort_resp::Command;
+use ringfort_resp::{Command, ScanArgs};
 use ringfort_store::{Draft, DraftCursor, Store};
 use ringfort_wire::transaction::Commands;
 
@@ -70,6 +70,12 @@ fn install_named(store: &mut Store, draft: &Draft, command: &[u8]) -> bool {
             Some((_, command, args)) => (command, args),
             None => return true,
         },
+        // A script that deletes what it finds has all its writes behind its cursor. Installing them for each batch would
+        // take quadratic time.
+        Some((body, Command::Scan, args)) => {
+            let cursor = ScanArgs::parse(&args).ok().and_then(|scan| scan.cursor);
+            return cursor.is_some_and(|cursor| store.draft_is_behind(draft, body.database(), cursor));
+        }
         Some((_, command, args)) => (command, args),
         None => return true,
     };

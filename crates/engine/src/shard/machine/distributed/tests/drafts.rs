@@ -82,6 +82,22 @@ fn later_tries_see_kept_writes_and_others_see_them_after_the_run() {
 }
 
 #[test]
+fn a_scan_pays_for_no_draft_behind_its_cursor_and_sees_one_ahead() {
+    let mut p = Partition::new();
+    let mut series = Series::begin(&mut p, 1, "f b");
+    let scan = |series: &mut Series, p: &mut Partition| {
+        series.work = 0;
+        (series.keep(p, &[&format!("SCAN {}", Cursor::slot_start(SLOTS.0 + 1).number())]), series.work)
+    };
+    let without_draft = scan(&mut series, &mut p);
+    series.keep(&mut p, &["SET f 1"]);
+    assert_eq!(scan(&mut series, &mut p), without_draft);
+    series.keep(&mut p, &["SET b 1"]);
+    series.keep(&mut p, &["SET f 2"]);
+    assert!(scan(&mut series, &mut p).0.ends_with("|*1|$1|b"));
+}
+
+#[test]
 fn a_try_that_names_another_draft_is_lost_and_changes_nothing() {
     let mut p = Partition::new();
     p.send(&hold(1, "b"));
