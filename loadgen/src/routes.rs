@@ -113,7 +113,9 @@ impl Routes {
             return false;
         }
         let Some(index) = self.index(address) else { return false };
-        self.by_slot[slot] = Some(index);
+        // An unsharded cluster has one leader for all slots.
+        let moved = if self.tags.is_sharded() { slot..slot + 1 } else { 0..self.by_slot.len() };
+        self.by_slot[moved].fill(Some(index));
         true
     }
 

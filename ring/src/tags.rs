@@ -4,6 +4,9 @@
 //! is fixed when a cluster forms, so a key's slot never changes.
 //!
 //! A prefix never narrows a pattern to one slot, because `bull:*` also matches `bull:{mail}:wait`.
+//!
+//! The rule of `sharded = false` is the list of the empty prefix, which also overrides hash tags. Version 0.4.0 cannot read
+//! that list, so none of its tools works on such a cluster with the wrong slots.
 
 use crate::slot::{Slot, hash_tag, slot_of, unsharded_slot};
 use std::sync::Arc;
@@ -77,6 +80,30 @@ impl ImpliedTags {
         Ok(Self((!list.sorted.is_empty()).then(|| Arc::new(list))))
     }
 
+    /// The rule of `sharded = false`: databases 0 to 15 have all their keys in slot 0, which is that of the empty key.
+    pub fn unsharded() -> Self {
+        Self(Some(Arc::new(Prefixes { by_first_byte: [1; 256], sorted: vec![(String::new(), Slot(0))] })))
+    }
+
+    /// The slot that databases 0 to 15 share; `None` if they are sharded.
+    #[inline]
+    pub fn shared_slot(&self) -> Option<Slot> {
+        let (prefix, slot) = self.0.as_deref()?.sorted.first()?;
+        prefix.is_empty().then_some(*slot)
+    }
+
+    /// Whether the keys of databases 0 to 15 are spread over the slots.
+    #[inline]
+    pub fn is_sharded(&self) -> bool {
+        self.shared_slot().is_none()
+    }
+
+    /// The slot that has all keys of a database; `None` if the database is sharded.
+    #[inline]
+    pub fn only_slot(&self, database: u8) -> Option<Slot> {
+        unsharded_slot(database).or_else(|| self.shared_slot())
+    }
+
     /// Whether there is no prefix.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -124,7 +151,7 @@ impl Prefixes {
         while let Some((prefix, slot)) = self.sorted.get(candidates.trailing_zeros() as usize) {
             // Most keys differ in the second byte, which is found sooner than `starts_with` has called `memcmp`.
             if key.len() >= prefix.len() && prefix.bytes().zip(key).all(|(own, other)| own == *other) {
-                return hash_tag(key).is_none().then_some(*slot);
+                return (prefix.is_empty() || hash_tag(key).is_none()).then_some(*slot);
             }
             candidates &= candidates - 1;
         }
@@ -143,7 +170,7 @@ impl TryFrom<Vec<String>> for ImpliedTags {
     type Error = ImpliedTagsError;
 
     fn try_from(prefixes: Vec<String>) -> Result<Self, Self::Error> {
-        Self::new(prefixes)
+        if prefixes == [""] { Ok(Self::unsharded()) } else { Self::new(prefixes) }
     }
 }
 
@@ -201,6 +228,14 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn an_unsharded_cluster_ignores_braces(key in "[ab{}]{0,6}") {
+            let tags = ImpliedTags::try_from(Vec::from(ImpliedTags::unsharded())).unwrap();
+            for database in 0..32 {
+                prop_assert_eq!(Some(tags.slot_in(database, key.as_bytes())), tags.only_slot(database));
+            }
+        }
+
         #[test]
         fn a_narrowed_pattern_has_the_slot_of_every_match(start in "[ab{}]{0,6}", rest in "[ab{}]{0,4}") {
             let tags = ImpliedTags::new(["a", "ba"]).unwrap();

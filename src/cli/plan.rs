@@ -191,7 +191,7 @@ impl Planned {
         // `RINGFORT MAP` shows no setting's value, but the warnings about memory budgets need this one.
         map.settings.insert(MAXMEMORY.to_owned(), status.maxmemory_bytes.to_string());
         map.settings.extend(settings.after.clone());
-        let mut notes = Vec::from_iter(config.implied_tags_note(&map));
+        let mut notes = Vec::from_iter(config.sharded_note(&map).or_else(|| config.implied_tags_note(&map)));
         notes.append(&mut settings.notes);
         if wanted.partitions.get() < map.partitions.get() {
             notes.push(fewer_partitions(wanted.partitions, map.partitions));

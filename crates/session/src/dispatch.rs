@@ -199,7 +199,11 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if distributed::sorts_over_slots(spec, args, host) {
         return Dispatch::CrossSlot(spec);
     }
-    let slots = slots_of(spec, args, &connection.tags);
+    let slots = match (mode, spec.scope) {
+        // Cluster clients add up the answers of all masters, so a node answers only for what it leads.
+        (Mode::Node, Scope::AllPartitions) if unsharded_slot(args.database).is_none() => Slots::None,
+        _ => slots_of(spec, args, &connection.tags),
+    };
     if slots == Slots::None && distributed::flushes_at_once(spec, host) {
         return Dispatch::Host(spec, Slots::Many);
     }
@@ -345,6 +349,15 @@ pub(crate) fn slots_of(spec: &CommandSpec, args: Args<'_>, tags: &ImpliedTags) -
         return if is_of_one_database(spec) { Slots::One(slot) } else { Slots::None };
     }
     let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| tags.slot_of(args.get(i)));
-    let Some(first) = keys.next() else { return Slots::None };
+    let Some(first) = keys.next() else { return slots_without_keys(spec, tags) };
     if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }
+}
+
+/// The slots of a command of databases 0 to 15 that names no key. FLUSHALL always concerns the other databases too.
+#[cold]
+fn slots_without_keys(spec: &CommandSpec, tags: &ImpliedTags) -> Slots {
+    use Command::{DbSize, FlushDb, Keys, RandomKey, Scan, SwapDb};
+    let uses_keys = spec.command.is_script()
+        || matches!(spec.command, Keys | Scan | DbSize | RandomKey | FlushDb | SwapDb);
+    tags.shared_slot().filter(|_| uses_keys).map_or(Slots::None, Slots::One)
 }

@@ -47,6 +47,9 @@ const REPORTED_FLUSHES_MAX: u8 = 32;
 /// The comparisons of a name with a pattern that are charged as one step.
 const COMPARISONS_PER_STEP: usize = 8;
 
+/// Most keys to which the COUNT of a script's SCAN is raised. A batch can have twice as many, and `unpack` takes 8,000.
+const SCAN_COUNT_MAX: u16 = 1000;
+
 /// The rights of a script's user, and what judging by them has used up.
 #[derive(Debug)]
 struct Restriction {
@@ -74,6 +77,8 @@ pub struct ScriptClient {
     may_write: bool,
     logged_lines: u8,
     reported_flushes: u8,
+    /// The calls of SCAN so far, up to [`SCAN_COUNT_MAX`].
+    scans: u16,
     /// `None` if the user may do everything.
     restriction: Option<Box<Restriction>>,
     /// `None` unless a client-side cache must learn what the script reads.
@@ -94,9 +99,23 @@ impl ScriptClient {
             may_write,
             logged_lines: 0,
             reported_flushes: 0,
+            scans: 0,
             restriction: None,
             reads: None,
         }
+    }
+
+    /// Counts a call of SCAN, and returns the COUNT to append to its `args`, if any: the n-th call examines at least n keys.
+    ///
+    /// A script that walks through a whole database thus needs few calls, each of which may be a round trip while all
+    /// clients wait. One that reads only some batches gets the size that it has asked for.
+    #[doc(hidden)]
+    #[cold]
+    pub fn read_ahead(&mut self, args: &[&[u8]]) -> Option<String> {
+        self.scans = (self.scans + 1).min(SCAN_COUNT_MAX);
+        let is_raised = self.level >= level::internal::SCRIPT_SCANS
+            && ringfort_resp::ScanArgs::parse(args).is_ok_and(|scan| scan.count < self.scans.into());
+        is_raised.then(|| self.scans.to_string())
     }
 
     /// Restricts the run to the encoded rights that came with the script.

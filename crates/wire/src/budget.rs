@@ -2,6 +2,8 @@
 //!
 //! A node's *budget* is `maxmemory` times the partitions that it holds, divided by all partitions. If every node keeps
 //! its budget, the cluster keeps `maxmemory`, however the bytes are spread over the partitions.
+//!
+//! Under `sharded = false` one partition has all keys, so each node's budget is the whole `maxmemory`.
 
 use crate::ClusterMap;
 use crate::map::MapGroup;
@@ -21,7 +23,9 @@ pub fn share_bytes(map: &ClusterMap) -> u64 {
 
 /// The budget of a node that holds `replicas` partitions; 0 if there is no limit.
 pub fn of_replicas(map: &ClusterMap, replicas: usize) -> u64 {
-    share_bytes(map).saturating_mul(replicas as u64).min(BYTES_MAX)
+    let has_all = replicas != 0 && !map.implied_tags().is_sharded();
+    let shares = if has_all { map.partitions.get().into() } else { replicas as u64 };
+    share_bytes(map).saturating_mul(shares).min(BYTES_MAX)
 }
 
 /// The budget of `node`; 0 if there is no limit or the node holds no partition.

@@ -9,7 +9,7 @@ use serde::Serialize;
 /// A smaller partition is not worth a line, however empty the others are.
 const LARGE_BYTES_MIN: u64 = 1 << 20;
 
-/// One prefix of `implied_tags`.
+/// One prefix of `implied_tags`, or the empty one that stands for `sharded = false`.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct ImpliedTagStatus {
     pub(in crate::cli) prefix: String,
@@ -41,9 +41,18 @@ pub(super) fn locate(
     located.collect()
 }
 
+/// The label of the [`sentences`].
+pub(super) fn label(tags: &[ImpliedTagStatus]) -> &'static str {
+    if tags.iter().any(|tag| tag.prefix.is_empty()) { "unsharded" } else { "implied tags" }
+}
+
 /// One line for all prefixes, and one for each whose partition is far above the mean size. The nodes do not count a
 /// prefix's own keys, so any other size would mostly be that of other keys.
 pub(super) fn sentences(tags: &[ImpliedTagStatus], mean_bytes: u64) -> Vec<String> {
+    if let Some(tag) = tags.iter().find(|tag| tag.prefix.is_empty()) {
+        let leader = tag.leader.as_ref().map_or("no node", |leader| leader.0.as_str());
+        return vec![format!("databases 0 to 15 are in partition {}, which {leader} leads", tag.partition.0)];
+    }
     let all = tags.iter().map(|tag| format!("{:?}", tag.prefix)).reduce(|all, next| format!("{all}, {next}"));
     let large =
         tags.iter().filter(|tag| tag.partition_bytes > mean_bytes.saturating_mul(2).max(LARGE_BYTES_MIN));

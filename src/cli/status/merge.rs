@@ -603,7 +603,11 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let sizes = partitions.iter().map(|partition| partition.bytes).collect();
     let demand = Demand::new(&map.members(), map.replicas, &succession, workers_of, sizes);
     Ok(Status {
-        split: SplitStatus::new(&map.meta.split, map.partitions, demand.shortages(count)),
+        split: SplitStatus::new(
+            &map.meta.split,
+            map.partitions,
+            if map.meta.implied_tags.is_sharded() { demand.shortages(count) } else { Vec::new() },
+        ),
         maxmemory_bytes: share_bytes.saturating_mul(map.partitions.into()),
         name: map.name.clone(),
         epoch: map.epoch,

@@ -124,7 +124,7 @@ pub(super) fn sections(status: &Status) -> Vec<Section> {
         ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
         ("memory", memory::sentences(status)),
         (
-            "implied tags",
+            super::implied_tags::label(&status.implied_tags),
             super::implied_tags::sentences(
                 &status.implied_tags,
                 status.bytes / status.partitions.len().max(1) as u64,

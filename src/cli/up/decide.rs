@@ -24,6 +24,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
     running.set_leaders(file.leaders());
     running.change_keys(|keys| {
         keys.implied_tags.clone_from(&file.keys().implied_tags);
+        keys.is_sharded = file.keys().is_sharded;
         keys.empties_lost_partitions = file.keys().empties_lost_partitions;
         keys.settings.clone_from(file.settings());
     });

@@ -103,7 +103,8 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     // As in Redis. This also keeps the path of a Unix socket short, which has about 100 bytes at most.
     std::env::set_current_dir(options.dir()).at("enter", options.dir())?;
     let Listeners { sockets, address, socket_file } = Listeners::open(&options)?;
-    let config = node_config(options.log_level)?;
+    let mut config = node_config(options.log_level)?;
+    config.change_keys(|keys| keys.is_sharded = options.is_sharded);
     log.start(&config.log)?;
     process::raise_open_files();
     let pid_file = options.pid_file.as_deref().and_then(write_pid);

@@ -38,6 +38,9 @@ pub(super) async fn join(
         never = &mut waiting => match never {},
         () = signals.requested() => return Ok(None),
     }
+    if let Some(note) = control.config.sharded_note(&map) {
+        tracing::warn!("{note}");
+    }
     failpoint::hit(Point::NodeMapKept)?;
     // The stored map may have an outdated password. This call suspends admissions, so it comes before the map is
     // published.

@@ -198,13 +198,13 @@ fn listed_names(map: &ClusterMap) -> impl Iterator<Item = &str> {
         .take(SENTINEL_NAMES_MAX)
 }
 
-/// The partition whose leader is the master of `name`.
+/// The partition whose leader is the master of `name`. Under `sharded = false` that is the one with the keys.
 #[expect(clippy::disallowed_methods, reason = "the name of a master is no key")]
 fn partition_of(name: &str, map: &ClusterMap) -> PartitionId {
     // The cluster's own name shares the first name's master, or it would cost every cluster a replica.
     let is_alias = map.feature_level >= SENTINEL_REPLICAS && listed_names(map).all(|listed| listed != name);
     let hashed = listed_names(map).next().filter(|_| is_alias).unwrap_or(name);
-    map.partitions.of(slot_of(hashed.as_bytes()))
+    map.partitions.of(map.implied_tags().shared_slot().unwrap_or_else(|| slot_of(hashed.as_bytes())))
 }
 
 impl Master {

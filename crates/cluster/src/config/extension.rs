@@ -27,6 +27,8 @@ pub struct ClusterKeys {
     pub(super) leaders: String,
     /// See [`Config::implied_tags`]. `None` if the file lacks the key.
     pub implied_tags: Option<ImpliedTags>,
+    /// The key `sharded`. `None` if the file lacks it.
+    pub is_sharded: Option<bool>,
     /// Whether `lost_partitions` is `"empty"`.
     pub empties_lost_partitions: bool,
     /// See [`Config::settings`].
@@ -48,6 +50,7 @@ impl ClusterKeys {
         password_file: None,
         leaders: String::new(),
         implied_tags: None,
+        is_sharded: None,
         empties_lost_partitions: false,
         settings: SettingValues::new(),
     };

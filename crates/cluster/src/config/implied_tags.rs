@@ -1,4 +1,4 @@
-//! The key `implied_tags`, which a cluster takes from its file only when it forms.
+//! The keys `sharded` and `implied_tags`, which a cluster takes from its file only when it forms.
 
 use super::Config;
 use ringfort_ring::internal::ImpliedTags;
@@ -6,15 +6,29 @@ use ringfort_wire::ClusterMap;
 
 impl Config {
     /// The rule for the slots of keys with which a new cluster forms.
-    pub(crate) fn implied_tags(&self) -> &ImpliedTags {
-        self.keys().implied_tags.as_ref().unwrap_or(ImpliedTags::NONE)
+    pub(crate) fn implied_tags(&self) -> ImpliedTags {
+        match self.keys().is_sharded {
+            Some(false) => ImpliedTags::unsharded(),
+            _ => self.keys().implied_tags.clone().unwrap_or_default(),
+        }
+    }
+
+    /// The note for a file whose `sharded` differs from its cluster. A file without the key accepts either.
+    #[doc(hidden)]
+    pub fn sharded_note(&self, map: &ClusterMap) -> Option<String> {
+        let wanted = self.keys().is_sharded.filter(|wanted| *wanted != map.implied_tags().is_sharded())?;
+        let kept = if wanted { "unsharded" } else { "sharded" };
+        Some(format!(
+            "sharded is {wanted}, which only a new cluster gets: this one stays {kept}. Remove the key, or restore a \
+             backup into a new cluster"
+        ))
     }
 
     /// The note for a file that lists other prefixes than its cluster has. A file without the key accepts any list.
     #[doc(hidden)]
     pub fn implied_tags_note(&self, map: &ClusterMap) -> Option<String> {
         let (listed, kept) = (self.keys().implied_tags.as_ref()?, map.implied_tags());
-        (listed != kept).then(|| {
+        (listed != kept && kept.is_sharded()).then(|| {
             format!(
                 "implied_tags is {listed:?}, which only a new cluster gets: this one keeps {kept:?}. Remove the key, or \
                  restore a backup into a new cluster"
@@ -49,6 +63,21 @@ mod tests {
         let map = first_map(&shipped, 1, &[]).unwrap();
         let has_note = [absent, empty, odd, shipped].map(|config| config.implied_tags_note(&map).is_some());
         assert_eq!(has_note, [false, true, true, false]);
+    }
+
+    #[test]
+    fn sharded_overrides_the_list_and_gives_each_node_all_memory() {
+        let [absent, sharded, unsharded] = ["", "sharded = true", "sharded = false"]
+            .map(|line| with(&format!("{line}\n{}", shipped_line())).unwrap());
+        assert_eq!(Config::parse(&unsharded.to_toml(), "written").unwrap(), unsharded);
+        assert!(absent.hash() == sharded.hash() && absent.hash() != unsharded.hash());
+        let map = ClusterMap::from_json(&first_map(&unsharded, 1, &[]).unwrap().to_json()).unwrap();
+        assert_eq!(ringfort_wire::budget::of_replicas(&map, 1), unsharded.cluster.maxmemory_bytes);
+        assert_eq!(absent.implied_tags_note(&map), None);
+        assert_eq!(
+            [absent, sharded, unsharded].map(|it| it.sharded_note(&map).is_some()),
+            [false, true, false]
+        );
     }
 
     #[test]

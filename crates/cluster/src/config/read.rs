@@ -46,6 +46,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "replicas",
             "leaders",
             "implied_tags",
+            "sharded",
             "durability",
             "maxmemory",
             "maxmemory_policy",
@@ -239,7 +240,9 @@ impl Reader<'_> {
         let leaders = self.optional(section, "leaders", string, || Ok(String::new()));
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
         let lost = self.optional(section, "lost_partitions", lost_partitions::parse, || Ok(false));
+        let sharded = self.maybe(section, "sharded", switch);
         self.keys.implied_tags = self.maybe(section, "implied_tags", implied_tags)?.value;
+        self.keys.is_sharded = sharded?.value;
         self.keys.empties_lost_partitions = lost?.value;
         self.keys.leaders = leaders?.value;
         self.keys.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);

@@ -27,6 +27,9 @@ impl Config {
         if let Some(tags) = &self.keys().implied_tags {
             text.line(&format!("implied_tags = {}", serde_json::json!(tags)));
         }
+        if let Some(is_sharded) = self.keys().is_sharded {
+            text.line(&format!("sharded = {is_sharded}"));
+        }
         // Older versions reject even an empty section.
         if !self.settings().is_empty() {
             text.section("[settings]");

@@ -15,7 +15,7 @@ use ringfort_ring::NodeId;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
-use ringfort_wire::level::internal::{IMPLIED_TAGS, LEADERS};
+use ringfort_wire::level::internal::{IMPLIED_TAGS, LEADERS, UNSHARDED_CLUSTERS};
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
 
 /// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
@@ -93,6 +93,12 @@ pub fn step(
     }
     if answers.iter().any(|(id, _)| id < own.id) {
         return Ok(Step::Wait("the node with the lowest id forms the cluster".into()));
+    }
+    // The key cannot be added later, so the cluster must not form without it.
+    if own.level < UNSHARDED_CLUSTERS && !config.implied_tags().is_sharded() {
+        return Ok(Step::Wait(format!(
+            "sharded = false needs feature level {UNSHARDED_CLUSTERS} on every node"
+        )));
     }
     let stores = answers.iter().filter_map(|(id, a)| Some((id.clone(), a.as_ref()?.store_id)));
     let stores: Vec<_> = stores.chain([(own.id.clone(), own.store_id)]).collect();
@@ -191,7 +197,7 @@ pub fn first_map(
         change: None,
     };
     super::leaders::prefer(&mut map, config.leaders());
-    map.set_implied_tags(config.implied_tags().clone());
+    map.set_implied_tags(config.implied_tags());
     if config.keys().empties_lost_partitions {
         super::lost::set_at_first(&mut map);
     }

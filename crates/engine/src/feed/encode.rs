@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use ringfort_rdb::internal::Features;
 use ringfort_resp::{Command, write_command};
-use ringfort_ring::{PartitionId, SLOTS, unsharded_slot};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{PartitionId, SLOTS};
 use ringfort_wire::feed::{Effect, Effects};
 
 use super::merge::Block;
@@ -14,6 +15,7 @@ use super::{Dialect, Failure, Gap, Lacking};
 #[derive(Debug)]
 pub(super) struct Encoder {
     pub(super) dialect: Dialect,
+    tags: ImpliedTags,
     out: Vec<u8>,
     /// `None` until the batch has a SELECT. A copy may belong to the end of any batch, and selects no database.
     selected: Option<u8>,
@@ -22,8 +24,8 @@ pub(super) struct Encoder {
 }
 
 impl Encoder {
-    pub(super) fn new(dialect: Dialect) -> Self {
-        Self { dialect, out: Vec::new(), selected: None, is_imitating_trim: false }
+    pub(super) fn new(dialect: Dialect, tags: ImpliedTags) -> Self {
+        Self { dialect, tags, out: Vec::new(), selected: None, is_imitating_trim: false }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -89,11 +91,15 @@ impl Encoder {
         partitions: usize,
     ) -> Result<Option<AtFlush<'a>>, Lacking> {
         while let Some(effect) = rest.next() {
-            match (effect.command, unsharded_slot(effect.database)) {
-                // A script's FLUSHDB runs in all partitions, but only one has an unsharded database.
-                (Command::FlushDb, Some(slot)) => {
+            let only_slot = match effect.command {
+                Command::SwapDb => self.tags.shared_slot(),
+                _ => self.tags.only_slot(effect.database),
+            };
+            match (effect.command, only_slot) {
+                // The command may run in all partitions, but only one has an unsharded database.
+                (Command::FlushDb | Command::SwapDb, Some(slot)) => {
                     if usize::from(slot.0) * partitions / usize::from(SLOTS) == usize::from(partition.0) {
-                        self.effect(effect)?;
+                        self.flush(effect)?;
                     }
                 }
                 (Command::FlushDb | Command::FlushAll | Command::SwapDb, _) => {

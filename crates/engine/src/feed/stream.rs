@@ -91,7 +91,7 @@ impl Feed {
                 .then(|| Stream::new(Merge::new(bookmarks), checkpoint.complete_ms)),
             checkpoint,
             offset,
-            encoder: Encoder::new(dialect),
+            encoder: Encoder::new(dialect, map.implied_tags().clone()),
             stopped: None,
             libraries: None,
             ping_due_us: 0,

@@ -286,6 +286,7 @@ impl Info<'_> {
             ("redis_mode", &if is_node { "cluster" } else { "standalone" }),
             ("ringfort_version", &env!("CARGO_PKG_VERSION")),
             ("ringfort_role", &if is_node { "node" } else { "proxy" }),
+            ("ringfort_sharded", &u8::from(crate::dispatch::implied_tags(self.host).is_sharded())),
             ("os", &std::env::consts::OS),
             ("arch_bits", &usize::BITS),
             ("multiplexing_api", &"epoll"),

@@ -16,7 +16,7 @@ use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Session, Slots};
 use ringfort_resp::{Command, CommandSpec, Scope};
-use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
 use ringfort_wire::level;
 
 /// A selected partition, with the count that its number refers to.
@@ -66,7 +66,10 @@ pub(crate) fn classify(
     let is_refused =
         is_transaction || spec.is_blocking || spec.command.is_script() || spec.command.is_function_call();
     let selected = selection.partition;
-    let slot = match (spec.command, slots_of(spec, args, tags)) {
+    // Tools count each partition by itself, also if one of them has all keys.
+    let is_of_partition = spec.scope == Scope::AllPartitions && unsharded_slot(args.database).is_none();
+    let slots = if is_of_partition { Slots::None } else { slots_of(spec, args, tags) };
+    let slot = match (spec.command, slots) {
         (_, Slots::One(_)) if !is_refused => return None,
         // After a split, the selected partition number names other slots.
         _ if selection.partitions != partitions => {

@@ -205,7 +205,8 @@ impl Connection {
             Some((_, Slots::Many)) => return refuse(crate::dispatch::CROSSSLOT),
             // Redirect only to a known leader. While there is none, the hub waits for one.
             Some((me, Slots::One(slot))) if spec.command != Command::SUnsubscribe => {
-                let partition = map.partitions.of(slot);
+                // An unsharded cluster announces one leader for all slots, whose hub reaches every partition.
+                let partition = map.partitions.of(map.implied_tags().shared_slot().unwrap_or(slot));
                 let other = host.leader_of(partition).filter(|leader| *leader != me);
                 if let Some(address) = other.and_then(|node| map.client_address(node, partition, self.is_tls))
                 {

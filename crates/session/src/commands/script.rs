@@ -19,7 +19,7 @@ pub(crate) mod roaming;
 pub(crate) use job::{Job, Request};
 
 use crate::dispatch::series::Series;
-use crate::dispatch::{Dispatch, monitoring, slots_of};
+use crate::dispatch::{Dispatch, implied_tags, monitoring, slots_of};
 use crate::multi::transaction::Step;
 use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
@@ -144,7 +144,7 @@ fn find_function<'a>(name: &[u8], host: &'a dyn Host) -> Option<(&'a Library, &'
 #[inline]
 fn script_use(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> ScriptUse {
     let function = spec.command.is_function_call().then(|| find_function(args.get(1), host)).flatten();
-    roaming::script_use(args, function.map_or(0, |(library, _)| library.version))
+    roaming::script_use(args, function.map_or(0, |(library, _)| library.version), implied_tags(host))
 }
 
 /// Reads what a command runs. A function counts with its whole library, any part of which it may call.

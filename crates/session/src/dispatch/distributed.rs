@@ -7,7 +7,6 @@ use crate::dispatch::Dispatch;
 use crate::{Args, ClientCommand, Host, Mode, Session, Slots};
 use ringfort_resp::internal::sort_leaves_slot;
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_ring::unsharded_slot;
 use ringfort_wire::level;
 
 /// Whether the host can execute a transaction over several slots.
@@ -31,7 +30,7 @@ pub(crate) fn flushes_at_once(spec: &CommandSpec, host: &dyn Host) -> bool {
 /// Whether a command is a SORT whose patterns the host must follow into other slots.
 pub(crate) fn sorts_over_slots(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> bool {
     sort_leaves_slot(spec.command, args.rest(), |key| super::implied_tags(host).slot_of(key))
-        && unsharded_slot(args.database).is_none()
+        && super::implied_tags(host).only_slot(args.database).is_none()
         && is_proxy_at(host, level::internal::SORT_PATTERNS)
 }
 

@@ -47,6 +47,8 @@ pub(crate) struct Transaction {
     /// The transaction's first key and its slot, to which it is sent unless it is distributed. The key is left empty in an
     /// unsharded database.
     home: Option<(Slot, Vec<u8>)>,
+    /// The slot of a transaction without any key under `sharded = false`.
+    shared_slot: Option<Slot>,
     /// The database of the first command for the partition, or else of the first watched key.
     first_database: Option<u8>,
     /// Whether the host can execute a transaction over several slots.
@@ -88,6 +90,7 @@ impl Transaction {
             bytes: Vec::with_capacity(1 << 10),
             args: Default::default(),
             home: None,
+            shared_slot: None,
             rights: None,
             first_database: None,
             can_be_distributed: can_distribute(host),
@@ -141,6 +144,7 @@ impl Transaction {
         // A command that is already known to be in the transaction's slot needs no check of each key.
         if self.home.as_ref().is_none_or(|(slot, _)| slots != Slots::One(*slot)) {
             self.join_keys(spec, Args { database: self.database, ..args }, tags)?;
+            self.shared_slot = tags.shared_slot();
         }
         self.reserve(args.body_bytes())?;
         let args = Args { database: self.database, ..args };
@@ -293,9 +297,9 @@ impl Transaction {
         self.home.as_ref().map(|(_, key)| &key[..])
     }
 
-    /// The slot of the first key, if there is one.
+    /// The slot of the first key, or else that of all keys, if there is one.
     pub(crate) fn first_slot(&self) -> Slots {
-        self.home.as_ref().map_or(Slots::None, |(slot, _)| Slots::One(*slot))
+        self.home.as_ref().map(|(slot, _)| *slot).or(self.shared_slot).map_or(Slots::None, Slots::One)
     }
 
     /// Returns the arguments of the EXEC. Valid only after [`Transaction::seal`].

@@ -2,6 +2,8 @@
 //!
 //! A cluster-aware client computes another slot for such a key. After MOVED it would look that slot up again, and come
 //! back to the same node. ASK sends it on for this one command, and leaves its map alone.
+//!
+//! Under `sharded = false` all slots have one leader, so the answer stays MOVED, but names the slot of the client.
 
 use super::{Mode, Session};
 use crate::{Args, Ticket};
@@ -30,12 +32,14 @@ impl Session {
         })
     }
 
-    /// The ASK error that replaces `reply`; `None` unless that is MOVED, for a command with an implied tag.
+    /// The error that replaces `reply`; `None` unless that is MOVED, for a command with an implied tag.
     #[cold]
     pub(crate) fn ask_in_place_of(&self, ticket: Ticket, reply: &[u8]) -> Option<Vec<u8>> {
         let Slot(slot) = self.replies.asked(ticket)?.ask_slot?;
         let (_, address) = parse_moved(str::from_utf8(reply.strip_prefix(b"-")?).ok()?.trim_end())?;
-        Some(format!("-ASK {slot} {address}\r\n").into_bytes())
+        let word = if self.connection.tags.is_sharded() { "ASK" } else { "MOVED" };
+        // The replacement comes here too, and must not be replaced again.
+        Some(format!("-{word} {slot} {address}\r\n").into_bytes()).filter(|replacement| replacement != reply)
     }
 }
 

@@ -357,6 +357,9 @@ impl ScriptHost {
             command if spec.scope == Scope::Connection => {
                 self.client.execute_under(&self.tags, command, args, reply).map(|()| None)
             }
+            Command::Scan if let Some(count) = self.client.read_ahead(args) => {
+                Ok(Some(Waiting::Command(encode(&[args, &[b"count", count.as_bytes()]].concat()))))
+            }
             Command::LockFence => Ok(Some(Waiting::Command(encode(&[args, &[lock::IN_PLACE]].concat())))),
             _ if !is_for_scripts(spec) => Err(script_client::NOT_ALLOWED),
             // The arity admits an incomplete pair, as in `MSET a 1 b`, which could not be split.

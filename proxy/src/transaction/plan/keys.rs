@@ -24,10 +24,14 @@ pub(in crate::transaction) fn needs_all_databases(command: &ClientCommand<'_>) -
 /// Whether a command of a sharded database is a SORT whose patterns may name keys of other slots.
 pub(in crate::transaction) fn sorts_over_slots(command: &ClientCommand<'_>) -> bool {
     sort_leaves_slot(command.spec.command, command.args.rest(), |key| command.implied_tags().slot_of(key))
+        && command.implied_tags().is_sharded()
 }
 
-/// The slot of all keys that the pattern of KEYS or SCAN can match; `None` if they may be in any.
+/// The slot of all keys that a read such as KEYS or SCAN can find; `None` if they may be in any.
 pub(in crate::transaction) fn slot_of_pattern(command: &ClientCommand<'_>) -> Option<Slot> {
+    if let Some(slot) = command.implied_tags().shared_slot() {
+        return (!command.spec.is_write).then_some(slot);
+    }
     let args: Vec<_> = command.args.rest().collect();
     let pattern = match command.spec.command {
         Command::Keys => *args.first()?,

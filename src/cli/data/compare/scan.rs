@@ -71,7 +71,7 @@ impl Scan {
     fn slot(&self, side: &Side<'_>) -> Option<Slot> {
         let format = if side.is_nodes() { CursorFormat::FULL } else { CursorFormat::at_level(level::NEWEST) };
         let cursor = format.decode(Cursor::from_number(self.cursor)?)?;
-        (side.is_ringfort() && is_sharded(self.database)).then(|| Slot(cursor.slot()))
+        (side.is_ringfort() && !side.is_unsharded() && is_sharded(self.database)).then(|| Slot(cursor.slot()))
     }
 }
 

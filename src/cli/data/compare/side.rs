@@ -224,6 +224,16 @@ impl<'a> Side<'a> {
             || self.servers[0].info.as_ref().is_some_and(|info| info.get("ringfort_role").is_some())
     }
 
+    /// Whether this is known to be a Ringfort with `sharded = false`.
+    pub(super) fn is_unsharded(&self) -> bool {
+        match &self.map {
+            Some(map) => !map.implied_tags().is_sharded(),
+            None => {
+                self.servers[0].info.as_ref().is_some_and(|info| info.get("ringfort_sharded") == Some("0"))
+            }
+        }
+    }
+
     /// The error for a `task` that needs `rights`, and has got `reply`.
     pub(super) fn refusal(&self, task: &str, rights: &str, reply: &Value) -> anyhow::Error {
         refusal(task, rights, reply.as_error().unwrap_or("the reply is malformed")).context(self.name.clone())

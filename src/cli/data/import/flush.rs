@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
-use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
+use ringfort_ring::SLOTS;
 
 use super::apply::repeat;
 use super::cluster::{RETRY_PAUSE, may_pass};
@@ -33,7 +33,7 @@ pub(super) fn run(live: &Live<'_>, database: u8, own: &Slots) -> anyhow::Result<
         if live.source.primaries.len() == 1 {
             return repeat(connection, &[b"FLUSHDB"]).map(drop);
         }
-        if UNSHARDED_DATABASES.contains(&database) {
+        if live.loader.implied_tags().only_slot(database).is_some() {
             return scan(connection, b"any", &[b"SCAN"], |connection, keys| {
                 let mut deletion = vec![&b"UNLINK"[..]];
                 deletion.extend(keys.iter().filter(|key| own.serves(key)));

@@ -119,7 +119,7 @@ impl Leaders {
         let words = |command: &&[&str]| command.iter().map(|word| (*word).to_owned()).collect();
         Ok(Self {
             partitions: Mutex::new(partitions),
-            tags: ImpliedTags::new(status.implied_tags.iter().map(|tag| &tag.prefix))?,
+            tags: Vec::from_iter(status.implied_tags.iter().map(|tag| tag.prefix.clone())).try_into()?,
             nodes: status.nodes.len(),
             routes: Mutex::new(Routes {
                 addresses: status.nodes.iter().map(|node| node.client.clone()).collect(),

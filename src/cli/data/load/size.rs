@@ -264,7 +264,8 @@ impl Room {
             for node in nodes {
                 let load = loads.entry(node).or_default();
                 (load.kept, load.added) = (load.kept + kept, load.added + added);
-                load.budget = load.budget.saturating_add(share);
+                load.budget =
+                    if sizes.tags.is_sharded() { load.budget.saturating_add(share) } else { self.maxmemory };
             }
         }
         let used = |load: &Load| (load.kept + load.added) as f64 / load.budget as f64;

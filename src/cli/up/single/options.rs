@@ -48,6 +48,8 @@ pub(super) struct Options {
     pub(super) refuses_truncated: bool,
     /// Whether the load of Redis's files leaves out what Ringfort cannot hold.
     pub(super) skips_unsupported: bool,
+    /// The option `sharded`; `None` if it is not given.
+    pub(super) is_sharded: Option<bool>,
     pub(super) syncs_always: bool,
     pub(super) db_file_name: String,
     pub(super) append_file_name: String,
@@ -168,6 +170,7 @@ impl Options {
             }
             "aof-load-truncated" => self.refuses_truncated = !yes_or_no()?,
             "skip-unsupported" => self.skips_unsupported = directive.values.is_empty() || yes_or_no()?,
+            "sharded" => self.is_sharded = Some(yes_or_no()?),
             "appendfsync" => {
                 self.syncs_always =
                     choose(directive, &[("always", true), ("everysec", false), ("no", false)])?;

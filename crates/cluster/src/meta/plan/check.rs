@@ -177,11 +177,12 @@ pub(super) fn warnings(
     let workers_of = |id: &NodeId| observed.nodes.get(id)?.workers;
     let sizes = observed.partitions.iter().map(|group| group.bytes).collect();
     let demand = Demand::new(&wanted.specs(), wanted.replicas, succession, workers_of, sizes);
-    warnings.extend(demand.shortages(wanted.partitions).into_iter().map(|Shortage { sentence, advised }| {
-        match advised {
-            Some(count) => format!("{sentence}: partitions = {count} would split them"),
-            None => format!("{sentence}, and a cluster cannot have more"),
-        }
+    // No split divides the one slot of an unsharded cluster.
+    let shortages =
+        demand.shortages(wanted.partitions).into_iter().filter(|_| map.implied_tags().is_sharded());
+    warnings.extend(shortages.map(|Shortage { sentence, advised }| match advised {
+        Some(count) => format!("{sentence}: partitions = {count} would split them"),
+        None => format!("{sentence}, and a cluster cannot have more"),
     }));
     warnings.extend(zones(wanted, next));
     warnings.extend(absent_for_fsync(map, wanted, observed));

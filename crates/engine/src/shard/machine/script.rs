@@ -146,7 +146,7 @@ impl ScriptContext {
     /// lives in another partition.
     #[inline]
     fn confine(&mut self, database: u8, keys: Words<'_>, store: &Store) -> Result<(), &'static str> {
-        let Some(slot) = unsharded_slot(database) else {
+        let Some(slot) = store.implied_tags().only_slot(database) else {
             self.slot = keys.first().map(|key| store.implied_tags().slot_of(key).0).or(self.slot);
             return Ok(());
         };

@@ -73,7 +73,10 @@ impl PartitionMachine {
     #[cold]
     fn sequence_of(&self, commands: &[u8]) -> Option<Sequence> {
         let first = CommandBody::decode(Commands(commands).next()?).ok()?;
-        Sequence::of(first.database(), self.first_slot_among(commands))
+        Sequence::of(
+            first.database(),
+            self.first_slot_among(commands).or_else(|| self.store.implied_tags().shared_slot()),
+        )
     }
 
     /// The slot of the first key of an EXEC's commands.

@@ -50,6 +50,12 @@ impl<'a> Announced<'a> {
                 }
             }
         }
+        // Clients compute slots themselves, so an unsharded cluster shows its one partition in place of each other.
+        let only = real.implied_tags().shared_slot().map(|slot| real.partitions.of(slot));
+        if let Some(group) = only.and_then(|only| map.groups.get(usize::from(only.0))).cloned() {
+            map.to_mut().groups.fill(group);
+        }
+        let shown = real.partitions.iter().map(|partition| only.unwrap_or(partition));
         let my_worker = host.my_node().and_then(|node| {
             let ports = ports_of(node)?;
             let worker = host.facts().tcp_port.checked_sub(ports.first)?;
@@ -57,7 +63,7 @@ impl<'a> Announced<'a> {
         });
         let me = my_worker.or_else(|| host.my_node().cloned());
         Self {
-            leaders: real.partitions.iter().map(|p| Some(owner(host.leader_of(p)?, p))).collect(),
+            leaders: shown.map(|p| Some(owner(host.leader_of(p)?, p))).collect(),
             whole: me.as_ref().filter(|me| map.node(me).is_none()).and_then(|me| real.node(me)),
             me,
             map,

@@ -15,6 +15,7 @@ use crate::script_cache::ScriptUse;
 use crate::session::Due;
 use crate::{Args, Host, Mode, Session, Slots, Ticket};
 use ringfort_resp::{Command, CommandSpec};
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::unsharded_slot;
 use ringfort_script::Sha;
 use ringfort_wire::script::ROAMS;
@@ -66,10 +67,11 @@ pub(crate) fn mark<'a>(spec: &CommandSpec, args: Args<'a>, host: &dyn Host) -> A
 ///
 /// An implied tag does not count as a tag here. The script was not written for one slot, and roams if a job id has braces.
 #[inline]
-pub(super) fn script_use(args: Args<'_>, version: u64) -> ScriptUse {
+pub(super) fn script_use(args: Args<'_>, version: u64, tags: &ImpliedTags) -> ScriptUse {
     // That a script roams in a sharded database says nothing about its runs in an unsharded one.
     let version = if unsharded_slot(args.database).is_some() { !version } else { version };
-    ScriptUse::new(args.get(1), version, first_key(args).is_some_and(|key| key.contains(&b'{')))
+    let is_tagged = !tags.is_sharded() || first_key(args).is_some_and(|key| key.contains(&b'{'));
+    ScriptUse::new(args.get(1), version, is_tagged)
 }
 
 impl Session {
@@ -82,7 +84,7 @@ impl Session {
             let Some(request) = spec.and_then(|spec| Request::decode(spec, body)) else {
                 return self.answer_error(ticket, "ERR a node sent a malformed reply");
             };
-            let script = script_use(request.args(), 0);
+            let script = script_use(request.args(), 0, &self.connection.tags);
             self.keep_job(ticket, Box::new(Job::run(request).observing(Some(script))));
         }
         self.answer(ticket, ROAMS);

@@ -17,9 +17,9 @@ const CANDIDATES: usize = 16;
 /// `RANDOMKEY` in an unsharded database, or `RANDOMKEY seed` for a partition's share.
 pub(crate) fn random_key(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     reader.store().slots_of(reader.database)?;
-    match (args, unsharded_slot(reader.database)) {
+    match (args, reader.store().implied_tags().only_slot(reader.database)) {
         ([], Some(slot)) => of_slot(reader, slot.0, reply),
-        ([seed], None) => share(reader, seed, reply),
+        ([seed], _) if unsharded_slot(reader.database).is_none() => share(reader, seed, reply),
         _ => Err(CommandError::Arity("randomkey")),
     }
 }

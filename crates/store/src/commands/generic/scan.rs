@@ -8,7 +8,7 @@ use ringfort_resp::scan::{
     BATCH_BYTES_MAX, COUNT_MAX, Cursor, CursorFormat, ScanArgs, check_cursor, parse_pattern,
 };
 use ringfort_resp::{Glob, GlobProgress, ReplyWriter, level};
-use ringfort_ring::{SLOTS, unsharded_slot};
+use ringfort_ring::SLOTS;
 
 use crate::{
     REPLY_BYTES_MAX,
@@ -51,7 +51,7 @@ pub(crate) fn scan(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     let args = ScanArgs::parse(args)?;
     let filter = Filter::new(args.pattern, args.type_name);
     let mut steps = filter.compile_steps;
-    let unsharded = unsharded_slot(reader.database);
+    let unsharded = reader.store().implied_tags().only_slot(reader.database);
     let cursor = match unsharded {
         Some(slot) => args.cursor.filter(|at| at.slot() == 0).map(|at| Cursor::new(slot.0, at.position())),
         None => args.cursor,
@@ -91,7 +91,7 @@ fn batch<'a>(
     let is_before_bounds = reader.is_logged() && store.level < level::internal::SCAN_BOUNDS;
     let (steps_max, calls_max) =
         if is_before_bounds { (usize::MAX, SLOT_CALLS_MAX) } else { (SCAN_STEPS_MAX, usize::MAX) };
-    let is_sharded = unsharded_slot(reader.database).is_none();
+    let is_sharded = store.implied_tags().only_slot(reader.database).is_none();
     let format = if is_sharded { CursorFormat::at_level(store.level) } else { CursorFormat::FULL };
     for slot in cursor.slot()..=*slots.end() {
         if left == 0 || *steps > steps_max {

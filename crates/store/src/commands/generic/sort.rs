@@ -10,8 +10,8 @@ use ringfort_rdb::Texts;
 pub(crate) use ringfort_resp::internal::SortPattern as Pattern;
 use ringfort_resp::reply::{self, Item, Scalar};
 use ringfort_resp::{Command, ReplyWriter};
+use ringfort_ring::Slot;
 use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{Slot, unsharded_slot};
 
 use crate::{
     KEY_BYTES_MAX, MADE_BYTES_MAX, Store,
@@ -140,7 +140,7 @@ impl<'a> Query<'a> {
         command: Command,
         args: &[&'a [u8]],
     ) -> Result<Self, CommandError> {
-        let key = args.first().filter(|_| unsharded_slot(database).is_none());
+        let key = args.first().filter(|_| tags.only_slot(database).is_none());
         let slots = key.map_or(PatternSlots::Any, |key| PatternSlots::Only(tags.slot_of(key)));
         Self::parse(command, args, slots)
     }

@@ -92,7 +92,7 @@ fn add_names(command: &[u8], tags: &ImpliedTags, names: &mut CommandNames) -> Ex
     if command == Command::PutBack {
         names.push(name_of(arg(2), tags));
     } else if command.is_script()
-        && let Some(slot) = named_slot(arg(2))
+        && let Some(slot) = tags.shared_slot().or_else(|| named_slot(arg(2)))
     {
         names.push(HoldName::of_slot(slot.0));
     } else {
@@ -104,5 +104,17 @@ fn add_names(command: &[u8], tags: &ImpliedTags, names: &mut CommandNames) -> Ex
         // A command without keys may look at any key in the slots of its EXEC.
         _ if needs_whole_slots(command) || names.len() == len_before => Extent::Slots,
         _ => Extent::Keys,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::command;
+    use super::*;
+
+    #[test]
+    fn a_script_without_keys_waits_for_the_slot_of_an_unsharded_cluster() {
+        let names = names_of(&command("EVAL return 0"), (0, 255), &ImpliedTags::unsharded());
+        assert_eq!(names[..], [HoldName::of_slot(0)]);
     }
 }

@@ -228,6 +228,19 @@ impl Calls {
         UNSHARDED_DATABASES.contains(&self.client.database)
     }
 
+    /// Whether the cluster is unsharded, and the script's partition alone can execute a command that may use any key.
+    #[cold]
+    fn has_all_keys_for(&self, command: Command, tags: &ImpliedTags) -> bool {
+        !tags.is_sharded()
+            && match command {
+                // A `Try` can flush or swap only if the proxy sends that command by itself.
+                Command::FlushDb => self.effects.is_none(),
+                // Without the mark, the script is in database 16 or above, or comes from a cluster port.
+                Command::SwapDb => self.effects.is_none() && self.script_context.may_roam,
+                _ => matches!(command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey),
+            }
+    }
+
     /// Executes a command that needs no key.
     fn execute_connection_command(
         &mut self,
@@ -335,6 +348,7 @@ impl Slice<'_, '_> {
             (_, Command::Sort | Command::SortRo)
                 if calls.script_context.may_roam
                     && calls.script_context.level >= level::internal::SORT_PATTERNS
+                    && store.implied_tags().is_sharded()
                     && sort_leaves_slot(command, args.iter().copied(), |key| {
                         store.implied_tags().slot_in(calls.client.database, key)
                     }) =>
@@ -342,6 +356,7 @@ impl Slice<'_, '_> {
                 return Ok(Some(roam()));
             }
             (Scope::Slot | Scope::Split, _) => {}
+            _ if calls.has_all_keys_for(command, store.implied_tags()) => {}
             (_, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
                 if calls.script_context.may_roam
                     && sees_other_slots(command, args, calls.script_context.slot) =>
@@ -399,7 +414,7 @@ impl Slice<'_, '_> {
                 return Ok(Some(Wait::Abort(Abort::new(Limit::Writes, TOO_MANY_WRITES))));
             }
         }
-        if command == Command::Scan && !calls.is_unsharded() {
+        if command == Command::Scan {
             self.scan(args, reply);
             return Ok(None);
         }
@@ -444,10 +459,21 @@ impl Slice<'_, '_> {
         }
     }
 
-    /// SCAN of a sharded database within the partition: cursor 0 stands for both its start and its end. The store takes and
-    /// returns full cursors, and the script sees them in the format of its level.
     #[cold]
     fn scan(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+        let count = self.calls.client.read_ahead(args);
+        let mut args = args.to_vec();
+        args.extend(count.iter().flat_map(|count| [b"count", count.as_bytes()]));
+        if self.keyspace.store().implied_tags().only_slot(self.calls.client.database).is_none() {
+            return self.scan_sharded(&args, reply);
+        }
+        let task = self.execute(Command::Scan.spec(), &args, reply);
+        debug_assert!(task.is_none(), "a step of a scan is short");
+    }
+
+    /// SCAN of a sharded database within the partition: cursor 0 stands for both its start and its end. The store takes and
+    /// returns full cursors, and the script sees them in the format of its level.
+    fn scan_sharded(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
         let (store, format) =
             (self.keyspace.store(), CursorFormat::at_level(self.calls.script_context.level));
         let [first, end] =

@@ -1,6 +1,7 @@
 //! Commands, transactions and scripts in an unsharded database.
 
 use super::*;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_wire::entry::{EntryBuilder, Op};
 use ringfort_wire::request::Status;
 
@@ -113,4 +114,45 @@ fn earlier_levels_know_no_unsharded_database() {
     assert_eq!(partition.read(&line(16, "DBSIZE")), ":0");
     let select = command(Command::EvalRo, &["return redis.call('SELECT', 16)", "0"]);
     assert_eq!(partition.read(&in_database(16, select)), "+OK");
+}
+
+#[test]
+fn in_an_unsharded_cluster_only_server_commands_and_the_count_of_publish_roam() {
+    let marked = |text: &str| {
+        let mut body = script(1, text);
+        CommandBody::mark_roaming(&mut body);
+        body
+    };
+    let mut partition = first_partition(64);
+    partition.machine = partition.machine.with_implied_tags(&ImpliedTags::unsharded());
+    let roams = &shown(ringfort_wire::script::ROAMS)[..];
+    for (text, reply) in [
+        (FILL, ":300"),
+        ("redis.call('SWAPDB', 1, 2) redis.call('SET', 'a', 1) redis.call('INFO')", roams),
+        ("redis.call('FLUSHDB') return redis.call('PUBLISH', 'c', 'm')", roams),
+        ("redis.call('FLUSHALL')", roams),
+        (SCAN, ":300"),
+        ("return redis.call('EXISTS', redis.call('RANDOMKEY'))", ":1"),
+        ("redis.call('RPUSH', '{a}', 7) return redis.call('SORT', '{a}', 'GET', 'k*')", "*1|$1|7"),
+        ("redis.call('RENAME', '{a}', '{b}') return redis.call('KEYS', '{b}*')", "*1|$3|{b}"),
+        ("redis.call('MOVE', 'k1', 2) redis.call('SWAPDB', 1, 2) return redis.call('DBSIZE')", ":1"),
+        ("redis.call('SELECT', 2) redis.call('FLUSHDB') return redis.call('DBSIZE')", ":0"),
+    ] {
+        assert_eq!(partition.write(&marked(text)), reply, "{text}");
+        partition.machine.pass_through_snapshot();
+    }
+    assert!(partition.write(&script(0, "redis.call('SWAPDB', 0, 1)")).contains("not allowed"));
+}
+
+#[test]
+fn a_script_that_keeps_scanning_gets_larger_batches() {
+    let mut partition = first_partition(usize::MAX);
+    partition.write(&script(16, FILL));
+    let last_batch = |calls| {
+        script(16, &format!("local r for i = 1, {calls} do r = redis.call('SCAN', 0) end return #r[2]"))
+    };
+    assert_eq!([10, 40].map(|calls| partition.write(&last_batch(calls))), [":10", ":40"]);
+    let mut older =
+        ringfort_session::script_client::ScriptClient::new(level::internal::SCRIPT_SCANS - 1, 0, 0, true);
+    assert!((0..40).all(|_| older.read_ahead(&[b"0"]).is_none()));
 }
