@@ -15,6 +15,7 @@ mod functions;
 mod global;
 mod imports;
 mod link;
+mod one_slot;
 mod replicas;
 mod scripts;
 mod series;
@@ -145,7 +146,7 @@ fn compare(target: Target, seed: u64) {
     let more: &[&str] = if target == Target::Nodes { &["--cluster-enabled", "yes"] } else { &[] };
     let Some(redis) = Redis::start(more) else { return };
     let address = redis.address;
-    let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis);
+    let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis, Options::default());
     if matches!(target, Target::Proxy | Target::Nodes) {
         waits::compare(target, &run.cluster, address);
         channels::compare(target, &run.cluster, address);
@@ -205,8 +206,8 @@ struct Run {
 }
 
 impl Run {
-    fn start(target: Target, seed: u64, redis: Redis) -> Self {
-        let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    fn start(target: Target, seed: u64, redis: Redis, options: Options) -> Self {
+        let cluster = Cluster::start(Options { workers: 2, ..options });
         cluster.wait_for_preferred_leaders();
         if target == Target::Nodes {
             let mut client = Client::connect(redis.address);

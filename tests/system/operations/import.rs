@@ -31,14 +31,14 @@ struct Pair {
 
 impl Pair {
     fn start() -> Option<Self> {
-        Self::with_implied_tags(&[])
+        Self::with(Options::one_node())
     }
 
-    fn with_implied_tags(implied_tags: &'static [&'static str]) -> Option<Self> {
+    fn with(options: Options) -> Option<Self> {
         let redis = Redis::start(&["--requirepass", PASSWORD, "--repl-diskless-sync-delay", "0"])?;
         let mut source = Client::connect(redis.address);
         assert_eq!(source.call(&format!("AUTH {PASSWORD}")), "+OK\r\n");
-        let cluster = Cluster::start(Options { implied_tags, ..Options::one_node() });
+        let cluster = Cluster::start(options);
         Some(Self { cluster, redis, source, runs: 0 })
     }
 
@@ -192,7 +192,16 @@ fn a_server_that_refuses_psync_is_scanned() {
 
 #[test]
 fn a_flushed_primary_takes_only_its_own_keys_from_an_implied_tag() {
-    let Some(mut pair) = Pair::with_implied_tags(&["job:"]) else { return };
+    flush_each_primary(Options { implied_tags: &["job:"], ..Options::one_node() });
+}
+
+#[test]
+fn a_flushed_primary_takes_only_its_own_keys_from_an_unsharded_cluster() {
+    flush_each_primary(Options { is_sharded: false, ..Options::one_node() });
+}
+
+fn flush_each_primary(options: Options) {
+    let Some(mut pair) = Pair::with(options) else { return };
     let (servers, mut sources) = two_primaries();
     // Each primary refuses the keys of the other.
     let fill = |source: &mut Client| {

@@ -20,3 +20,4 @@ mod status;
 mod top;
 mod transactions;
 mod two_clusters;
+mod unsharded;

@@ -57,7 +57,7 @@ impl Place {
 fn each_start_keeps_the_data_and_serves_only_by_its_own_options() {
     let place = Place::new();
     let lines = "timeout 1\nhz 50\nuser app on >b ~* &* +@all -shutdown";
-    let mut first = place.start(lines, "--appendonly yes --requirepass a --timeout 700");
+    let mut first = place.start(lines, "--appendonly yes --requirepass a --timeout 700 --sharded no");
     let mut client = place.connect();
     assert!(client.call("SHUTDOWN").starts_with("-NOAUTH"));
     assert!(first.output().contains("no effect in Ringfort: hz"));
@@ -83,8 +83,9 @@ fn each_start_keeps_the_data_and_serves_only_by_its_own_options() {
     assert_eq!(client.call("INCR k"), ":2\r\n");
     second.kill();
 
-    let _third = place.start("save 60 1", "");
+    let third = place.start("save 60 1\nsharded yes", "");
     assert_eq!(place.connect().call("INCR k"), ":3\r\n");
+    third.wait_until_it_says("this one stays unsharded");
 }
 
 #[test]

@@ -40,6 +40,8 @@ pub(crate) struct Options {
     pub(crate) leaders: Option<String>,
     /// The key `implied_tags`, which the file lacks if this is empty.
     pub(crate) implied_tags: &'static [&'static str],
+    /// The key `sharded`, which the file lacks if this is true.
+    pub(crate) is_sharded: bool,
     /// Name of the cluster.
     pub(crate) name: &'static str,
     /// Number of worker threads in each node.
@@ -72,6 +74,7 @@ impl Default for Options {
             durability: "buffered",
             leaders: std::env::var("LEADERS").ok(),
             implied_tags: &[],
+            is_sharded: true,
             name: "test",
             workers: 1,
             maxmemory: 1 << 30,
@@ -323,6 +326,7 @@ impl Cluster {
             self.options.leaders.as_ref().map_or_else(String::new, |name| format!("leaders = {name:?}\n"));
         let tags = self.options.implied_tags;
         let tags = if tags.is_empty() { String::new() } else { format!("implied_tags = {tags:?}\n") };
+        let tags = if self.options.is_sharded { tags } else { tags + "sharded = false\n" };
         let mut text = format!(
             "[cluster]\nname = \"{name}\"\npartitions = {partitions}\nreplicas = {replicas}\n\
              durability = \"{durability}\"\nmaxmemory = {maxmemory}\nmove_rate = \"{move_rate}\"\n{leaders}{tags}[proxy]\nlisten = \"{}\"\nmetrics = \"{}\"\n",
