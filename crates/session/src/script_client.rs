@@ -77,7 +77,7 @@ pub struct ScriptClient {
     may_write: bool,
     logged_lines: u8,
     reported_flushes: u8,
-    /// The calls of SCAN so far, up to [`SCAN_COUNT_MAX`].
+    /// The calls of SCAN without COUNT so far, up to [`SCAN_COUNT_MAX`].
     scans: u16,
     /// `None` if the user may do everything.
     restriction: Option<Box<Restriction>>,
@@ -105,13 +105,17 @@ impl ScriptClient {
         }
     }
 
-    /// Counts a call of SCAN, and returns the COUNT to append to its `args`, if any: the n-th call examines at least n keys.
+    /// Returns the COUNT to append to a SCAN that has none: the n-th such call examines at least n keys.
     ///
     /// A script that walks through a whole database thus needs few calls, each of which may be a round trip while all
-    /// clients wait. One that reads only some batches gets the size that it has asked for.
+    /// clients wait. One that reads only some batches gets the usual size.
     #[doc(hidden)]
     #[cold]
     pub fn read_ahead(&mut self, args: &[&[u8]]) -> Option<String> {
+        // A script that gives a COUNT may rely on it to bound its work.
+        if args.iter().skip(1).step_by(2).any(|name| ringfort_resp::commands::is_option(name, "count")) {
+            return None;
+        }
         self.scans = (self.scans + 1).min(SCAN_COUNT_MAX);
         let is_raised = self.level >= level::internal::SCRIPT_SCANS
             && ringfort_resp::ScanArgs::parse(args).is_ok_and(|scan| scan.count < self.scans.into());

@@ -89,4 +89,11 @@ fn the_flush_of_a_prefix_costs_little_for_each_key() {
     assert_eq!(client.call_words(&["EVAL", FILL, "0"]), b"$-1\r\n");
     assert_eq!(client.call("CONFIG SET script-units 135000"), OK);
     assert_eq!(String::from_utf8_lossy(&client.call_words(&["EVAL", FLUSH, "0"])), ":1\r\n");
+    // The proxy guesses that a key which was found is still there.
+    for (between, reply) in [("", b":1\r\n"), ("redis.call('DEL', 'a', 'other')", b":0\r\n")] {
+        assert_eq!(client.call("SET other 1"), OK);
+        let script =
+            format!("local key = redis.call('SCAN', 0)[2][1] {between} return redis.call('DEL', key)");
+        assert_eq!(client.call_words(&["EVAL", &script, "0"]), reply);
+    }
 }

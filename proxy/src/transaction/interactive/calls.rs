@@ -20,6 +20,8 @@ pub(super) struct Call {
     pub(super) is_admitted: bool,
     /// The run that waits for the reply; `None` if the call is deferred, and its script has gone on as if it had succeeded.
     pub(super) waiter: Option<usize>,
+    /// The reply that the script has used in place of that of a deferred call.
+    pub(super) guess: Option<&'static [u8]>,
 }
 
 /// The calls that are not sent yet, in the order in which they were made. They have one protocol.
@@ -54,7 +56,8 @@ impl Calls {
         let Some(first) = calls.first() else { return Ok(Vec::new()) };
         let protocol = core::mem::replace(&mut context.protocol, first.protocol);
         context.is_admitted = calls.iter().all(|call| call.is_admitted);
-        let (slots, waiters): (Vec<_>, Vec<_>) = calls.iter().map(|call| (call.slot, call.waiter)).unzip();
+        let (slots, waiters): (Vec<_>, Vec<_>) =
+            calls.iter().map(|call| (call.slot, (call.waiter, call.guess))).unzip();
         let holds = context.hold(&slots).await?;
         let calls = holds.into_iter().zip(calls).map(|(hold, call)| (hold, call.body)).collect();
         let replies = match context.call_all(calls, Effect::Keep).await {
@@ -65,7 +68,7 @@ impl Calls {
                     && let Some(error) = out_of_memory(&refusal) =>
             {
                 match waiters[..] {
-                    [Some(_)] => vec![error],
+                    [(Some(_), _)] => vec![error],
                     _ => return Err(Stop::NeedsPace(Pace::CallByCall)),
                 }
             }
@@ -73,11 +76,13 @@ impl Calls {
         };
         (context.protocol, context.is_admitted) = (protocol, false);
         let mut awaited = Vec::new();
-        for (waiter, reply) in waiters.into_iter().zip(replies) {
+        for ((waiter, guess), reply) in waiters.into_iter().zip(replies) {
             match waiter {
                 Some(run) => awaited.push((run, reply)),
-                // The script should have stopped at this call. Nothing is written yet, so the next attempt can.
-                None if reply.starts_with(b"-") => return Err(Stop::NeedsPace(Pace::CallByCall)),
+                // The script should have stopped at this call, or seen another reply. Nothing is written yet, so the next attempt can.
+                None if reply.starts_with(b"-") || guess.is_some_and(|guess| reply != guess) => {
+                    return Err(Stop::NeedsPace(Pace::CallByCall));
+                }
                 None => {}
             }
         }

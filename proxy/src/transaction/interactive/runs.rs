@@ -3,7 +3,9 @@
 //! A script does not wait for a write whose reply it cannot see; the [call](super::calls) travels with a later one. Scripts
 //! that declare different keys run at the same time: each goes on until it needs a reply, and one round trip serves them all.
 //!
-//! Both are guesses, and a wrong one starts the transaction again at a slower [`Pace`].
+//! Nor does a script wait for the deletion of a key that its last SCAN has found, which is taken to answer 1.
+//!
+//! All these are guesses, and a wrong one starts the transaction again at a slower [`Pace`].
 //!
 //! # Invariants
 //! - Calls are executed in the order in which they are made.
@@ -14,7 +16,7 @@ use super::context::Context;
 use super::script::{self, Ended, Run, SLICE_UNITS, Waiting};
 use super::{Pace, Request, Stop, commands};
 use crate::transaction::plan::is_about_all_keys;
-use ringfort_resp::Command;
+use ringfort_resp::{Command, reply};
 use ringfort_script::Step;
 use ringfort_session::{ClientCommand, OwnedCommand, Slots, script_client};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +62,8 @@ pub(super) struct Runs {
     declared: BTreeSet<u64>,
     /// By the hash of a key. It leaves out the database, because MOVE uses its key in two.
     uses: BTreeMap<u64, LastUse>,
+    /// The hashes of the keys that the last SCAN has found, and that no call with one slot has written since.
+    scanned: BTreeSet<u64>,
     /// The work of partitions that no engine has been charged for yet, in steps.
     uncharged: u64,
     /// The units that the engines have used since the worker last served others.
@@ -197,11 +201,19 @@ impl Runs {
             self.send_calls(context).await?;
             let work_before = context.work;
             let reply = call_alone(context, &command, is_admitted).await?;
+            if spec.command == Command::Scan {
+                self.scanned = scanned_hashes(&reply).unwrap_or_default();
+            }
             self.uncharged += context.work - work_before;
             return self.answer(i, &reply).map(|()| true);
         };
+        let was_scanned = spec.is_write
+            && !self.scanned.is_empty()
+            && key_hashes(&command).next().is_some_and(|key| self.scanned.remove(&key));
+        let deletes_one = matches!(spec.command, Command::Del | Command::Unlink) && command.args.len() == 2;
+        let guess = (is_reply_used && was_scanned && deletes_one).then_some(&b":1\r\n"[..]);
         // Thousands of ignored replies with data could exceed the limit on the replies of one round trip.
-        let is_deferred = !is_reply_used
+        let is_deferred = (!is_reply_used || guess.is_some())
             && spec.is_write
             && !spec.command.may_return_data()
             && context.strategy.pace != Pace::CallByCall;
@@ -211,13 +223,14 @@ impl Runs {
             protocol,
             is_admitted,
             waiter: (!is_deferred).then_some(i),
+            guess,
         };
         if !self.calls.admits(&call) {
             self.send_calls(context).await?;
         }
         self.calls.push(call);
         if is_deferred {
-            self.answer(i, b":0\r\n")?;
+            self.answer(i, guess.unwrap_or(b":0\r\n"))?;
         }
         Ok(is_deferred)
     }
@@ -279,6 +292,12 @@ async fn call_alone(
     };
     (context.protocol, context.is_admitted) = (protocol, false);
     Ok(reply)
+}
+
+/// The hashes of the keys in a reply to SCAN; `None` for an error.
+fn scanned_hashes(batch: &[u8]) -> Option<BTreeSet<u64>> {
+    let keys = reply::array_elements(reply::array_elements(batch)?.pop()?)?;
+    Some(keys.into_iter().filter_map(commands::bulk).map(XxHash3_64::oneshot).collect())
 }
 
 fn key_hashes<'a>(command: &ClientCommand<'a>) -> impl Iterator<Item = u64> + use<'a> {

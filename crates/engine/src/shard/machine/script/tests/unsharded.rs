@@ -138,7 +138,9 @@ fn in_an_unsharded_cluster_only_server_commands_and_the_count_of_publish_roam() 
         ("redis.call('MOVE', 'k1', 2) redis.call('SWAPDB', 1, 2) return redis.call('DBSIZE')", ":1"),
         ("redis.call('SELECT', 2) redis.call('FLUSHDB') return redis.call('DBSIZE')", ":0"),
     ] {
-        assert_eq!(partition.write(&marked(text)), reply, "{text}");
+        // The report of a flush travels in front of the reply.
+        let whole = partition.log_raw(OpKind::Command, &marked(text));
+        assert_eq!(shown(carried::split(&whole).map_or(&whole[..], |(_, rest)| rest)), reply, "{text}");
         partition.machine.pass_through_snapshot();
     }
     assert!(partition.write(&script(0, "redis.call('SWAPDB', 0, 1)")).contains("not allowed"));
@@ -152,6 +154,8 @@ fn a_script_that_keeps_scanning_gets_larger_batches() {
         script(16, &format!("local r for i = 1, {calls} do r = redis.call('SCAN', 0) end return #r[2]"))
     };
     assert_eq!([10, 40].map(|calls| partition.write(&last_batch(calls))), [":10", ":40"]);
+    let counted = "local r for i = 1, 40 do r = redis.call('SCAN', 0, 'COUNT', 10) end return #r[2]";
+    assert_eq!(partition.write(&script(16, counted)), ":10");
     let mut older =
         ringfort_session::script_client::ScriptClient::new(level::internal::SCRIPT_SCANS - 1, 0, 0, true);
     assert!((0..40).all(|_| older.read_ahead(&[b"0"]).is_none()));
