@@ -169,8 +169,10 @@ pub(super) fn write_pieces(key: &[u8], value: &Value, sink: &mut impl Sink) -> a
     let mut pieces = Pieces { key, sink, bytes: 0, args: 0 };
     match value {
         Value::String(string) => {
-            for (offset, piece) in (0..).step_by(PIECE_BYTES).zip(string.chunks(PIECE_BYTES)) {
-                pieces.command(Command::SetRange, [usize::to_string(&offset).as_bytes(), piece])?;
+            // The end goes first, so that a key that is evicted meanwhile stays too short. In the other order, SETRANGE
+            // would replace the lost pieces by zero bytes.
+            for (number, piece) in string.chunks(PIECE_BYTES).enumerate().rev() {
+                pieces.command(Command::SetRange, [(number * PIECE_BYTES).to_string().as_bytes(), piece])?;
                 pieces.end()?;
             }
         }

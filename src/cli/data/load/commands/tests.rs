@@ -144,3 +144,18 @@ fn pending_entries_beyond_the_skeleton_are_claimed() {
     expected.push(&claim.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     assert!(batch.len == 5 && batch.bytes.ends_with(&expected.bytes));
 }
+
+#[test]
+fn a_string_that_is_evicted_between_its_pieces_stays_too_short() {
+    struct Evicting(Repeating);
+    impl Sink for Evicting {
+        fn command(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<()> {
+            self.0.apply(Command::Unlink, &[b"k"]);
+            self.0.apply(command, args);
+            Ok(())
+        }
+    }
+    let mut sink = Evicting(Repeating::new());
+    write_pieces(b"k", &Value::String(vec![1; PIECE_BYTES + 1]), &mut sink).unwrap();
+    assert_eq!(sink.0.apply(Command::StrLen, &[b"k"]), format!(":{PIECE_BYTES}\r\n").into_bytes());
+}
