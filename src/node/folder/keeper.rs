@@ -183,17 +183,33 @@ impl State {
         while self.flushes.len() > FLUSHES_MAX {
             let largest = self.largest_from(0);
             let next = self.largest_from(largest + 1);
-            let others = (0..self.flushes.len() - 1).filter(|at| ![largest, next].contains(at));
-            let smallest = others.min_by_key(|at| self.bytes(*at)).unwrap_or(0);
+            let others = (0..self.flushes.len() - 1).filter(|at| *at != largest);
+            let smallest = others
+                .min_by_key(|at| (self.is_rest_of(*at, largest), *at == next, self.bytes(*at)))
+                .unwrap_or(0);
             unwanted.push(self.flushes.remove(smallest));
         }
         unwanted
     }
 
-    /// Takes all flushes but the largest, or that one if it is alone.
+    /// Takes all flushes but the largest and its rest, or those if they are alone.
     fn take_for_space(&mut self) -> Vec<Vec<KeptFiles>> {
-        let largest = (self.flushes.len() > 1).then(|| self.flushes.remove(self.largest_from(0)));
-        std::mem::replace(&mut self.flushes, largest.into_iter().collect())
+        let largest = self.largest_from(0);
+        let others: Vec<_> =
+            (0..self.flushes.len()).filter(|at| *at != largest && !self.is_rest_of(*at, largest)).collect();
+        if others.is_empty() {
+            return std::mem::take(&mut self.flushes);
+        }
+        others.into_iter().rev().map(|at| self.flushes.remove(at)).collect()
+    }
+
+    /// Whether the flush `at` has partitions of the flush `of`. The limits on parts can divide a flush anywhere.
+    fn is_rest_of(&self, at: usize, of: usize) -> bool {
+        let most = bytes_by_group(&self.flushes[of]);
+        self.flushes[at].iter().any(|kept| {
+            self.flushes[of].iter().any(|other| other.kept_ms.abs_diff(kept.kept_ms) < PARTS_MS)
+                && kept.flushed.iter().any(|(group, it)| it.bytes / 2 > *most.get(group).unwrap_or(&0))
+        })
     }
 
     fn largest_from(&self, first: usize) -> usize {
@@ -240,6 +256,15 @@ mod tests {
             state.take_unwanted(second * 1000, 3_600_000);
         }
         state.flushes.iter().flatten().map(|kept| kept.kept_ms / 1000).collect()
+    }
+
+    #[test]
+    fn a_flush_that_is_divided_by_the_end_of_a_minute_stays_whole() {
+        let state = &mut State::default();
+        let flushes = [(0, 3, 5), (59, 1, 800), (61, 2, 900), (200, 3, 9), (300, 3, 5)];
+        assert_eq!(kept_after(state, flushes), [0, 59, 61, 300]);
+        state.take_for_space();
+        assert_eq!(kept_after(state, []), [0, 59, 61]);
     }
 
     #[test]
