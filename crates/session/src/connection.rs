@@ -362,7 +362,7 @@ impl Connection {
             }
             Command::Ringfort if spec.name == "ringfort|events" => return events::list(args, self, out),
             Command::Ringfort if spec.name == "ringfort|backup" => {
-                return events::record_load(args, self, out);
+                return events::record_report(args, self, out);
             }
             // Only the action WRITES is a command of the connection.
             Command::Ringfort if spec.name == "ringfort|import" => {

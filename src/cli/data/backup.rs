@@ -99,24 +99,38 @@ fn back_up_cluster(
     file: RdbFile,
     progress: &Progress,
 ) -> anyhow::Result<Written> {
+    let started_us = SystemClock.now().boot_us;
+    write_cluster(&mut cluster, server, file, progress).inspect_err(|_| {
+        let seconds = (SystemClock.now().boot_us - started_us) / 1_000_000;
+        // The backup's own error matters more than a failure to record its event.
+        let _ = cluster.ask_any(&["RINGFORT", "BACKUP", "FAILED", &seconds.to_string()]);
+    })
+}
+
+fn write_cluster(
+    cluster: &mut Cluster,
+    server: Server,
+    file: RdbFile,
+    progress: &Progress,
+) -> anyhow::Result<Written> {
     progress.phase("preparing", Total::Unknown);
     let first_map = cluster.map.clone();
-    cut::shorten_logs(&cluster);
-    let (cut, pins) = pinned_cut(&mut cluster)?;
+    cut::shorten_logs(cluster);
+    let (cut, pins) = pinned_cut(cluster)?;
     check_nothing_lost(&first_map, &cut)?;
     let head = Head {
         map: &cluster.map,
         at_ms: cut.at_ms,
         has_expiring_fields: cut.probes.iter().any(|probe| probe.has_expiring_fields),
-        libraries: libraries(&cluster)?,
-        users: acl_file(&cluster, progress)?,
-        settings: fetch_settings(&cluster, progress)?,
+        libraries: libraries(cluster)?,
+        users: acl_file(cluster, progress)?,
+        settings: fetch_settings(cluster, progress)?,
     };
     let mut writer = Writer::begin(file, server, &head, progress)?;
 
     lower_priority();
     progress.phase("writing", Total::Keys(cut.probes.iter().map(|probe| probe.keys).sum()));
-    let mut reader = read::Reader::new(&cluster, &cut, progress);
+    let mut reader = read::Reader::new(cluster, &cut, progress);
     for partition in cluster.map.partitions.iter() {
         let machine = reader.read(partition)?;
         pins.release_through(partition);

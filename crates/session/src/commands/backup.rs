@@ -37,7 +37,7 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         );
     }
     match Request::parse(&words) {
-        None if super::events::describe_load(args).is_some() => Dispatch::Connection(spec),
+        None if super::events::describe_report(args).is_some() => Dispatch::Connection(spec),
         None => refuse("ERR syntax error; `ringfort backup` sends this command"),
         Some(_) if mode != Mode::Node => refuse("ERR this is a proxy; ask a node"),
         Some((PartitionId(number), _)) => match map.partitions_after(splits_of(number)) {

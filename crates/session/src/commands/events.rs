@@ -1,4 +1,4 @@
-//! RINGFORT EVENTS, and the reports with which a restore marks its start and its end.
+//! RINGFORT EVENTS, and the reports with which a restore marks its start and its end, and a backup its failure.
 
 use crate::Args;
 use crate::connection::{Connection, Outcome, integer};
@@ -24,20 +24,23 @@ pub(crate) fn list(args: Args<'_>, connection: &Connection, out: &mut ReplyWrite
     Ok(())
 }
 
-/// The text for `RINGFORT BACKUP <LOADING | LOADED> keys`; `None` for other arguments.
-pub(crate) fn describe_load(args: Args<'_>) -> Option<String> {
-    let keys = integer(args.get(3)).filter(|_| args.len() == 4)?;
-    let plural = if keys == 1 { "" } else { "s" };
+/// The event for `RINGFORT BACKUP <LOADING keys | LOADED keys | FAILED seconds>`; `None` for other arguments.
+pub(crate) fn describe_report(args: Args<'_>) -> Option<(EventKind, String)> {
+    let count = integer(args.get(3)).filter(|_| args.len() == 4)?;
+    let plural = if count == 1 { "" } else { "s" };
     match &args.get(2).to_ascii_lowercase()[..] {
-        b"loading" => Some("a restore or an import starts to load keys".to_owned()),
-        b"loaded" => Some(format!("a restore or an import has loaded {keys} key{plural}")),
+        b"loading" => Some((EventKind::Import, "a restore or an import starts to load keys".to_owned())),
+        b"loaded" => {
+            Some((EventKind::Import, format!("a restore or an import has loaded {count} key{plural}")))
+        }
+        b"failed" => Some((EventKind::Backup, format!("a backup has failed after {count} s"))),
         _ => None,
     }
 }
 
-pub(crate) fn record_load(args: Args<'_>, connection: &Connection, out: &mut ReplyWriter<'_>) -> Outcome {
-    let text = describe_load(args).ok_or("ERR syntax error")?;
-    connection.sign(Event::new(EventKind::Import, text, connection.clients.wall_us() / 1000)).record();
+pub(crate) fn record_report(args: Args<'_>, connection: &Connection, out: &mut ReplyWriter<'_>) -> Outcome {
+    let (kind, text) = describe_report(args).ok_or("ERR syntax error")?;
+    connection.sign(Event::new(kind, text, connection.clients.wall_us() / 1000)).record();
     out.ok();
     Ok(())
 }

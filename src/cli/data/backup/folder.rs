@@ -269,6 +269,17 @@ impl<'a> Reader<'a> {
                 "transactions that this node has in only some of their partitions: {count}{advice}"
             ));
         }
+        if !cut.unverified.is_empty() {
+            let count = grouped(cut.unverified.len() as u64);
+            let text = format!(
+                "transactions that cannot be shown to be whole, because a snapshot has replaced their part of a log: {count}"
+            );
+            if args.until.is_some() {
+                self.losses.push(text);
+            } else {
+                self.progress.warn(&text);
+            }
+        }
         let losses = self.losses.join("\n");
         anyhow::ensure!(!cut.indexes.is_empty(), "the folder has no partition that can be read\n{losses}");
         let advice = if args.until.is_some() { "add a --data-dir with" } else { "use" };
@@ -301,8 +312,15 @@ impl<'a> Reader<'a> {
             let (count, named) = (grouped(left_out), partitions_named(&shortened));
             self.progress.warn(&format!("logged writes left out: {count}, the last of {named}: {why}"));
         }
+        self.warn_of_lost_ends(&quarantined);
+        self.summarise(cut, left_out, true);
+        Ok(())
+    }
+
+    /// Names the reasons for which logs may have lost their last writes.
+    fn warn_of_lost_ends(&self, quarantined: &[u16]) {
         if !quarantined.is_empty() {
-            let named = partitions_named(&quarantined);
+            let named = partitions_named(quarantined);
             self.progress.warn(&format!(
                 "{named}: quarantined, so writes from a second before the quarantine on may be missing"
             ));
@@ -310,16 +328,10 @@ impl<'a> Reader<'a> {
         if self.folder.last_stop == LastStop::Machine && !self.folder.map.fsync {
             self.progress.warn("the node stopped unplanned: if its machine crashed, the last second of writes may be missing");
         }
-        self.summarise(cut, left_out, true);
-        Ok(())
     }
 
     /// `may_be_behind` says whether the logs may end before the time that the file should show.
     fn summarise(&self, cut: &StoredCut, left_out: u64, may_be_behind: bool) {
-        if !cut.unverified.is_empty() {
-            let count = grouped(cut.unverified.len() as u64);
-            self.progress.warn(&format!("transactions that cannot be shown to be whole, because a snapshot has replaced their part of a log: {count}"));
-        }
         let (map, node) = (&self.map, &self.folder.node);
         let completed = cut.completed.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len();
         let missing: Vec<_> =

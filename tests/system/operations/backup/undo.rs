@@ -51,6 +51,8 @@ fn each_kind_of_flush_is_found_by_its_time() {
         "SELECT 16;MULTI;FLUSHDB;EXEC;SELECT 0",
         "PING",
     ];
+    pipeline(&mut client, "SET deleted 1;DEL deleted");
+    let empty_time = pass_time();
     for (round, flush) in (1..).zip(flushes) {
         // The writes may share their entries with the flush, except in the partitions that it does not reach.
         let writes = keys.each_ref().map(|key| format!("SET {key} {round}")).join(";");
@@ -70,6 +72,11 @@ fn each_kind_of_flush_is_found_by_its_time() {
 
     let too_early = back_up_folder(&folder, &["--until", "1d"]);
     assert!(too_early.is_err_and(|said| said.contains("the earliest time")));
+    for (time, why) in [("2999-01-01T00:00:00Z", "in the future"), (empty_time.as_str(), "no keys")] {
+        assert!(back_up_folder(&folder, &["--until", time]).is_err_and(|said| said.contains(why)), "{why}");
+    }
+    let said = back_up_folder(&folder, &["--until", &pass_time()]).expect("a backup").1;
+    assert!(said.contains("the logs end at"), "{said}");
     let times = flush_times(&folder);
     assert_eq!(times.len(), flushes.len(), "{times:?}");
     for (round, time) in (1..).zip(&times).chain([(7, &plain_time)]) {
@@ -132,6 +139,15 @@ fn flushed_keys_come_back_after_a_split_and_a_restart_and_newer_ones_stay() {
     assert_eq!(replies, ":7 *3 $3 new $3 old $3 new :4000000000 :1 :1 :5 :-1 ");
     eventually("the functions", START, || {
         equals(pipeline(&mut client, "FCALL gone 0;FCALL changed 0").concat(), ":1\r\n:2\r\n")
+    });
+    let full = std::fs::File::options().write(true).open("/dev/full").expect("a device");
+    assert!(!cluster.tool("backup -").stdout(full).output().expect("a run").status.success());
+    eventually("the events", START, || {
+        let events = cluster.node_client(0).call("RINGFORT EVENTS");
+        equals(
+            ["starts to load", "has loaded 4 keys", "a backup has failed"].map(|it| events.contains(it)),
+            [true; 3],
+        )
     });
     // The keys that exist need no memory.
     assert_eq!(cluster.node_client(0).call("CONFIG SET maxmemory 12mb"), OK);

@@ -13,11 +13,15 @@ use serde_json::json;
 use super::{CLOCK_SKEW_MS, Content, FolderArgs, Reader};
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::time;
+use crate::clock::{Clock as _, SystemClock};
+use crate::log::Standing;
 use crate::meta::partitions_named;
 use crate::shard::backup::internal::{LogPlace, LoggedFlush, StoredPartitions, StoredReplica};
 
 /// Most times of flushes that a message lists.
 const LISTED_MAX: usize = 8;
+/// Most time between the flushes that one client sends to two cluster ports, including the difference of the clocks.
+const PORTS_APART_MS_MAX: u64 = 120_000;
 
 /// One partition in one set of files.
 struct Source<'r, 'a> {
@@ -42,10 +46,11 @@ pub(super) fn read<'a>(
     args: &FolderArgs,
 ) -> anyhow::Result<Content<'a>> {
     let search = Search::new(readers, until_ms);
+    let (is_flush, until) = (search.named.is_some(), time::format(until_ms));
+    anyhow::ensure!(is_flush || until_ms <= SystemClock.now().wall_ms, "{until} is in the future");
     let main = search.main_reader().unwrap_or(&readers[0]);
     let main = &mut Reader::new(main.folder, main.logs, args, main.progress);
     let (partitions, note) = rewind(&search, main);
-    let is_flush = search.named.is_some();
     if !is_flush && main.folder.kept.is_none() {
         main.check_log_ends()?;
     }
@@ -56,15 +61,26 @@ pub(super) fn read<'a>(
         main.losses.join("\n")
     );
     main.judge_losses(&cut, args)?;
-    // A mistyped time must not succeed with an empty file.
-    if !is_flush
-        && partitions.keys() == 0
-        && let Some(began_ms) = search.sources.iter().filter_map(|source| source.replica.began_ms()).min()
-        && until_ms < began_ms
-    {
-        let (until, began) = (time::format(until_ms), time::format(began_ms));
+    // A mistyped time, or that of a flush whose files are gone, must not succeed with an empty file.
+    if !is_flush && partitions.keys() == 0 {
         let flushes = search.describe_flushes();
-        anyhow::bail!("the logs do not have {until}; the earliest time that they have is {began}{flushes}");
+        let began_ms = search.sources.iter().filter_map(|source| source.replica.began_ms()).min();
+        if let Some(began) = began_ms.filter(|ms| until_ms < *ms).map(time::format) {
+            anyhow::bail!(
+                "the logs do not have {until}; the earliest time that they have is {began}{flushes}"
+            );
+        }
+        let mut logged = search.sources.iter().flat_map(|source| &source.flushes);
+        anyhow::ensure!(
+            args.accept_loss || logged.any(|flush| flush.time.sent_ms < until_ms),
+            "the logs have no keys at {until}, and no flush of that time; --accept-loss writes the file anyway{flushes}"
+        );
+    }
+    if !is_flush && partitions.end_ms() < until_ms {
+        let end = time::format(partitions.end_ms());
+        main.progress.warn(&format!(
+            "the logs end at {end}: if the node was not running at {until}, use another node's folder"
+        ));
     }
     main.progress.say("until", &note, json!({ "until_ms": until_ms, "is_flush": is_flush }));
     let left_out = partitions.writes_left_out(&cut).map_err(anyhow::Error::msg)?;
@@ -89,6 +105,7 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
     let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
     let (mut by_clock, mut too_new) = (Vec::new(), Vec::new());
     let mut others = BTreeSet::new();
+    let (mut quarantined, mut compacted) = (Vec::new(), Vec::new());
     for partition in main.map.partitions.iter() {
         let sources = search.sources_of(&main.map, partition);
         let sent_ms = search.flush_in(&sources);
@@ -98,6 +115,18 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
         let best = stops.max_by_key(|(Source { replica, .. }, stop)| {
             (replica.commit_index.min(stop.index), replica.last_index)
         });
+        if let Some((source, stop)) = best.filter(|_| sent_ms.is_none()) {
+            let replica = &source.replica;
+            quarantined.extend((replica.identity.standing != Standing::Active).then_some(partition.0));
+            let is_snapshot = replica.snapshot_index != 0
+                && replica.first_after(0).is_ok_and(|first| first.is_none_or(|first| first >= stop));
+            compacted.extend(is_snapshot.then_some(partition.0));
+            if stop.index > replica.last_index && sources.iter().any(|other| source.is_behind(other)) {
+                let why =
+                    "perhaps behind: one node's log ends before that time, and another's begins after it";
+                by_loss.entry(why.to_owned()).or_default().push(partition.0);
+            }
+        }
         let added = match best {
             Some((source, stop)) => source.add_to(&mut partitions, stop),
             None if sources.is_empty() => Err("no folder has a copy".to_owned()),
@@ -108,11 +137,19 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
         };
         by_clock.extend((added.is_ok() && sent_ms.is_none()).then_some(partition.0));
         if let Err(why) = added {
-            by_loss.entry(why).or_default().push(partition.0);
+            by_loss.entry(format!("missing: {why}")).or_default().push(partition.0);
         }
     }
+    if !by_clock.is_empty() {
+        main.warn_of_lost_ends(&quarantined);
+    }
+    if search.named.is_none() && !compacted.is_empty() {
+        let named = partitions_named(&compacted);
+        main.progress
+            .warn(&format!("{named}: read from a snapshot alone, which may follow a flush of that time"));
+    }
     let losses = &mut main.losses;
-    losses.extend(by_loss.iter().map(|(why, of)| format!("{} missing: {why}", partitions_named(of))));
+    losses.extend(by_loss.iter().map(|(why, of)| format!("{} {why}", partitions_named(of))));
     if !too_new.is_empty() {
         losses.push(format!(
             "{} missing: {}",
@@ -262,6 +299,12 @@ impl<'a> Source<'_, 'a> {
         self.flushes.iter().find(|flush| flush.time.sent_ms == sent_ms).map(|flush| flush.place)
     }
 
+    /// Whether another node has committed entries beyond the end of this log.
+    fn is_behind(&self, other: &Source<'_, '_>) -> bool {
+        other.reader.folder.node != self.reader.folder.node
+            && other.replica.commit_index > self.replica.last_index
+    }
+
     fn earliest_ms(&self) -> Option<u64> {
         let earliest = self.replica.earliest_ms(&self.reader.map, self.partition);
         earliest.inspect_err(|why| self.reader.progress.warn(why)).ok()
@@ -305,11 +348,15 @@ fn port_flushes(sources: &[&Source<'_, '_>]) -> Vec<u64> {
 /// The two have times of different nodes. If both partitions were flushed equally often, the order decides without
 /// them. Otherwise each must be the other's nearest.
 fn counterpart(sent_ms: u64, own: &[u64], others: &[u64]) -> Option<u64> {
-    if own.len() == others.len() {
-        return own.iter().position(|ms| *ms == sent_ms).map(|at| others[at]);
+    let is_near = |other: &u64| other.abs_diff(sent_ms) <= PORTS_APART_MS_MAX;
+    if own.len() == others.len()
+        && let Some(at) = own.iter().position(|ms| *ms == sent_ms)
+        && is_near(&others[at])
+    {
+        return Some(others[at]);
     }
     let nearest = |times: &[u64], to: u64| times.iter().copied().min_by_key(|ms| ms.abs_diff(to));
-    nearest(others, sent_ms).filter(|other| nearest(own, *other) == Some(sent_ms))
+    nearest(others, sent_ms).filter(|other| is_near(other) && nearest(own, *other) == Some(sent_ms))
 }
 
 fn listed(times: &BTreeSet<u64>) -> String {
@@ -326,5 +373,6 @@ mod tests {
         assert_eq!(counterpart(20, &[10, 20], &[9010, 9020]), Some(9020));
         assert_eq!(counterpart(20, &[10, 20], &[21]), Some(21));
         assert_eq!(counterpart(20, &[10, 20], &[11]), None);
+        assert_eq!(counterpart(3_000_000, &[3_000_000], &[10]), None);
     }
 }
