@@ -79,7 +79,8 @@ impl Connection {
     pub(crate) fn classify_standalone(&mut self, args: Args<'_>, host: &dyn Host) -> Option<Dispatch> {
         let standalone = self.clients.all().standalone.get()?;
         let keeps_data = standalone.keeps_data;
-        let name = String::from_utf8_lossy(args.get(0).get(..16).unwrap_or(args.get(0))).to_ascii_lowercase();
+        let name = String::from_utf8_lossy(args.get(0).get(..16).unwrap_or_else(|| args.get(0)))
+            .to_ascii_lowercase();
         let options: Vec<&[u8]> = args.rest().collect();
         let command = match (name.as_str(), &options[..]) {
             ("bgrewriteaof", _) if !keeps_data => Err(NOTHING_KEPT.to_owned()),

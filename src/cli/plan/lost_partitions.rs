@@ -7,7 +7,8 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::NodeLeases;
 
 const PRICE: &str = "with lost_partitions = \"empty\", acknowledged writes can be lost, a lock can be granted twice, and \
-                     nothing serves without a majority of the meta group";
+                     nothing serves without a majority of the meta group; a node starts empty after a reboot and in a \
+                     new container";
 
 /// Refuses to turn the key on too early. The meta group would refuse only after the rest of the plan has been submitted.
 pub(super) fn check(map: &ClusterMap, is_wanted: bool) -> Result<(), Vec<Refusal>> {

@@ -73,7 +73,8 @@ impl<'a> FoundFolder<'a> {
         }
         let logs = layout::generation_path(self.path, self.identity.generation);
         for (worker, &noted) in (0..self.identity.workers).zip(note.iter().step_by(STRIDE).skip(1)) {
-            if ReadOnlyDisk(layout::worker_path(&logs, worker)).last_write()? < noted {
+            let disk = ReadOnlyDisk { path: layout::worker_path(&logs, worker), end: None };
+            if disk.last_write()? < noted {
                 // A failed sync loses writes too, but none that the meta group relies on.
                 let is_explained = last_stop(self.path, &self.identity, boot_id) == LastStop::Machine;
                 return Ok(if is_explained { FolderAge::Unknown } else { FolderAge::Older });
@@ -83,8 +84,18 @@ impl<'a> FoundFolder<'a> {
     }
 
     /// Moves the node's files into a subfolder, as `--rebuild` does, and returns that subfolder.
-    pub(in crate::node) fn set_aside(self) -> anyhow::Result<PathBuf> {
-        rebuild::move_files(self.path)
+    pub(in crate::node) fn set_aside(&self) -> anyhow::Result<PathBuf> {
+        let aside = rebuild::move_files(self.path)?;
+        // The events explain the loss. There may be none, and the node can do without them.
+        let _ = fs::rename(aside.join(layout::EVENTS_FILE), self.path.join(layout::EVENTS_FILE));
+        Ok(aside)
+    }
+
+    /// Deletes the node's data.
+    pub(in crate::node) fn empty(&self) -> anyhow::Result<()> {
+        // With the files set aside first, a crash never leaves only some of them in use.
+        self.set_aside()?;
+        Ok(rebuild::remove_damaged(self.path, None)?)
     }
 }
 
@@ -197,5 +208,11 @@ mod tests {
         assert_eq!(age("boot"), FolderAge::Older, "it is from before the key");
         open().end_note();
         assert_eq!(age("boot"), FolderAge::Unknown);
+
+        fs::write(path.join(layout::EVENTS_FILE), "").unwrap();
+        FoundFolder::lock(path, &node).unwrap().unwrap().empty().unwrap();
+        assert!(!segment.exists() && path.join(layout::EVENTS_FILE).exists());
+        assert!(files::list(path, |name| name.starts_with("damaged")).unwrap().is_empty());
+        open();
     }
 }

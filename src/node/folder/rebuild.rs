@@ -240,7 +240,7 @@ impl<'a> Rebuild<'a> {
 }
 
 /// Removes the files that rebuilds have set aside, except the subfolder `kept`.
-fn remove_damaged(folder: &Path, kept: Option<&str>) -> io::Result<()> {
+pub(super) fn remove_damaged(folder: &Path, kept: Option<&str>) -> io::Result<()> {
     let subfolders = layout::paths(folder, |name| is_damaged_name(name) && Some(name) != kept)?;
     for subfolder in subfolders.iter().filter(|subfolder| layout::is_real_folder(subfolder)) {
         for generation in layout::generations(subfolder, None)? {

@@ -31,7 +31,7 @@ pub(super) async fn check_folder(
     let Some(folder) = FoundFolder::lock(path, &node.id)? else { return Ok(false) };
     let age = folder.age(boot_id)?;
     let Some(stored) = read_map(path)? else {
-        return if age == FolderAge::Older { set_aside(folder) } else { Ok(false) };
+        return if age == FolderAge::Older { set_aside(&folder) } else { Ok(false) };
     };
     let is_believed = match age {
         FolderAge::Latest => stored.empties_lost_partitions(),
@@ -52,7 +52,7 @@ pub(super) async fn check_folder(
             "the data folder is older than this node's last run, and no other node answers: start another node first, or \
              empty all folders, which forms a new cluster without a password"
         );
-        return set_aside(folder);
+        return set_aside(&folder);
     }
     let newest = running.values().fold(&stored, |a, b| if b.epoch > a.epoch { b } else { a });
     let Some(leases) = newest.node_leases().filter(|leases| leases.is_on) else { return Ok(false) };
@@ -67,7 +67,10 @@ pub(super) async fn check_folder(
     let has_majority =
         voters.iter().filter(|seat| running.contains_key(&seat.node)).count() * 2 > voters.len();
     if is_known && has_majority && newest.meta.is_settled() && can_lose(newest, &node.id) {
-        return set_aside(folder);
+        // Every restart of the machine ends here, so a kept copy would double what the disk must hold.
+        folder.empty()?;
+        tracing::warn!("the data folder may lack acknowledged writes, so it was emptied");
+        return Ok(false);
     }
     tracing::warn!("the data folder may lack acknowledged writes, so its partitions restart empty");
     Ok(true)
@@ -85,7 +88,7 @@ async fn ask_others(prober: &Prober<'_>, config: &Config, stored: &ClusterMap) -
     prober.probe_all(addresses).await.into_iter().filter_map(member).collect()
 }
 
-fn set_aside(folder: FoundFolder<'_>) -> anyhow::Result<bool> {
+fn set_aside(folder: &FoundFolder<'_>) -> anyhow::Result<bool> {
     let aside = folder.set_aside()?;
     tracing::warn!(
         folder = %aside.display(),
