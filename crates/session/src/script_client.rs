@@ -113,7 +113,7 @@ impl ScriptClient {
     #[cold]
     pub fn read_ahead(&mut self, args: &[&[u8]]) -> Option<String> {
         // A script that gives a COUNT may rely on it to bound its work.
-        if args.iter().skip(1).step_by(2).any(|name| is_option(name, "count")) {
+        if args.iter().skip(1).step_by(2).any(|name| commands::is_option(name, "count")) {
             return None;
         }
         self.scans = (self.scans + 1).min(SCAN_COUNT_MAX);

@@ -27,13 +27,16 @@ const PARTS_MAX: usize = 8;
 /// The largest flush, the one that will be the largest after it, and the newest, which may get further parts.
 const FLUSHES_MAX: usize = 3;
 
+/// The flushes whose files are not linked yet, and the map at that time.
+type Noted = (BTreeMap<u16, Flushed>, Arc<ClusterMap>);
+
 #[derive(Debug)]
 struct Keeper {
     folder: PathBuf,
     workers: Vec<PathBuf>,
     /// What the folder had at the start. A replay applies those flushes again.
     found: Vec<KeptFiles>,
-    noted: Mutex<Option<(BTreeMap<u16, Flushed>, Arc<ClusterMap>)>>,
+    noted: Mutex<Option<Noted>>,
     /// Locked while files are linked, but never during a sync or a deletion.
     state: Mutex<State>,
     has_files: AtomicBool,

@@ -185,7 +185,7 @@ mod tests {
             folder.record_boot().and_then(|()| folder.record_run()).unwrap();
             folder.begin_note(&shared);
             let (mut log, _) =
-                Log::open(FsDisk::open(&folder.worker_path(1)).unwrap(), LogOptions::default()).unwrap();
+                Log::open(FsDisk::open(folder.worker_path(1)).unwrap(), LogOptions::default()).unwrap();
             let copy = || [&segment, &run_file].map(|file| (file, fs::read(file).unwrap()));
             let live = copy();
             log.stage_remove_group(1).unwrap();

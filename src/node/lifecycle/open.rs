@@ -43,7 +43,7 @@ pub(super) async fn open(
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let has_disk = single.as_ref().is_none_or(|single| single.has_disk);
-    let secret = config.load_peer_secret()?.or(single.map(|single| single.secret));
+    let secret = config.load_peer_secret()?.or_else(|| single.map(|single| single.secret));
     config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
     config.exposure().declare();

@@ -95,7 +95,9 @@ fn start_proxy(node: &Node, inboxes: &[Arc<Inbox>]) -> anyhow::Result<Option<Run
     let control = &node.control;
     let seeds = control.config.nodes.iter().map(|n| n.advertised_peer()).collect();
     let tls = node.config.tls_proxy.zip(node.tls.clone()).map(|(listen, tls)| TlsOptions { listen, tls });
-    let Some(listen) = node.config.proxy.or(tls.as_ref().map(|tls| tls.listen)) else { return Ok(None) };
+    let Some(listen) = node.config.proxy.or_else(|| tls.as_ref().map(|tls| tls.listen)) else {
+        return Ok(None);
+    };
     let options = ProxyOptions {
         tls,
         workers: inboxes.len(),

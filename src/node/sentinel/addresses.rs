@@ -34,7 +34,7 @@ pub(super) type HostPort<'a> = (&'a str, &'a str);
 impl Addresses {
     /// Returns the addresses of a node, or `None` if it has no Sentinel port.
     fn of(node: &NodeConfig) -> Option<Self> {
-        node.keys().sentinel.or(node.keys().tls_sentinel)?;
+        node.keys().sentinel.or_else(|| node.keys().tls_sentinel)?;
         let client = node.advertised_client();
         let (client_host, _) = client.rsplit_once(':')?;
         let advertised = |key, address: Option<SocketAddr>| {

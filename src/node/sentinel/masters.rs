@@ -64,7 +64,7 @@ impl View {
             && let Some((host, port)) = self
                 .masters
                 .values()
-                .find_map(|master| master.addresses.proxy(false).or(master.addresses.proxy(true)))
+                .find_map(|master| master.addresses.proxy(false).or_else(|| master.addresses.proxy(true)))
             && let Ok(port) = port.parse()
         {
             return SentinelRole::ReplicaOf(host.to_owned(), port);
