@@ -36,7 +36,10 @@ impl Transport {
         let mut session = tls.start(at)?;
         while session.is_handshaking() {
             session.complete_io(&mut socket).map_err(|error| match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::UnexpectedEof => {
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => {
+                    io::Error::other("it does not answer in time: it is stalled, or its port has no TLS")
+                }
+                ErrorKind::UnexpectedEof => {
                     io::Error::other("it does not answer the handshake: is this a TLS port?")
                 }
                 _ => explain(error),

@@ -36,10 +36,12 @@ impl Leadership {
         if let (Some((wanted, _)), Some((first, ids))) = (succession.entries.first(), first) {
             // A node that has just come back gets its leaderships only after some seconds.
             let verb =
-                if among(ids).iter().any(|node| node.leaders > 0) { "leads" } else { "is about to lead" };
+                if among(ids).iter().any(|node| node.leaders > 0) { "leads" } else { "will soon lead" };
             let instead =
-                if wanted == first { String::new() } else { format!(" in place of {}", named(wanted)) };
-            let next = able.get(1).map_or_else(String::new, |(next, _)| format!(", then {}", named(next)));
+                if wanted == first { String::new() } else { format!(" because {} cannot", named(wanted)) };
+            let next = able
+                .get(1)
+                .map_or_else(String::new, |(next, _)| format!("; if it fails, {} takes over", named(next)));
             sentences.push(format!("{} {verb}{instead}{next}", named(first)));
             sentences.extend(advice(nodes).into_iter().flatten());
         } else if succession.entries.is_empty() && preference.name == LEADERS_AUTO {
@@ -104,10 +106,10 @@ mod tests {
         let all_up = |nodes: &mut [NodeStatus]| nodes[1].state = NodeState::Up;
         assert!(sentences("", 3, all_up).is_empty());
         assert!(sentences("auto", 3, |nodes| nodes[0].leaders = 0).is_empty());
-        assert_eq!(sentences("auto", 3, all_up), ["n1 leads, then n2"]);
-        assert_eq!(sentences("zn1", 3, all_up), ["zone 'zn1' leads, then zone 'zn2'"]);
-        assert_eq!(sentences("n2", 3, all_up), ["n2 is about to lead, then n1"]);
-        assert_eq!(sentences("n2", 3, |_| ()), ["n1 leads in place of n2"]);
+        assert_eq!(sentences("auto", 3, all_up), ["n1 leads; if it fails, n2 takes over"]);
+        assert_eq!(sentences("zn1", 3, all_up), ["zone 'zn1' leads; if it fails, zone 'zn2' takes over"]);
+        assert_eq!(sentences("n2", 3, all_up), ["n2 will soon lead; if it fails, n1 takes over"]);
+        assert_eq!(sentences("n2", 3, |_| ()), ["n1 leads because n2 cannot"]);
         assert_eq!(sentences("auto", 1, all_up), ["spread, because there are more nodes than replicas"]);
     }
 

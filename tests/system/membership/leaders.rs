@@ -25,11 +25,11 @@ fn assert_has(said: &str, expected: &str) {
 fn all_groups_choose_the_same_successor_after_a_crash_and_after_a_stop() {
     let mut cluster = gathered(Options::default());
     wait_for_leads(&cluster, &[16, 0, 0]);
-    assert_has(&done(&cluster, &["status"]), "leaders\n  n1 leads, then n2");
+    assert_has(&done(&cluster, &["status"]), "leaders\n  n1 leads; if it fails, n2 takes over");
     let checker = Checker::paced(&cluster, 10);
     cluster.kill(0);
     wait_for_leads(&cluster, &[0, 16, 0]);
-    assert_has(&done(&cluster, &["status"]), " in place of n1, then n3");
+    assert_has(&done(&cluster, &["status"]), " because n1 cannot; if it fails, n3 takes over");
     cluster.start_node(0);
     wait_until_healthy(&cluster);
     wait_for_leads(&cluster, &[16, 0, 0]);
