@@ -453,7 +453,17 @@ impl Coordinator {
                 self.awaiting_memory.push_back(transaction);
             }
             // The attempt may be committed, so it must release nothing. Finishers end it once its signs of life stop.
-            End::Unknown(p) => self.answer_all(&transaction, &error_reply(&Failure::Unknown.text(p.0))),
+            End::Unknown(p) => self.answer_unknown(&transaction, &attempt, Some(p)),
+        }
+    }
+
+    /// Answers `outcome unknown`. The error carries the flushes of a script, so that they become events.
+    fn answer_unknown(&mut self, transaction: &Transaction, attempt: &Attempt, silent: Option<PartitionId>) {
+        self.answer_all(transaction, &error_reply(&Failure::Unknown.text(silent.map_or(0, |p| p.0))));
+        if !transaction.plan.is_group()
+            && let Some((_, _, reply)) = self.output.replies.last_mut()
+        {
+            attempt.add_flushes_to(reply);
         }
     }
 

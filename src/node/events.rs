@@ -45,7 +45,6 @@ pub(super) struct NodeEvents {
 
 /// Loads the earlier events from the data folder, if the node has one, records the start, and spawns the tasks.
 pub(super) fn start(control: &Rc<Control>, folder: Option<&Path>) {
-    journal().set_source(control.node.0.clone());
     let file = folder.map(EventFile::load);
     let is_unplanned = control.folder.has_run() && !control.folder.has_stopped_cleanly();
     let how = if is_unplanned { "restarted after an unplanned stop" } else { "started" };

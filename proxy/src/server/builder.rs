@@ -98,6 +98,9 @@ impl ProxyBuilder {
             let listen = self.options.listen;
             let place = if listen.ip().is_unspecified() {
                 format!("{}:{}", host_name(), listen.port())
+            } else if listen.ip().is_loopback() {
+                // Every machine may have a proxy at this address.
+                format!("{}/{listen}", host_name())
             } else {
                 listen.to_string()
             };

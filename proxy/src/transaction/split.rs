@@ -10,8 +10,7 @@
 
 use super::attempt::Attempt;
 use super::held_slots::HeldSlots;
-use super::{Coordinator, Transaction, error_reply};
-use ringfort_session::link::Failure;
+use super::{Coordinator, Transaction};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::distributed::StepAnswer;
 
@@ -43,7 +42,7 @@ impl Coordinator {
         for (number, entry) in core::mem::take(&mut self.attempts) {
             let (transaction, attempt) = *entry;
             if attempt.has_sent_commit() && self.environment.may_lose_home() {
-                self.answer_unknown(&transaction, &attempt);
+                self.answer_unknown(&transaction, &attempt, attempt.home());
             } else if attempt.is_committed() {
                 self.answer_committed(&transaction, attempt.into_reply());
             } else if attempt.has_sent_commit() {
@@ -65,14 +64,9 @@ impl Coordinator {
         match answer.and_then(StepAnswer::decode) {
             Some(StepAnswer::Committed) => self.answer_committed(&transaction, attempt.into_reply()),
             Some(StepAnswer::Aborted) => self.queue_again(transaction),
-            _ => self.answer_unknown(&transaction, &attempt),
+            _ => self.answer_unknown(&transaction, &attempt, attempt.home()),
         }
         self.start_queued();
-    }
-
-    fn answer_unknown(&mut self, transaction: &Transaction, attempt: &Attempt) {
-        let home = attempt.home().map_or(0, |home| home.0);
-        self.answer_all(transaction, &error_reply(&Failure::Unknown.text(home)));
     }
 
     fn queue_again(&mut self, mut transaction: Transaction) {

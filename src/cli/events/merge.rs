@@ -4,6 +4,7 @@ use crate::cli::terminal::time;
 use ringfort_session::internal::{Event, EventKind, Sender};
 use serde::Serialize;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// Processes that report the same within this time have seen one thing. It covers their polls and the skew of their clocks.
 const SAME_MS: u64 = 5000;
@@ -27,6 +28,23 @@ pub(in crate::cli) struct Merged {
     pub(super) sentence: String,
     #[serde(skip)]
     pub(super) ids: Vec<EventId>,
+    /// The text without its cause and its number of partitions.
+    #[serde(skip)]
+    subject: String,
+    /// How many partitions each source has reported.
+    #[serde(skip)]
+    partitions: BTreeMap<String, u32>,
+}
+
+impl Merged {
+    fn most_partitions(&self) -> u32 {
+        self.partitions.values().copied().max().unwrap_or(0)
+    }
+
+    /// A source may report in several parts what another one has seen at once.
+    fn has_room_for(&self, source: &str, partitions: u32) -> bool {
+        self.partitions.get(source).is_none_or(|earlier| partitions <= self.most_partitions() - earlier)
+    }
 }
 
 /// Orders events by time, drops copies, and joins the reports of one thing.
@@ -42,23 +60,28 @@ pub(in crate::cli) fn merge(mut events: Vec<Event>) -> Vec<Merged> {
                 event.kind,
                 EventKind::Node | EventKind::Leaders | EventKind::Move | EventKind::Memory
             );
+        let (subject, partitions) = subject_of(&event.text);
         let mut recent =
             all.iter_mut().rev().take_while(|known| is_shared && event.time_ms - known.time_ms <= SAME_MS);
-        match recent.find(|known| {
-            without_cause(&known.text) == without_cause(&event.text) && !known.sources.contains(&event.source)
-        }) {
+        match recent.find(|known| known.subject == subject && known.has_room_for(&event.source, partitions)) {
             Some(known) => {
                 if event.count > known.count {
                     known.count = event.count;
                     known.last_time = time::format(event.last_ms);
                 }
-                known.sources.push(event.source);
-                known.sources.sort();
+                if partitions > known.most_partitions() {
+                    known.sentence = event.sentence();
+                    known.text = event.text;
+                }
+                *known.partitions.entry(event.source).or_default() += partitions;
+                known.sources = known.partitions.keys().cloned().collect();
                 known.ids.push(id);
             }
             None => all.push(Merged {
                 sentence: event.sentence(),
                 ids: vec![id],
+                subject,
+                partitions: BTreeMap::from([(event.source.clone(), partitions)]),
                 time: time::format(event.time_ms),
                 time_ms: event.time_ms,
                 kind: event.kind,
@@ -74,14 +97,36 @@ pub(in crate::cli) fn merge(mut events: Vec<Event>) -> Vec<Merged> {
     all
 }
 
-/// Nodes may know different causes of one change. The first report wins.
-fn without_cause(text: &str) -> &str {
-    text.split_once(", because ").map_or(text, |(what, _)| what)
+/// Splits a text into what all reports of one change share, and its number of partitions, which is 1 if it has none.
+fn subject_of(text: &str) -> (String, u32) {
+    let what = text.split_once(", because ").map_or(text, |(what, _)| what);
+    let counted = what.trim_start_matches("the lead of ").split_once(" partition");
+    counted
+        .and_then(|(number, rest)| Some((rest.trim_start_matches('s').to_owned(), number.parse().ok()?)))
+        .unwrap_or_else(|| (what.to_owned(), 1))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_parts_of_one_move_are_joined_but_a_second_move_is_not() {
+        let text = |what: &str| format!("the lead of {what} has moved from n3 to n2, because n3 is slow");
+        let reports = [
+            (0, "n3", "15 partitions"),
+            (9, "n1", "16 partitions"),
+            (3000, "n3", "1 partition"),
+            (4000, "n1", "2 partitions"),
+        ];
+        let events = reports.map(|(time_ms, source, what)| Event {
+            source: source.to_owned(),
+            ..Event::new(EventKind::Leaders, text(what), time_ms)
+        });
+        let shown: Vec<_> =
+            merge(events.into()).into_iter().map(|it| (it.sources.len(), it.sentence)).collect();
+        assert_eq!(shown, [(2, text("16 partitions")), (1, text("2 partitions"))]);
+    }
 
     #[test]
     fn copies_and_reports_of_one_thing_are_joined_but_commands_are_not() {

@@ -54,6 +54,8 @@ pub(super) async fn open(
     let worker_ports = listeners::worker_ports(&config, &node, workers)?;
     failpoint::watch().context("the control file of failpoints")?;
 
+    // The check of the folder may record the first event.
+    ringfort_session::internal::journal().set_source(id.0.clone());
     // Lock the data folder and bind all ports first, so that a conflict shows before this node joins a cluster.
     if rebuild {
         folder::set_aside(&data_dir, &id)?;

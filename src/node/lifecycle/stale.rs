@@ -69,10 +69,18 @@ pub(super) async fn check_folder(
     if is_known && has_majority && newest.meta.is_settled() && can_lose(newest, &node.id) {
         // Every restart of the machine ends here, so a kept copy would double what the disk must hold.
         folder.empty()?;
-        tracing::warn!("the data folder may lack acknowledged writes, so it was emptied");
+        ringfort_net::cluster_event!(
+            WARN,
+            Node,
+            "the data folder may lack acknowledged writes, so it was emptied"
+        );
         return Ok(false);
     }
-    tracing::warn!("the data folder may lack acknowledged writes, so its partitions restart empty");
+    ringfort_net::cluster_event!(
+        WARN,
+        Node,
+        "the data folder may lack acknowledged writes, so its partitions restart empty"
+    );
     Ok(true)
 }
 
@@ -90,9 +98,11 @@ async fn ask_others(prober: &Prober<'_>, config: &Config, stored: &ClusterMap) -
 
 fn set_aside(folder: &FoundFolder<'_>) -> anyhow::Result<bool> {
     let aside = folder.set_aside()?;
-    tracing::warn!(
-        folder = %aside.display(),
-        "the data folder may lack acknowledged writes, so it was set aside; this node starts empty"
+    ringfort_net::cluster_event!(
+        WARN,
+        Node,
+        "the data folder may lack acknowledged writes, so it was set aside; this node starts empty",
+        folder = %aside.display()
     );
     Ok(false)
 }

@@ -20,9 +20,9 @@ impl UnreachedPeers {
         self.0.lock().clone()
     }
 
-    /// Lists `peer`, and logs that once.
+    /// Lists `peer`, and logs that once. A closed port is left to the event that the peer is lost or stopping.
     pub fn add(&self, peer: &NodeId, error: &io::Error) {
-        if self.0.lock().insert(peer.clone()) {
+        if self.0.lock().insert(peer.clone()) && error.kind() != io::ErrorKind::ConnectionRefused {
             ringfort_net::event!(WARN, %peer, %error, "this node cannot reach a peer");
         }
     }

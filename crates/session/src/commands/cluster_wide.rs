@@ -55,7 +55,7 @@ impl Session {
         if let Query::Disconnect(user) = &query {
             let client = Sender { arguments: shortened(user), ..Sender::default() };
             let event = Event::new(EventKind::Clients, "RINGFORT DISCONNECT", self.asked_ms(ticket));
-            self.connection.sign(Event { client: Some(client), ..event }).record();
+            self.audit(ticket, Some(Event { client: Some(client), ..event }));
         }
         let outcome = Arc::default();
         let rights = self.connection.rights.clone();

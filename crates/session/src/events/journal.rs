@@ -176,10 +176,14 @@ impl Journal {
         newest.map(|entry| Arc::clone(&entry.event)).collect()
     }
 
-    /// The latest trouble, without its client.
+    /// The latest trouble or flush, without its client.
     pub fn last_trouble(&self) -> Option<Event> {
-        let troubles =
-            self.kinds.values().flatten().map(|entry| &*entry.event).filter(|event| event.is_trouble);
+        let troubles = self
+            .kinds
+            .values()
+            .flatten()
+            .map(|entry| &*entry.event)
+            .filter(|event| event.is_trouble || event.kind == EventKind::Flush);
         troubles.max_by_key(|event| event.last_ms).map(|event| Event { client: None, ..event.clone() })
     }
 
@@ -255,6 +259,15 @@ mod tests {
         assert_eq!(counts(&journal.tick(NOW_MS + 100)), [1]);
         assert_eq!(counts(&journal.tick(NOW_MS + LOG_AGAIN_MS)), [4]);
         assert!(journal.tick(2 * NOW_MS).is_empty());
+    }
+
+    #[test]
+    fn a_flush_replaces_an_older_trouble() {
+        let mut journal = Journal::new();
+        journal.record(Event::trouble(EventKind::Node, "node n1 is lost", NOW_MS), false);
+        journal.record(flush(1), false);
+        let last = journal.last_trouble().unwrap();
+        assert_eq!((&*last.text, last.client), ("FLUSHALL", None));
     }
 
     #[test]

@@ -42,7 +42,7 @@ fn swapped<'a>(args: impl Iterator<Item = &'a [u8]>) -> String {
     args.take(2).filter_map(parse_i64).map(|database| format!(" {database}")).collect()
 }
 
-fn record_unknown(mut event: Event) {
+pub(crate) fn record_unknown(mut event: Event) {
     event.text += " (outcome unknown)";
     event.record();
 }
@@ -66,7 +66,7 @@ impl Session {
 
     /// Records `event` when the command with this ticket is answered.
     #[cold]
-    pub(super) fn audit(&mut self, ticket: Ticket, event: Option<Event>) {
+    pub(crate) fn audit(&mut self, ticket: Ticket, event: Option<Event>) {
         let Some(event) = event else { return };
         let audit = Audit { event: self.connection.sign(event), inner: self.pending.remove(&ticket) };
         self.pending.insert(ticket, Pending::Audit(Box::new(audit)));
@@ -92,6 +92,8 @@ impl Session {
         match ErrorClass::of(&answer.bytes()) {
             None => audit.event.record(),
             Some(ErrorClass::OutcomeUnknown) => record_unknown(audit.event),
+            // RINGFORT DISCONNECT has acted on this port, whatever the others answer.
+            Some(_) if audit.event.kind == EventKind::Clients => record_unknown(audit.event),
             Some(ErrorClass::Rejected(_) | ErrorClass::ReadOnly) => {}
             // One partition's error does not undo the flush in the others.
             Some(_) if audit.event.kind == EventKind::Flush => record_unknown(audit.event),

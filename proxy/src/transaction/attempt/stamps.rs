@@ -19,6 +19,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(in crate::transaction) type Publishers = BTreeMap<usize, Option<BTreeSet<Slot>>>;
 
 impl Attempt {
+    /// Puts the flushes that the attempt's reply reports in front of `error`, without its messages and their stamps.
+    pub(in crate::transaction) fn add_flushes_to(&self, error: &mut Vec<u8>) {
+        let Some((list, _)) = carried::split(&self.reply) else { return };
+        let mut flushes = Vec::new();
+        for (command, database, time_ms) in reports::flushes(list) {
+            reports::put_flush(&mut flushes, command, database, time_ms);
+        }
+        carried::wrap(&flushes, error, 0);
+    }
+
     /// Commits an attempt whose reply is known, or first asks for stamps. `publishers` is empty unless it is a group.
     pub(super) fn stamp_and_commit(
         &mut self,

@@ -10,8 +10,9 @@ use crate::commands::pubsub::{Message, Stamped, Stamper};
 use crate::hub::split::Factor;
 use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
 use crate::link::Failure;
-use crate::session::audit::flush_event;
+use crate::session::audit::{flush_event, record_unknown};
 use crate::slab::Slab;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::slot_of;
 use ringfort_wire::carried;
@@ -171,9 +172,13 @@ impl Hub {
         }
         for (command, database, time_ms) in reports::flushes(list) {
             let Some(event) = flush_event(command, database, " in a script", time_ms) else { continue };
-            match clients.session(caller.client) {
-                Some(session) => session.connection.sign(event).record(),
-                None => event.record(),
+            let event = match clients.session(caller.client) {
+                Some(session) => session.connection.sign(event),
+                None => event,
+            };
+            match ErrorClass::of(reply) {
+                Some(ErrorClass::OutcomeUnknown) => record_unknown(event),
+                _ => event.record(),
             }
         }
         let messages = stamped_messages(caller, list, clients);
