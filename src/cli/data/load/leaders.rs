@@ -59,6 +59,8 @@ pub(super) struct Connections {
     next_node: usize,
     /// The connections on which attempts of the present work got no replies.
     lost: Vec<Identity>,
+    /// The number of attempts that may have taken effect.
+    pub(super) attempts: u64,
     /// Whether the work that these connections share with others has failed, so that no batch is sent any more.
     is_abandoned: Arc<AtomicBool>,
 }
@@ -175,7 +177,14 @@ impl Leaders {
 
 impl Connections {
     pub(super) fn new(leaders: Arc<Leaders>) -> Self {
-        Self { leaders, open: Vec::new(), next_node: 0, lost: Vec::new(), is_abandoned: Arc::default() }
+        Self {
+            leaders,
+            open: Vec::new(),
+            next_node: 0,
+            lost: Vec::new(),
+            attempts: 0,
+            is_abandoned: Arc::default(),
+        }
     }
 
     /// Creates the connections of another thread, which are abandoned together with these.
@@ -298,11 +307,15 @@ impl Connections {
         let replies = match connection.client.pipeline(&batch.bytes, batch.len, silence) {
             Ok(replies) => replies,
             Err(error) => {
+                self.attempts += 1;
                 connection.client.reset();
                 self.lost.push(connection.identity);
                 return Err(failed(error));
             }
         };
+        // The first reply is that to the selection.
+        let is_redirected = replies.iter().skip(1).all(|it| it.as_error().and_then(redirection).is_some());
+        self.attempts += u64::from(!is_redirected);
         // An earlier attempt may have executed an XADD. The writer checks the stream's length in the end.
         let added_before = ErrorClass::Rejected(Rejection::StreamIdTooSmall);
         let mut errors = replies.iter().filter_map(Value::as_error);

@@ -18,7 +18,7 @@ use super::commands::{self, Batch, Sink};
 use super::leaders::Connections;
 use super::records::{self, Item};
 use super::size::Sizes;
-use super::writer::{ATTEMPTS_MAX, Direct, Skipped, Writer};
+use super::writer::{ATTEMPTS_MAX, Direct, Skipped, SkippedKey, Writer};
 use super::{Input, Loader, Plan, counted, quoted};
 use crate::cli::terminal::progress::{Progress, Total, duration};
 use crate::clock::{Clock as _, SystemClock};
@@ -131,15 +131,25 @@ fn may_be_over(at_ms: Option<u64>) -> bool {
     at_ms.is_some_and(|at_ms| at_ms < SystemClock.now().wall_ms + 10_000)
 }
 
-/// Names keys that were skipped, each with its database, and adds them to `count`.
-fn report(skipped: Vec<(u8, Vec<u8>)>, count: &mut u64, progress: &Progress) {
-    for (database, key) in skipped {
+/// Names keys that were skipped, each with its database, and adds them to `count` or to `resent`.
+fn report(skipped: Vec<SkippedKey>, count: &mut u64, resent: &mut u64, progress: &Progress) {
+    for SkippedKey { database, key, is_resent } in skipped {
+        let fields = || {
+            let name =
+                std::str::from_utf8(&key).map_or_else(|_| key.escape_ascii().to_string(), str::to_owned);
+            json!({ "database": database, "key": name })
+        };
+        if is_resent {
+            *resent += 1;
+            if progress.is_json() {
+                progress.say("resent", "the key existed when it was sent again", fields());
+            }
+            continue;
+        }
         *count += 1;
         if *count <= LISTED_MAX || progress.is_json() {
             let text = format!("skipped {} in database {database}, which exists", quoted(&key));
-            let name =
-                String::from_utf8(key).unwrap_or_else(|error| error.as_bytes().escape_ascii().to_string());
-            progress.say("skipped", &text, json!({ "database": database, "key": name }));
+            progress.say("skipped", &text, fields());
         } else if *count == LISTED_MAX + 1 {
             progress.say("skipped", "more keys are skipped; --json names them all", json!({}));
         }
@@ -153,9 +163,10 @@ impl Loader<'_> {
         self.refuse_following(&survey.databases())?;
         let libraries = self.add_missing_functions(plan)?;
         progress.phase("loading", Total::Bytes(survey.file_bytes));
-        let (mut keys, mut skipped) = (0, 0);
+        let (mut keys, mut skipped, mut resent) = (0, 0, 0);
         let names = Arc::new(Skipped::default());
-        let mut report_new = || report(std::mem::take(&mut names.lock()), &mut skipped, progress);
+        let mut report_new =
+            || report(std::mem::take(&mut names.lock()), &mut skipped, &mut resent, progress);
         for file in files {
             let writer = Writer::start(&self.leaders, Some(names.clone()))?;
             keys += self.load_with(file, writer, &mut report_new).map_err(|error| {
@@ -165,6 +176,7 @@ impl Loader<'_> {
             })?;
         }
         report_new();
+        keys -= resent;
         self.record_event("LOADED", keys - skipped);
         self.finish_setup(plan)?;
         let seconds = (SystemClock.now().boot_us - started_us) as f64 / 1e6;
@@ -177,8 +189,17 @@ impl Loader<'_> {
             duration(seconds),
             counted(skipped, "key that exists", "keys that exist")
         );
+        if resent != 0 {
+            text += &format!(
+                "; {} existed when sent again after an interruption, written by this restore or by a client",
+                counted(resent, "more key", "more keys")
+            );
+        }
         text.extend(survey.left_out().map(|left_out| format!("; left out {left_out}")));
         let mut fields = survey.json();
+        if resent != 0 {
+            fields["resent"] = json!(resent);
+        }
         (fields["keys"], fields["skipped"]) = (json!(keys - skipped), json!(skipped));
         (fields["libraries"], fields["seconds"]) = (json!(libraries), json!(seconds));
         progress.finish(&text, fields);

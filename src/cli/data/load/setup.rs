@@ -77,7 +77,14 @@ impl Loader<'_> {
             changes.settings.iter().filter_map(memory_warning).for_each(|warning| progress.warn(&warning));
         } else if let Some(wanted) = &setup.settings {
             match connect_to_newest(status).and_then(|mut client| settings::read(&mut client)) {
-                Ok(present) => list_settings(wanted, "in the backup", Some(&present), progress),
+                Ok(present) => {
+                    let mut wanted = wanted.clone();
+                    if options.is_missing_only {
+                        // The operator has raised this setting to undo a flush, and the old value may delete the kept files.
+                        wanted.remove(ringfort_wire::internal::FLUSH_UNDO_SECONDS);
+                    }
+                    list_settings(&wanted, "in the backup", Some(&present), progress);
+                }
                 Err(error) => progress.warn(&format!("the backup's settings are not compared: {error:#}")),
             }
         }

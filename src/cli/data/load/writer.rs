@@ -52,8 +52,15 @@ pub(in crate::cli) struct Writer {
     skipped: Option<Arc<Skipped>>,
 }
 
-/// The skipped keys that the caller has not taken yet, each with its database.
-pub(super) type Skipped = Mutex<Vec<(u8, Vec<u8>)>>;
+/// The skipped keys that the caller has not taken yet.
+pub(super) type Skipped = Mutex<Vec<SkippedKey>>;
+
+pub(super) struct SkippedKey {
+    pub(super) database: u8,
+    pub(super) key: Vec<u8>,
+    /// Whether an earlier attempt of this load may have created the key.
+    pub(super) is_resent: bool,
+}
 
 /// A batch that is being filled.
 #[derive(Default)]
@@ -79,7 +86,9 @@ impl Open {
         connections: &mut Connections,
         skipped: Option<&Skipped>,
     ) -> anyhow::Result<()> {
+        let first_attempt = connections.attempts;
         connections.across_splits(|connections, count| {
+            let is_second_round = connections.attempts != first_attempt;
             let mut existing = Vec::new();
             let mut by_partition: BTreeMap<PartitionId, Vec<&OpenKey>> = BTreeMap::new();
             for key in &self.keys {
@@ -97,11 +106,17 @@ impl Open {
                     batch.len += key.commands.unwrap_or(0);
                 }
                 batch.accepted_error = skipped.map(|_| missing::NAME_TAKEN);
+                let before = connections.attempts;
                 let replies = connections.run(partition, &batch)?;
+                let is_resent = is_second_round || connections.attempts > before + 1;
                 if skipped.is_some() {
                     let refused =
                         replies.iter().skip(1).zip(others).filter(|(it, _)| it.as_bytes() != Some(b"OK"));
-                    existing.extend(refused.map(|(_, key)| (database, key.name.clone())));
+                    existing.extend(refused.map(|(_, key)| SkippedKey {
+                        database,
+                        key: key.name.clone(),
+                        is_resent,
+                    }));
                 }
             }
             if let Some(skipped) = skipped {
@@ -230,7 +245,7 @@ impl Writer {
         let mut direct = Direct { connections, database, slot, piece: Batch::default(), last_integer: None };
         if let Some(skipped) = &self.skipped {
             if !missing::write_large(record, &self.tags, &mut direct)? {
-                skipped.lock().push((database, record.key.to_vec()));
+                skipped.lock().push(SkippedKey { database, key: record.key.to_vec(), is_resent: false });
             }
             return Ok(());
         }
