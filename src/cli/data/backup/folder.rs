@@ -1,5 +1,6 @@
 //! `ringfort backup --data-dir` writes the partitions in a stopped node's data folder, and says what may be missing.
 
+mod events;
 mod until;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -313,7 +314,7 @@ impl<'a> Reader<'a> {
             self.progress.warn(&format!("logged writes left out: {count}, the last of {named}: {why}"));
         }
         self.warn_of_lost_ends(&quarantined);
-        self.summarise(cut, left_out, true);
+        self.summarise(cut, left_out, true, &[self.folder.node.to_string()]);
         Ok(())
     }
 
@@ -330,14 +331,16 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// `may_be_behind` says whether the logs may end before the time that the file should show.
-    fn summarise(&self, cut: &StoredCut, left_out: u64, may_be_behind: bool) {
+    /// `may_be_behind` says whether the logs may end before the time that the file should show. `nodes` are those
+    /// whose logs were used.
+    fn summarise(&self, cut: &StoredCut, left_out: u64, may_be_behind: bool, nodes: &[String]) {
         let (map, node) = (&self.map, &self.folder.node);
         let completed = cut.completed.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len();
         let missing: Vec<_> =
             map.partitions.iter().filter(|p| !cut.indexes.contains_key(p)).map(|p| p.0).collect();
         let mut text = format!(
-            "node {node} of cluster {}: {} of {} partitions; decided transactions completed: {completed}",
+            "node {} of cluster {}: {} of {} partitions; decided transactions completed: {completed}",
+            nodes.join(" and node "),
             map.name,
             cut.indexes.len(),
             map.partitions.get()

@@ -21,7 +21,7 @@ fn pass_time() -> String {
 
 /// The times that the flushes in a folder carry, oldest first.
 fn flush_times(folder: &Path) -> Vec<String> {
-    let said = back_up_folder(folder, &["--until", "0s"]).expect("a backup").1;
+    let said = back_up_folder(folder, &["--until", "0s", "--accept-loss"]).expect("a backup").1;
     let line = said.lines().find_map(|line| line.strip_prefix("flushes in the logs: ")).expect(&said);
     line.split(", ").map(str::to_owned).collect()
 }
@@ -75,7 +75,9 @@ fn each_kind_of_flush_is_found_by_its_time() {
     for (time, why) in [("2999-01-01T00:00:00Z", "in the future"), (empty_time.as_str(), "no keys")] {
         assert!(back_up_folder(&folder, &["--until", time]).is_err_and(|said| said.contains(why)), "{why}");
     }
-    let said = back_up_folder(&folder, &["--until", &pass_time()]).expect("a backup").1;
+    let too_late = back_up_folder(&folder, &["--until", &pass_time()]);
+    assert!(too_late.is_err_and(|said| said.contains("stopped unplanned, and the latest time")));
+    let said = back_up_folder(&folder, &["--until", &pass_time(), "--accept-loss"]).expect("a backup").1;
     assert!(said.contains("the logs end at"), "{said}");
     let times = flush_times(&folder);
     assert_eq!(times.len(), flushes.len(), "{times:?}");
@@ -123,7 +125,9 @@ fn flushed_keys_come_back_after_a_split_and_a_restart_and_newer_ones_stay() {
     cluster.start_node(0);
     cluster.wait_until_serving();
 
+    assert_eq!(cluster.node_client(0).call("CONFIG SET flush-undo-seconds 86400"), OK);
     let said = stdout_of(cluster.tool("restore --missing --users").arg(&file));
+    assert!(!said.contains("flush-undo-seconds"), "{said}");
     for part in [
         "loaded 4 keys and 1 function",
         "skipped 3 keys",

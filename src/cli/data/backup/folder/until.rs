@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_ring::PartitionId;
+use ringfort_session::internal::Event;
 use ringfort_wire::internal::FlushReach;
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::json;
 
-use super::{CLOCK_SKEW_MS, Content, FolderArgs, Reader};
+use super::{CLOCK_SKEW_MS, Content, FolderArgs, Reader, events};
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::time;
 use crate::clock::{Clock as _, SystemClock};
@@ -29,6 +30,8 @@ struct Source<'r, 'a> {
     partition: PartitionId,
     replica: StoredReplica<'a>,
     flushes: Vec<LoggedFlush>,
+    /// Whether anything in the data folder shows that its node still ran at the wanted time.
+    has_run: bool,
 }
 
 /// The search for one time in the files of all folders.
@@ -37,6 +40,10 @@ struct Search<'r, 'a> {
     until_ms: u64,
     /// The flush that was sent at `until_ms`, and the position of a source that has it.
     named: Option<(usize, LoggedFlush)>,
+    /// The given time, if it is that of a flush which no log has. `until_ms` is then that of the flush on another port.
+    unlogged_ms: Option<u64>,
+    /// The time of the last event in any folder.
+    last_event_ms: u64,
 }
 
 /// Reads the state at `until_ms` from the files of `readers`, of which there is at least one.
@@ -45,12 +52,14 @@ pub(super) fn read<'a>(
     until_ms: u64,
     args: &FolderArgs,
 ) -> anyhow::Result<Content<'a>> {
-    let search = Search::new(readers, until_ms);
+    let events: Vec<_> = args.data_dir.iter().map(|folder| events::read(folder)).collect();
+    let mut search = Search::new(readers, until_ms, &events.concat());
+    search.mark_running(readers, &events);
     let (is_flush, until) = (search.named.is_some(), time::format(until_ms));
     anyhow::ensure!(is_flush || until_ms <= SystemClock.now().wall_ms, "{until} is in the future");
     let main = search.main_reader().unwrap_or(&readers[0]);
     let main = &mut Reader::new(main.folder, main.logs, args, main.progress);
-    let (partitions, note) = rewind(&search, main);
+    let (partitions, note, nodes) = rewind(&search, main);
     if !is_flush && main.folder.kept.is_none() {
         main.check_log_ends()?;
     }
@@ -88,7 +97,7 @@ pub(super) fn read<'a>(
         let why = "they follow a transaction that ended later, or were not known to be committed";
         main.progress.warn(&format!("last writes before that time left out: {}: {why}", grouped(left_out)));
     }
-    main.summarise(&cut, left_out, !is_flush);
+    main.summarise(&cut, left_out, !is_flush, &nodes);
     let map = readers.iter().find_map(|reader| map_at(reader, search.log_time_ms())).unwrap_or_else(|| {
         if !is_flush || main.folder.kept.is_none() {
             main.progress.warn("the functions, users and settings may be those of a later time");
@@ -99,12 +108,13 @@ pub(super) fn read<'a>(
 }
 
 /// Replays the best source of each partition of `main`, and adds the losses to that. Also returns where the logs end, as
-/// a text for the operator.
-fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitions<'a>, String) {
+/// a text for the operator, and the nodes whose logs were used.
+fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitions<'a>, String, Vec<String>) {
     let mut partitions = StoredPartitions::new(main.map.partitions, main.map.implied_tags().clone());
     let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
     let (mut by_clock, mut too_new) = (Vec::new(), Vec::new());
-    let mut others = BTreeSet::new();
+    let (mut others, mut nodes) = (BTreeSet::new(), BTreeSet::<String>::new());
+    let mut ended: Vec<&Source<'_, 'a>> = Vec::new();
     let (mut quarantined, mut compacted) = (Vec::new(), Vec::new());
     for partition in main.map.partitions.iter() {
         let sources = search.sources_of(&main.map, partition);
@@ -112,11 +122,13 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
         others.extend(sent_ms.filter(|ms| *ms != search.until_ms));
         let stops = sources.iter().filter_map(|source| Some((*source, search.stop_in(source, sent_ms)?)));
         // Of equally complete logs, the longest shows the most transactions.
-        let best = stops.max_by_key(|(Source { replica, .. }, stop)| {
-            (replica.commit_index.min(stop.index), replica.last_index)
+        let best = stops.max_by_key(|(Source { replica, has_run, .. }, stop)| {
+            (replica.commit_index.min(stop.index), *has_run, replica.last_index)
         });
+        nodes.extend(best.map(|(source, _)| source.reader.folder.node.to_string()));
         if let Some((source, stop)) = best.filter(|_| sent_ms.is_none()) {
             let replica = &source.replica;
+            ended.extend((stop.index > replica.last_index).then_some(source));
             quarantined.extend((replica.identity.standing != Standing::Active).then_some(partition.0));
             let is_snapshot = replica.snapshot_index != 0
                 && replica.first_after(0).is_ok_and(|first| first.is_none_or(|first| first >= stop));
@@ -140,6 +152,11 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
             by_loss.entry(format!("missing: {why}")).or_default().push(partition.0);
         }
     }
+    for source in ended {
+        if let Some(why) = search.doubt_about(source, partitions.end_ms(), !others.is_empty()) {
+            by_loss.entry(format!("perhaps behind: {why}")).or_default().push(source.partition.0);
+        }
+    }
     if !by_clock.is_empty() {
         main.warn_of_lost_ends(&quarantined);
     }
@@ -161,18 +178,24 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
         let named = partitions_named(&by_clock);
         losses.push(format!("{named} perhaps behind, or flushed already: no log has that flush"));
     }
-    (partitions, search.describe_ends(&by_clock, &others))
+    (partitions, search.describe_ends(&by_clock, &others), nodes.into_iter().collect())
 }
 
 impl<'r, 'a> Search<'r, 'a> {
-    fn new(readers: &'r [Reader<'a>], until_ms: u64) -> Self {
+    fn new(readers: &'r [Reader<'a>], given_ms: u64, events: &[Event]) -> Self {
         let mut sources = Vec::new();
         for reader in readers {
             let mut errors = BTreeSet::new();
             for partition in reader.map.partitions.iter() {
                 let read = reader.replica(GroupId::of(partition)).and_then(|replica| {
                     let Some(replica) = replica else { return Ok(()) };
-                    sources.push(Source { reader, partition, flushes: replica.flushes()?, replica });
+                    sources.push(Source {
+                        reader,
+                        partition,
+                        flushes: replica.flushes()?,
+                        replica,
+                        has_run: false,
+                    });
                     Ok(())
                 });
                 errors.extend(read.err());
@@ -181,18 +204,73 @@ impl<'r, 'a> Search<'r, 'a> {
                 .iter()
                 .for_each(|why| reader.progress.warn(&format!("node {}: {why}", reader.folder.node)));
         }
+        // A node that leads nothing records a flush on its port, but no log gets it.
+        let is_logged = sources.iter().any(|source| source.flush(given_ms).is_some());
+        let flushes = sources.iter().flat_map(|source| &source.flushes).map(|flush| flush.time);
+        let on_ports: Vec<_> =
+            flushes.filter(|it| it.reach == FlushReach::Port).map(|it| it.sent_ms).collect();
+        let own = events::flushes_of_same_source(events, given_ms);
+        let other_ms = mutually_nearest(given_ms, &own, &on_ports).filter(|_| !is_logged);
+        let until_ms = other_ms.unwrap_or(given_ms);
         let named = sources
             .iter()
             .enumerate()
             .flat_map(|(at, source)| source.flushes.iter().map(move |flush| (at, *flush)))
             .filter(|(_, flush)| flush.time.sent_ms == until_ms)
             .max_by_key(|(_, flush)| flush.time.reach);
-        Self { sources, until_ms, named }
+        let last_event_ms = events.iter().map(|event| event.last_ms).max().unwrap_or(0);
+        Self { sources, until_ms, named, unlogged_ms: other_ms.and(Some(given_ms)), last_event_ms }
+    }
+
+    /// Sets [`Source::has_run`]. `events` has those of each data folder, in the order of `readers`.
+    fn mark_running(&mut self, readers: &[Reader<'a>], events: &[Vec<Event>]) {
+        let (time_ms, until_ms) = (self.log_time_ms(), self.until_ms);
+        let reaches = |replica: &StoredReplica<'_>| {
+            matches!(replica.first_after(time_ms.saturating_sub(1)), Ok(Some(_)))
+        };
+        for (own, events) in readers.chunk_by(|_, next| next.folder.kept.is_some()).zip(events) {
+            let is_own =
+                |source: &Source<'_, '_>| own.iter().any(|it| std::ptr::eq(it.folder, source.reader.folder));
+            let has_run = events.iter().any(|event| event.last_ms >= time_ms)
+                || own.iter().any(|it| it.folder.kept.is_some() && it.has_all_until(time_ms))
+                || own.iter().filter_map(|it| it.replica(GroupId::META).ok()?).any(|meta| reaches(&meta))
+                || self
+                    .sources
+                    .iter()
+                    .any(|it| is_own(it) && (it.flush(until_ms).is_some() || reaches(&it.replica)));
+            for source in &mut self.sources {
+                if is_own(source) {
+                    source.has_run = has_run;
+                }
+            }
+        }
+    }
+
+    /// Says why a log that ends before the wanted time may lack writes. All chosen logs end by `end_ms`.
+    fn doubt_about(&self, source: &Source<'r, 'a>, end_ms: u64, has_other_ports: bool) -> Option<String> {
+        let (folder, node) = (source.reader.folder, &source.reader.folder.node);
+        if source.has_run {
+            // The node may have been cut off, or have come back later.
+            (has_other_ports || self.unlogged_ms.is_some()).then(|| {
+                format!("several cluster ports were flushed, but the log of node {node} ends without a flush")
+            })
+        } else if self.sources.iter().any(|other| other.has_run) {
+            Some(format!("nothing shows that node {node} still ran at that time"))
+        } else {
+            let latest_ms = end_ms.max(self.last_event_ms);
+            (!folder.is_stop_planned && latest_ms < self.until_ms).then(|| {
+                let latest = time::format(latest_ms);
+                format!("node {node} stopped unplanned, and the latest time that the files have is {latest}")
+            })
+        }
     }
 
     /// The wanted time by the clock of a leader.
     fn log_time_ms(&self) -> u64 {
-        self.named.map_or(self.until_ms, |(_, flush)| flush.log_time_ms)
+        // A snapshot may have replaced the unlogged flush, so no partition is read beyond its time.
+        self.named
+            .map_or(self.until_ms, |(_, flush)| flush.log_time_ms)
+            .min(self.unlogged_ms.unwrap_or(u64::MAX))
     }
 
     /// By how much the leaders' clocks differed at the named flush.
@@ -348,13 +426,18 @@ fn port_flushes(sources: &[&Source<'_, '_>]) -> Vec<u64> {
 /// The two have times of different nodes. If both partitions were flushed equally often, the order decides without
 /// them. Otherwise each must be the other's nearest.
 fn counterpart(sent_ms: u64, own: &[u64], others: &[u64]) -> Option<u64> {
-    let is_near = |other: &u64| other.abs_diff(sent_ms) <= PORTS_APART_MS_MAX;
     if own.len() == others.len()
         && let Some(at) = own.iter().position(|ms| *ms == sent_ms)
-        && is_near(&others[at])
+        && others[at].abs_diff(sent_ms) <= PORTS_APART_MS_MAX
     {
         return Some(others[at]);
     }
+    mutually_nearest(sent_ms, own, others)
+}
+
+/// The time among `others` that is nearest to `sent_ms`, if `sent_ms` is also the nearest to it among `own`.
+fn mutually_nearest(sent_ms: u64, own: &[u64], others: &[u64]) -> Option<u64> {
+    let is_near = |other: &u64| other.abs_diff(sent_ms) <= PORTS_APART_MS_MAX;
     let nearest = |times: &[u64], to: u64| times.iter().copied().min_by_key(|ms| ms.abs_diff(to));
     nearest(others, sent_ms).filter(|other| is_near(other) && nearest(own, *other) == Some(sent_ms))
 }
@@ -366,7 +449,15 @@ fn listed(times: &BTreeSet<u64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::counterpart;
+    use super::*;
+    use ringfort_session::internal::EventKind;
+
+    #[test]
+    fn only_the_time_of_a_flush_event_selects_the_flush_on_another_port() {
+        let recorded = [10, 500].map(|ms| Event::new(EventKind::Flush, "FLUSHALL", ms));
+        let select = |ms| mutually_nearest(ms, &events::flushes_of_same_source(&recorded, ms), &[510, 520]);
+        assert_eq!([10, 500, 501].map(select), [None, Some(510), None]);
+    }
 
     #[test]
     fn flushes_on_cluster_ports_are_paired_by_their_order_or_else_by_their_times() {
