@@ -302,8 +302,10 @@ impl Raft {
             return;
         }
         if kind == MessageType::MsgHeartbeat && message.0.commit > self.last_index() {
-            // This log has lost entries that it had acknowledged. The crate would panic on a commit index past its end.
-            return;
+            return self.report_lost_entries(message);
+        }
+        if kind == MessageType::MsgHeartbeatResponse && message.0.index != 0 {
+            self.forget_progress(&message);
         }
         self.record_fitness(&mut message);
         self.is_waiting = false;
@@ -313,6 +315,33 @@ impl Raft {
             let _ = self.engine.step(message.0);
         }
         self.set_timeout();
+    }
+
+    /// Answers a heartbeat which shows that this log has lost acknowledged entries, as in a folder that was put back from a
+    /// copy. The answer's index is the first that the log lacks.
+    #[cold]
+    fn report_lost_entries(&mut self, Message(heartbeat): Message) {
+        let (answer, missing) = (self.engine.msgs.len(), self.last_index() + 1);
+        // The crate would panic on a commit index past the log's end. Without its context, the answer confirms no read.
+        self.step(Message(eraftpb::Message { commit: 0, context: Bytes::new(), ..heartbeat }));
+        if let Some(answer) = self.engine.msgs.get_mut(answer).filter(|answer| message::is_heartbeat(answer))
+        {
+            answer.index = missing;
+        }
+    }
+
+    /// Searches again for the end of a follower's log, as a new leader does. An idle leader would send it nothing.
+    #[cold]
+    fn forget_progress(&mut self, Message(answer): &Message) {
+        let next = self.last_index() + 1;
+        if self.is_leader()
+            && answer.term == self.term()
+            && let Some(follower) = self.engine.mut_prs().get_mut(answer.from)
+            && answer.index <= follower.matched
+        {
+            follower.become_probe();
+            (follower.matched, follower.next_idx) = (0, next);
+        }
     }
 
     /// Reports a local event about `replica` to the crate. Errors are ignored: they mean that the event is irrelevant.

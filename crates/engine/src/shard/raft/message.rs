@@ -17,7 +17,7 @@ pub struct Message(pub(super) eraftpb::Message);
 /// | offset | size | field |
 /// | --- | --- | --- |
 /// | 0 | 1 | message type |
-/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term |
+/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term; the answer to a heartbeat has an index only if its sender has lost that entry |
 /// | 73 | 1 | bit 0: reject (of the answer to a heartbeat: the sender is not fit, and the reject hint has its grade), bit 1: a snapshot's metadata follows the context |
 /// | 74 | 4 + n | context |
 /// | .. | 16 + 4 + n | snapshot: index, term, its [`Membership`] |

@@ -108,6 +108,28 @@ fn a_follower_that_answers_never_looks_dead() {
 }
 
 #[test]
+fn an_idle_leader_sends_again_what_a_follower_has_lost() {
+    let new = |replica| Raft::new(start(replica, &[1, 2, 3]), Rc::new(NoDisk)).unwrap();
+    let exchange = |pair: &mut [Raft; 2]| {
+        for from in [0, 1].repeat(10) {
+            while let Some(ready) = pair[from].take_ready() {
+                pair[from].persisted(ready.number);
+                let messages = ready.messages.into_iter().chain(ready.persisted_messages);
+                messages.filter(|message| message.to() != 3).for_each(|message| pair[1 - from].step(message));
+            }
+        }
+    };
+    let mut pair = [new(1), new(2)];
+    pair[0].campaign();
+    exchange(&mut pair);
+    assert_eq!(pair[0].commit_index(), 1);
+    pair[1] = new(2);
+    pair[0].ping();
+    exchange(&mut pair);
+    assert_eq!(pair[1].last_index(), 1);
+}
+
+#[test]
 fn a_vote_is_written_before_it_is_sent() {
     let mut ask = eraftpb::Message::default();
     ask.set_msg_type(MessageType::MsgRequestVote);
