@@ -32,6 +32,8 @@ struct Source<'r, 'a> {
     flushes: Vec<LoggedFlush>,
     /// Whether anything in the data folder shows that its node still ran at the wanted time.
     has_run: bool,
+    /// Whether the node has reached no majority from before that time on.
+    is_cut_off: bool,
 }
 
 /// The search for one time in the files of all folders.
@@ -195,6 +197,7 @@ impl<'r, 'a> Search<'r, 'a> {
                         flushes: replica.flushes()?,
                         replica,
                         has_run: false,
+                        is_cut_off: false,
                     });
                     Ok(())
                 });
@@ -222,7 +225,7 @@ impl<'r, 'a> Search<'r, 'a> {
         Self { sources, until_ms, named, unlogged_ms: other_ms.and(Some(given_ms)), last_event_ms }
     }
 
-    /// Sets [`Source::has_run`]. `events` has those of each data folder, in the order of `readers`.
+    /// Sets [`Source::has_run`] and [`Source::is_cut_off`]. `events` has those of each data folder, in the order of `readers`.
     fn mark_running(&mut self, readers: &[Reader<'a>], events: &[Vec<Event>]) {
         let (time_ms, until_ms) = (self.log_time_ms(), self.until_ms);
         let reaches = |replica: &StoredReplica<'_>| {
@@ -238,9 +241,12 @@ impl<'r, 'a> Search<'r, 'a> {
                     .sources
                     .iter()
                     .any(|it| is_own(it) && (it.flush(until_ms).is_some() || reaches(&it.replica)));
+            let lost = events::nodes_lost_since(events, time_ms);
             for source in &mut self.sources {
                 if is_own(source) {
                     source.has_run = has_run;
+                    source.is_cut_off =
+                        source.reader.map.replicas > 1 && 2 * lost > source.reader.map.nodes.len();
                 }
             }
         }
@@ -249,8 +255,10 @@ impl<'r, 'a> Search<'r, 'a> {
     /// Says why a log that ends before the wanted time may lack writes. All chosen logs end by `end_ms`.
     fn doubt_about(&self, source: &Source<'r, 'a>, end_ms: u64, has_other_ports: bool) -> Option<String> {
         let (folder, node) = (source.reader.folder, &source.reader.folder.node);
-        if source.has_run {
-            // The node may have been cut off, or have come back later.
+        if source.is_cut_off {
+            Some(format!("node {node} had lost most other nodes by that time"))
+        } else if source.has_run {
+            // The node may have come back later.
             (has_other_ports || self.unlogged_ms.is_some()).then(|| {
                 format!("several cluster ports were flushed, but the log of node {node} ends without a flush")
             })
