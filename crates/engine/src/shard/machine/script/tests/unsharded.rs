@@ -54,7 +54,8 @@ fn a_script_without_keys_sees_the_whole_database() {
     }
     let flush_all = partition.write(&script(16, "redis.call('FLUSHALL')"));
     assert_eq!(flush_all.as_bytes(), ringfort_wire::script::ROAMS.trim_ascii_end());
-    assert_eq!(partition.write(&script(16, "redis.call('FLUSHDB') return redis.call('DBSIZE')")), ":0");
+    let with_report = partition.write(&script(16, "redis.call('FLUSHDB') return redis.call('DBSIZE')"));
+    assert_eq!(carried::split(with_report.as_bytes()).unwrap().1, b":0");
     assert!(partition.write(&script(0, "redis.call('FLUSHDB')")).contains("not allowed"));
 }
 
