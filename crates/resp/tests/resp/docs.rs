@@ -120,7 +120,10 @@ const PARTLY: &[(&str, &str)] = &[
         "keys",
         "a proxy searches the whole cluster, not atomic across partitions; a node searches the partitions that it leads; patterns as for SCAN",
     ),
-    ("lastsave", "the last `ringfort backup` or 0, because nothing else writes RDB files"),
+    (
+        "lastsave",
+        "the last `ringfort backup` or 0; [a single server](../operate/one-machine.md#save-and-bgsave) also has SAVE and BGSAVE",
+    ),
     ("latency|doctor", "there is no latency monitor; the reply names alternatives"),
     ("latency|graph", "there is no latency monitor"),
     (
