@@ -30,7 +30,7 @@ pub(super) async fn watch(metrics: Arc<Metrics>) {
         for ((name, clients), refusals) in ports.into_iter().zip(&mut refusals) {
             let Some(clients) = clients else { continue };
             let is_full = clients.open() >= clients.max(shared.clients_max);
-            if refusals.update(clients.totals().rejected_connections, is_full) {
+            if refusals.update(clients.rejected_connections(), is_full) {
                 refusing.push(format!("{}'s {name} port", shared.node));
             }
         }

@@ -395,11 +395,17 @@ impl Clients {
         self.pushes.tracked()
     }
 
+    /// The connections that were refused since the process started.
+    #[doc(hidden)]
+    pub fn rejected_connections(&self) -> u64 {
+        self.turned_away.load(Relaxed)
+    }
+
     /// Returns the counters accumulated since the process started.
     pub fn totals(&self) -> Snapshot {
         let mut totals = Snapshot {
             connections: self.accepted.load(Relaxed),
-            rejected_connections: self.turned_away.load(Relaxed),
+            rejected_connections: self.rejected_connections(),
             ..Snapshot::default()
         };
         self.workers.iter().for_each(|worker| totals.add(&worker.stats));
