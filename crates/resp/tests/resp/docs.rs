@@ -122,7 +122,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "lastsave",
-        "the last `ringfort backup` or 0; [a single server](../operate/one-machine.md#save-and-bgsave) also has SAVE and BGSAVE",
+        "the last `ringfort backup` or 0, because only [a single server](../operate/one-machine.md#save-and-bgsave) has SAVE and BGSAVE",
     ),
     ("latency|doctor", "there is no latency monitor; the reply names alternatives"),
     ("latency|graph", "there is no latency monitor"),
