@@ -166,3 +166,15 @@ fn flushed_keys_come_back_after_a_split_and_a_restart_and_newer_ones_stay() {
     let earliest = refusal.split_once("that they have after it is ").expect(&refusal).1;
     assert!(back_up_folder(&folder, &["--until", &earliest[..time.len()]]).is_ok(), "{refusal}");
 }
+
+#[test]
+fn a_time_after_the_planned_stop_of_one_replica_is_refused() {
+    let mut cluster = Cluster::start(Options::default());
+    assert_eq!(cluster.client().call("SET a 1"), OK);
+    cluster.wait_until_equal();
+    let (before, folder) = (pass_time(), cluster.node_folder(2));
+    cluster.stop_node(2);
+    let refusal = back_up_folder(&folder, &["--until", &pass_time()]).err().expect("a refusal");
+    assert!(refusal.contains("stopped earlier, and the latest time"), "{refusal}");
+    assert_eq!(back_up_folder(&folder, &["--until", &before]).expect("a backup").0.number("a"), 1);
+}

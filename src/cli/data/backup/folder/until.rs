@@ -266,9 +266,12 @@ impl<'r, 'a> Search<'r, 'a> {
             Some(format!("nothing shows that node {node} still ran at that time"))
         } else {
             let latest_ms = end_ms.max(self.last_event_ms);
-            (!folder.is_stop_planned && latest_ms < self.until_ms).then(|| {
+            // Other replicas may have taken writes after a planned stop too.
+            let is_final = folder.is_stop_planned && source.reader.map.replicas == 1;
+            (!is_final && latest_ms < self.until_ms).then(|| {
                 let latest = time::format(latest_ms);
-                format!("node {node} stopped unplanned, and the latest time that the files have is {latest}")
+                let how = if folder.is_stop_planned { "earlier" } else { "unplanned" };
+                format!("node {node} stopped {how}, and the latest time that the files have is {latest}")
             })
         }
     }
