@@ -28,7 +28,7 @@ pub struct FlushTime {
 pub enum FlushReach {
     /// The partition of an unsharded database.
     One = 0,
-    /// Those of one cluster port. The client probably sends further commands for the others.
+    /// The partitions that one cluster port serves. A cluster client sends a separate flush to each port.
     Port = 1,
     /// All partitions.
     All = 2,
