@@ -298,6 +298,41 @@ pub enum Command {
     Seal = 299,
     #[doc(hidden)]
     Unseal = 300,
+    JsonArrAppend = 320,
+    JsonArrIndex = 321,
+    JsonArrInsert = 322,
+    JsonArrLen = 323,
+    JsonArrPop = 324,
+    JsonArrTrim = 325,
+    JsonClear = 326,
+    JsonDebug = 327,
+    JsonDel = 328,
+    JsonForget = 329,
+    JsonGet = 330,
+    JsonMerge = 331,
+    JsonMGet = 332,
+    JsonMSet = 333,
+    JsonNumIncrBy = 334,
+    JsonNumMultBy = 335,
+    JsonNumPowBy = 336,
+    JsonObjKeys = 337,
+    JsonObjLen = 338,
+    JsonResp = 339,
+    JsonSet = 340,
+    JsonStrAppend = 341,
+    JsonStrLen = 342,
+    JsonToggle = 343,
+    JsonType = 344,
+    BfAdd = 350,
+    BfCard = 351,
+    BfExists = 352,
+    BfInfo = 353,
+    BfInsert = 354,
+    BfLoadChunk = 355,
+    BfMAdd = 356,
+    BfMExists = 357,
+    BfReserve = 358,
+    BfScanDump = 359,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,
@@ -400,7 +435,24 @@ impl Command {
                 || matches!(self, Self::SPop | Self::ZPopMin | Self::ZPopMax | Self::ZMPop)
                 || matches!(self, Self::XReadGroup | Self::XClaim | Self::XAutoClaim)
                 || matches!(self, Self::Sort | Self::GeoRadius | Self::GeoRadiusByMember)
+                || matches!(self, Self::JsonArrAppend | Self::JsonArrInsert | Self::JsonArrPop)
+                || matches!(self, Self::JsonArrTrim | Self::JsonStrAppend | Self::JsonToggle)
+                || (Self::JsonNumIncrBy..=Self::JsonNumPowBy).contains(&self)
                 || (Self::BLMove..=Self::BZPopMin).contains(&self))
+    }
+
+    /// Whether the command's name starts with `JSON.`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_json(self) -> bool {
+        (Self::JsonArrAppend..=Self::JsonType).contains(&self)
+    }
+
+    /// Whether the command's name starts with `BF.`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_bloom(self) -> bool {
+        (Self::BfAdd..=Self::BfScanDump).contains(&self)
     }
 
     /// Whether the command is FCALL or FCALL_RO.

@@ -48,15 +48,15 @@ const FLAG_EXPIRY: u8 = 1;
 /// Set when the key's length takes two bytes.
 const FLAG_LONG_KEY: u8 = 2;
 
-/// Position of the three bits of the [`Kind`] in the flags.
+/// Position of the four bits of the [`Kind`] in the flags.
 const KIND_SHIFT: u32 = 2;
-const KIND_BITS: u8 = 7 << KIND_SHIFT;
+const KIND_BITS: u8 = 15 << KIND_SHIFT;
 
 /// Set when the value is the number of a [`Large`].
-const FLAG_LARGE: u8 = 1 << 5;
+const FLAG_LARGE: u8 = 1 << 6;
 
 /// Set when the body has the 8-byte expiry field, whether it is in use or not.
-const FLAG_EXPIRY_FIELD: u8 = 1 << 6;
+const FLAG_EXPIRY_FIELD: u8 = 1 << 7;
 
 /// A value of at least this many bytes always has the expiry field, so that EXPIRE and PERSIST need not move the value.
 /// That costs at most 0.2 % of its memory.
@@ -98,6 +98,10 @@ pub(crate) enum Kind {
     Integers = 6,
     /// A [`Lock`]. It is never large.
     Lock = 7,
+    /// A JSON document.
+    Json = 8,
+    /// A Bloom filter.
+    Bloom = 9,
 }
 
 impl Kind {
@@ -112,23 +116,32 @@ impl Kind {
             Self::Stream,
             Self::Integers,
             Self::Lock,
+            Self::Json,
+            Self::Bloom,
         ]
         .into_iter()
         .find(|kind| *kind as u8 == bits)
     }
 
-    /// Validates a string or compact value that comes from outside, such as a snapshot.
+    /// Whether a value of this kind is one byte string in its record, however long it gets.
+    pub(crate) fn is_flat(self) -> bool {
+        matches!(self, Self::String | Self::Json | Self::Bloom)
+    }
+
+    /// Validates a flat or compact value that comes from outside, such as a snapshot.
     ///
     /// # Errors
     /// The value is malformed.
     pub(crate) fn check(self, value: &[u8]) -> Result<(), Malformed> {
         match self {
             Self::String => Ok(()),
+            Self::Json => Err(Malformed),
             Self::List | Self::Set => Run::check(value, 1).map(drop),
             Self::Hash => Run::check(value, 2).map(drop),
             Self::SortedSet => SortedSet::check(value),
             Self::Stream => Err(Malformed),
             Self::Lock => Lock::decode(value).map(drop),
+            Self::Bloom => Err(Malformed),
             Self::Integers => {
                 let numbers: Option<Vec<i64>> = Run::check(value, 1)?.elements().map(integer).collect();
                 let is_in_order = numbers.is_some_and(|numbers| numbers.is_sorted_by(|a, b| a < b));
@@ -147,6 +160,8 @@ impl Kind {
             Self::SortedSet => "zset",
             Self::Stream => "stream",
             Self::Lock => "lock",
+            Self::Json => "ReJSON-RL",
+            Self::Bloom => "MBbloom--",
         }
     }
 }
@@ -161,7 +176,7 @@ pub(crate) struct WrongType;
 ///
 /// | offset | size | field |
 /// | --- | --- | --- |
-/// | 0 | 1 | flags. Bit 0: has an expiry; 1: key length takes two bytes; 2 to 4: [`Kind`]; 5: large; 6: expiry field present |
+/// | 0 | 1 | flags. Bit 0: has an expiry; 1: key length takes two bytes; 2 to 5: [`Kind`]; 6: large; 7: expiry field present |
 /// | 1 | 1 or 2 | length k of the key, little endian |
 /// | then | 0 or 8 | expiry, milliseconds since 1970, little endian |
 /// | then | k | key |
@@ -437,7 +452,20 @@ impl<'a> Record<'a> {
     /// The key holds another type.
     #[inline]
     pub(crate) fn string(self) -> Result<&'a [u8], WrongType> {
-        if self.body[0] & KIND_BITS == 0 { Ok(self.stored()) } else { Err(WrongType) }
+        self.flat(Kind::String)
+    }
+
+    /// The value of a [flat](Kind::is_flat) kind.
+    ///
+    /// # Errors
+    /// The key holds another type.
+    #[inline]
+    pub(crate) fn flat(self, kind: Kind) -> Result<&'a [u8], WrongType> {
+        if self.body[0] & KIND_BITS == (kind as u8) << KIND_SHIFT {
+            Ok(self.stored())
+        } else {
+            Err(WrongType)
+        }
     }
 
     /// The value, of any type.
@@ -513,10 +541,9 @@ impl<'a> Record<'a> {
         self.shared.filter(|body| SHARED_BYTES_MIN <= body.len()).cloned()
     }
 
-    /// Shares the value without copying it; `None` unless it is a large string.
+    /// Shares the value without copying it; `None` unless it is long and [flat](Kind::is_flat).
     pub(crate) fn large_value(self) -> Option<LargeValue> {
-        let record = self.shared_body()?;
-        self.string().ok()?;
+        let record = self.shared_body().filter(|_| self.kind().is_flat())?;
         let large = LargeValue { record, start: self.value_start() };
         (SHARED_BYTES_MIN <= large.as_ref().len()).then_some(large)
     }

@@ -16,13 +16,13 @@
 //! | block | 0 | 2 | slot |
 //! | | 2 | 4 | number n of its records, at least 1 |
 //! | | 6 | | n records, ordered by (hash of the name, key, database) |
-//! | record | 0 | 1 | [`Kind`](crate::record::Kind) in bits 0 to 2, and the flags [`IN_DATABASE`], [`IN_PARTS`], [`EXPIRES`] |
+//! | record | 0 | 1 | [`Kind`](crate::record::Kind) in bits 0 to 3, and the flags [`IN_DATABASE`], [`IN_PARTS`], [`EXPIRES`] |
 //! | | 1 | 2 | length k of the key |
 //! | | 3 | 4 | length v of the value; 0 for a large collection |
 //! | | 7 | 0 or 8 | expiry, milliseconds since 1970 |
 //! | | then | 0 or 1 | database, if it is not 0 |
 //! | | then | k | key |
-//! | | then | v | value: a string, or a [compact collection](crate::types::compact) |
+//! | | then | v | value: a flat one, or a [compact collection](crate::types::compact) |
 //! | | then | 0 or 8 | only for a large collection: its stamp, followed by its [parts](parts) |
 //! | end | 0 | 2 | [`END`], which is not a valid slot |
 //! | | 2 | 8 | number of records |

@@ -114,9 +114,7 @@ impl Thresholds {
                 (self.set_integers, elements.len(), u32::MAX)
             }
             Kind::SortedSet => (self.sorted_set_entries, elements.len() / 2, self.sorted_set_value_bytes),
-            Kind::Set | Kind::Integers | Kind::String | Kind::List | Kind::Stream | Kind::Lock => {
-                (self.set_entries, elements.len(), self.set_value_bytes)
-            }
+            _ => (self.set_entries, elements.len(), self.set_value_bytes),
         };
         (entries_max as usize).min(ENTRIES_MAX) < entries + added
             || elements.iter().any(|text| (bytes_max as usize) < text.len())

@@ -2,6 +2,7 @@
 
 /// Pairs of a command's full name and the reason or alternative, ordered by name.
 const REFUSED: &[(&str, &str)] = &[
+    ("bf.debug", "use BF.INFO"),
     ("bgrewriteaof", "the logs are compacted automatically"),
     ("bgsave", BACKUP),
     ("cluster|addslots", PLACEMENT),
@@ -48,7 +49,8 @@ const BACKUP: &str = "every write is in the logs already; `ringfort backup FILE`
 const PLACEMENT: &str = "the meta group decides which nodes hold which slots; `ringfort status` shows it";
 const MEMBERS: &str = "the nodes are those of the cluster's config file; `ringfort apply` changes them";
 const TRANSFER: &str = "use `ringfort transfer` to hand leaderships over";
-const MODULES: &str = "there are no modules, because every replica must compute the same result";
+const MODULES: &str =
+    "only JSON and Bloom filters are built in, because every replica must compute the same result";
 const REPLICATION: &str = "`ringfort feed` serves replicas, on a port of its own";
 
 /// Returns why a command or subcommand (`cluster|meet`) is not supported, or `None` if it is not listed as refused.

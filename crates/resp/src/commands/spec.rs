@@ -433,13 +433,14 @@ impl CommandSpec {
         {
             spec = self.subcommand(name).ok_or_else(|| unknown_subcommand_error(self, name))?;
         }
-        // These commands take pairs of a key or field and a value. Redis reports an incomplete pair as an arity error.
-        let is_half_a_pair = match spec.command {
+        // These commands take pairs or triples of arguments. Redis reports an incomplete one as an arity error.
+        let is_incomplete = match spec.command {
             Command::MSet | Command::MSetNx => argc.is_multiple_of(2),
             Command::HSet | Command::HMSet => !argc.is_multiple_of(2),
+            Command::JsonMSet => argc % 3 != 1,
             _ => false,
         };
-        if !spec.is_arity_ok(argc) || is_half_a_pair {
+        if !spec.is_arity_ok(argc) || is_incomplete {
             return Err(wrong_arity_error(spec.name));
         }
         Ok(spec)
@@ -452,6 +453,8 @@ impl CommandSpec {
             self.acl.contains(category)
                 || match *category {
                     "read" => has("readonly") && !self.acl.contains(&"scripting"),
+                    // Redis derives neither from the flags of a module's command.
+                    "fast" | "slow" if has("module") => false,
                     "slow" => !has("fast"),
                     "dangerous" => has("admin"),
                     "write" | "admin" | "fast" | "pubsub" | "blocking" => has(category),
@@ -466,7 +469,7 @@ pub fn acl_categories() -> &'static [&'static str] {
     &ACL_CATEGORIES
 }
 
-const ACL_CATEGORIES: [&str; 21] = [
+const ACL_CATEGORIES: [&str; 23] = [
     "keyspace",
     "read",
     "write",
@@ -488,4 +491,6 @@ const ACL_CATEGORIES: [&str; 21] = [
     "connection",
     "transaction",
     "scripting",
+    "json",
+    "bloom",
 ];

@@ -55,6 +55,11 @@ impl EffectRule {
             | ZRangeStore | ZUnionStore | ZInterStore | ZDiffStore | GeoSearchStore | GeoRadius
             | GeoRadiusByMember => Self::Values,
             Put => Self::FirstValue,
+            JsonArrAppend | JsonArrInsert | JsonArrPop | JsonArrTrim | JsonClear | JsonDel | JsonForget
+            | JsonMerge | JsonMSet | JsonNumIncrBy | JsonNumMultBy | JsonNumPowBy | JsonSet | JsonStrAppend
+            | JsonToggle | BfAdd | BfInsert | BfLoadChunk | BfMAdd | BfReserve => Self::Values,
+            JsonArrIndex | JsonArrLen | JsonDebug | JsonGet | JsonMGet | JsonObjKeys | JsonObjLen | JsonResp
+            | JsonStrLen | JsonType | BfCard | BfExists | BfInfo | BfMExists | BfScanDump => Self::NoWrite,
             Expire | PExpire | ExpireAt | PExpireAt | GetEx => Self::Expiry,
             HSetNx | HDel | HIncrBy | HIncrByFloat | HExpire | HPExpire | HExpireAt | HPExpireAt | HPersist
             | HGetEx | HGetDel | HSetEx => Self::Fields,

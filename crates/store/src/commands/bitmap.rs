@@ -13,7 +13,7 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
-    record::{Content, Record},
+    record::{Content, Kind, Record},
     task::{BYTES_PER_STEP, Call, Inputs, SEARCH, Started},
 };
 
@@ -81,21 +81,16 @@ pub(super) fn setbit(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     let [key, offset, bit] = args else { return Err(CommandError::Arity("setbit")) };
     let offset = Offsets::of_write(store).parse(offset, 1)?;
     let new = parse_i64(bit).and_then(as_bit).ok_or(BitError::BitToSet)?;
-    let (found, value) = store.touch_string(key)?;
+    let (found, value) = store.touch_flat(key, Kind::String)?;
     check_value_len(offset / 8 + 1)?;
     let old = bit_at(value.unwrap_or_default(), offset);
     // `old` is `None` past the end, so setting even a 0 there extends the string.
     if old != Some(new) {
-        store.edit_string_parts(
-            found,
-            offset / 8 + 1,
-            core::iter::once(offset / 8..offset / 8 + 1),
-            |value| {
-                let (byte, mask) = (&mut value[offset / 8], 0x80 >> (offset % 8));
-                *byte = if new { *byte | mask } else { *byte & !mask };
-                true
-            },
-        );
+        store.edit_flat_parts(found, offset / 8 + 1, core::iter::once(offset / 8..offset / 8 + 1), |value| {
+            let (byte, mask) = (&mut value[offset / 8], 0x80 >> (offset % 8));
+            *byte = if new { *byte | mask } else { *byte & !mask };
+            true
+        });
     }
     reply.integer(i64::from(old == Some(true)));
     Ok(())

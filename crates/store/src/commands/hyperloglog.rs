@@ -7,7 +7,7 @@ use crate::{
     Store,
     error::CommandError,
     keyspace::Reader,
-    record::Record,
+    record::{Kind, Record},
     task::{BYTES_PER_STEP, Call, Inputs, SEARCH, Started},
     types::hyperloglog::{Hit, Sketch, SketchBuf, Union},
 };
@@ -18,7 +18,7 @@ const AT_ONCE_MAX: usize = 128;
 /// `PFADD key [element ...]`: 1 if the key was created or a register changed, otherwise 0.
 pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, elements @ ..] = args else { return Err(CommandError::Arity("pfadd")) };
-    let (found, value) = store.touch_string(key)?;
+    let (found, value) = store.touch_flat(key, Kind::String)?;
     let (sketch, mut is_changed) = (Sketch::open(value)?, value.is_none());
     if AT_ONCE_MAX < elements.len() {
         let finish = replace(store, key)?;
@@ -27,7 +27,7 @@ pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     let hits = elements.iter().map(|element| Hit::of(element));
     // A dense sketch is updated in place. A sparse one can change size or prove corrupt, so a copy is updated.
     if sketch.is_dense() {
-        store.edit_string(found, 0, |sketch| {
+        store.edit_flat(found, 0, |sketch| {
             hits.for_each(|hit| is_changed |= hit.raise_dense(sketch));
             is_changed
         });
@@ -38,7 +38,7 @@ pub(super) fn pfadd(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
             is_changed |= sketch.raise(hit)?;
         }
         if is_changed {
-            store.replace_string(store.place(key)?, key, sketch.as_bytes());
+            store.replace_flat(store.place(key)?, key, Kind::String, sketch.as_bytes());
         }
     }
     reply.integer(i64::from(is_changed));
@@ -78,7 +78,9 @@ fn replace(
 ) -> Result<impl FnOnce(&mut Store, Option<SketchBuf>) + use<>, CommandError> {
     let (place, key) = (store.place_for_write(key)?, key.to_vec());
     Ok(move |store: &mut Store, sketch: Option<SketchBuf>| {
-        sketch.into_iter().for_each(|sketch| store.replace_string(place, &key, sketch.as_bytes()));
+        sketch
+            .into_iter()
+            .for_each(|sketch| store.replace_flat(place, &key, Kind::String, sketch.as_bytes()));
     })
 }
 

@@ -1,62 +1,73 @@
-//! In-place changes of strings, so that setting a bit in a long string costs no more than in a short one.
+//! In-place changes of [flat](Kind::is_flat) values, so that setting a bit in a long one costs no more than in a short one.
 
 use core::ops::Range;
 
 use super::{KeyPlace, Store};
-use crate::{error::CommandError, keyspace::slots::RecordPosition, record::Content};
+use crate::{
+    error::CommandError,
+    keyspace::slots::RecordPosition,
+    record::{Content, Kind},
+};
 
-/// The result of looking up a string for a write; the key need not exist. Valid until the store changes.
+/// The result of looking up a flat value for a write; the key need not exist. Valid until the store changes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FoundString<'a> {
+pub(crate) struct FoundFlat<'a> {
     place: KeyPlace,
     key: &'a [u8],
+    kind: Kind,
     at: Option<RecordPosition>,
 }
 
 impl Store {
-    /// Looks up a string for a write, and counts that as a use. An expired key is removed.
+    /// Looks up a flat value for a write, and counts that as a use. An expired key is removed.
     ///
     /// # Errors
     /// The key cannot be written, or holds another type.
     #[inline]
-    pub(crate) fn touch_string<'k>(
+    pub(crate) fn touch_flat<'k>(
         &mut self,
         key: &'k [u8],
-    ) -> Result<(FoundString<'k>, Option<&[u8]>), CommandError> {
+        kind: Kind,
+    ) -> Result<(FoundFlat<'k>, Option<&[u8]>), CommandError> {
         let place = self.place_for_write(key)?;
         let at = self.touch_at(place, key, self.expiry_time_ms());
         let record = at.map(|at| self.record(place, at)).inspect(|record| self.count_use(*record));
-        Ok((FoundString { place, key, at }, record.map(|record| record.string()).transpose()?))
+        Ok((FoundFlat { place, key, kind, at }, record.map(|record| record.flat(kind)).transpose()?))
     }
 
-    /// Pads a string with zero bytes to `len_min`, creating it if necessary, and calls `change` on it. `change` returns
+    /// Looks up a key again that the command has already found to be missing or of this kind.
+    pub(crate) fn find_flat<'k>(&self, place: KeyPlace, key: &'k [u8], kind: Kind) -> FoundFlat<'k> {
+        FoundFlat { place, key, kind, at: self.find_at(place, key) }
+    }
+
+    /// Pads a value with zero bytes to `len_min`, creating it if necessary, and calls `change` on it. `change` returns
     /// whether it changed anything. The caller has checked `len_min` against the size limit.
     #[inline]
-    pub(crate) fn edit_string(
+    pub(crate) fn edit_flat(
         &mut self,
-        found: FoundString<'_>,
+        found: FoundFlat<'_>,
         len_min: usize,
         change: impl FnOnce(&mut [u8]) -> bool,
     ) {
-        self.edit_string_parts(found, len_min, core::iter::once(0..usize::MAX), change);
+        self.edit_flat_parts(found, len_min, core::iter::once(0..usize::MAX), change);
     }
 
-    /// Like [`Store::edit_string`], for a `change` that writes only to the bytes in `parts`. The undo log then need not
-    /// copy a long string.
+    /// Like [`Store::edit_flat`], for a `change` that writes only to the bytes in `parts`. The undo log then need not
+    /// copy a long value.
     #[inline]
-    pub(crate) fn edit_string_parts(
+    pub(crate) fn edit_flat_parts(
         &mut self,
-        found: FoundString<'_>,
+        found: FoundFlat<'_>,
         len_min: usize,
         parts: impl Iterator<Item = Range<usize>>,
         change: impl FnOnce(&mut [u8]) -> bool,
     ) {
-        let FoundString { place, key, at } = found;
+        let FoundFlat { place, key, kind, at } = found;
         let Some(mut at) = at else {
             self.count_bytes(len_min);
             let mut value = vec![0; len_min];
             change(&mut value);
-            return self.put_at(place, None, Content::new(place.name(key), &value, None));
+            return self.put_at(place, None, Content { kind, ..Content::new(place.name(key), &value, None) });
         };
         let len = self.record(place, at).stored().len();
         if len < len_min {
@@ -65,7 +76,9 @@ impl Store {
             at = self.find_at(place, key).expect("its key is the same");
         }
         self.before_write(place);
-        parts.for_each(|part| self.save_part(place, at, part));
+        if self.undo.is_recording() {
+            parts.for_each(|part| self.save_part(place, at, part));
+        }
         self.count_copy_on_write(place, at);
         let body = self.databases.open(place).tables.body_mut(at);
         // The value is the tail of the record's body.
@@ -75,10 +88,10 @@ impl Store {
         }
     }
 
-    /// Replaces a key's value by a string, and keeps its expiry. The key must not have expired.
-    pub(crate) fn replace_string(&mut self, place: KeyPlace, key: &[u8], value: &[u8]) {
+    /// Replaces a key's value by a flat one, and keeps its expiry. The key must not have expired.
+    pub(crate) fn replace_flat(&mut self, place: KeyPlace, key: &[u8], kind: Kind, value: &[u8]) {
         let at = self.find_at(place, key);
         let expires_at_ms = at.and_then(|at| self.record(place, at).expires_at_ms());
-        self.put_at(place, at, Content::new(place.name(key), value, expires_at_ms));
+        self.put_at(place, at, Content { kind, ..Content::new(place.name(key), value, expires_at_ms) });
     }
 }

@@ -204,8 +204,9 @@ impl Store {
                 let value = &body[body.len() - value_len as usize..];
                 self.put_at(place, at, Content { name, kind, is_large: false, value, expires_at_ms });
             }
-            Old::Shared(value) => {
-                self.put_at(place, at, Content::new(name, (*value).as_ref(), expires_at_ms));
+            Old::Shared(kind, shared) => {
+                let value = (*shared).as_ref();
+                self.put_at(place, at, Content { name, kind, is_large: false, value, expires_at_ms });
             }
             Old::Large(large) => self.put_large(place, at, key, *large, expires_at_ms),
             Old::Patch { len, offset, .. } => {

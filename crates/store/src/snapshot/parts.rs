@@ -118,7 +118,7 @@ impl PartsReader {
             Kind::List => Entries::List(Appender::default()),
             Kind::SortedSet => Entries::SortedSet(SortedSetBuilder::default()),
             Kind::Stream => Entries::Stream(Box::default()),
-            Kind::String | Kind::Integers | Kind::Lock => return Err(Malformed),
+            Kind::String | Kind::Integers | Kind::Lock | Kind::Json | Kind::Bloom => return Err(Malformed),
         };
         let digest = Digest::new(digest_seed(name, kind, expires_at_ms), stamp);
         let Name { key, database } = name;

@@ -8,7 +8,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 
 use super::{Call, Pace, Started, TURNS_AT_ONCE, Task, poll};
 use crate::{
-    Store, Thresholds,
+    Name, Store, Thresholds,
     error::CommandError,
     keyspace::Reader,
     record::Record,
@@ -80,7 +80,7 @@ impl<'a> Reader<'a> {
         }
         let (done, _) = self.try_at_once(values, args, reply, &body);
         done.unwrap_or_else(|| {
-            let task = self.defer(values, args, reply.protocol(), body, |_, ()| {});
+            let task = self.defer(keys, values, args, reply.protocol(), body, |_, ()| {});
             self.task = Some(Task { needs_keyspace: false, ..task });
             Ok(())
         })
@@ -128,36 +128,43 @@ impl<'a> Reader<'a> {
     #[cold]
     fn defer<T>(
         &self,
+        keys: &[&[u8]],
         values: &[Value<'_>],
         args: &[&[u8]],
         protocol: Protocol,
         body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
         finish: impl FnOnce(&mut Store, T) + 'static,
     ) -> Task {
-        let (database, now_ms, (kept, places)) = (self.database, self.now_ms(), keep(values));
+        let (database, now_ms) = (self.database, self.now_ms());
+        let (kept, places) = self.keep(keys, values);
         Task::new(args, protocol, self.steps, async move |store, call| {
             let values: Vec<_> = places.iter().map(|at| kept[*at].value()).collect();
             let made =
                 body(Inputs { values: &values, keyspace: Keyspace::Lent(store), database, now_ms }, call)
                     .await;
+            // Let go of shared values first, or a `finish` that changes one in place would copy it.
             call.garbage.extend(kept.into_iter().filter_map(OwnedValue::into_large));
             made.map(|made| finish(&mut store.borrow_mut(), made))
         })
     }
-}
 
-/// Makes owned copies of `values`, and returns the index of each value's copy. A key that is named many times is copied
-/// once.
-fn keep(values: &[Value<'_>]) -> (Vec<OwnedValue>, Vec<usize>) {
-    let (mut kept, mut seen) = (Vec::new(), BTreeMap::new());
-    let place = |value: &Value<'_>| {
-        *seen.entry(value.address()).or_insert_with(|| {
-            kept.push(value.keep());
-            kept.len() - 1
-        })
-    };
-    let places = values.iter().map(place).collect();
-    (kept, places)
+    /// Makes owned copies of the `values` of `keys`, and returns the index of each value's copy. A key that is named many
+    /// times is copied once, and a long flat value is only shared.
+    fn keep(&self, keys: &[&[u8]], values: &[Value<'_>]) -> (Vec<OwnedValue>, Vec<usize>) {
+        let (mut kept, mut seen) = (Vec::new(), BTreeMap::new());
+        let share = |key: &[u8]| self.store().record_of(Name { key, database: self.database })?.large_value();
+        let place = |(key, value): (&&[u8], &Value<'_>)| {
+            *seen.entry(value.address()).or_insert_with(|| {
+                kept.push(match (value, share(key)) {
+                    (Value::Stored(kind, _), Some(shared)) => OwnedValue::Shared(*kind, shared),
+                    _ => value.keep(),
+                });
+                kept.len() - 1
+            })
+        };
+        let places = keys.iter().zip(values).map(place).collect();
+        (kept, places)
+    }
 }
 
 impl Store {
@@ -182,7 +189,7 @@ impl Store {
         let values = reader.values(keys)?;
         let (made, spent) = reader.try_at_once(&values, args, reply, &body);
         let Some(made) = made else {
-            return Ok(Some(reader.defer(&values, args, reply.protocol(), body, finish)));
+            return Ok(Some(reader.defer(keys, &values, args, reply.protocol(), body, finish)));
         };
         self.free_garbage(spent);
         finish(self, made?);

@@ -1,5 +1,5 @@
-//! Long work on strings. A task could keep a string only by copying it, so it looks the string up again in each turn
-//! instead, and nothing is applied until it finishes.
+//! Long work on strings. A task that kept a string would make the next write copy it, so it looks the string up again
+//! in each turn instead, and nothing is applied until it finishes.
 
 use ringfort_resp::ReplyWriter;
 

@@ -1,7 +1,7 @@
 //! A key's value of any type, either borrowed from the store or owned by a task.
 
 use crate::{
-    Thresholds,
+    LargeValue, Thresholds,
     record::{Kind, WrongType},
     types::{
         Collection, Form, Hash, List, Set, SortedSet,
@@ -16,7 +16,7 @@ use crate::{
 pub(crate) enum Value<'a> {
     #[default]
     Missing,
-    /// A string, a lock, or a compact collection.
+    /// A flat value, a lock, or a compact collection.
     Stored(Kind, &'a [u8]),
     Large(&'a Body),
 }
@@ -26,10 +26,21 @@ pub(crate) enum Value<'a> {
 pub(crate) enum OwnedValue {
     Missing,
     Stored(Kind, Vec<u8>),
+    Shared(Kind, LargeValue),
     Large(Body),
 }
 
 impl<'a> Value<'a> {
+    /// The value of a [flat](Kind::is_flat) kind; `None` for a missing key.
+    #[inline]
+    pub(crate) fn flat(self, kind: Kind) -> Result<Option<&'a [u8]>, WrongType> {
+        match self {
+            Self::Missing => Ok(None),
+            Self::Stored(stored, bytes) if stored == kind => Ok(Some(bytes)),
+            _ => Err(WrongType),
+        }
+    }
+
     /// The value as a hash.
     #[inline]
     pub(crate) fn hash(self) -> Result<Hash<'a>, WrongType> {
@@ -84,11 +95,11 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The number of entries and their encoded bytes. A string or a lock counts as one entry.
+    /// The number of entries and their encoded bytes. A flat value or a lock counts as one entry.
     pub(crate) fn size(self) -> (usize, usize) {
         match self {
             Self::Missing => (0, 0),
-            Self::Stored(Kind::String | Kind::Lock, bytes) => (1, bytes.len()),
+            Self::Stored(kind, bytes) if kind.is_flat() || kind == Kind::Lock => (1, bytes.len()),
             Self::Stored(_, bytes) => (Run::new(bytes).len(), bytes.len()),
             Self::Large(body) => (body.sum().len as usize, body.sum().bytes as usize),
         }
@@ -130,6 +141,7 @@ impl OwnedValue {
         match self {
             Self::Missing => Value::Missing,
             Self::Stored(kind, bytes) => Value::Stored(*kind, bytes),
+            Self::Shared(kind, bytes) => Value::Stored(*kind, bytes.as_ref()),
             Self::Large(body) => Value::Large(body),
         }
     }

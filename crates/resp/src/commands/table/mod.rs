@@ -16,6 +16,7 @@ mod hash;
 mod hyperloglog;
 mod list;
 mod lock;
+mod modules;
 mod pubsub;
 mod scripting;
 mod server;
@@ -45,6 +46,7 @@ const GROUPS: &[&[CommandSpec]] = &[
     hyperloglog::ROWS,
     list::ROWS,
     lock::ROWS,
+    modules::ROWS,
     pubsub::ROWS,
     scripting::ROWS,
     server::ROWS,

@@ -11,7 +11,7 @@ use crate::{
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
-    record::Record,
+    record::{Kind, Record},
 };
 
 /// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset increment | OVERFLOW WRAP|SAT|FAIL] ...`.
@@ -25,9 +25,9 @@ pub(crate) fn bitfield(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
         accesses.read(record.map_or(Ok(&[][..]), Record::string)?, reply);
         return Ok(());
     };
-    let (found, _) = store.touch_string(key)?;
+    let (found, _) = store.touch_flat(key, Kind::String)?;
     check_value_len(len_min)?;
-    store.edit_string_parts(found, len_min, accesses.written_bytes(), |value| accesses.write(value, reply));
+    store.edit_flat_parts(found, len_min, accesses.written_bytes(), |value| accesses.write(value, reply));
     Ok(())
 }
 

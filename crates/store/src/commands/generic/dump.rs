@@ -127,7 +127,9 @@ pub(crate) async fn serialize(
     };
     let out = match value {
         // A restored lock would bring back a token that may have been superseded.
-        Value::Missing | Value::Stored(Kind::Stream | Kind::Lock, _) => return Ok(None),
+        Value::Missing | Value::Stored(Kind::Stream | Kind::Lock | Kind::Json | Kind::Bloom, _) => {
+            return Ok(None);
+        }
         Value::Large(Body::Stream(stream)) => stream::serialize(stream, encoding, pace).await,
         Value::Stored(Kind::String, string) => {
             let mut out = vec![code::STRING];

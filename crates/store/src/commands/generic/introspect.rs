@@ -73,7 +73,7 @@ fn encoding(record: Record<'_>) -> &'static str {
     match (record.kind(), record.stored()) {
         (Kind::String, value) if parse_i64(value).is_some() => "int",
         (Kind::String, value) if value.len() <= EMBSTR_BYTES_MAX => "embstr",
-        (Kind::String, _) => "raw",
+        (Kind::String | Kind::Json | Kind::Bloom, _) => "raw",
         (Kind::Set | Kind::Hash, _) if record.is_large() => "hashtable",
         (Kind::List, _) if record.is_large() => "quicklist",
         (Kind::SortedSet, _) if record.is_large() => "skiplist",

@@ -73,16 +73,16 @@ pub(super) struct Entry {
 pub(super) enum Old {
     /// The key did not exist.
     Absent,
-    /// A short string or a compact collection, whose value is the entry's saved bytes.
+    /// A short flat value or a compact collection, whose value is the entry's saved bytes.
     Copied(Kind),
     /// The body of a long record that was replaced or removed. Its last `value_len` bytes are the value.
     Moved { kind: Kind, value_len: u32, body: Box<TakenBody> },
-    /// A long string that was changed in place, for which the store has made itself a copy.
-    Shared(Box<LargeValue>),
+    /// A long flat value that was changed in place, for which the store has made itself a copy.
+    Shared(Kind, Box<LargeValue>),
     /// A collection that shares its unchanged nodes with the store.
     Large(Box<Large>),
-    /// A string of `len` bytes that had the entry's saved bytes at `offset`. This patch and the earlier ones of its key
-    /// count as `patched` bytes. Before the first of them the string had `first_len` bytes.
+    /// A value of `len` bytes that had the entry's saved bytes at `offset`. This patch and the earlier ones of its key
+    /// count as `patched` bytes. Before the first of them the value had `first_len` bytes.
     Patch { len: u32, offset: u32, patched: u32, first_len: u32 },
 }
 
@@ -252,7 +252,7 @@ impl Old {
     pub(super) fn allocated_bytes(&self) -> usize {
         match self {
             Self::Moved { body, .. } => body.len(),
-            Self::Shared(string) => (**string).as_ref().len(),
+            Self::Shared(_, value) => (**value).as_ref().len(),
             _ => 0,
         }
     }

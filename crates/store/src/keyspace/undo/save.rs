@@ -9,7 +9,7 @@ use super::{
 use crate::{
     Store,
     keyspace::{KeyPlace, databases::Totals, slots::RecordPosition},
-    record::{Kind, SHARED_BYTES_MIN, arena::BODY_BYTES_MAX},
+    record::{SHARED_BYTES_MIN, arena::BODY_BYTES_MAX},
     task::BYTES_PER_STEP,
 };
 
@@ -17,8 +17,8 @@ use crate::{
 /// changing it needs a feature level.
 pub(super) const ENTRY_BYTES: usize = 64;
 
-/// A string is saved as a whole once its patches would count more than its length divided by this. That bounds the log
-/// of a script that changes one string very often, and the patches until then took longer than the one copy does.
+/// A flat value is saved as a whole once its patches would count more than its length divided by this. That bounds the log
+/// of a script that changes one value very often, and the patches until then took longer than the one copy does.
 const PATCHED_RATIO: usize = 8;
 
 /// What is about to happen to an existing record.
@@ -89,7 +89,7 @@ impl Store {
             // The store lets go of the collection, so the log is about to be the only owner of its nodes.
             self.undo.held_bytes = self.undo.held_bytes.saturating_add(large.logical_bytes() as usize);
         }
-        // If the log takes a patched string as a whole, it also keeps the bytes that were added since the first patch.
+        // If the log takes a patched value as a whole, it also keeps the bytes that were added since the first patch.
         // The partition never had those before, and no longer counts them, so the log must.
         let (patched, first_len) = match saved {
             None => (0, value.len()),
@@ -103,10 +103,8 @@ impl Store {
                 self.undo.bytes += value.len() - first_len;
                 return self.save_by_moving(place, at, home, last);
             }
-            (None, Write::Part(range))
-                if value.len() >= SHARED_BYTES_MIN && record.kind() == Kind::String =>
-            {
-                // Sharing the string makes the change copy all of it, so a small change saves a patch instead.
+            (None, Write::Part(range)) if value.len() >= SHARED_BYTES_MIN && record.kind().is_flat() => {
+                // Sharing the value makes the change copy all of it, so a small change saves a patch instead.
                 let range = range.start.min(value.len())..range.end.min(value.len());
                 let cost = ENTRY_BYTES + key.len() + range.len();
                 if patched + cost <= value.len() / PATCHED_RATIO {
@@ -116,8 +114,8 @@ impl Store {
                     (Old::Patch { len, offset, patched, first_len }, &value[range])
                 } else {
                     self.undo.bytes += value.len() - first_len;
-                    let string = record.large_value().expect("a string of this length can be shared");
-                    (Old::Shared(Box::new(string)), &[][..])
+                    let shared = record.large_value().expect("a flat value of this length can be shared");
+                    (Old::Shared(record.kind(), Box::new(shared)), &[][..])
                 }
             }
             (None, _) => (Old::Copied(record.kind()), value),
