@@ -115,7 +115,10 @@ pub(super) const ROWS: &[CommandSpec] = &[
     json(Command::JsonMerge, "json.merge", -4, GROW)
         .about("json", "2.6.0", "Apply a merge patch to the values at a path")
         .arguments("key#0 path:string value:string"),
-    CommandSpec { scope: Scope::Split, ..json(Command::JsonMGet, "json.mget", -3, READ) }
+    row(Command::JsonMGet, "json.mget", -3, Scope::Split)
+        .flags(READ)
+        .acl(&["json"])
+        .level(JSON_AND_BLOOM)
         .keys_at(1, -2, 1, READ_KEY)
         .about("json", "1.0.0", "Get the values at a path from several documents")
         .arguments("key#0* path:string"),
