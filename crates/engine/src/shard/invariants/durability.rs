@@ -1,6 +1,7 @@
 //! The invariants of what is on disk when a replica acknowledges an entry.
 
-use super::{CheckResult, Group, require, term_in};
+use super::consensus::term_in;
+use super::{CheckResult, Group, require};
 use crate::log::Recovered;
 use ringfort_wire::ClusterMap;
 

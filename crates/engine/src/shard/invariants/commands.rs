@@ -1,0 +1,90 @@
+//! The invariants that clients can observe of transactions, scripts and pipelines.
+
+use super::{CheckResult, require};
+
+/// Transactions are atomic: two counters that are only ever incremented together in a transaction are equal inside
+/// every EXEC.
+///
+/// # Errors
+/// The counters differ.
+pub fn whole_transactions(one: u64, other: u64) -> CheckResult {
+    require("a transaction is executed whole or not at all", one == other, || format!("{one} beside {other}"))
+}
+
+/// A script or EXEC that a limit has ended leaves no trace. `is_seen` says whether a client has read a value that such
+/// runs write, and that every run which finishes overwrites.
+///
+/// # Errors
+/// The value was read.
+pub fn undone_runs(is_seen: bool) -> CheckResult {
+    require("a run that meets a limit changes nothing", !is_seen, || "a client has read its write".to_owned())
+}
+
+/// A script that was loaded, or evaluated in the same partition, is never answered NOSCRIPT. Call this on a NOSCRIPT
+/// reply.
+///
+/// # Errors
+/// The script had been acknowledged.
+pub fn kept_scripts(was_acknowledged: bool) -> CheckResult {
+    require("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
+}
+
+/// Neither a late copy of a change nor a partition that lags brings replaced code back.
+///
+/// # Errors
+/// Older code was seen.
+pub fn current_functions(is_current: bool) -> CheckResult {
+    require("replaced functions stay replaced", is_current, || "older code".to_owned())
+}
+
+/// An EXEC that succeeds finds in the watched keys what was read there after WATCH.
+///
+/// # Errors
+/// The EXEC found other values.
+pub fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
+    require("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
+}
+
+/// From [`ringfort_wire::level::BOUNDS`] on, an EXEC is not aborted while its watched keys are untouched. Call this on a
+/// nil reply to an EXEC whose WATCH succeeded recently at that level.
+///
+/// # Errors
+/// No write can have changed a watched key.
+pub fn needless_abort(may_have_changed: bool) -> CheckResult {
+    require("only a change of a watched key aborts EXEC", may_have_changed, || "nil".to_owned())
+}
+
+/// Under `pipeline-order connection`, one linearization keeps the order of every connection, over all keys. `position` is
+/// the place of a connection's next command among the commands on its key, and `least..=most` are the places that may come
+/// next there.
+///
+/// # Errors
+/// The command cannot come next. If that is so for every connection, some command overtook an earlier one.
+pub fn connection_order(position: u64, least: u64, most: u64) -> CheckResult {
+    require("a connection's commands take effect in its order", (least..=most).contains(&position), || {
+        format!("position {position} is outside {least}..={most}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::refuses;
+    use super::*;
+
+    #[test]
+    fn the_laws_of_transactions_refuse_a_half_and_a_changed_key() {
+        refuses(whole_transactions(3, 3), &[whole_transactions(4, 3)]);
+        refuses(undone_runs(false), &[undone_runs(true)]);
+        refuses(unchanged_watch(&[1, 2], &[1, 2]), &[unchanged_watch(&[1, 2], &[1, 3])]);
+    }
+
+    #[test]
+    fn needless_abort_refuses_an_abort_without_a_change() {
+        refuses(needless_abort(true), &[needless_abort(false)]);
+    }
+
+    #[test]
+    fn connection_order_refuses_an_early_and_a_late_command() {
+        refuses(connection_order(5, 5, 5), &[connection_order(4, 5, 5), connection_order(6, 5, 5)]);
+    }
+}

@@ -1,0 +1,166 @@
+//! The invariants of one replica: its state only advances, by whole entries, and stays within its memory.
+
+use super::{CheckResult, View, require};
+
+/// `applied <= commit <= last`.
+///
+/// # Errors
+/// The indexes are out of order.
+pub fn ordered_indices(v: &View) -> CheckResult {
+    let holds = v.applied <= v.commit && v.commit <= v.last;
+    require("applied <= commit <= last (Raft figure 2)", holds, || format!("{v:?}"))
+}
+
+/// While a replica runs, its term, commit index, applied index and incarnation never decrease.
+///
+/// # Errors
+/// One of them decreased.
+pub fn growing_state(before: &View, now: &View) -> CheckResult {
+    let holds = before.term <= now.term
+        && before.commit <= now.commit
+        && before.applied <= now.applied
+        && before.incarnation <= now.incarnation;
+    require("term, commit and applied index only grow (Raft figure 2)", holds, || {
+        format!("{before:?} -> {now:?}")
+    })
+}
+
+/// A replica votes for one candidate at most in each term.
+///
+/// # Errors
+/// It changed its vote, or forgot it.
+pub fn one_vote(before: &View, now: &View) -> CheckResult {
+    let holds = before.term != now.term || before.vote == 0 || before.vote == now.vote;
+    require("one vote in each term (Raft figure 2, votedFor)", holds, || format!("{before:?} -> {now:?}"))
+}
+
+/// The log time of a replica never goes back.
+///
+/// # Errors
+/// Log time decreased.
+pub fn growing_log_time(before: &View, now: &View) -> CheckResult {
+    let holds = before.log_time_ms <= now.log_time_ms;
+    require("log time never goes back", holds, || format!("{before:?} -> {now:?}"))
+}
+
+/// The feature level of a replica never falls, and its process knows it.
+///
+/// # Errors
+/// It fell, or entries were executed that this version does not know.
+pub fn known_level(before: &View, now: &View) -> CheckResult {
+    let (level, known) = now.levels;
+    require(
+        "a state's feature level only rises, and is known",
+        before.levels.0 <= level && level <= known,
+        || format!("{before:?} -> {now:?}"),
+    )
+}
+
+/// An entry that takes several turns is committed, counts as applied only when complete, and no snapshot starts partway
+/// through it.
+///
+/// # Errors
+/// A partly applied entry was treated as a complete state.
+pub fn whole_entries(before: &View, now: &View) -> CheckResult {
+    let is_same_entry = before.is_busy && before.applied == now.applied;
+    let has_begun = now.snapshot.is_some() && now.snapshot != before.snapshot;
+    let holds = !now.is_busy || (now.applied < now.commit && !(is_same_entry && has_begun));
+    require("a state is that of whole entries", holds, || format!("{before:?} -> {now:?}"))
+}
+
+/// A replica does not lead while it replays its log.
+///
+/// # Errors
+/// The replica leads during its replay.
+pub fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
+    require("a replica leads only after its replay", !(is_replaying && v.is_leader), || format!("{v:?}"))
+}
+
+/// A partition that has been without writes for a while holds no key or field that is past its expiry at the log time.
+///
+/// # Errors
+/// The partition still holds `expired` such keys or fields.
+pub fn expired_keys_removed(v: &View, expired: usize) -> CheckResult {
+    require("expired keys are removed", expired == 0, || format!("{expired} in {v:?}"))
+}
+
+/// The partitions on a node exceed its memory budget by at most a tenth, plus `values_bytes`: the largest write of each
+/// worker that leads one of them.
+///
+/// # Errors
+/// They hold more.
+pub fn within_budget(bytes: u64, budget: u64, values_bytes: u64) -> CheckResult {
+    require("a node stays near its memory budget", bytes <= budget + budget / 10 + values_bytes, || {
+        format!("{bytes} bytes with a budget of {budget} and values of {values_bytes}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{SEEN, refuses};
+    use super::*;
+
+    #[test]
+    fn replay_before_leading_refuses_a_leader_that_replays() {
+        let follower = View { is_leader: false, ..SEEN };
+        refuses(replay_before_leading(&follower, true), &[replay_before_leading(&SEEN, true)]);
+    }
+
+    #[test]
+    fn expired_keys_removed_refuses_a_key_that_stays() {
+        refuses(expired_keys_removed(&SEEN, 0), &[expired_keys_removed(&SEEN, 1)]);
+    }
+
+    #[test]
+    fn ordered_indices_refuses_what_is_out_of_order() {
+        let wrong = [View { applied: 21, ..SEEN }, View { commit: 23, ..SEEN }];
+        refuses(ordered_indices(&SEEN), &wrong.map(|v| ordered_indices(&v)));
+    }
+
+    #[test]
+    fn whole_entries_refuses_a_part_of_one() {
+        let busy = View { is_busy: true, ..SEEN };
+        let wrong = [View { applied: 20, ..busy }, View { snapshot: Some(18), ..busy }];
+        let next = View { applied: 19, snapshot: Some(19), ..busy };
+        refuses(whole_entries(&busy, &next), &wrong.map(|v| whole_entries(&busy, &v)));
+    }
+
+    #[test]
+    fn within_budget_refuses_more_than_a_tenth_and_the_values() {
+        refuses(within_budget(1_130, 1_000, 30), &[within_budget(1_131, 1_000, 30)]);
+    }
+
+    #[test]
+    fn growing_state_refuses_what_goes_back() {
+        let later = View { term: 6, commit: 21, applied: 21, ..SEEN };
+        let wrong = [
+            View { term: 4, ..SEEN },
+            View { commit: 19, ..SEEN },
+            View { applied: 17, ..SEEN },
+            View { incarnation: 0, ..SEEN },
+        ];
+        refuses(growing_state(&SEEN, &later), &wrong.map(|v| growing_state(&SEEN, &v)));
+    }
+
+    #[test]
+    fn one_vote_refuses_a_second_and_a_forgotten_vote() {
+        let wrong = [View { vote: 2, ..SEEN }, View { vote: 0, ..SEEN }];
+        let other_term = View { term: 6, vote: 2, ..SEEN };
+        refuses(one_vote(&SEEN, &other_term), &wrong.map(|v| one_vote(&SEEN, &v)));
+    }
+
+    #[test]
+    fn known_level_refuses_one_that_fell_and_one_that_is_not_known() {
+        let at = |level, known| View { levels: (level, known), ..SEEN };
+        refuses(
+            known_level(&SEEN, &at(3, 3)),
+            &[known_level(&SEEN, &at(1, 3)), known_level(&SEEN, &at(4, 3))],
+        );
+    }
+
+    #[test]
+    fn growing_log_time_refuses_an_earlier_time() {
+        let earlier = View { log_time_ms: 999, ..SEEN };
+        refuses(growing_log_time(&SEEN, &SEEN), &[growing_log_time(&SEEN, &earlier)]);
+    }
+}
