@@ -274,12 +274,12 @@ impl Core {
     }
 
     fn peer_workers(&self, node: &NodeId) -> u16 {
-        self.ports.peer_workers(node).max(1)
+        self.ports.peers.workers(node).max(1)
     }
 
     fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
         self.time.mark_active();
-        self.ports.peer_up(node, workers, level);
+        self.ports.peers.mark_linked(node, workers, level);
         // The node may have missed announcements while it was unreachable.
         self.announcements.request();
     }
@@ -290,7 +290,7 @@ impl Core {
 
     fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.time.mark_active();
-        self.ports.forget_peer(node, worker);
+        self.ports.peers.forget(node, worker);
         self.partitions.bulk.link_down(node, worker);
         self.local_reads.lose_requests(node);
         // Only worker 0 exists on every node, so only its link shows that the node itself is gone.
@@ -359,7 +359,7 @@ impl Core {
 
     fn send_ordinary_output(&mut self, send: &mut SendToPeer<'_>) {
         let holds_answers = self.time.holds_answers();
-        self.ports.send_to_peers(holds_answers, send);
+        self.ports.peers.flush(holds_answers, send);
     }
 
     fn wants_turn(&self) -> bool {

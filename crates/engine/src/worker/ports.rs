@@ -1,176 +1,41 @@
 //! The output side of a worker: routes the messages and replies of its groups into the buffers of peers, proxy links
 //! and clients.
 
-use super::deferred::{DeferredCommand, DeferredCommands, Destination};
+mod clients;
+mod links;
+mod peers;
+
 pub use super::exchange::WorkerMessage;
+pub(super) use clients::{Client, LOADING, count_part, is_not_led};
+pub(super) use links::Link;
+pub use peers::PEER_BYTES_MAX;
+pub(super) use peers::put_raft_frame;
+
+use super::deferred::{DeferredCommand, DeferredCommands, Destination};
 use super::exchange::{Item, Outbox};
 use super::leaders::Leaders;
-use super::replies::{LargeReply, LinkReplies, ParkedRead};
-use crate::clock::Now;
+use super::replies::ParkedRead;
 use crate::shard::limits::Limits;
 use crate::shard::raft::{FastMessage, Message};
 use crate::shard::{Access, Origin, Ports, Submission};
 use bytes::Bytes;
-use ringfort_proxy::gather::Gather;
-use ringfort_resp::internal::ErrorClass;
+use clients::Gathering;
+use peers::Peers;
 use ringfort_resp::{Protocol, ReplyWriter};
-use ringfort_ring::{NodeId, PartitionId, Slot};
+use ringfort_ring::{NodeId, Slot};
 use ringfort_session::clients::Clients;
 use ringfort_session::hub::HUB_CLIENT;
-use ringfort_session::internal::{ClientMemory, HeldBytes, SMALL_REPLY_BYTES, TOO_MANY_LARGE};
+use ringfort_session::internal::{ClientMemory, TOO_MANY_LARGE};
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, InFlight, PendingReads, Session, Ticket};
-use ringfort_store::LargeValue;
-use ringfort_store::REPLY_BYTES_MAX;
-use ringfort_wire::frame::{self, Kind};
-use ringfort_wire::internal::{HoldReport, WAITING_REQUESTS_MAX};
+use ringfort_session::{Answer, Ticket};
+use ringfort_store::{LargeValue, REPLY_BYTES_MAX};
 use ringfort_wire::request::{Reply, Status};
-use ringfort_wire::working::{Overdue, Working};
-use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, level};
-use std::collections::{BTreeMap, VecDeque};
+use ringfort_wire::working::Working;
+use ringfort_wire::{ClusterMap, GroupId, MetaAnswer};
 use std::sync::Arc;
-
-/// Error replies for a command that was not executed, or whose outcome is unknown.
-const NO_LEADER: &str = "CLUSTERDOWN The partition has no leader now; the command was not executed";
-pub(super) const LOADING: &str = "LOADING Ringfort is starting: a partition replays its log";
-const UNKNOWN: &str = "ERR outcome unknown: the leader stepped down while the write was in its log";
-const BUSY: &str = "TRYAGAIN Too much is queued for the partition; the command was not executed";
-
-const REPLY_TOO_LARGE: &[u8] = b"-ERR the reply is too large; ask for fewer keys at once\r\n";
-
-/// The reply to KEYS or SCAN when the memory of all clients has no room for its parts.
-const NO_MEMORY_FOR_PARTS: &[u8] =
-    b"-TRYAGAIN The replies to other clients use too much memory; the command was not executed\r\n";
-
-/// Most bytes of Raft messages buffered for a peer that is not reading. Further ones are dropped, and Raft resends
-/// them.
-pub const PEER_BYTES_MAX: usize = 64 << 20;
 
 /// Capacity that each empty buffer of a link keeps, so that one large value or stalled peer does not cost memory for good.
 pub(super) const LINK_BYTES_KEPT: usize = 1 << 20;
-
-/// A proxy's link.
-#[derive(Debug, Default)]
-pub(super) struct Link {
-    /// The newest feature level that the proxy knows.
-    pub(super) level: u16,
-    /// Received bytes that do not form a whole frame yet.
-    pub(super) input: Vec<u8>,
-    /// Replies that wait to be sent.
-    pub(super) replies: LinkReplies,
-    /// Number of unanswered requests, which is the credit in use.
-    pub(super) unanswered: usize,
-    /// Requests by which the proxy may exceed its credit, because so many were reported to wait for slots.
-    pub(super) extra_credit: usize,
-    /// The last attempt to split for which the other end has nothing open.
-    pub(super) quiet_attempt: u64,
-}
-
-/// A client of the node's own port.
-#[derive(Debug)]
-pub(super) struct Client {
-    pub(super) session: Session,
-    /// The client's unanswered commands. Its reads wait for the writes among them.
-    pub(super) in_flight: InFlight,
-    /// Since when the client's input has waited for the turn. `None` if it is not scheduled.
-    pub(super) scheduled_at: Option<Now>,
-    /// The client's unanswered reads. A write to one of their keys waits for them.
-    pub(super) reads: PendingReads,
-    /// Whether the next command is a write that waits for one of `reads`.
-    pub(super) is_held: bool,
-    /// Whether output is held until another worker has run a turn, so that a pipeline's replies leave in one write.
-    pub(super) awaits_flush_ack: bool,
-    /// Whether the hub has added the client to `touched_clients`. Once is enough for any number of messages.
-    pub(super) is_pushed: bool,
-    /// This worker's number if the client connected to the worker's own port; `None` for the node's port.
-    pub(super) port_of: Option<u16>,
-    /// The [worker that the client sees as a node](super::shared::View::lone_worker), as of its last hub operation.
-    pub(super) lone_worker: Option<u16>,
-}
-
-impl Client {
-    /// Whether an unanswered read touches `slot`. A write to it then leaves the fast path, which compares no keys.
-    #[inline]
-    pub(super) fn is_read(&self, slot: Slot) -> bool {
-        self.in_flight.touches(slot, &self.session) && self.reads.has(slot)
-    }
-
-    /// Whether the client's next command can be executed.
-    pub(super) fn wants_next(&self) -> bool {
-        !self.is_held && self.session.wants_next()
-    }
-}
-
-/// What takes the replies that are addressed to an [`Origin::Gather`].
-#[derive(Debug)]
-enum Gathering {
-    /// A command from `parent` that is answered once all its parts have been.
-    Joined { gather: Gather, parent: Origin, held: HeldBytes },
-    /// A part for `parent` whose reply is `otherwise` unless this node leads its partition.
-    IfLed { parent: Origin, otherwise: Vec<u8> },
-    /// One read of a client's SCAN.
-    ScanPart { scan: u64, part: usize },
-    /// A write of a client of `worker`, which was answered when it was accepted.
-    Accepted { worker: u16, client: u64 },
-}
-
-/// The outgoing state for another node.
-#[derive(Debug, Default)]
-struct Peer {
-    /// Number of the node's workers; 0 while unknown.
-    workers: u16,
-    /// The newest feature level that the node knows; 0 while it is not linked.
-    level: u16,
-    /// Raft frames for each of the node's workers. The buffers are reused across turns.
-    buffers: Vec<Vec<u8>>,
-    /// Whether the buffers hold anything but answers to heartbeats.
-    is_urgent: bool,
-}
-
-impl Peer {
-    fn buffer(&mut self, worker: u16) -> &mut Vec<u8> {
-        let worker = usize::from(worker);
-        if self.buffers.len() <= worker {
-            self.buffers.resize_with(worker + 1, Vec::new);
-        }
-        &mut self.buffers[worker]
-    }
-
-    /// Appends a frame with the Raft message that `encode` writes.
-    #[inline]
-    fn put_raft(
-        &mut self,
-        group: GroupId,
-        incarnation: u32,
-        is_urgent: bool,
-        encode: impl FnOnce(&mut Vec<u8>),
-    ) {
-        // The receiving worker depends on the peer's worker count. Until that is known the message is dropped, and Raft
-        // resends it.
-        if self.workers == 0 {
-            return;
-        }
-        self.is_urgent |= is_urgent;
-        let buffer = self.buffer(worker_of(group, self.workers));
-        if buffer.len() < PEER_BYTES_MAX {
-            put_raft_frame(buffer, group, incarnation, encode);
-        }
-    }
-}
-
-#[inline]
-pub(super) fn put_raft_frame(
-    out: &mut Vec<u8>,
-    group: GroupId,
-    incarnation: u32,
-    encode: impl FnOnce(&mut Vec<u8>),
-) {
-    frame::put(out, Kind::Raft, |out| {
-        out.extend_from_slice(&group.0.to_le_bytes());
-        out.extend_from_slice(&incarnation.to_le_bytes());
-        encode(out);
-    });
-}
 
 /// A worker's buffers towards peers, proxies, clients and the node's other workers.
 #[derive(Debug)]
@@ -184,7 +49,7 @@ pub(super) struct PortTable {
     /// What the clients of all workers share, where accepted writes are counted.
     pub(super) all_clients: Option<Arc<Clients>>,
     gathers: Slab<Gathering>,
-    peers: BTreeMap<NodeId, Peer>,
+    pub(super) peers: Peers,
     /// Snapshots to be sent.
     pub(super) snapshots: Vec<(NodeId, GroupId, Message)>,
     /// Answers to cluster map changes, by request number.
@@ -225,7 +90,7 @@ impl PortTable {
             clients: Slab::default(),
             all_clients: None,
             gathers: Slab::default(),
-            peers: BTreeMap::new(),
+            peers: Peers::new(worker),
             snapshots: Vec::new(),
             meta_answers: Vec::new(),
             carried_messages: Vec::new(),
@@ -241,28 +106,6 @@ impl PortTable {
             is_large_read_executed: false,
             next_large_us: 0,
             now_us: 0,
-        }
-    }
-
-    /// Starts gathering the replies to the parts of a command from `parent`. Returns the origin to use for the parts.
-    pub(super) fn gather(&mut self, gather: Gather, parent: Origin) -> Origin {
-        Origin::Gather {
-            worker: self.worker,
-            gather: self.gathers.insert(Gathering::Joined { gather, parent, held: HeldBytes::default() }),
-        }
-    }
-
-    /// Returns the origin for a part whose partition may turn out to be led by another node.
-    pub(super) fn part_if_led(&mut self, parent: Origin, otherwise: Vec<u8>) -> Origin {
-        let gather = self.gathers.insert(Gathering::IfLed { parent, otherwise });
-        Origin::Gather { worker: self.worker, gather }
-    }
-
-    /// Returns the origin for one read of a SCAN, whose reply is then added to `scan_replies`.
-    pub(super) fn scan_part(&mut self, scan: u64, part: usize) -> Origin {
-        Origin::Gather {
-            worker: self.worker,
-            gather: self.gathers.insert(Gathering::ScanPart { scan, part }),
         }
     }
 
@@ -304,168 +147,6 @@ impl PortTable {
         }
     }
 
-    /// Number of workers of a node; 0 if it has never been reachable.
-    pub(super) fn peer_workers(&self, node: &NodeId) -> u16 {
-        self.peers.get(node).map_or(0, |peer| peer.workers)
-    }
-
-    /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
-    pub(super) fn peer_up(&mut self, node: NodeId, workers: u16, level: u16) {
-        let peer = self.peers.entry(node).or_default();
-        (peer.workers, peer.level) = (workers.max(1), level);
-    }
-
-    /// The newest feature level that a node knows; `None` while it is not linked.
-    pub(super) fn peer_level(&self, node: &NodeId) -> Option<u16> {
-        self.peers.get(node).map(|peer| peer.level).filter(|&level| level != 0)
-    }
-
-    /// Number of workers of a node; `None` while it is not linked.
-    pub(super) fn linked_workers(&self, node: &NodeId) -> Option<u16> {
-        self.peers.get(node).filter(|peer| peer.level != 0).map(|peer| peer.workers)
-    }
-
-    /// Lets `write` append a frame for one worker of a node, unless the node has no such worker or is not reading.
-    pub(super) fn send_to_worker(&mut self, node: &NodeId, worker: u16, write: impl FnOnce(&mut Vec<u8>)) {
-        let Some(peer) = self.peers.get_mut(node).filter(|peer| worker < peer.workers) else { return };
-        peer.is_urgent = true;
-        let buffer = peer.buffer(worker);
-        if buffer.len() < PEER_BYTES_MAX {
-            write(buffer);
-        }
-    }
-
-    /// Passes the frames for each worker of each node to `send`. With `holds_answers`, skips nodes for which there are
-    /// only answers to heartbeats.
-    pub(super) fn send_to_peers(&mut self, holds_answers: bool, mut send: impl FnMut(&NodeId, u16, &[u8])) {
-        for (node, peer) in &mut self.peers {
-            if holds_answers && !peer.is_urgent {
-                continue;
-            }
-            peer.is_urgent = false;
-            for (worker, buffer) in (0..).zip(&mut peer.buffers).filter(|(_, buffer)| !buffer.is_empty()) {
-                send(node, worker, buffer);
-                buffer.clear();
-                buffer.shrink_to(LINK_BYTES_KEPT);
-            }
-        }
-    }
-
-    /// Drops the frames for a node after the link to one of its workers broke.
-    ///
-    /// Only the link to worker 0 shows whether the node is up. Another link may belong to an earlier process that had
-    /// more workers.
-    pub(super) fn forget_peer(&mut self, node: &NodeId, worker: u16) {
-        if let Some(peer) = self.peers.get_mut(node) {
-            if worker == 0 {
-                peer.level = 0;
-            }
-            peer.buffers.clear();
-        }
-    }
-
-    /// Sends a frame to one worker of each linked node that knows `level`. If the node has as many workers as this one,
-    /// that is the worker which gets the heartbeats.
-    pub(super) fn send_to_nodes(&mut self, level: u16, frame: &[u8]) {
-        for peer in self.peers.values_mut().filter(|peer| level <= peer.level) {
-            peer.is_urgent = true;
-            let buffer = peer.buffer(self.worker % peer.workers.max(1));
-            if buffer.len() < PEER_BYTES_MAX {
-                buffer.extend_from_slice(frame);
-            }
-        }
-    }
-
-    /// Sends a report to a member of the meta group.
-    pub(super) fn send_meta(&mut self, to: &NodeId, body: &[u8]) {
-        let peer = self.peers.entry(to.clone()).or_default();
-        peer.is_urgent = true;
-        let buffer = peer.buffer(worker_of(GroupId::META, 1));
-        if buffer.len() < PEER_BYTES_MAX {
-            frame::put(buffer, Kind::MetaReport, |out| out.extend_from_slice(body));
-        }
-    }
-
-    pub(super) fn client_reply(&mut self, client: u64, ticket: Ticket, bytes: &[u8]) {
-        self.client_answer(client, ticket, Answer::Copied(bytes));
-    }
-
-    #[inline(always)]
-    pub(super) fn client_answer(&mut self, client: u64, ticket: Ticket, answer: Answer<'_>) {
-        if answer.is_wrapped() {
-            return self.keep_carried_messages(client, ticket, &answer);
-        }
-        // The hub's internal commands use a client id that is not in the table. Replies to closed clients are dropped
-        // there.
-        let Some(state) = self.clients.get_mut(client) else {
-            return self.keep_internal_reply(client, ticket, &answer);
-        };
-        state.reads.remove(ticket);
-        // A held write checks again whether it still has to wait.
-        state.is_held = false;
-        state.session.answer_with(ticket, answer);
-        if self.touched_clients.last() != Some(&client) {
-            self.touched_clients.push(client);
-        }
-    }
-
-    #[cold]
-    fn keep_carried_messages(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
-        self.carried_messages.push((client, ticket, answer.bytes().into_owned()));
-    }
-
-    #[cold]
-    fn keep_internal_reply(&mut self, client: u64, ticket: Ticket, answer: &Answer<'_>) {
-        if client == HUB_CLIENT {
-            self.internal_replies.push((ticket, answer.bytes().into_owned()));
-        }
-    }
-
-    pub(super) fn gather_reply(&mut self, gather: u64, bytes: &[u8]) {
-        match self.gathers.get_mut(gather) {
-            Some(Gathering::Joined { gather: parts, parent, held }) => {
-                let bytes = self.all_clients.as_ref().map_or(bytes, |all| count_part(held, all, bytes));
-                let (Some(joined), parent) = (parts.push(bytes), *parent) else { return };
-                self.gathers.remove(gather);
-                self.reply_bytes(parent, &joined);
-            }
-            Some(Gathering::IfLed { parent, otherwise }) => {
-                let (parent, otherwise) = (*parent, std::mem::take(otherwise));
-                self.gathers.remove(gather);
-                self.reply_bytes(parent, if is_not_led(bytes) { &otherwise } else { bytes });
-            }
-            Some(&mut Gathering::ScanPart { scan, part }) => {
-                self.gathers.remove(gather);
-                self.scan_replies.push((scan, part, bytes.to_vec()));
-            }
-            Some(&mut Gathering::Accepted { worker, client }) => {
-                self.gathers.remove(gather);
-                self.all_clients.iter().for_each(|all| all.accepted_writes().count_reply(bytes));
-                self.confirm_accepted(worker, client, bytes);
-            }
-            None => {}
-        }
-    }
-
-    /// Answers the accepted write of a client of `worker` with OK.
-    pub(super) fn answer_accepted(&mut self, worker: u16, client: u64, ticket: Ticket) {
-        if worker != self.worker {
-            self.workers.put(worker, Item::Accepted { client, ticket }, &[]);
-        } else if let Some(state) = self.clients.get_mut(client) {
-            state.session.note_accepted();
-            self.client_reply(client, ticket, b"+OK\r\n");
-        }
-    }
-
-    /// Passes the real reply to an accepted write to the session of a client of `worker`.
-    pub(super) fn confirm_accepted(&mut self, worker: u16, client: u64, reply: &[u8]) {
-        if worker != self.worker {
-            self.workers.put(worker, Item::Confirmed { client }, reply);
-        } else if let Some(state) = self.clients.get_mut(client) {
-            state.session.confirm_accepted(reply);
-        }
-    }
-
     /// Delivers a large reply, without copying it unless it goes to another worker.
     fn reply_pieces(&mut self, origin: Origin, pieces: Vec<Bytes>) {
         match origin {
@@ -474,137 +155,6 @@ impl PortTable {
                 self.client_answer(client, ticket, Answer::Shared(pieces));
             }
             _ => self.reply_bytes(origin, &pieces.concat()),
-        }
-    }
-
-    fn link_reply_large(&mut self, link: u64, id: u64, pieces: impl Into<VecDeque<Bytes>>) {
-        let Some(state) = self.links.get_mut(link) else { return };
-        if state.replies.is_flushed() {
-            self.touched_links.push(link);
-        }
-        state.replies.put_large(LargeReply::new(id, pieces));
-        state.unanswered = state.unanswered.saturating_sub(1);
-    }
-
-    fn link_reply(&mut self, link: u64, reply: &Reply<'_>) {
-        let Some(state) = self.links.get_mut(link) else { return };
-        if state.replies.is_flushed() {
-            self.touched_links.push(link);
-        }
-        match reply.status {
-            // A reply that fits in no frame becomes an error, so that it brings down neither the node nor the link.
-            Status::Done(bytes) | Status::Refused(bytes) if bytes.len() > REPLY_BYTES_MAX => {
-                let reply = Reply { id: reply.id, status: Status::Refused(REPLY_TOO_LARGE) };
-                state.replies.put(&reply, &self.limits);
-            }
-            _ => state.replies.put(reply, &self.limits),
-        }
-        state.unanswered = state.unanswered.saturating_sub(1);
-        self.has_congested_links |= state.replies.is_congested(&self.limits);
-    }
-
-    /// The replies queued for `origin`, if it is a link that makes enough progress to be waited for.
-    fn progressing_link(&self, origin: Origin) -> Option<&LinkReplies> {
-        let Origin::Link { link, .. } = origin else { return None };
-        self.links.get(link).map(|state| &state.replies).filter(|replies| replies.is_progressing())
-    }
-
-    /// Measures the progress of every link, and checks whether any is still congested.
-    pub(super) fn check_progress(&mut self) {
-        self.has_congested_links = false;
-        for link in self.links.keys() {
-            let Some(state) = self.links.get_mut(link) else { continue };
-            state.replies.check_progress(&self.limits);
-            self.has_congested_links |= state.replies.is_congested(&self.limits);
-        }
-    }
-
-    /// Reports to the proxies that a partition is running a long command.
-    pub(super) fn report_working(
-        &mut self,
-        partition: PartitionId,
-        overdue: Option<Overdue>,
-        is_killable: bool,
-    ) {
-        for link in self.links.keys() {
-            let Some(state) = self.links.get_mut(link) else { continue };
-            let working = match overdue {
-                Some(_) if !is_killable && level::internal::LONG_HOLDS <= state.level => {
-                    Working::Unkillable(partition)
-                }
-                Some(overdue) if level::internal::WORK_REPORTS <= state.level => {
-                    Working::Overdue(partition, overdue)
-                }
-                _ => Working::Partition(partition),
-            };
-            // Report even to a link without requests: a lane that is between two attempts has none here, but its
-            // deadlines must be extended too.
-            let is_wanted = level::internal::WORK_REPORTS <= state.level
-                || state.unanswered != 0 && level::LISTS <= state.level;
-            if is_wanted && state.replies.put_working(working, &self.limits) {
-                self.touched_links.push(link);
-            }
-        }
-    }
-
-    /// Reports to a proxy that its request `id` waits for a slot that a transaction holds.
-    pub(super) fn report_waiting(&mut self, link: u64, id: u64) {
-        self.report(link, Working::Request(id));
-    }
-
-    /// Sends a report of held slots. Returns `false` if the link is congested, or its proxy too old.
-    pub(super) fn report_holds(&mut self, link: u64, report: &HoldReport) -> bool {
-        let Some(state) = self.links.get_mut(link) else { return false };
-        let is_sent = level::internal::LONG_HOLDS <= state.level
-            && state.replies.put_report(&self.limits, |out| report.encode(out));
-        if is_sent {
-            state.extra_credit = WAITING_REQUESTS_MAX.min(state.extra_credit + report.waiting.len());
-            self.touched_links.push(link);
-        }
-        is_sent
-    }
-
-    /// Sends a report about one request, unless the link is congested. The request's reply follows in any case.
-    pub(super) fn report(&mut self, link: u64, working: Working) {
-        if let Some(state) =
-            self.links.get_mut(link).filter(|state| level::internal::WORK_REPORTS <= state.level)
-            && state.replies.put_working(working, &self.limits)
-        {
-            self.touched_links.push(link);
-        }
-    }
-
-    /// Reports to the proxies which of their requests only wait for other replies to be sent.
-    pub(super) fn report_sending(&mut self) {
-        for link in self.links.keys() {
-            let Some(state) =
-                self.links.get_mut(link).filter(|state| level::internal::WORK_REPORTS <= state.level)
-            else {
-                continue;
-            };
-            for working in state.replies.delayed() {
-                if state.replies.put_working(working, &self.limits)
-                    && self.touched_links.last() != Some(&link)
-                {
-                    self.touched_links.push(link);
-                }
-            }
-        }
-    }
-
-    /// Records that the proxy has consumed a part of a large reply, so that the next may follow.
-    pub(super) fn part_taken(&mut self, link: u64) {
-        if let Some(state) = self.links.get_mut(link) {
-            state.replies.part_taken();
-            self.touched_links.push(link);
-        }
-    }
-
-    /// Drops the rest of a large reply that the proxy no longer wants, so that the next reply may follow.
-    pub(super) fn drop_rest(&mut self, link: u64, id: u64) {
-        if let Some(state) = self.links.get_mut(link) {
-            state.replies.drop_rest(id);
-            self.touched_links.push(link);
         }
     }
 
@@ -661,29 +211,6 @@ impl PortTable {
             Status::Retry | Status::Gap(_) | Status::NoSession => MetaAnswer::Again,
         };
         self.meta_answers.push((number, answer));
-    }
-
-    /// The error text for `status` that a client of the node's own port gets.
-    fn client_text(&self, status: Status<'_>, slot: Slot, is_tls: bool) -> String {
-        let moved = |map: &ClusterMap, node: &NodeId| {
-            let address = map.client_address(node, map.partitions.of(slot), is_tls)?;
-            Some(format!("MOVED {} {address}", slot.0))
-        };
-        let map = self.map.as_deref();
-        match status {
-            Status::NotLeader(hint) if !hint.is_empty() => {
-                map.and_then(|m| moved(m, &NodeId(hint.to_owned()))).unwrap_or_else(|| NO_LEADER.to_owned())
-            }
-            Status::NotHere(_) | Status::NotLeader(_) => map
-                .and_then(|m| moved(m, self.leaders.elsewhere(m.partitions.of(slot), m)?))
-                .unwrap_or_else(|| {
-                    let is_loading = map.is_some_and(|m| self.leaders.is_replaying(m.partitions.of(slot)));
-                    if is_loading { LOADING } else { NO_LEADER }.to_owned()
-                }),
-            Status::Retry | Status::NoSession | Status::Gap(_) => UNKNOWN.to_owned(),
-            Status::Busy => BUSY.to_owned(),
-            Status::Opened(_) | Status::Done(_) | Status::Refused(_) => "ERR unexpected answer".to_owned(),
-        }
     }
 }
 
@@ -842,60 +369,7 @@ impl Ports for PortTable {
     }
 }
 
-/// Counts one partition's reply to a command for several. Returns the reply, or an error in its place if memory is full.
-pub(super) fn count_part<'a>(held: &mut HeldBytes, clients: &Arc<Clients>, reply: &'a [u8]) -> &'a [u8] {
-    let bytes = held.get() + reply.len();
-    // The short replies of a write such as FLUSHALL must never turn into "not executed".
-    if reply.starts_with(b"*") && bytes > SMALL_REPLY_BYTES && ClientMemory(clients).is_nearly_full() {
-        return NO_MEMORY_FOR_PARTS;
-    }
-    held.set(clients, bytes);
-    reply
-}
-
-/// Whether a reply for a client says that this node does not lead the partition.
-pub(super) fn is_not_led(reply: &[u8]) -> bool {
-    reply.strip_prefix(b"-").is_some_and(|error| {
-        ErrorClass::of_text(error) == ErrorClass::Moved || error.starts_with(NO_LEADER.as_bytes())
-    })
-}
-
 /// The worker that owns a group on a node with `workers` workers.
 pub fn worker_of(group: GroupId, workers: u16) -> u16 {
     group.partition().map_or(0, |p| p.0 % workers.max(1))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Drains a link's output, and returns its length.
-    fn flush(ports: &mut PortTable, link: u64) -> usize {
-        let replies = &mut ports.links.get_mut(link).unwrap().replies;
-        let mut sent = 0;
-        while let (output @ [_, ..], _) = replies.output(&Limits::USUAL) {
-            let count = output.len();
-            replies.sent(count);
-            sent += count;
-        }
-        sent
-    }
-
-    #[test]
-    fn a_small_reply_is_sent_by_the_turn_while_a_part_of_a_bulk_reply_waits() {
-        let mut ports = PortTable::new(0, Limits::USUAL, Arc::new(Leaders::new(NodeId("n1".into()))));
-        let link = ports.links.insert(Link::default());
-        let value = Bytes::from(vec![b'v'; 32 * Limits::USUAL.large_reply_bytes]);
-        ports.link_reply_large(link, 1, [Bytes::from_static(b"head"), value, Bytes::from_static(b"\r\n")]);
-        assert_eq!(std::mem::take(&mut ports.touched_links), [link]);
-        assert_eq!(flush(&mut ports, link), 0, "it waits until it is let");
-        for id in 2..4 {
-            ports.link_reply(link, &Reply { id, status: Status::Done(b"+OK\r\n") });
-            assert_eq!(std::mem::take(&mut ports.touched_links), [link]);
-            assert_ne!(flush(&mut ports, link), 0);
-        }
-        // What the proxy has taken makes room for the next part.
-        ports.part_taken(link);
-        assert_eq!(ports.touched_links, [link]);
-    }
 }

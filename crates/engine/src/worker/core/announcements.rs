@@ -117,7 +117,7 @@ impl Announcements {
         let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.offices.is_empty() {
-            ports.send_to_nodes(leads::LEVEL, &frame);
+            ports.peers.send_to_nodes(leads::LEVEL, &frame);
         }
         if is_changed {
             self.frame = frame;

@@ -113,7 +113,7 @@ impl BulkLinks {
     #[cold]
     pub(super) fn add(&mut self, group: &mut Group, replica: u64, ports: &PortTable, now: Now) {
         let worker_on =
-            |node: &NodeId| Some((node.clone(), worker_of(group.id(), ports.linked_workers(node)?)));
+            |node: &NodeId| Some((node.clone(), worker_of(group.id(), ports.peers.linked_workers(node)?)));
         let to = group.node_of(replica).and_then(worker_on);
         let (Some(to), Some(progress)) = (to, group.raft().bulk_progress(replica)) else {
             return group.raft_mut().end_bulk(replica, true);

@@ -67,7 +67,7 @@ impl FailureDetector {
         }
         let here = MetaChange::Here(options.node.clone()).to_json();
         for node in map.meta.nodes().into_iter().filter(|node| **node != options.node) {
-            ports.send_meta(node, &here);
+            ports.peers.send_meta(node, &here);
         }
         self.detect(groups, options, ticks)
     }

@@ -69,7 +69,7 @@ impl Core {
         if *to == self.options.node {
             self.handle_lease_step(step);
         } else {
-            self.ports.send_meta(to, &MetaChange::Lease(step).to_json());
+            self.ports.peers.send_meta(to, &MetaChange::Lease(step).to_json());
         }
     }
 

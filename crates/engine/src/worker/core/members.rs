@@ -221,7 +221,7 @@ impl Core {
         let body = write.to_json();
         for node in map.meta.nodes() {
             if *node != self.options.node {
-                self.ports.send_meta(node, &body);
+                self.ports.peers.send_meta(node, &body);
             } else if self.options.worker == 0 {
                 self.propose_meta_write(&body);
             } else {

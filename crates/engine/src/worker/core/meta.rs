@@ -52,7 +52,7 @@ impl Core {
         }
         let others = map.nodes.iter().filter(|node| node.id != self.options.node && node.store_id != 0);
         for node in others {
-            match self.ports.peer_level(&node.id) {
+            match self.ports.peers.level(&node.id) {
                 Some(known) if level <= known => {}
                 Some(known) => return refuse(&format!("node {}", node.id), known),
                 None => {

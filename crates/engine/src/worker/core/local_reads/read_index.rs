@@ -159,7 +159,7 @@ impl Requests {
     /// The index in `leaders` of the worker that leads a group; `None` if that is unknown or has no link.
     fn find_leader(&mut self, group: &Group, ports: &PortTable) -> Option<usize> {
         let node = group.leader()?;
-        let worker = worker_of(group.id(), ports.linked_workers(node)?);
+        let worker = worker_of(group.id(), ports.peers.linked_workers(node)?);
         let known = self.leaders.iter().position(|leader| leader.worker == worker && leader.node == *node);
         Some(known.unwrap_or_else(|| {
             self.leaders.push(Leader {
@@ -209,7 +209,7 @@ impl Requests {
             }
             let number = self.next_number;
             self.next_number += 1;
-            ports.send_to_worker(&leader.node, leader.worker, |out| {
+            ports.peers.send_to_worker(&leader.node, leader.worker, |out| {
                 let from = (&options.node.0[..], options.worker);
                 ReadIndexRequest::encode(out, number, from, &leader.groups, &leader.uses);
             });
@@ -306,7 +306,7 @@ impl Core {
             }
             answer
         });
-        self.ports.send_to_worker(&NodeId(request.node.to_owned()), request.worker, |out| {
+        self.ports.peers.send_to_worker(&NodeId(request.node.to_owned()), request.worker, |out| {
             ReadIndex::encode_reply(out, request.number, answers);
         });
         self.record_uses(request.uses(), now);

@@ -241,10 +241,10 @@ fn a_leaving_leader_of_the_meta_group_receives_reports_as_well() {
     map.next_replica += 1;
     map.meta.set_seats(seats);
     follow(&mut core, &map);
-    core.inner.ports.send_to_peers(false, |_, _, _| {});
+    core.inner.ports.peers.flush(false, |_, _, _| {});
     core.inner.report_to_meta(&MetaChange::Left(vec![(3, vec![8])]));
     let mut recipients = Vec::new();
-    core.inner.ports.send_to_peers(false, |node, _, _| recipients.push(node.clone()));
+    core.inner.ports.peers.flush(false, |node, _, _| recipients.push(node.clone()));
     assert!(recipients.contains(&leader) && recipients.contains(&NodeId("n4".into())), "{recipients:?}");
 }
 
