@@ -30,26 +30,6 @@ pub struct Seal {
     pub term: LeaderTerm,
 }
 
-/// Why a replica is not sealed yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum SealObstacle {
-    /// The replica has restarted.
-    #[error("it is replaying its log")]
-    Replaying,
-    /// Nobody can log the seal.
-    #[error("it has no leader")]
-    NoLeader,
-    /// A slot has a queue.
-    #[error("a transaction holds some of its keys")]
-    HeldSlots,
-    /// Committed entries have to wait.
-    #[error("it is running a long command or script")]
-    LongCommand,
-    /// The seal is not logged, or has not reached this replica.
-    #[error("its log is behind")]
-    Lagging,
-}
-
 /// A split that the meta group has decided.
 #[derive(Debug, Clone, Copy)]
 pub struct Division {
@@ -138,20 +118,6 @@ impl Group {
     #[inline]
     pub fn is_sealing(&self) -> bool {
         self.sealing.proposed_index != 0 || self.is_sealed()
-    }
-
-    /// What keeps this replica from having the seal of an attempt; `None` if it has that seal, or is the meta group's.
-    #[doc(hidden)]
-    pub fn seal_obstacle(&self, number: u64) -> Option<SealObstacle> {
-        let machine = self.partition()?;
-        Some(match machine.seal() {
-            Some(seal) if seal.number == number => return None,
-            _ if self.is_replaying() => SealObstacle::Replaying,
-            _ if self.raft.is_leaderless() => SealObstacle::NoLeader,
-            _ if !machine.queues().is_empty() => SealObstacle::HeldSlots,
-            _ if self.holds_entries() => SealObstacle::LongCommand,
-            _ => SealObstacle::Lagging,
-        })
     }
 
     /// The largest factor by which the state can be divided in memory.

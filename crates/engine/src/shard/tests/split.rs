@@ -3,7 +3,6 @@
 use super::acceptance::marked;
 use super::*;
 use crate::shard::machine::distributed::testing::{command, hold, release};
-use crate::shard::split::SealObstacle;
 use ringfort_wire::distributed::ALL_HOLDS;
 
 fn seals(trio: &Trio) -> Vec<Option<u64>> {
@@ -17,7 +16,7 @@ fn a_seal_waits_for_a_hold_and_reaches_the_followers_without_a_tick() {
     trio.groups[0].write(OpKind::Command, Trio::submission(1, &hold(1, "a")), &mut trio.ports[0]);
     trio.groups[0].request_seal(1);
     trio.settle();
-    assert_eq!(trio.groups[0].seal_obstacle(1), Some(SealObstacle::HeldSlots));
+    assert_eq!(seals(&trio), [None; 3]);
     trio.accepts(&release(1, ALL_HOLDS));
     assert_eq!(seals(&trio), [Some(1); 3]);
     assert!(trio.groups[0].request_unseal(1));
