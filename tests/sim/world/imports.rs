@@ -117,12 +117,7 @@ impl World {
 
     /// Sends a change to every node, of which only the meta group's leader takes it.
     pub(super) fn change_imports(&mut self, change: Change) {
-        for node in 0..self.nodes.len() {
-            let Some(core) = &mut self.nodes[node].workers[0].core else { continue };
-            core.meta_write(IMPORTS, &change.to_write().to_json());
-            self.want_turn(node, 0);
-            self.want_flush(node, 0);
-        }
+        self.ask_all_nodes(IMPORTS, &change.to_write().to_json());
     }
 
     fn begin_import_call(&mut self) -> Option<Call> {

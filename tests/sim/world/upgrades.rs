@@ -85,12 +85,7 @@ impl World {
     }
 
     fn ask_for_level(&mut self) {
-        for node in 0..self.nodes.len() {
-            let Some(core) = &mut self.nodes[node].workers[0].core else { continue };
-            core.meta_write(LEVELS, &MetaWrite::Level(FEATURE_LEVEL).to_json());
-            self.want_turn(node, 0);
-            self.want_flush(node, 0);
-        }
+        self.ask_all_nodes(LEVELS, &MetaWrite::Level(FEATURE_LEVEL).to_json());
     }
 
     /// Breaks a connection if one end has become too old for the other. Returns whether it did.
