@@ -69,8 +69,6 @@ const _: () = assert!(MAP_WAIT.as_millis() <= MAP_WAIT_MS_MAX as u128);
 const KEEP_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause between two attempts to join or rejoin an existing cluster.
 const JOIN_INTERVAL: Duration = Duration::from_millis(200);
-/// Pause after a failed accept, such as when file descriptors run out, so that the loop does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// State shared by the tasks on the node's main thread.
 pub(super) struct Control {
@@ -135,7 +133,7 @@ impl Control {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the peer port cannot accept");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(super::ACCEPT_PAUSE).await;
                 }
             }
         }

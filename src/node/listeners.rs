@@ -106,18 +106,29 @@ impl ClientAcceptor {
 
 /// Accepts plaintext clients for as long as the node runs.
 pub(super) async fn accept_clients(listener: Listener, acceptor: Arc<ClientAcceptor>) {
-    loop {
-        let stream = match listener.socket.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::warn!(%error, "the client port cannot accept");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
+    let admit = |socket: ClientSocket, _: SocketAddr| {
         failpoint::pass(Point::ClientAccept);
-        if let Ok(stream) = stream.into_std() {
-            acceptor.admit(ClientSocket::plain(stream), listener.worker);
+        acceptor.admit(socket, listener.worker);
+    };
+    accept(&listener.socket, None, &admit).await;
+}
+
+/// Accepts clients, by TLS if there is a certificate, and passes them to `admit`.
+pub(crate) async fn accept(
+    listener: &TcpListener,
+    tls: Option<&Tls>,
+    admit: &impl Fn(ClientSocket, SocketAddr),
+) -> Infallible {
+    if let Some(tls) = tls {
+        return tls::serve(listener, tls, admit).await;
+    }
+    loop {
+        match listener.accept().await.and_then(|(stream, address)| Ok((stream.into_std()?, address))) {
+            Ok((stream, address)) => admit(ClientSocket::plain(stream), address),
+            Err(error) => {
+                tracing::warn!(%error, "a client port cannot accept");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ mod folder;
 mod key_history;
 mod leaders;
 mod lifecycle;
-mod listeners;
+pub(crate) mod listeners;
 pub(crate) mod memory;
 mod metrics;
 pub(crate) mod presence;

@@ -15,7 +15,8 @@ mod reach;
 mod replies;
 
 use super::control::Control;
-use super::waiting::{accept, unless_blocked};
+use super::listeners::accept;
+use super::waiting::unless_blocked;
 use super::{CLIENTS_MAX, bind};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::NodeConfig;

@@ -1,11 +1,11 @@
 //! Answers clients while the node is starting. A command with keys is redirected if another node is known to lead its
 //! partition. Otherwise it gets LOADING, as from a Redis that is loading its data.
 
-use super::listeners::Listener;
+use super::listeners::{Listener, accept};
 use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::{Shared, View};
 use ringfort_net::stream::{self, ClientSocket, ClientStream};
-use ringfort_net::tls::{self, Tls};
+use ringfort_net::tls::Tls;
 use ringfort_resp::Scope;
 use ringfort_session::clients::Address;
 use ringfort_session::{ClientCommand, Mode, Session, Slots};
@@ -15,7 +15,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 /// The error for a command that cannot be served or redirected yet.
@@ -49,26 +48,6 @@ pub(super) async fn serve(
         ports.iter_mut().map(|port| port.as_mut().poll(context)).find(Poll::is_ready).unwrap_or(Poll::Pending)
     })
     .await
-}
-
-/// Accepts clients, by TLS if there is a certificate, and passes them to `admit`.
-pub(super) async fn accept(
-    listener: &TcpListener,
-    tls: Option<&Tls>,
-    admit: &impl Fn(ClientSocket, SocketAddr),
-) -> Infallible {
-    if let Some(tls) = tls {
-        return tls::serve(listener, tls, admit).await;
-    }
-    loop {
-        match listener.accept().await.and_then(|(stream, address)| Ok((stream.into_std()?, address))) {
-            Ok((stream, address)) => admit(ClientSocket::plain(stream), address),
-            Err(error) => {
-                tracing::warn!(%error, "the client port cannot accept");
-                tokio::time::sleep(super::ACCEPT_PAUSE).await;
-            }
-        }
-    }
 }
 
 /// Serves one client until it disconnects or its socket fails.
@@ -138,6 +117,7 @@ mod tests {
     use ringfort_testing::slot_of;
     use ringfort_wire::leads::{LeaderTerm, Leads};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
 
     #[tokio::test]
     async fn a_node_that_reads_its_data_redirects_to_the_leaders_that_it_knows() {

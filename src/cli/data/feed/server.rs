@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringfort_net::stream::{ClientSocket, ClientStream};
 use ringfort_net::tls::{self, Tls};
@@ -14,13 +13,12 @@ use tokio::task::LocalSet;
 
 use super::connection;
 use super::shared::Shared;
+use crate::node::listeners;
 
 /// Most connections, of readers and others.
 const CONNECTIONS_MAX: usize = 128;
 /// Most threads that wait for a node or a cut-over on behalf of connections.
 const WAITING_THREADS_MAX: usize = 32;
-/// Pause after a failed accept, so that it does not spin without file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) fn run(
     shared: &Arc<Shared>,
@@ -63,13 +61,5 @@ async fn accept(shared: &Arc<Shared>, listener: &TcpListener, tls: Option<&Tls>)
             never = tls.reload_on_change() => never,
         };
     }
-    loop {
-        match listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
-            Ok((stream, peer)) => admit(ClientSocket::plain(stream), peer),
-            Err(error) => {
-                tracing::warn!(%error, "the feed's port cannot accept");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
+    listeners::accept(listener, None, &admit).await
 }
