@@ -8,12 +8,15 @@ use crate::worker::shared::Shared;
 use crate::worker::shell::{Inbox, Input};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::tls::{self, Tls};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::TCP_KEEPALIVE;
 use ringfort_wire::map::WorkerPorts;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
@@ -131,6 +134,11 @@ pub(crate) async fn accept(
             }
         }
     }
+}
+
+/// The setting `tcp-keepalive`, for a port whose clients no worker serves.
+pub(crate) fn keepalive(map: &ClusterMap) -> Duration {
+    Duration::from_secs(map.setting_integer(TCP_KEEPALIVE).unsigned_abs())
 }
 
 /// Starts the thread that accepts TLS clients. It ends when the returned sender is dropped.

@@ -15,12 +15,12 @@ mod reach;
 mod replies;
 
 use super::control::Control;
-use super::listeners::accept;
+use super::listeners::{self, accept};
 use super::waiting::unless_blocked;
 use super::{CLIENTS_MAX, bind};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::NodeConfig;
-use crate::worker::shared::NodeState;
+use crate::worker::shared::{NodeState, Shared};
 use connection::{Connection, Step};
 use masters::{Masters, Readiness, View};
 use peers::Peers;
@@ -72,7 +72,13 @@ pub(super) async fn start(
     for (address, key, tls) in plain.into_iter().chain(encrypted) {
         // The port opens later, but a conflict must show before the node joins a cluster.
         drop(bind(address, key).await?);
-        spawn_local(serve_while_masters_are_known(address, key, tls, views.clone()));
+        spawn_local(serve_while_masters_are_known(
+            address,
+            key,
+            tls,
+            views.clone(),
+            Arc::clone(&control.shared),
+        ));
     }
     spawn_local(follow_leaders(Rc::clone(control), sender));
     Ok(())
@@ -146,11 +152,12 @@ async fn serve_while_masters_are_known(
     key: &'static str,
     tls: Option<Arc<Tls>>,
     mut views: Views,
+    shared: Arc<Shared>,
 ) {
     while views.wait_for(|view| view.has_masters()).await.is_ok() {
         match bind(address, key).await {
             Ok(listener) => {
-                let served = serve(listener, tls.clone(), views.clone());
+                let served = serve(listener, tls.clone(), views.clone(), &shared);
                 tokio::select! {
                     () = served => {}
                     _ = views.wait_for(|view| !view.has_masters()) => {}
@@ -165,13 +172,14 @@ async fn serve_while_masters_are_known(
 }
 
 /// Dropping this future closes the port and all its connections.
-async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views) {
+async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views, shared: &Shared) {
     let clients = RefCell::new(JoinSet::new());
     let admit = |socket: ClientSocket, _| {
         let mut clients = clients.borrow_mut();
         while clients.try_join_next().is_some() {}
         if (clients.len() as u64) < CLIENTS_MAX && !open_files::is_reserved(&socket) {
-            clients.spawn_local(answer(socket, views.clone()));
+            let keepalive = shared.map().map_or(Duration::ZERO, |map| listeners::keepalive(&map));
+            clients.spawn_local(answer(socket, keepalive, views.clone()));
         } else {
             socket.turn_away(b"-ERR max number of clients reached\r\n");
         }
@@ -181,8 +189,8 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views) {
 
 /// Serves one client until it disconnects. A client that does not read is not read from either, and its events are
 /// not queued: it later gets the difference to the newest view.
-async fn answer(socket: ClientSocket, mut views: Views) -> io::Result<()> {
-    let stream = ClientStream::new(socket)?;
+async fn answer(socket: ClientSocket, keepalive: Duration, mut views: Views) -> io::Result<()> {
+    let stream = ClientStream::with_keepalive(socket, keepalive)?;
     let mut connection = Connection::new(Rc::clone(&views.borrow()), stream.is_tls());
     loop {
         let mut out = Vec::new();
