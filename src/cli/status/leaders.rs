@@ -24,7 +24,12 @@ pub(in crate::cli) struct Leadership {
 }
 
 impl Leadership {
-    pub(super) fn new(preference: &LeaderPreference, succession: &Succession, nodes: &[NodeStatus]) -> Self {
+    pub(super) fn new(
+        preference: &LeaderPreference,
+        succession: &Succession,
+        nodes: &[NodeStatus],
+        is_sharded: bool,
+    ) -> Self {
         let among = |ids: &[NodeId]| nodes.iter().filter(|node| ids.contains(&node.id)).collect::<Vec<_>>();
         let able: Vec<_> =
             succession.entries.iter().filter(|(_, ids)| among(ids).into_iter().any(can_lead)).collect();
@@ -43,7 +48,7 @@ impl Leadership {
                 .get(1)
                 .map_or_else(String::new, |(next, _)| format!("; if it fails, {} takes over", named(next)));
             sentences.push(format!("{} {verb}{instead}{next}", named(first)));
-            sentences.extend(advice(nodes).into_iter().flatten());
+            sentences.extend(advice(nodes, is_sharded).into_iter().flatten());
         } else if succession.entries.is_empty() && preference.name == LEADERS_AUTO {
             sentences.push("spread, because there are more nodes than replicas".to_owned());
         }
@@ -74,13 +79,17 @@ fn can_lead(node: &NodeStatus) -> bool {
 }
 
 /// Names the busiest of the leading nodes and the cures, if it is too busy.
-fn advice(nodes: &[NodeStatus]) -> Option<[String; 2]> {
+fn advice(nodes: &[NodeStatus], is_sharded: bool) -> Option<[String; 2]> {
     let leading = nodes.iter().filter(|node| node.leaders > 0);
     let (percent, id) = leading.filter_map(|node| Some((node.busy_percent?, &node.id))).max()?;
     (percent > BUSY_PERCENT).then(|| {
         [
             format!("a worker of {id} was {percent} % busy in the last minute:"),
-            format!("spread the leaders with leaders = \"\", or give {id} more --workers"),
+            match is_sharded {
+                true => format!("spread the leaders with leaders = \"\", or give {id} more --workers"),
+                false => "with sharded = false, more nodes or workers do not help: move to a sharded cluster"
+                    .to_owned(),
+            },
         ]
     })
 }
@@ -98,7 +107,7 @@ mod tests {
             |node: &NodeStatus| NodeSpec { id: node.id.clone(), weight: 1, zone: format!("z{}", node.id) };
         let succession = Succession::new(name, replicas, &nodes.iter().map(spec).collect::<Vec<_>>());
         let preference = LeaderPreference { name: name.to_owned(), ..LeaderPreference::default() };
-        Leadership::new(&preference, &succession, &nodes).sentences
+        Leadership::new(&preference, &succession, &nodes, true).sentences
     }
 
     #[test]
@@ -119,5 +128,14 @@ mod tests {
         assert_eq!(at("n1", 70), ["n1 leads"]);
         assert_eq!(at("n1", 71)[1], "a worker of n1 was 71 % busy in the last minute:");
         assert!(at("", 99).is_empty());
+    }
+
+    #[test]
+    fn only_a_sharded_cluster_is_advised_to_spread_its_leaders() {
+        let mut nodes = crate::cli::status::sample().nodes;
+        nodes[0].busy_percent = Some(99);
+        for is_sharded in [true, false] {
+            assert_eq!(advice(&nodes, is_sharded).unwrap()[1].contains("spread"), is_sharded);
+        }
     }
 }

@@ -624,7 +624,12 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         feeds,
         imports,
         last_trouble: LastTrouble::among(up.iter().flat_map(|answer| &answer.last_trouble)),
-        leadership: Leadership::new(&map.meta.leaders, &succession, &nodes),
+        leadership: Leadership::new(
+            &map.meta.leaders,
+            &succession,
+            &nodes,
+            map.meta.implied_tags.is_sharded(),
+        ),
         implied_tags: implied_tags::locate(&map.meta.implied_tags, count, &partitions),
         meta_leader,
         meta_live,
