@@ -8,6 +8,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::stdout_of;
 use crate::support::wait::{equals, eventually};
 use ringfort::clock::{Clock as _, SystemClock};
+use ringfort_net::internal::decode_events;
 use std::path::Path;
 
 const OK: &str = "+OK\r\n";
@@ -174,7 +175,21 @@ fn a_time_after_the_planned_stop_of_one_replica_is_refused() {
     cluster.wait_until_equal();
     let (before, folder) = (pass_time(), cluster.node_folder(2));
     cluster.stop_node(2);
-    let refusal = back_up_folder(&folder, &["--until", &pass_time()]).err().expect("a refusal");
+    let after = pass_time();
+    let refusal = back_up_folder(&folder, &["--until", &after]).err().expect("a refusal");
     assert!(refusal.contains("stopped earlier, and the latest time"), "{refusal}");
+
+    // The node returns alone, so it has later events but cannot catch up.
+    cluster.kill_all();
+    cluster.start_node(2);
+    eventually("the stored start", START, || {
+        let bytes = std::fs::read(folder.join("events.jsonl")).unwrap_or_default();
+        let starts = decode_events(&bytes).filter(|event| event.text.starts_with("node n3 has started"));
+        let last_ms = starts.map(|event| event.time_ms).max();
+        equals(last_ms > after.parse::<u64>().ok(), true)
+    });
+    cluster.kill(2);
+    let refusal = back_up_folder(&folder, &["--until", &after]).err().expect("a refusal");
+    assert!(refusal.contains("may not have caught up"), "{refusal}");
     assert_eq!(back_up_folder(&folder, &["--until", &before]).expect("a backup").0.number("a"), 1);
 }

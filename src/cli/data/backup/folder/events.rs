@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use ringfort_net::internal::decode_events;
 use ringfort_session::internal::{Event, EventKind};
 
 /// The readable events of a folder. That of an older version has none.
 pub(super) fn read(folder: &Path) -> Vec<Event> {
     let bytes = std::fs::read(folder.join("events.jsonl")).unwrap_or_default();
-    bytes.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect()
+    decode_events(&bytes).collect()
 }
 
 /// The times of all flushes of the process that has recorded one at `time_ms`.
@@ -30,6 +31,16 @@ pub(super) fn nodes_lost_since(events: &[Event], time_ms: u64) -> usize {
         event.text.split_once(" is lost: ").map(|(node, _)| node).filter(|node| !is_back(node, event.last_ms))
     });
     lost.collect::<BTreeSet<_>>().len()
+}
+
+/// Whether `node` has started after `time_ms`, and no event shows that its previous process still ran at that time.
+pub(super) fn may_have_been_down(events: &[Event], node: &str, time_ms: u64) -> bool {
+    // A process can record events of other kinds before that of its start.
+    let own = events.iter().filter(|event| event.kind == EventKind::Node && event.source == node);
+    let next = own.filter(|event| event.last_ms >= time_ms).min_by_key(|event| event.time_ms);
+    next.is_some_and(|event| {
+        ["started", "restarted"].iter().any(|how| event.text.starts_with(&format!("node {node} has {how}")))
+    })
 }
 
 #[cfg(test)]

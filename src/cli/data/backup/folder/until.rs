@@ -34,6 +34,8 @@ struct Source<'r, 'a> {
     has_run: bool,
     /// Whether the node has reached no majority from before that time on.
     is_cut_off: bool,
+    /// Whether the node has started since that time, at which other replicas may have gone on without it.
+    has_returned: bool,
 }
 
 /// The search for one time in the files of all folders.
@@ -198,6 +200,7 @@ impl<'r, 'a> Search<'r, 'a> {
                         replica,
                         has_run: false,
                         is_cut_off: false,
+                        has_returned: false,
                     });
                     Ok(())
                 });
@@ -225,7 +228,7 @@ impl<'r, 'a> Search<'r, 'a> {
         Self { sources, until_ms, named, unlogged_ms: other_ms.and(Some(given_ms)), last_event_ms }
     }
 
-    /// Sets [`Source::has_run`] and [`Source::is_cut_off`]. `events` has those of each data folder, in the order of `readers`.
+    /// Notes in each source whether its node ran. `events` has those of each data folder, in the order of `readers`.
     fn mark_running(&mut self, readers: &[Reader<'a>], events: &[Vec<Event>]) {
         let (time_ms, until_ms) = (self.log_time_ms(), self.until_ms);
         let reaches = |replica: &StoredReplica<'_>| {
@@ -244,7 +247,9 @@ impl<'r, 'a> Search<'r, 'a> {
             let lost = events::nodes_lost_since(events, time_ms);
             for source in &mut self.sources {
                 if is_own(source) {
-                    source.has_run = has_run;
+                    source.has_returned = source.reader.map.replicas > 1
+                        && events::may_have_been_down(events, &source.reader.folder.node.0, time_ms);
+                    source.has_run = has_run && !source.has_returned;
                     source.is_cut_off =
                         source.reader.map.replicas > 1 && 2 * lost > source.reader.map.nodes.len();
                 }
@@ -257,12 +262,14 @@ impl<'r, 'a> Search<'r, 'a> {
         let (folder, node) = (source.reader.folder, &source.reader.folder.node);
         if source.is_cut_off {
             Some(format!("node {node} had lost most other nodes by that time"))
+        } else if source.has_returned {
+            Some(format!("node {node} started after that time, and may not have caught up"))
         } else if source.has_run {
             // The node may have come back later.
             (has_other_ports || self.unlogged_ms.is_some()).then(|| {
                 format!("several cluster ports were flushed, but the log of node {node} ends without a flush")
             })
-        } else if self.sources.iter().any(|other| other.has_run) {
+        } else if self.sources.iter().any(|other| other.has_run || other.has_returned) {
             Some(format!("nothing shows that node {node} still ran at that time"))
         } else {
             let latest_ms = end_ms.max(self.last_event_ms);
