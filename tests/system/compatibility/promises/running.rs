@@ -4,11 +4,11 @@
 use super::json::Fields;
 use super::list::List;
 use crate::operations::metrics::{PAGE, ask, parse};
-use crate::support::client::{Client, call_at};
+use crate::support::client::{Client, call_at, pipeline};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::tool::ringfort;
-use crate::support::wait::eventually;
+use crate::support::tool::{exits_with, ringfort, stdout_of};
+use crate::support::wait::{contains, eventually};
 use ringfort_resp::reply::Value;
 use serde_json::Value as Json;
 use std::net::SocketAddr;
@@ -44,6 +44,9 @@ pub(super) fn lists(json: &mut List) -> [List; 3] {
     add_http("proxy", cluster.proxy_metrics, &mut http);
     let mut exits = List::new("exit_codes");
     add_exit_codes(&cluster, &mut exits);
+    add_compare(&cluster, json);
+    add_top(&cluster, json);
+    add_events(&cluster, json);
     add_faults(cluster.proxy_address, json);
     up.stop();
     add_logs(&up.output(), json);
@@ -127,6 +130,50 @@ fn add_exit_codes(cluster: &Cluster, list: &mut List) {
     }
 }
 
+fn json_lines(output: &str) -> Vec<Json> {
+    let lines = output.lines().filter(|line| line.starts_with('{'));
+    lines.map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+/// Compares database 0, which has a key, with the empty database 1.
+fn add_compare(cluster: &Cluster, list: &mut List) {
+    let line = format!("compare redis://{}/0 --database 0:1 --wait 0 --json", cluster.proxy_address);
+    let lines = json_lines(&exits_with(&mut cluster.tool(&line), 3, "").expect("a difference"));
+    for event in ["different", "done"] {
+        Fields::of(lines.iter().filter(|line| line["event"] == event).cloned())
+            .add_to(list, &format!("ringfort compare --json {event}"));
+    }
+}
+
+/// Adds the lists that a short load always fills.
+fn add_top(cluster: &Cluster, list: &mut List) {
+    let mut client = Client::connect(cluster.proxy_address);
+    let report: Json = eventually("a hot key", START, || {
+        // Commands are sampled densely only after somebody has asked.
+        client.call("RINGFORT TOP");
+        pipeline(&mut client, &["GET key"; 1000].join(";"));
+        let top: Json = serde_json::from_str(&stdout_of(&mut cluster.tool("top --json"))).expect("JSON");
+        let mut report =
+            serde_json::json!({ "at_ms": top["at_ms"], "cluster": top["cluster"], "ports": top["ports"] });
+        for name in ["hot", "clients", "partitions", "connections"] {
+            let mut row = top[name][0].as_object().ok_or_else(|| top.to_string())?.clone();
+            // Whether this field has a value depends on the rate.
+            row.remove("since_s");
+            report[name] = serde_json::json!([row]);
+        }
+        Ok(report)
+    });
+    Fields::of([report]).add_to(list, "ringfort top --json");
+}
+
+/// A flush is an event with a client, and the node's start is one without.
+fn add_events(cluster: &Cluster, list: &mut List) {
+    assert_eq!(Client::connect(cluster.proxy_address).call("FLUSHALL"), "+OK\r\n");
+    let events = || stdout_of(&mut cluster.tool("events --json"));
+    eventually("the flush", START, || contains(events(), "FLUSHALL"));
+    Fields::of(json_lines(&events())).add_to(list, "ringfort events --json");
+}
+
 fn add_faults(address: SocketAddr, list: &mut List) {
     let mut client = Client::connect(address);
     let steps = ["", "CUT n1 60000", "DISK-FULL 60000", "DISK-SLOW 1 60000", "HEAL"];
@@ -139,8 +186,7 @@ fn add_faults(address: SocketAddr, list: &mut List) {
 
 /// Adds the fields that every JSON log line has. Other fields belong to single events and are not promised.
 fn add_logs(output: &str, list: &mut List) {
-    let lines = output.lines().filter(|line| line.starts_with('{'));
-    let lines: Vec<Json> = lines.map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    let lines = json_lines(output);
     let is_common = |name: &str| lines.iter().all(|line| !line[name].is_null());
     let first = lines.first().and_then(Json::as_object).expect("a line");
     let common = first.iter().filter(|(name, _)| is_common(name));

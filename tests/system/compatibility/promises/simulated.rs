@@ -18,6 +18,7 @@ use ringfort::worker::{Shared, View};
 use ringfort_net::http::health;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::internal::{Event, EventKind};
 use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_store::{ApplyContext, MemoryLimit, Store};
 use ringfort_testing::TempFolder;
@@ -229,6 +230,7 @@ fn full_node(map: &ClusterMap) -> View {
     node.publish(0, groups);
     node.publish_worker(0, WorkerStatus { proxy_level: Some(1), ..WorkerStatus::default() });
     node.memory_bytes.store(1, Ordering::Relaxed);
+    *node.last_trouble.lock() = Some(Event::trouble(EventKind::Node, "node n1 is lost", 1));
     node.set_state(NodeState::Up);
     View::new(node)
 }
