@@ -8,7 +8,7 @@ use ringfort_resp::{ReplyWriter, ScanError, timeout::TimeoutError};
 use crate::{
     commands::{BitError, GeoError, StringError, stream::StreamError},
     record::WrongType,
-    types::hyperloglog::SketchError,
+    types::{bloom::BloomError, hyperloglog::SketchError},
 };
 
 /// A limit of Ringfort that refuses a command which Redis may execute. It displays as a noun phrase, such as "the largest
@@ -26,6 +26,10 @@ pub enum Limit {
     Expansion,
     /// The length of a pattern of KEYS or of a scan.
     Pattern,
+    /// The steps of one command on a JSON document or a Bloom filter.
+    Work,
+    /// The number of layers of a Bloom filter.
+    Layers,
 }
 
 impl fmt::Display for Limit {
@@ -36,6 +40,8 @@ impl fmt::Display for Limit {
             Self::Reply => write!(f, "the largest reply ({} MiB)", crate::REPLY_BYTES_MAX >> 20),
             Self::Expansion => f.write_str("the working memory of one command"),
             Self::Pattern => f.write_str("the longest pattern"),
+            Self::Work => f.write_str("the work of one command"),
+            Self::Layers => f.write_str("the most layers of a Bloom filter"),
         }
     }
 }
@@ -224,6 +230,9 @@ pub(crate) enum CommandError {
     /// The string is not a valid HyperLogLog.
     #[error(transparent)]
     Sketch(#[from] SketchError),
+    /// An error of a command on a Bloom filter.
+    #[error(transparent)]
+    Bloom(#[from] BloomError),
     /// Invalid arguments of a geo command.
     #[error(transparent)]
     Geo(#[from] GeoError),
@@ -352,6 +361,9 @@ impl CommandError {
         match self {
             Self::KeyTooLong => Some(Limit::Key),
             Self::ValueTooLong | Self::Stream(StreamError::EntryTooLarge) => Some(Limit::Value),
+            Self::Bloom(BloomError::TooLarge) => Some(Limit::Value),
+            Self::Bloom(BloomError::TooManyLayers) => Some(Limit::Layers),
+            Self::Bloom(BloomError::TooMuchWork) => Some(Limit::Work),
             Self::ReplyTooLong
             | Self::KeysTooLong
             | Self::TooManySlotKeys

@@ -141,7 +141,7 @@ impl Kind {
             Self::SortedSet => SortedSet::check(value),
             Self::Stream => Err(Malformed),
             Self::Lock => Lock::decode(value).map(drop),
-            Self::Bloom => Err(Malformed),
+            Self::Bloom => crate::types::bloom::is_valid(value).then_some(()).ok_or(Malformed),
             Self::Integers => {
                 let numbers: Option<Vec<i64>> = Run::check(value, 1)?.elements().map(integer).collect();
                 let is_in_order = numbers.is_some_and(|numbers| numbers.is_sorted_by(|a, b| a < b));

@@ -11,6 +11,7 @@
 //! let is_new = store.edit(place, key, |hash: &mut HashMut| Ok(hash.insert(Element::new(field), Element::new(value))))?;
 //! ```
 
+pub(crate) mod bloom;
 pub(crate) mod compact;
 pub(crate) mod element;
 pub(crate) mod geo;

@@ -11,6 +11,7 @@
 
 mod bitmap;
 mod blocking;
+pub(crate) mod bloom;
 mod collection;
 mod databases;
 mod generic;
@@ -211,6 +212,7 @@ fn begin(
         Command::ImportPlace => crate::keyspace::import_places::execute(store, args, reply).map(|()| None),
         Command::Put => guests::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
+        _ if command.is_bloom() => bloom::write(store, command, args, reply),
         _ => Err(CommandError::NotServed),
     }
 }
@@ -301,6 +303,7 @@ pub(crate) fn read(
         Command::HScan | Command::SScan | Command::ZScan => {
             collection::scan::scan(reader, command, args, reply)
         }
+        _ if command.is_bloom() => bloom::read(reader, command, args, reply),
         _ => Err(CommandError::NotServed),
     }
 }

@@ -7,7 +7,7 @@ use ringfort_resp::{Command, level};
 use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
     commands::{
-        BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, open_payload, open_stream,
+        BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, bloom, open_payload, open_stream,
         parse_bit_offset, stream,
     },
     guests,
@@ -100,6 +100,18 @@ impl Estimator<'_> {
             }
             (Command::PfAdd, [key, elements @ ..]) => {
                 pair(key, &|old| hyperloglog::len_max(old as usize, elements) as u64)
+            }
+            (_, [key, rest @ ..]) if command.is_bloom() => {
+                let record = self.record_of(key);
+                let filter = record.and_then(|record| record.flat(Kind::Bloom).ok());
+                let grown = filter.map_or(0, |filter| bloom::growth(command, Some(filter), rest));
+                // A key with an expiry may be gone when the command is applied.
+                match record
+                    .is_none_or(|record| record.expires_at_ms().or_else(|| record.field_expiry()).is_some())
+                {
+                    true => grown.max(pair(key, &|_| bloom::growth(command, None, rest))),
+                    false => grown,
+                }
             }
             (Command::PfMerge, [key, ..]) => pair(key, &|_| hyperloglog::DENSE_BYTES as u64),
             (Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember, _) => {

@@ -82,7 +82,7 @@ impl Pace {
     }
 
     /// Steps counted so far.
-    pub(super) fn spent(&self) -> usize {
+    pub(crate) fn spent(&self) -> usize {
         self.spent
     }
 

@@ -63,7 +63,9 @@ pub(crate) struct Union(Vec<u8>);
 
 impl Hit {
     pub(crate) fn of(element: &[u8]) -> Self {
-        let hash = murmur(element);
+        /// The seed that Redis uses.
+        const SEED: u64 = 0xadc8_3b19;
+        let hash = murmur(element, SEED);
         let rank = ((hash >> INDEX_BITS).trailing_zeros() + 1).min(RANK_MAX as u32);
         Self { index: hash as usize % REGISTERS_LEN, rank: rank as u8 }
     }
@@ -211,12 +213,12 @@ pub(crate) fn len_max(len: usize, elements: &[&[u8]]) -> usize {
     if sparse <= SPARSE_BYTES_MAX && elements.iter().all(fits) { sparse } else { DENSE_BYTES }
 }
 
-/// MurmurHash64A (Appleby 2008) with Redis's seed.
-fn murmur(bytes: &[u8]) -> u64 {
+/// MurmurHash64A (Appleby 2008).
+pub(super) fn murmur(bytes: &[u8], seed: u64) -> u64 {
     let spread = |n: u64| n.wrapping_mul(0xc6a4_a793_5bd1_e995);
     let fold = |n: u64| n ^ n >> 47;
     let (words, rest) = bytes.as_chunks();
-    let mut hash = 0xadc8_3b19 ^ spread(bytes.len() as u64);
+    let mut hash = seed ^ spread(bytes.len() as u64);
     for word in words {
         hash = spread(hash ^ spread(fold(spread(u64::from_le_bytes(*word)))));
     }
