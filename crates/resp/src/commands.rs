@@ -455,6 +455,13 @@ impl Command {
         (Self::BfAdd..=Self::BfScanDump).contains(&self)
     }
 
+    /// Whether Redis has the command in a module.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_of_module(self) -> bool {
+        self.is_json() || self.is_bloom()
+    }
+
     /// Whether the command is FCALL or FCALL_RO.
     #[inline]
     pub fn is_function_call(self) -> bool {

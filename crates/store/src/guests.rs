@@ -18,12 +18,15 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
     Event, Store, VALUE_BYTES_MAX,
     error::CommandError,
-    keyspace::Reader,
+    keyspace::{
+        Reader,
+        changes::{Cause, recorded::RecordedChange},
+    },
     record::Record,
     task::{BYTES_PER_STEP, Call, Inputs, Pace, Started},
     types::element::Malformed,
@@ -36,6 +39,8 @@ const MOVED_BYTES_MAX: usize = VALUE_BYTES_MAX;
 const QUOTED_BYTES_MAX: usize = 128;
 /// The flag in the byte of an event that has created its key.
 const IS_NEW: u8 = 0x80;
+/// The event of a document or filter has the number of its command, less this. That puts it behind every [`Event`].
+const MODULE_EVENT_OFFSET: u16 = 256;
 
 /// `Export key`: the key's record, or nil if the key does not exist.
 pub(crate) fn export(
@@ -99,8 +104,8 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
             None => drop(store.remove(place, &key)),
         }
         store.changes.unmute();
-        for (event, is_new) in events {
-            store.changes.push_again(event, is_new, place.name(&key));
+        for (cause, is_new) in events {
+            store.changes.push_again(cause, is_new, place.name(&key));
         }
     })
 }
@@ -140,13 +145,18 @@ fn split_change(change: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u32::from_le_bytes(count) as usize)
 }
 
-fn encode_event(event: Event, is_new: bool) -> u8 {
-    event as u8 | if is_new { IS_NEW } else { 0 }
+fn encode_event(change: &RecordedChange) -> u8 {
+    let of_command = |command: Command| (command as u16 - MODULE_EVENT_OFFSET) as u8;
+    change.module_command.map_or(change.event as u8, of_command) | if change.is_new { IS_NEW } else { 0 }
 }
 
-fn decode_event(byte: &u8) -> Option<(Event, bool)> {
-    let event = Event::from_number(byte & !IS_NEW).filter(|event| *event != Event::Flush)?;
-    Some((event, byte & IS_NEW != 0))
+fn decode_event(byte: &u8) -> Option<(Cause, bool)> {
+    let number = byte & !IS_NEW;
+    let cause = match Command::from_u16(MODULE_EVENT_OFFSET + u16::from(number)) {
+        Some(command) if command.is_of_module() => Cause::Command(command),
+        _ => Cause::Event(Event::from_number(number).filter(|event| *event != Event::Flush)?),
+    };
+    Some((cause, byte & IS_NEW != 0))
 }
 
 /// The error for a key of at least `bytes` bytes that cannot travel between slots.

@@ -85,6 +85,7 @@ pub mod internal {
     pub use crate::effects::EffectLog;
     pub use crate::eviction::clock::HandMove;
     pub use crate::export::Export;
+    pub use crate::keyspace::changes::recorded::{MODULE_CLASS, RecordedChange};
     pub use crate::keyspace::flushes::AppliedFlush;
     pub use crate::keyspace::lookups::LookupCounts;
     pub use crate::keyspace::moment::{Moment, named_keys, remove_due};

@@ -2,7 +2,7 @@
 
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
-use ringfort_store::{Change, Store};
+use ringfort_store::{Store, internal::RecordedChange};
 use ringfort_wire::leads::LeaderTerm;
 
 impl Group {
@@ -75,7 +75,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn take_changes(&mut self) -> Vec<Change> {
+    pub(crate) fn take_changes(&mut self) -> Vec<RecordedChange> {
         match &mut self.machine {
             Machine::Partition(machine) => machine.take_changes(),
             Machine::Meta(_) => Vec::new(),

@@ -7,9 +7,10 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{MOVED_BYTES_MAX, encode_change, encode_event, record::DecodedRecord};
 use crate::{
-    ApplyContext, Change, KEY_BYTES_MAX, Name, Store, Task,
+    ApplyContext, KEY_BYTES_MAX, Name, Store, Task,
     commands::CopyOptions,
     error::CommandError,
+    keyspace::changes::recorded::RecordedChange,
     record::Record,
     task::{BYTES_PER_STEP, Call, Pace, SEARCH},
     types::element::Malformed,
@@ -151,7 +152,7 @@ impl<'a> Scratch<'a> {
     }
 
     async fn write_reply(&mut self, answer: &[u8], call: &mut Call<'_>) -> Result<(), CommandError> {
-        let changes = self.store.take_changes();
+        let changes = self.store.take_recorded_changes();
         let changed = self.changed_keys(&changes);
         call.reply.array(1 + 3 * changed.len());
         call.reply.bulk(answer);
@@ -169,7 +170,7 @@ impl<'a> Scratch<'a> {
     }
 
     /// The keys that the command has changed, in the order of their first events, each with its encoded events.
-    fn changed_keys<'b>(&'b self, changes: &'b [Change]) -> Vec<(Name<'b>, Vec<u8>)> {
+    fn changed_keys<'b>(&'b self, changes: &'b [RecordedChange]) -> Vec<(Name<'b>, Vec<u8>)> {
         let (mut changed, mut indexes) = (Vec::new(), BTreeMap::new());
         for change in changes {
             let name = Name { key: &change.key, database: change.database };
@@ -177,7 +178,7 @@ impl<'a> Scratch<'a> {
                 changed.push((name, Vec::new()));
                 changed.len() - 1
             });
-            changed[index].1.push(encode_event(change.event, change.is_new));
+            changed[index].1.push(encode_event(change));
         }
         // XREADGROUP changes a stream without an event, but gives it a new stamp.
         for (name, stamp) in &self.stamps {

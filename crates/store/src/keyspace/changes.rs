@@ -5,6 +5,7 @@
 //! event of a command therefore needs a feature level.
 
 mod held;
+pub(crate) mod recorded;
 
 use ringfort_resp::Command;
 
@@ -12,6 +13,7 @@ use crate::{Name, Store, effects::CommandEvents, keyspace::watch_versions::Watch
 #[cfg(test)]
 pub(crate) use held::HELD_BYTES_MAX;
 use held::Held;
+use recorded::{MODULE_CLASS, RecordedChange};
 
 /// One change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,7 +38,7 @@ pub struct Change {
 /// A keyspace event, as in Redis's notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// A string was set.
+    /// A string was set, or a JSON document or Bloom filter was written.
     Set,
     /// A string was appended to.
     Append,
@@ -364,7 +366,7 @@ pub(crate) struct Changes {
     /// Log index of the last observed change, and its sequence number within that entry.
     last: (u64, u64),
     pub(crate) cause: Cause,
-    list: Vec<Change>,
+    list: Vec<RecordedChange>,
     held: Held,
     pub(crate) of_command: CommandEvents,
 }
@@ -410,8 +412,8 @@ impl Changes {
         if self.is_observed {
             let first = self.list.len();
             self.push_written(name);
-            if let Some(change) = self.list.get_mut(first) {
-                change.is_new = is_new;
+            if let Some(recorded) = self.list.get_mut(first) {
+                recorded.change.is_new = is_new;
             }
         }
     }
@@ -434,11 +436,14 @@ impl Changes {
     }
 
     /// Records an event that a command has caused in a scratch store.
-    pub(crate) fn push_again(&mut self, event: Event, is_new: bool, name: Name<'_>) {
-        if event.class() == EventClass::Stream && !is_new {
+    pub(crate) fn push_again(&mut self, cause: Cause, is_new: bool, name: Name<'_>) {
+        if let Cause::Event(event) = cause
+            && event.class() == EventClass::Stream
+            && !is_new
+        {
             return self.push_of_stream(event, name);
         }
-        self.cause = Cause::Event(event);
+        self.cause = cause;
         self.push_put(name, is_new);
     }
 
@@ -504,16 +509,12 @@ impl Changes {
         // numbers.
         let number = if self.last.0 == index { self.last.1 + 1 } else { 0 };
         self.last = (index, number);
-        if self.wanted & event.class() as u16 != 0 && self.held.admit(key, &mut self.list) {
-            self.list.push(Change {
-                event,
-                key: key.to_vec(),
-                database,
-                is_new: false,
-                index,
-                position,
-                number,
-            });
+        let module_command = self.cause.module_command(event);
+        let class = if module_command.is_some() { MODULE_CLASS } else { event.class() as u16 };
+        if self.wanted & class != 0 && self.held.admit(key, &mut self.list) {
+            let change =
+                Change { event, key: key.to_vec(), database, is_new: false, index, position, number };
+            self.list.push(RecordedChange { change, module_command });
         }
     }
 }
@@ -539,7 +540,7 @@ impl Store {
     /// Takes the changes that were recorded since the last call, in order. The changes of an open undo log
     /// are left until it is committed.
     pub fn take_changes(&mut self) -> Vec<Change> {
-        self.changes.take_released()
+        self.take_recorded_changes().into_iter().map(|recorded| recorded.change).collect()
     }
 }
 

@@ -7,6 +7,7 @@
 use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
+use ringfort_store::internal::{MODULE_CLASS, RecordedChange};
 use ringfort_store::{Change, Event, EventClass};
 use ringfort_wire::hub::{HubEvent, Topic};
 use ringfort_wire::settings::EventLetters;
@@ -59,8 +60,10 @@ impl HubService {
             return;
         }
         let is_needed =
-            |class: &EventClass| letters.is_on() && (letters.has(class.letter()) || letters.has(b'n'));
-        self.events.classes = EventClass::all().filter(is_needed).fold(0, |bits, class| bits | class as u16);
+            |(letter, _): &(u8, u16)| letters.is_on() && (letters.has(*letter) || letters.has(b'n'));
+        let classes =
+            EventClass::all().map(|class| (class.letter(), class as u16)).chain([(b'd', MODULE_CLASS)]);
+        self.events.classes = classes.filter(is_needed).fold(0, |bits, (_, bit)| bits | bit);
         for hub_key in self.events.listeners.keys().copied().collect::<Vec<_>>() {
             self.send_start_index(hub_key, ports);
         }
@@ -98,7 +101,7 @@ impl HubService {
     pub(super) fn publish_changes(
         &mut self,
         partition: u16,
-        changes: &[Change],
+        changes: &[RecordedChange],
         applied: Option<u64>,
         ports: &mut PortTable,
     ) {
@@ -111,8 +114,10 @@ impl HubService {
             if change.is_new && letters.has(b'n') {
                 self.publish_event(partition, change, first, "new", ports);
             }
-            if letters.has(change.event.class().letter()) {
-                self.publish_event(partition, change, first + 2, change.event.name(), ports);
+            if let Some((letter, name)) = change.notification()
+                && letters.has(letter)
+            {
+                self.publish_event(partition, change, first + 2, name, ports);
             }
         }
         let Some(index) = applied else { return };

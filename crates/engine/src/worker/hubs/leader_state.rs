@@ -6,6 +6,7 @@ use super::sequencer::Sequencer;
 use super::{AttachedHubs, HubService};
 use crate::shard::{Group, Origin};
 use crate::worker::ports::PortTable;
+use ringfort_store::internal::RecordedChange;
 use ringfort_store::{Change, DATABASES, Event};
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::internal::SealedEvent;
@@ -155,6 +156,7 @@ impl HubService {
 }
 
 /// The change that stands for a flush of `database` by the entry at `index`.
-fn flush_of(database: u8, index: u64) -> Change {
+fn flush_of(database: u8, index: u64) -> RecordedChange {
     Change { event: Event::Flush, key: Vec::new(), database, is_new: false, index, position: 0, number: 0 }
+        .into()
 }
