@@ -76,13 +76,13 @@ pub(crate) fn parts(keys: &[Key]) -> impl Iterator<Item = &[Key]> {
 /// Returns how the replies to the parts of a split command become one.
 pub(crate) fn join_of(command: &ClientCommand<'_>, keys: &[Key]) -> Join {
     match command.spec.command {
-        Command::MGet | Command::Watch => Join::Elements(key_order(keys)),
+        Command::MGet | Command::JsonMGet | Command::Watch => Join::Elements(key_order(keys)),
         Command::MSet | Command::MSetEx => Join::AllOk,
         _ => Join::Sum,
     }
 }
 
-/// For each key, in argument order, the index of its part and its index within that part. All arguments must be keys.
+/// For each key, in argument order, the index of its part and its index within that part. The keys must come first.
 pub(crate) fn key_order(keys: &[Key]) -> Vec<(u32, u32)> {
     let mut order = vec![(0, 0); keys.len()];
     for (part, number) in parts(keys).zip(0..) {
@@ -123,6 +123,7 @@ pub(crate) fn encode_part(command: &ClientCommand<'_>, keys: &[Key], mut buffer:
         return encode_msetex_part(command, keys, buffer);
     }
     match command.spec.keys.step {
+        _ if command.spec.command == Command::JsonMGet => put_keys_and_path(command, keys, &mut buffer),
         0 | 1 => put_with_step::<1>(command, keys, &mut buffer),
         step => {
             debug_assert_eq!(step, 2, "a key of a split command has at most one value");
@@ -139,6 +140,13 @@ pub(crate) fn encode_part(command: &ClientCommand<'_>, keys: &[Key], mut buffer:
 fn put_with_step<const STEP: usize>(command: &ClientCommand<'_>, keys: &[Key], out: &mut Vec<u8>) {
     let args = (0..keys.len() * STEP).map(|i| command.args.get(keys[i / STEP].arg() + i % STEP));
     out.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
+    encode(command, args, out);
+}
+
+/// Appends one part of JSON.MGET: its keys, and the path that ends the whole command.
+fn put_keys_and_path(command: &ClientCommand<'_>, keys: &[Key], out: &mut Vec<u8>) {
+    let path = command.args.len() - 1;
+    let args = (0..keys.len() + 1).map(|i| command.args.get(keys.get(i).map_or(path, |key| key.arg())));
     encode(command, args, out);
 }
 

@@ -699,6 +699,13 @@ mod tests {
     }
 
     #[test]
+    fn json_mget_is_split_unless_its_path_is_long() {
+        let spec = Command::JsonMGet.spec();
+        assert!(spec.keys_among(4, |_| b"$").eq([1, 2]));
+        assert!(spec.can_split(4, |_| &[b'a'; 1024]) && !spec.can_split(4, |_| &[b'a'; 1025]));
+    }
+
+    #[test]
     fn a_container_validates_its_subcommands() {
         let validate = |line: &str| {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();

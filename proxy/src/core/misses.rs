@@ -45,6 +45,7 @@ fn read(empty: &Store, command: Command, body: &CommandBody<'_>) -> Vec<u8> {
     reply
 }
 
+/// The reads of Bloom filters are left out: their miss would claim that an item certainly does not exist.
 #[rustfmt::skip]
 fn is_plain_read(command: Command) -> bool {
     use Command as C;
@@ -57,6 +58,6 @@ fn is_plain_read(command: Command) -> bool {
             | C::SCard | C::SIsMember | C::SMIsMember | C::SMembers | C::SRandMember
             | C::ZScore | C::ZMScore | C::ZRank | C::ZRevRank | C::ZCard | C::ZCount | C::ZLexCount | C::ZRandMember
             | C::ZRange | C::ZRangeByScore | C::ZRangeByLex | C::ZRevRange | C::ZRevRangeByScore | C::ZRevRangeByLex
-            | C::GeoHash | C::GeoPos | C::GeoDist | C::GeoSearch
+            | C::GeoHash | C::GeoPos | C::GeoDist | C::GeoSearch | C::JsonGet | C::JsonMGet
     )
 }

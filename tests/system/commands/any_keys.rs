@@ -10,7 +10,7 @@ const OK: &str = "+OK\r\n";
 /// Creates the keys of [`EXAMPLES`], and deletes their destination `d`.
 const DATA: &str = "DEL d l1 l2 s1 s2 z1 z2 h1 h2 geo x1 x2; MSET a abcd b bcde; RPUSH l1 2 1; RPUSH l2 3; SADD s1 1 2; \
     SADD s2 2 3; ZADD z1 1 m 2 n; ZADD z2 3 n 4 o; PFADD h1 m; PFADD h2 n; GEOADD geo 1 1 m; XADD x1 1 f v; \
-    XADD x2 2 f v; XGROUP CREATE x1 g 0; XGROUP CREATE x2 g 0; MSET w1 9 w2 10";
+    XADD x2 2 f v; XGROUP CREATE x1 g 0; XGROUP CREATE x2 g 0; MSET w1 9 w2 10; JSON.MSET j1 $ [1] j2 $ [2]";
 
 /// An example of each command that can concern several slots.
 const EXAMPLES: &str = "BITOP XOR d a b; BLMOVE l1 l2 LEFT RIGHT 0; BLMPOP 0 2 d l1 LEFT; BLPOP d l1 0; BRPOP d l1 0; \
@@ -26,7 +26,7 @@ const EXAMPLES: &str = "BITOP XOR d a b; BLMOVE l1 l2 LEFT RIGHT 0; BLMPOP 0 2 d
     XREADGROUP GROUP g c STREAMS x1 x2 > >; ZDIFF 2 z1 z2; ZDIFFSTORE d 2 z1 z2; ZINTER 2 z1 z2; \
     ZINTERCARD 2 z1 z2; ZINTERSTORE d 2 z1 z2; ZMPOP 2 d z1 MAX; ZRANGESTORE d z1 0 -1; ZUNION 2 z1 z2; \
     ZUNIONSTORE d 2 z1 z2; FLUSHALL; FLUSHDB; SWAPDB 1 2; SORT l1 BY w* GET w* GET l* STORE d; \
-    SORT_RO s1 BY w* ALPHA DESC GET # GET w*";
+    SORT_RO s1 BY w* ALPHA DESC GET # GET w*; JSON.MGET j1 a d j2 $[0]; JSON.MSET j1 $[0] 3 d $ [4]";
 
 fn may_span_slots(spec: &CommandSpec) -> bool {
     let has_several =
@@ -75,7 +75,7 @@ fn every_command_takes_keys_of_any_slots_alone_in_multi_and_in_a_script() {
                 // The reads show what the command has left in its destination and its sources.
                 pipeline(
                     client,
-                    &format!("{DATA}; {form}; DUMP d; MGET a b; DUMP l1; DUMP s1; DUMP z1; UNWATCH"),
+                    &format!("{DATA}; {form}; DUMP d; MGET a b; DUMP l1; DUMP s1; DUMP z1; DUMP j1; UNWATCH"),
                 )
                 .split_off(DATA.split(';').count())
             });

@@ -11,6 +11,8 @@ use crate::decimal::parse_i64;
 
 /// Longest option of MSETEX that is copied into the parts of a split command. Any valid number is shorter.
 const SPLIT_OPTION_BYTES_MAX: usize = 32;
+/// Longest path of JSON.MGET that is copied into each part. With a longer one, the documents travel to one partition.
+const SPLIT_PATH_BYTES_MAX: usize = 1024;
 
 /// Where a command is executed, which determines how it is routed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -394,10 +396,12 @@ impl CommandSpec {
     /// argument by its index.
     ///
     /// MSETEX cannot be split with NX or XX, which must hold for all keys at once. Each part gets a copy of the options,
-    /// so they may also be no longer than one expiry.
+    /// so they may also be no longer than one expiry. For the same reason, JSON.MGET needs a short path.
     pub fn can_split<'a>(&self, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> bool {
         if self.command != Command::MSetEx {
-            return self.scope == Scope::Split;
+            return self.scope == Scope::Split
+                && (self.command != Command::JsonMGet
+                    || argc > 2 && arg(argc - 1).len() <= SPLIT_PATH_BYTES_MAX);
         }
         let pairs = self.keys.counted(self.counted_step(), argc, &arg);
         let can_copy = |option: &[u8]| {
