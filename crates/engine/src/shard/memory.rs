@@ -322,7 +322,7 @@ struct GrowthSum<'a> {
     store: &'a Store,
     /// The least growth that is expected of a script.
     script_bytes: u64,
-    /// The largest growth of each bitmap so far, by database and key.
+    /// The largest growth of each bitmap or filter so far, by database and key.
     bitmaps: BTreeMap<(u8, &'a [u8]), u64>,
     bytes: u64,
     /// The part of `bytes` that is only a loose bound.
@@ -357,7 +357,8 @@ impl<'a> GrowthSum<'a> {
 
     fn add_command(&mut self, database: u8, command: Command, args: &[&'a [u8]]) {
         let growth = self.store.growth_max_in(database, command, args);
-        if let (Command::SetBit | Command::BitField, [key, ..]) = (command, args) {
+        let pads = matches!(command, Command::SetBit | Command::BitField) || command.is_bloom();
+        if pads && let [key, ..] = args {
             // Count a bitmap's growth once per key, or each command would be charged for the same megabytes of zero
             // padding.
             let most = self.bitmaps.entry((database, *key)).or_insert(0);
@@ -368,7 +369,10 @@ impl<'a> GrowthSum<'a> {
             self.scripts += 1;
         } else {
             self.bytes += growth;
-            self.loose_bytes += if has_loose_bound(command) { growth } else { 0 };
+            // The bound for a document far exceeds the arguments only if it allows for matches that may not exist.
+            let exceeds_args = || growth > rough_growth(args.iter().map(|arg| 4 + arg.len() as u64).sum());
+            let is_loose = has_loose_bound(command) || command.is_json() && exceeds_args();
+            self.loose_bytes += if is_loose { growth } else { 0 };
         }
     }
 }

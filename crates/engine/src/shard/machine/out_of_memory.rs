@@ -39,8 +39,24 @@ impl GrowthLimit {
     pub(super) const NONE: Self = Self { bytes_max: u64::MAX, is_reservation: false };
 }
 
-/// Commands that can store megabytes for a few bytes of log, so that one entry could add more than eviction frees.
-pub(super) const PADDING: [Command; 3] = [Command::SetRange, Command::SetBit, Command::BitField];
+/// Commands that can store megabytes for a few bytes of log, so that one entry could add more than eviction frees. A
+/// filter allocates a whole layer, and a write to a document stores its value once for each match.
+pub(super) const PADDING: [Command; 14] = [
+    Command::SetRange,
+    Command::SetBit,
+    Command::BitField,
+    Command::BfAdd,
+    Command::BfInsert,
+    Command::BfLoadChunk,
+    Command::BfMAdd,
+    Command::BfReserve,
+    Command::JsonArrAppend,
+    Command::JsonArrInsert,
+    Command::JsonMerge,
+    Command::JsonMSet,
+    Command::JsonSet,
+    Command::JsonStrAppend,
+];
 
 /// Commands whose arguments do not reveal how much they store; see [`ringfort_store::Store::is_overfull`].
 pub(super) const COPYING_COMMANDS: [Command; 14] = [
@@ -62,7 +78,7 @@ pub(super) const COPYING_COMMANDS: [Command; 14] = [
 
 /// The other commands that can store much more than their own size. `Commit` and `Run` are here because their size misleads
 /// too: their hold has already been counted.
-const EXPANDING: [Command; 12] = [
+const EXPANDING: [Command; 16] = [
     Command::Exec,
     Command::Hold,
     Command::Commit,
@@ -75,6 +91,10 @@ const EXPANDING: [Command; 12] = [
     Command::PfMerge,
     Command::IncrByFloat,
     Command::IncrEx,
+    Command::JsonNumIncrBy,
+    Command::JsonNumMultBy,
+    Command::JsonNumPowBy,
+    Command::JsonToggle,
 ];
 
 /// For each command number, whether it is in one of the three lists above.
