@@ -38,9 +38,19 @@ impl<'a> CommandRule<'a> {
     /// Parses a rule in lower case, whose first byte is its sign.
     pub(super) fn parse(rule: &'a str) -> Result<Self, &'static str> {
         let (sign, name) = rule.split_at_checked(1).ok_or(SYNTAX)?;
-        if commands::find(name.as_bytes()).is_none() && newer::contains(name) {
-            return Ok(Self::Newer);
-        }
+        Self::parse_known(sign, name).or_else(|error| {
+            if !newer::contains(name) {
+                return Err(error);
+            }
+            // Level 8 has stored rules such as `-json.get|key`. A first argument cannot be denied, so its command is.
+            let command = name.split_once('|').and_then(|(command, _)| commands::lookup(command.as_bytes()));
+            Ok(command
+                .filter(|spec| sign == "-" && spec.subcommands.is_empty())
+                .map_or(Self::Newer, Self::Row))
+        })
+    }
+
+    fn parse_known(sign: &str, name: &'a str) -> Result<Self, &'static str> {
         if let Some(category) = name.strip_prefix('@') {
             return acl_categories()
                 .iter()
@@ -64,9 +74,10 @@ impl<'a> CommandRule<'a> {
         }
     }
 
-    /// Whether every process of a cluster at this feature level knows the name in the rule.
-    pub(super) fn is_known_at(&self, level: u16) -> bool {
+    /// Whether every process of a cluster at this feature level knows the name in `rule`, the text of this rule.
+    pub(super) fn is_known_at(&self, rule: &str, level: u16) -> bool {
         let needed = match self {
+            _ if rule.get(1..).is_some_and(newer::contains) => level::internal::NEWER_ACL_NAMES,
             Self::Category(_) | Self::Unsupported => level::FIRST,
             Self::Row(spec) => spec.feature_level,
             Self::FirstArgument(command, _) => command.spec().feature_level,

@@ -1,7 +1,9 @@
-//! The commands and categories that newer servers have and Ringfort lacks.
+//! The commands and categories that newer servers have and feature level 8 lacks.
 //!
 //! Their ACL files must load, so a rule may name these, and then grants nothing. Any other unknown name is refused,
 //! because a misspelt `-flushall` would leave the right that it should take away.
+//!
+//! A name stays here when Ringfort gains it, as it has those of JSON and Bloom filters: stored rules must still parse.
 
 /// Each row has a prefix, and the rest of the names that start with it.
 const NAMES: &[(&str, &str)] = &[
@@ -52,7 +54,7 @@ const NAMES: &[(&str, &str)] = &[
     ),
 ];
 
-/// Whether only newer servers know this category (`@array`), command, subcommand, or command with a first argument.
+/// Whether the list has this category (`@array`), command, subcommand, or command with a first argument.
 pub(super) fn contains(name: &str) -> bool {
     let is_listed = |name: &str| {
         NAMES.iter().any(|(prefix, rests)| {

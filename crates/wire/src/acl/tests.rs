@@ -182,7 +182,7 @@ fn every_command_has_its_own_bit() {
 #[test]
 fn names_of_newer_servers_are_kept_and_grant_nothing() {
     let rules =
-        "+arcount +@array -@json +json.get +vsim +commandlog|get +cluster|slot-stats +script|show +arget|k";
+        "+arcount +@array -@topk +ts.get +vsim +commandlog|get +cluster|slot-stats +script|show +arget|k";
     let user = User::from_line(rules).unwrap();
     assert_eq!(user.root().command_rules(), format!("-@all {rules}"));
     assert_eq!(rights(rules), rights("-@all"));
@@ -199,5 +199,36 @@ fn a_replica_needs_its_command_and_all_keys_in_one_selector() {
     }
     for line in ["~a* +@all", "%W~* +psync", "~* +@read", "~* +psync -@dangerous", "~* (+psync)"] {
         assert!(!may(line), "{line}");
+    }
+}
+
+#[test]
+fn rules_that_level_8_has_stored_bind_documents_and_filters() {
+    for (line, allowed, denied) in [
+        ("~* +@all -json.del", "JSON.GET k", "JSON.DEL k"),
+        ("~* +@all -@bloom", "JSON.GET k", "BF.EXISTS k x"),
+        ("~* +@all -@json", "BF.CARD k", "JSON.DEBUG MEMORY k"),
+        ("~* +@all -@write", "BF.CARD k", "BF.ADD k x"),
+        ("~* +@json -@read", "JSON.DEL k", "JSON.GET k"),
+        (
+            "~* +@all -json.debug|memory -json.debug|other -bf.debug|k",
+            "JSON.DEBUG HELP",
+            "JSON.DEBUG MEMORY k",
+        ),
+        ("~* +@all -json.get|k", "JSON.TYPE k", "JSON.GET k"),
+        ("~* +json.get|k +json.debug|other", "JSON.GET k", "JSON.GET other"),
+        ("~k +@all", "JSON.MGET k k $", "JSON.MGET k other $"),
+        ("~k +@all", "JSON.MSET k $ 1", "JSON.MSET k $ 1 other $ 1"),
+        ("~k +@all", "JSON.DEBUG MEMORY k", "JSON.DEBUG MEMORY other"),
+        ("%R~k +@all", "BF.SCANDUMP k 0", "BF.ADD k x"),
+        ("%R~k +@all", "JSON.GET k", "JSON.CLEAR k"),
+        ("%W~k +@all", "BF.ADD k x", "JSON.ARRPOP k"),
+    ] {
+        assert!(User::from_line(line).unwrap().check_level(8).is_ok(), "{line}");
+        assert_eq!(verdict(&rights(line), allowed), "OK", "{line}");
+        assert_ne!(verdict(&rights(line), denied), "OK", "{line}");
+    }
+    for rule in ["+@json", "-bf.add", "-bf.debug"] {
+        assert!(User::from_line(rule).unwrap().check_level(7).is_err(), "{rule}");
     }
 }

@@ -142,7 +142,8 @@ impl User {
     /// Refuses a user whose line some processes of a cluster at this feature level could not read. They would lock it out.
     pub(super) fn check_level(self, level: u16) -> Result<Self, RuleError> {
         let mut rules = core::iter::once(&self.root).chain(&self.selectors).flat_map(|it| &it.commands);
-        match rules.find(|rule| CommandRule::parse(rule).is_ok_and(|rule| !rule.is_known_at(level))) {
+        match rules.find(|rule| CommandRule::parse(rule).is_ok_and(|parsed| !parsed.is_known_at(rule, level)))
+        {
             Some(rule) => Err(RuleError::Rule { rule: rule.clone(), why: LEVEL_TOO_LOW }),
             None => Ok(self),
         }
