@@ -22,6 +22,7 @@ pub(crate) mod import;
 pub(crate) mod info;
 pub(crate) mod latency;
 pub(crate) mod memory;
+pub(crate) mod modules;
 pub(crate) mod monitor;
 pub(crate) mod partition;
 pub(crate) mod pubsub;

@@ -8,8 +8,8 @@ pub(crate) mod unauthenticated;
 use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{
-    acl, cluster, command, config, events, hot_keys, info, latency, memory, monitor, partition, server,
-    slow_log,
+    acl, cluster, command, config, events, hot_keys, info, latency, memory, modules, monitor, partition,
+    server, slow_log,
 };
 use crate::events::{Episode, journal};
 use crate::replies::CommandInfo;
@@ -331,7 +331,7 @@ impl Connection {
             Command::Unwatch => out.ok(),
             Command::Info => info::write(info::text(args.rest(), host, &self.clients), b"", out),
             container if spec.name.ends_with("|help") => write_help(container.spec(), out),
-            _ if spec.name == "module|list" => out.empty_array(),
+            _ if spec.name == "module|list" => modules::write_list(host, out),
             Command::HotKeys => return hot_keys::execute(spec, args, host, &self.clients, out),
             Command::Memory => memory::execute(spec, host, self.clients.all(), out),
             Command::Time
@@ -474,7 +474,7 @@ impl Connection {
         out.bulk(b"role");
         out.bulk(b"master");
         out.bulk(b"modules");
-        out.array(0);
+        modules::write_list(host, out);
         Ok(())
     }
 }

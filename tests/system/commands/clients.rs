@@ -92,7 +92,7 @@ fn clients_of_all_workers_are_listed_paused_watched_and_killed() {
             assert_eq!(client.rest(), "");
         }
         assert_eq!(admin.call("SLOWLOG RESET"), "+OK\r\n");
-        assert_eq!(admin.call("MODULE LIST"), "*0\r\n");
+        assert!(admin.call("MODULE LIST").starts_with("*2\r\n*8\r\n$4\r\nname\r\n$6\r\nReJSON\r\n"));
         let stats = admin.call("MEMORY STATS");
         assert!(
             stats.contains("\r\nkeys.count\r\n:1\r\n") && stats.contains("\r\ndb.0\r\n*4\r\n"),

@@ -49,8 +49,7 @@ const BACKUP: &str = "every write is in the logs already; `ringfort backup FILE`
 const PLACEMENT: &str = "the meta group decides which nodes hold which slots; `ringfort status` shows it";
 const MEMBERS: &str = "the nodes are those of the cluster's config file; `ringfort apply` changes them";
 const TRANSFER: &str = "use `ringfort transfer` to hand leaderships over";
-const MODULES: &str =
-    "only JSON and Bloom filters are built in, because every replica must compute the same result";
+const MODULES: &str = "every replica must compute the same result; JSON and Bloom filters are built in";
 const REPLICATION: &str = "`ringfort feed` serves replicas, on a port of its own";
 
 /// Returns why a command or subcommand (`cluster|meet`) is not supported, or `None` if it is not listed as refused.

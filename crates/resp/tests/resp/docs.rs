@@ -314,11 +314,12 @@ CLAIM applies to every stream that is read with `>`, and MAXLEN with ACKED may r
 Valkey and Redis 5.0 or newer can restore what DUMP writes, with these exceptions:
 
 - A hash with expiring fields needs Redis 7.4, and Valkey does not read it.
+- A JSON document needs a JSON module, and a Bloom filter needs RedisBloom.
 - A stream needs Redis 7.0, 7.2 if it has consumers, and 8.8 if XNACK has released entries.
 - Redis 8.8 and Valkey 9.1 encode a stream's element of exactly 16,378 or 2,097,146 bytes differently, so use `ringfort backup --for` there.
 
 RESTORE takes a payload that unpacks to at most 512 MiB.
-It refuses arrays and the values of modules, and drops a stream's idempotent producers.
+It refuses arrays, Valkey's Bloom filters and the values of modules other than JSON and Bloom filters, and drops a stream's idempotent producers.
 ";
 
 fn redis_commands() -> BTreeMap<&'static str, Vec<&'static str>> {
@@ -400,6 +401,7 @@ fn page() -> String {
                     "[Ringfort](../use/weaker-modes.md#acknowledgement-by-the-leader)".to_owned()
                 }
                 "client|order" => "[Ringfort](../use/databases.md#the-order-of-a-pipeline)".to_owned(),
+                _ if spec.command.is_of_module() => "[Redis 8.0](../use/json.md)".to_owned(),
                 name if name.starts_with("lock.") => "[Ringfort](../use/locks.md)".to_owned(),
                 name if name.starts_with("ringfort") => "Ringfort".to_owned(),
                 _ => format!("Redis {}", first_version(spec)),

@@ -7,7 +7,7 @@ use ringfort_resp::{CommandSpec, Keys, Protocol, ReplyWriter, Value, reply};
 use ringfort_testing::client::Client;
 use ringfort_testing::redis::Redis;
 
-/// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT and HOTKEYS.
+/// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT, HOTKEYS and those of modules.
 const OWN: &[&str] = &[
     "client|acknowledge",
     "client|capa",
@@ -129,7 +129,8 @@ fn rows_are_those_of_redis() {
         redis.call_words(&["HELLO", hello]);
         for row in every_row() {
             let theirs = ["INFO", "DOCS"].map(|what| redis.call_words(&["COMMAND", what, row.name]));
-            if OWN.contains(&row.name) || ["ringfort", "hotkeys"].iter().any(|own| row.name.starts_with(own))
+            if OWN.contains(&row.name)
+                || ["ringfort", "hotkeys", "json.", "bf."].iter().any(|own| row.name.starts_with(own))
             {
                 assert_eq!(theirs[1][1..], *b"0\r\n", "this redis-server knows {}", row.name);
                 continue;
@@ -176,7 +177,7 @@ fn keys_have_the_flags_of_redis() {
     let Some(server) = Redis::start(&[]) else { return };
     let mut redis = Client::connect(server.address);
     let is_comparable = |row: &&CommandSpec| {
-        let is_newer = OWN.contains(&row.name) || row.name == NEWER_KEY_FLAGS;
+        let is_newer = OWN.contains(&row.name) || row.command.is_of_module() || row.name == NEWER_KEY_FLAGS;
         row.keys != Keys::NONE && !row.flags.contains(&"pubsub") && !is_newer
     };
     // Every argument is 2, which serves as a key and as the number of keys.

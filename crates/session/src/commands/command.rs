@@ -49,7 +49,9 @@ fn list(args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
     let is = |i: usize, word: &str| args.get(i).eq_ignore_ascii_case(word.as_bytes());
     let filter: Box<dyn Fn(&CommandSpec) -> bool> = match args.len() {
         2 => Box::new(|_| true),
-        5 if is(2, "filterby") && is(3, "module") => Box::new(|_| false),
+        5 if is(2, "filterby") && is(3, "module") => {
+            Box::new(|spec| super::modules::has_command(args.get(4), spec.command))
+        }
         5 if is(2, "filterby") && is(3, "aclcat") => {
             Box::new(|spec| spec.categories().any(|c| c.as_bytes().eq_ignore_ascii_case(args.get(4))))
         }

@@ -1,5 +1,6 @@
 //! INFO: the sections and fields of Redis that tools read, as far as they apply to Ringfort.
 
+use super::modules;
 use crate::Host;
 use crate::clients::{DisconnectReason, WorkerClients};
 use crate::data_stats::DataStats;
@@ -258,7 +259,13 @@ impl Info<'_> {
             "stats" => self.stats(out),
             "replication" => self.replication(out),
             "cpu" => self.cpu(out),
-            "modules" => out.title("Modules"),
+            "modules" => {
+                out.title("Modules");
+                for name in modules::names(self.host) {
+                    let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+                    out.line("module", &format_args!("name={name},ver={},{rest}", modules::VERSION));
+                }
+            }
             "commandstats" => self.command_stats(out),
             "errorstats" => self.error_stats(out),
             "latencystats" => self.latency_stats(out),

@@ -182,7 +182,7 @@ fn a_load_that_fails_serves_nobody_and_starts_over() {
     for (first, second, error) in [
         (&cut_off, &whole, "further files follow"),
         (&whole, &cut_off, "aof-load-truncated is off"),
-        (&whole, &commands("JSON.SET j . 1; INCR k"), "lacks the command"),
+        (&whole, &commands("TS.ADD t 1 1; INCR k"), "lacks the command"),
     ] {
         place.write("appendonlydir/a", first);
         place.write("appendonlydir/b", second);

@@ -475,3 +475,17 @@ fn a_pop_whose_timeout_is_out_of_range_only_by_this_clock_reaches_no_partition()
     }
     assert_eq!(pair.say(0, &format!("BLMPOP {seconds} 1 a UP")), "+blmpop\r\n");
 }
+
+#[test]
+fn modules_are_listed_from_their_level_on() {
+    let (mut host, needed) = (proxy(), level::internal::JSON_AND_BLOOM);
+    for level in [needed - 1, needed] {
+        host.map.as_mut().unwrap().feature_level = level;
+        for command in ["MODULE LIST", "HELLO 3", "INFO modules"] {
+            let listed = ["ReJSON", "bf", "80800"].map(|word| reply(&host, command).contains(word));
+            assert_eq!(listed, [level == needed; 3], "{command}");
+        }
+    }
+    assert!(reply(&host, "COMMAND LIST FILTERBY MODULE bf").starts_with("*10\r\n"));
+    assert!(reply(&host, "JSON.DEBUG HELP").contains("+MEMORY key [path]"));
+}
