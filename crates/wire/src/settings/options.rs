@@ -37,7 +37,7 @@ const TLS: &str = "TLS needs a cluster, with [tls] in its config file";
 const OPTIONS: &[(&str, Meaning)] = &[
     ("acl-pubsub-default", refused(Some("resetchannels"), "give the users the rule allchannels")),
     ("cluster-enabled", refused(Some("no"), "leave it out: every port answers CLUSTER")),
-    ("loadmodule", refused(None, "Ringfort has no modules")),
+    ("loadmodule", refused(None, "Ringfort loads no modules; JSON and Bloom filters are built in")),
     ("rdma-port", refused(Some("0"), "use port")),
     (
         "rename-command",

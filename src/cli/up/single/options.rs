@@ -17,6 +17,8 @@ const DEFAULT_PORT: u16 = 6379;
 const BIND_MAX: usize = 16;
 /// Version 0.4.0 starts with any value of these options, so a wrong one gets only a warning.
 const FORGIVEN: [&str; 4] = ["aof-load-truncated", "databases", "supervised", TCP_KEEPALIVE];
+/// The files of the modules for JSON and Bloom filters, of Redis and of Valkey, without `lib` and their extension.
+const BUILT_IN_MODULES: [&str; 4] = ["rejson", "redisbloom", "json", "valkey_bloom"];
 
 /// Whose defaults apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -195,6 +197,11 @@ impl Options {
                 ensure!(is_known, "no such command");
                 self.disabled.push(name.to_ascii_lowercase());
             }
+            "loadmodule" if directive.values.first().is_some_and(|file| is_built_in_module(file)) => {
+                ensure!(directive.values.len() == 1, "this module is built in, and takes no arguments");
+                let note = "has no effect: the commands JSON.* and BF.* are built in";
+                self.notes.push(format!("{} {note}", directive.label()));
+            }
             "pidfile" => self.pid_file = path()?,
             "logfile" => self.log_file = path()?,
             "loglevel" => {
@@ -348,6 +355,11 @@ fn file_name(directive: &Directive) -> anyhow::Result<String> {
     Ok(name.to_owned())
 }
 
+fn is_built_in_module(file: &str) -> bool {
+    let name = Path::new(file).file_stem().and_then(|name| name.to_str()).unwrap_or_default();
+    BUILT_IN_MODULES.contains(&name.trim_start_matches("lib"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -364,6 +376,17 @@ mod tests {
                 Options::new(&[flag], Defaults::Single).unwrap().settings[setting.kept_as],
                 setting.default
             );
+        }
+    }
+
+    #[test]
+    fn only_built_in_modules_may_be_loaded() {
+        let load = |module: &str| parse(&format!("--loadmodule {module}"), Defaults::Redis);
+        for module in ["modules/rejson.so", "librejson.dylib", "redisbloom.so"] {
+            assert!(load(module).unwrap().notes.concat().contains("built in"), "{module}");
+        }
+        for module in ["rejson/redisearch.so", "redisbloom.so ERROR_RATE 0.1"] {
+            assert!(load(module).is_err(), "{module}");
         }
     }
 
