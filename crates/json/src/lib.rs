@@ -1,0 +1,48 @@
+//! JSON documents as flat byte strings, and the paths of RFC 9535 over them. The crate knows nothing of the store.
+//!
+//! | module | content |
+//! | --- | --- |
+//! | `node`, `builder` | the stored format: reading, checking and writing it |
+//! | `parse`, `print` | from and to JSON text |
+//! | `string`, `number` | escapes; the forms and the arithmetic of numbers |
+//! | `members`, `compare` | finding a member of a large object; equality |
+//! | `path` | parsing paths, and finding their matches |
+//! | `edit`, `merge`, `difference` | making a changed copy of a document, and telling where it differs |
+//! | `budget` | counting work, and pausing |
+//!
+//! # Invariants
+//! - Results and counts of work are the same on every machine, because they are replicated.
+//! - Every recursion is bounded by the depth of a document, a path or a pattern.
+//!
+//! All items serve Ringfort's own crates. They are not offered to other programs, and may change in any release.
+
+mod budget;
+mod builder;
+mod compare;
+mod difference;
+mod edit;
+mod error;
+mod members;
+mod merge;
+mod node;
+mod number;
+mod parse;
+mod path;
+mod print;
+mod string;
+
+/// What Ringfort's other crates need, and other programs are not offered.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::budget::{Budget, Pace, at_once};
+    pub use crate::builder::{Builder, Document};
+    pub use crate::compare::{Numbers, is_equal};
+    pub use crate::difference::Difference;
+    pub use crate::edit::{Change, Edited, Edits};
+    pub use crate::error::{DEPTH_MAX, DOCUMENT_BYTES_MAX, Error, MATCHES_MAX};
+    pub use crate::node::{Child, Node, Nodes, Type, check, check_paced};
+    pub use crate::number::{Number, Operation};
+    pub use crate::parse::{parse, parse_elements, stored_len_max};
+    pub use crate::path::{Path, PathOptions, select::Matcher};
+    pub use crate::print::{Format, Printer, print};
+}
