@@ -36,7 +36,7 @@ pub(crate) enum BloomError {
     Full,
     #[error("ERR received bad data")]
     Malformed,
-    #[error("ERR the filter would be larger than {} MiB", VALUE_BYTES_MAX >> 20)]
+    #[error("ERR the filter would reach the limit of {} MiB", VALUE_BYTES_MAX >> 20)]
     TooLarge,
     #[error("ERR the filter would have more than {LAYERS_MAX} layers; use a larger capacity or expansion")]
     TooManyLayers,

@@ -69,8 +69,8 @@ fn invalid_arguments_create_nothing() {
         "BF.RESERVE {t} 1 5 -> -ERR error rate must be in the range (0.000000, 1.000000)
          BF.RESERVE {t} 0.1 1.5 -> -ERR bad capacity
          BF.RESERVE {t} 0.1 5 NONSCALING EXPANSION 1 -> -ERR nonscaling filters cannot expand
-         BF.RESERVE {t} 0.1 1000000000 -> -ERR the filter would be larger than 32 MiB
-         BF.RESERVE {t} 5e-324 1 -> -ERR the filter would be larger than 32 MiB
+         BF.RESERVE {t} 0.1 1000000000 -> -ERR the filter would reach the limit of 32 MiB
+         BF.RESERVE {t} 5e-324 1 -> -ERR the filter would reach the limit of 32 MiB
          BF.INSERT {t} EXPANSION 40000 ITEMS ant -> -ERR expansion must be in the range [0, 32768]
          BF.INSERT {t} NONSCALING ITEMS -> -ERR wrong number of arguments for 'bf.insert' command
          BF.INSERT {t} tightening 0.5 ITEMS ant -> -ERR syntax error: Ringfort lacks the option TIGHTENING

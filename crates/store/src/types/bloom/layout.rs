@@ -17,6 +17,8 @@ pub(super) const NONSCALING: u64 = 13;
 const LN_2: f64 = 0.693_147_180_559_945;
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
 
+/// Maximum length of a stored filter. Its DUMP can be a little longer, and must still fit an argument of RESTORE.
+const FILTER_BYTES_MAX: usize = VALUE_BYTES_MAX - 4096;
 /// The probes that the smallest positive error rate, 2^-1074, can need.
 const PROBES_MAX: u64 = 1075;
 /// Maximum capacity and count of a layer. No bitmap holds that many items, and a sum over all layers fits an `i64`.
@@ -92,10 +94,10 @@ impl Layer {
     /// Where the bitmap ends if the layer is stored at `start`.
     ///
     /// # Errors
-    /// That is beyond the largest value.
+    /// That is beyond [`FILTER_BYTES_MAX`].
     pub(super) fn end_from(self, start: usize) -> Result<usize, BloomError> {
         let end = self.bytes.saturating_add((start + Self::BYTES) as u64);
-        if end > VALUE_BYTES_MAX as u64 { Err(BloomError::TooLarge) } else { Ok(end as usize) }
+        if end > FILTER_BYTES_MAX as u64 { Err(BloomError::TooLarge) } else { Ok(end as usize) }
     }
 
     pub(super) fn is_valid(self) -> bool {
