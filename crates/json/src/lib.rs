@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `node`, `builder` | the stored format: reading, checking and writing it |
 //! | `parse`, `print` | from and to JSON text |
+//! | `cbor` | from the format in which Redis 8.8 saves a document |
 //! | `string`, `number` | escapes; the forms and the arithmetic of numbers |
 //! | `members`, `compare` | finding a member of a large object; equality |
 //! | `path` | parsing paths, and finding their matches |
@@ -18,6 +19,7 @@
 
 mod budget;
 mod builder;
+mod cbor;
 mod compare;
 mod difference;
 mod edit;
@@ -36,6 +38,7 @@ mod string;
 pub mod internal {
     pub use crate::budget::{Budget, Pace, at_once};
     pub use crate::builder::{Builder, Document};
+    pub use crate::cbor::parse_cbor;
     pub use crate::compare::{Numbers, is_equal};
     pub use crate::difference::Difference;
     pub use crate::edit::{Change, Edited, Edits};
