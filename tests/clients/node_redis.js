@@ -150,6 +150,17 @@ const steps = {
     );
     assert.deepEqual(new Set(await all(client.scanIterator({ MATCH: "{nr}k*", TYPE: "hash" }))), new Set([h]));
   },
+  async documentsAndFilters() {
+    const [doc, seen] = ["{nr}doc", "{nr}seen"];
+    await client.del([doc, seen]);
+    assert.equal(await client.json.set(doc, "$", { name: "café", items: [1, 5] }), "OK");
+    assert.deepEqual(await client.json.numIncrBy(doc, "$.items[?(@>2)]", 0.5), [5.5]);
+    assert.deepEqual(await client.json.get(doc), { name: "café", items: [1, 5.5] });
+    assert.deepEqual(await client.json.mGet([doc, "{nr}none"], "$.name"), [["café"], null]);
+    assert.deepEqual(await client.bf.mAdd(seen, ["a", "b", "a"]), [true, true, false]);
+    assert.deepEqual(await client.bf.mExists(seen, ["a", "c"]), [true, false]);
+    assert.equal((await client.bf.info(seen))["Number of items inserted"], 2);
+  },
   async failover() {
     const keys = [...Array(30).keys()].map((i) => `nr:f${i}`);
     for (const key of keys) await client.del(key);

@@ -252,6 +252,18 @@ def replicas(r: Client) -> None:
     assert sum(node.info("replication")["follower_reads"] for node in nodes) > 50
 
 
+def documents_and_filters(r: Client) -> None:
+    json, bloom = r.json(), r.bf()
+    r.delete("{py}doc", "{py}seen")
+    assert json.set("{py}doc", "$", {"name": "café", "items": [{"n": 1}, {"n": 5}]})
+    assert json.numincrby("{py}doc", "$.items[?(@.n>2)].n", 0.5) == [5.5]
+    assert json.arrappend("{py}doc", "$.items", None) == [3] and json.delete("{py}doc", "$.items[0]") == 1
+    assert json.get("{py}doc") == {"name": "café", "items": [{"n": 5.5}, None]}
+    assert json.mget(["{py}doc", "{py}absent"], "$.name") == [["café"], None]
+    assert bloom.create("{py}seen", 0.001, 100) and bloom.madd("{py}seen", "a", "b", "a") == [1, 1, 0]
+    assert bloom.mexists("{py}seen", "a", "c") == [1, 0] and bloom.card("{py}seen") == 2
+
+
 def failover(r: Client) -> None:
     keys = [f"py:f{i}" for i in range(30)]
     for key in keys:
@@ -279,6 +291,6 @@ def failover(r: Client) -> None:
 r = connect()
 for check in (
     basics, handshake, pipelines, transactions, many, expiry, scan, hashes, sets, queue, timeline, leaderboard, rate_limit, sort,
-    dump_and_restore, keys_of_types, errors, server, replicas, failover,
+    dump_and_restore, keys_of_types, errors, server, replicas, documents_and_filters, failover,
 ):
     step(check, r)

@@ -121,6 +121,9 @@ const STREAMS: [(Key, &str); 2] = [(Key::Churn(CHURNS + 2), "*"), (Key::Churn(CH
 const BITS: Key = Key::Churn(CHURNS + 4);
 const VISITORS: Key = Key::Churn(CHURNS + 5);
 const PLACES: Key = Key::Churn(CHURNS + 6);
+/// A JSON document and a Bloom filter.
+const DOCUMENT: Key = Key::Churn(CHURNS + 7);
+const FILTER: Key = Key::Churn(CHURNS + 8);
 /// Number of distinct members of the churn sets, without and with a memory limit.
 const MEMBERS: u64 = 60;
 const SMALL_MEMBERS: u64 = 10;
@@ -157,10 +160,10 @@ impl Workload {
         churn_line(head, key, &tail)
     }
 
-    /// Draws a command on expiring fields, or on a type built on strings or scores: bitmap, HyperLogLog or geo set.
+    /// Draws a command on expiring fields, or on a bitmap, a HyperLogLog, a geo set, a document or a filter.
     fn draw_derived(&mut self, rng: &mut Rng) -> Request {
         let n = rng.below(10_000);
-        match rng.below(12) {
+        match rng.below(18) {
             0..3 => {
                 self.ephemeral_fields += 1;
                 Request::SetExpiring(Key::EphemeralField(self.ephemeral_fields), rng.spread(1, 3_000))
@@ -169,6 +172,16 @@ impl Workload {
             8 => churn_line("SETBIT", BITS, &format!("{} {}", n / 2, n % 2)),
             9 => churn_line("PFADD", VISITORS, &format!("a{n} b{n}")),
             10 => Request::Churn("PFCOUNT", VISITORS, Vec::new()),
+            // A feed sends only the changed part of a document above 4 KiB.
+            11 => churn_line(
+                "JSON.SET",
+                DOCUMENT,
+                &format!(r#"$ {{"a":[1],"b":"{}"}}"#, "v".repeat(n as usize)),
+            ),
+            12 => churn_line("JSON.MERGE", DOCUMENT, &format!(r#"$ {{"a":[{n},0.{n}],"c{}":[]}}"#, n % 4)),
+            13 => churn_line("JSON.DEL", DOCUMENT, &format!("$.a[?@<{n}]")),
+            14 => churn_line("JSON.GET", DOCUMENT, "$..*"),
+            15 | 16 => churn_line("BF.INSERT", FILTER, &format!("CAPACITY 3 ITEMS {n} {}", n % 9)),
             _ => churn_line("GEOADD", PLACES, &format!("13.{n} 52.{n} place:{}", n % MEMBERS)),
         }
     }

@@ -25,7 +25,7 @@ use replica::Replica;
 use ringfort_resp::level;
 use std::fmt::Write as _;
 
-/// The feature levels at which scripts are charged differently.
+/// The feature levels at which scripts are charged differently. A case of a newer type runs at that type's level.
 const LEVELS: [u16; 2] = [level::SCRIPTS, level::BOUNDS];
 
 /// Number of steps that a node executes in one slice.
@@ -39,7 +39,7 @@ pub fn charges() -> String {
     );
     let mut all_data = Shape::ALL.map(|shape| Data::new(shape, Scale::QUICK));
     for case in Case::all() {
-        for level in LEVELS {
+        for level in LEVELS.map(|level| level.max(case.level_min())) {
             for data in &mut all_data {
                 let prepared = case.prepare(data);
                 let charge = Replica::with(level, &prepared.setup).run(&prepared, usize::MAX).charge;

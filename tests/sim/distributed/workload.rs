@@ -22,7 +22,7 @@ const ROUND_TRIPS_MAX: u64 = 3_000;
 const POOLS_PER_PROBE: usize = 8;
 
 /// Commands for [`Action::Unchecked`]. `@` stands for a key, `%` for a key of any slot, and `#` for a small number.
-const UNCHECKED: [&str; 27] = [
+const UNCHECKED: [&str; 33] = [
     "SADD @s a# b# #",
     "SPOP @s 2",
     "SMOVE @s %t #",
@@ -48,6 +48,12 @@ const UNCHECKED: [&str; 27] = [
     "MSET @v # %v #",
     "DEL @s %h %l",
     "EXISTS @v %v",
+    "JSON.MSET @j $ [#,[]] %j $ [[#]]",
+    "JSON.ARRAPPEND @j $..* #",
+    "JSON.DEL @j $[0]",
+    "JSON.MGET @j %j $[0]",
+    "BF.INSERT @b CAPACITY 2 ITEMS # a#",
+    "RENAME @b %b",
     "EVAL \"redis.call('SADD',KEYS[1],math.random(9)) return redis.call('SPOP',KEYS[1])\" 1 @s",
     "EVAL \"return redis.call('SET',KEYS[1],redis.call('TIME')[2],'GET')\" 1 @v",
 ];

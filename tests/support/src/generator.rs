@@ -11,6 +11,7 @@ mod comparison;
 mod databases;
 pub mod fields;
 mod lists;
+mod modules;
 mod sort;
 mod sorted_sets;
 pub mod streams;
@@ -26,6 +27,7 @@ use crate::Rng;
 use collections::COLLECTIONS_LEN;
 pub use comparison::Comparison;
 pub use databases::UNSHARDED;
+pub use modules::is_of_a_module;
 
 /// Number of keys per tag that mostly hold strings.
 const KEYS_LEN: u64 = 40;

@@ -11,6 +11,7 @@ pub(crate) mod distributed;
 mod expiry;
 mod flushes;
 mod functions;
+mod json_bloom;
 mod locks;
 mod long;
 mod memory;

@@ -23,6 +23,8 @@ XADD new:stream 1-1 f v\t$3\\r\\n1-1\\r\\n
 XGROUP CREATE new:stream group 0\t+OK\\r\\n
 XCLAIM new:stream group ada 0 1-1 FORCE JUSTID\t*1\\r\\n$3\\r\\n1-1\\r\\n
 HSETEX new:hash EXAT 4102444800 FIELDS 1 f v\t:1\\r\\n
+JSON.SET new:document $ [1,2]\t+OK\\r\\n
+BF.ADD new:filter a\t:1\\r\\n
 PFADD new:visitors a b\t:1\\r\\n
 SCRIPT LOAD 'return 1'\t$40\\r\\ne0e1f9fabfc9d4800c877a703b823ac0578ff8db\\r\\n
 FUNCTION LOAD \"#!lua name=new\\nredis.register_function('new', function() return 7 end)\"\t$3\\r\\nnew\\r\\n";
@@ -30,6 +32,8 @@ FUNCTION LOAD \"#!lua name=new\\nredis.register_function('new', function() retur
 const NEW_TYPES_KEPT: &str = "\
 XACK new:stream group 1-1\t:1\\r\\n
 HEXPIRETIME new:hash FIELDS 1 f\t*1\\r\\n:4102444800\\r\\n
+JSON.GET new:document\t$5\\r\\n[1,2]\\r\\n
+BF.EXISTS new:filter a\t:1\\r\\n
 PFCOUNT new:visitors\t:2\\r\\n
 EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 new:0\t:1\\r\\n
 FCALL new 1 new:0\t:7\\r\\n";

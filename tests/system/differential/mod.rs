@@ -328,7 +328,8 @@ impl Run {
         {
             let has_several =
                 |word: &str| (5..12).any(|argc| spec.keys_among(argc, |_| word.as_bytes()).count() > 1);
-            let is_expected = ["2", "store", "streams"].into_iter().any(has_several) && spec.name != "msetex";
+            let is_expected = ["2", "store", "streams"].into_iter().any(has_several)
+                && !matches!(spec.name, "msetex" | "json.mset");
             assert!(
                 !is_expected || self.spanning.contains_key(spec.name),
                 "{} never spanned slots",

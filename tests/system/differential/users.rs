@@ -25,9 +25,19 @@ const SCRIPT: &str =
 
 /// The rows that Redis lacks, or that it has moved to other categories since 7.0.
 fn is_comparable(spec: &CommandSpec) -> bool {
-    !["lock.", "ringfort", "delifeq", "client|capa", "client|order", "client|acknowledge", "wait"]
-        .iter()
-        .any(|name| spec.name.starts_with(name))
+    ![
+        "lock.",
+        "json.",
+        "bf.",
+        "ringfort",
+        "delifeq",
+        "client|capa",
+        "client|order",
+        "client|acknowledge",
+        "wait",
+    ]
+    .iter()
+    .any(|name| spec.name.starts_with(name))
 }
 
 /// One connection to each server.
@@ -63,7 +73,11 @@ impl Run {
         let random = &mut self.generator;
         let sign = random.one_of(&["+", "+", "-"]);
         match random.random(12) {
-            0..=2 => format!("{sign}@{}", random.one_of(acl_categories())),
+            0..=2 => match random.one_of(acl_categories()) {
+                // Redis has these categories only with its modules.
+                "json" | "bloom" => self.rule(is_in_selector),
+                category => format!("{sign}@{category}"),
+            },
             3..=4 => format!("{sign}{}", random.one_of(&self.rows).name),
             5..=7 => format!(
                 "{}{}",

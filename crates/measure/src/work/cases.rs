@@ -52,6 +52,12 @@ impl Case {
         }
     }
 
+    /// The lowest feature level that has the case's types.
+    pub(super) fn level_min(&self) -> u16 {
+        let is_newer = ["json.", "bf.", "@document", "@filter"].iter().any(|part| self.line.contains(part));
+        if is_newer { level::internal::JSON_AND_BLOOM } else { level::FIRST }
+    }
+
     pub(super) fn prepare(&self, data: &mut Data) -> Prepared {
         // The keys `key:1`, `key:2` and so on are created together.
         let names = self.args.iter().filter_map(|arg| arg.strip_prefix(['@', '+']));
@@ -92,8 +98,9 @@ impl Case {
 
 /// Replaces the placeholders of one word; `n` counts the repetitions of its group.
 fn expand(word: &str, n: usize, data: &Data) -> Vec<u8> {
-    let placeholders: [(&str, &dyn Fn() -> String); 8] = [
+    let placeholders: [(&str, &dyn Fn() -> String); 9] = [
         ("@", &|| TAG.to_owned()),
+        ("$current", &|| "@".to_owned()),
         ("$first", &|| data.element(1)),
         ("$last", &|| data.element(data.len())),
         ("$absent", &|| data.element(0)),

@@ -110,6 +110,12 @@ impl Data {
             "text" => vec![format!("set {key} {}", text("ab"))],
             "other-text" => vec![format!("set {key} {}", text("ba"))],
             "sketch" => vec![format!("pfadd {key} {}", elements(len))],
+            "filter" => vec![format!("bf.madd {key} {}", elements(len))],
+            "document" => {
+                let list = join(len, &|n| format!(r#""{}""#, self.element(n))).replace(' ', ",");
+                let map = join(len, &|n| format!(r#""{}":{n}"#, self.element(n))).replace(' ', ",");
+                vec![format!(r#"json.set {key} $ {{"list":[{list}],"map":{{{map}}},"flag":true}}"#)]
+            }
             "key:" => {
                 let name = |n| if self.shape == Shape::Huge { "e".repeat(KEY_BYTES_MAX) } else { String::new() } + &format!("{n}");
                 vec![format!("mset {}", join(len, &|n| format!("{key}{} {n}", name(n))))]

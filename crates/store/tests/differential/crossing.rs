@@ -27,7 +27,7 @@ use variants::Docs;
 
 use super::{
     Reference,
-    generator::{VERSION, Words, shown, wall_clock_ms},
+    generator::{VERSION, Words, is_of_a_module, shown, wall_clock_ms},
 };
 
 /// The keys that hold fixtures, and one that is absent. The patterns of SORT reach the second through the element `1`.
@@ -78,7 +78,9 @@ fn cross(protocol: Protocol) {
     let mut run = Run::start(protocol);
     let keys = run.prepare();
     let only = std::env::var("CROSSED").ok();
-    for spec in commands::rows().filter(|spec| spec.has_keys() || matches!(spec.name, "scan" | "keys")) {
+    // Documents and filters have one encoding each, and the reference lacks them.
+    let rows = commands::rows().filter(|spec| !is_of_a_module(spec.name));
+    for spec in rows.filter(|spec| spec.has_keys() || matches!(spec.name, "scan" | "keys")) {
         if only.as_ref().is_none_or(|only| only.split(',').any(|name| name == spec.name)) {
             run.command(spec, &keys);
         }

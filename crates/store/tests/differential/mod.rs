@@ -20,6 +20,7 @@
 //! - Scores are formatted as in Redis 7.2, and compared as numbers.
 
 mod crossing;
+mod modules;
 mod watch;
 
 use std::collections::BTreeMap;

@@ -51,8 +51,9 @@ pub fn is_of_this_run(name: &str) -> bool {
     NAMES.contains(&name) == *IS_FIELDS_RUN
         // No Redis has the commands on locks.
         && !name.starts_with("lock.")
+        && !super::is_of_a_module(name)
         && (*VERSION >= (8, 4) || !matches!(name, "delex" | "digest" | "msetex"))
-&& (*VERSION >= (8, 8) || !matches!(name, "increx" | "xackdel" | "xdelex" | "xnack"))
+        && (*VERSION >= (8, 8) || !matches!(name, "increx" | "xackdel" | "xdelex" | "xnack"))
 }
 
 impl Generator {
