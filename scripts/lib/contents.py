@@ -16,6 +16,8 @@ READS: dict[bytes, list[Word]] = {
     b"hash": ["HGETALL"],
     b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
     b"stream": ["XRANGE", "-", "+"],
+    b"ReJSON-RL": ["JSON.GET"],
+    b"MBbloom--": ["DUMP"],
 }
 # Each key's type, expiry and content, by database and name.
 Content = dict[tuple[int, bytes], Any]
