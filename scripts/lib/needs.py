@@ -81,6 +81,10 @@ def rdb_samples() -> dict[str, str]:
     return require(os.environ.get("RINGFORT_SHARED") or Path("../shared/rdb").is_dir(), "a collection of RDB files in RINGFORT_SHARED")
 
 
+def module_files() -> Path:
+    return Path(os.environ.get("RINGFORT_SHARED") or "../shared", "modules").resolve()
+
+
 NEEDS: dict[str, Callable[[], dict[str, str]]] = {
     "binaries": lambda: {"RINGFORT_BIN": str(build_release())},
     "redis-8": lambda: server("REDIS_8_BIN", "redis", "8.8"),
@@ -93,6 +97,7 @@ NEEDS: dict[str, Callable[[], dict[str, str]]] = {
     "aarch64-rust": aarch64_rust,
     "lua-suite": lambda: require(os.environ.get("LUA_TESTS"), "the Lua 5.1 test suite in LUA_TESTS"),
     "rdb-samples": rdb_samples,
+    "module-files": lambda: require(module_files().is_dir(), "the folder `modules` in RINGFORT_SHARED"),
     "releases": releases,
     "chromium": lambda: require(os.environ.get("CHROMIUM") or shutil.which("chromium"), "the program chromium"),
     "root": lambda: require(os.geteuid() == 0, "the rights of root"),
