@@ -2,8 +2,9 @@
 
 use ringfort_engine::feed::{BacklogReader, Extent};
 use ringfort_engine::log::MemDisk;
+use ringfort_rdb::internal::take_module_key;
 use ringfort_rdb::write::file::{self, Format};
-use ringfort_rdb::{Dialect, FileLimits, FileReader, Record, Value};
+use ringfort_rdb::{Dialect, FileError, FileLimits, FileReader, Record, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Exported, Store};
@@ -14,7 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const DATABASE: u8 = 13;
 
 /// The expiry and the value of each key, by its database and name.
-pub(super) type Contents = BTreeMap<(u8, Vec<u8>), (Option<u64>, Value)>;
+pub(super) type Contents = BTreeMap<(u8, Vec<u8>), (Option<u64>, Content)>;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Content {
+    Plain(Value),
+    /// The DUMP of a JSON document or a Bloom filter.
+    Payload(Vec<u8>),
+}
 
 pub(super) struct Reader {
     pub(super) id: String,
@@ -37,7 +45,11 @@ impl Reader {
         let mut reader =
             Self { id, splits, store, start, stream: Vec::new(), first_write, seen: BTreeSet::new() };
         for ((database, key), (expiry, value)) in copy {
-            let (at, payload) = (expiry.unwrap_or(0).to_string(), ringfort_rdb::dump(value, Dialect::Redis));
+            let at = expiry.unwrap_or(0).to_string();
+            let payload = match value {
+                Content::Plain(value) => ringfort_rdb::dump(value, Dialect::Redis),
+                Content::Payload(payload) => payload.clone(),
+            };
             let restored =
                 reader.apply(*database, Command::Restore, &[key, at.as_bytes(), &payload, b"ABSTTL"]);
             restored.expect("a copy loads");
@@ -146,15 +158,24 @@ pub(super) fn contents<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Conte
         FileReader::extended(FileLimits { record_bytes_max: 1 << 30, expanded_bytes_max: 1 << 30 });
     reader.push(&bytes);
     let mut all = Contents::new();
-    while let Some(Record::Key(record)) = reader.next_record().expect("an export can be read") {
-        all.insert((record.database as u8, record.key), (record.expires_ms, record.value));
+    loop {
+        let (key, expiry, content) = match reader.next_record() {
+            Ok(Some(Record::Key(record))) => (record.key, record.expires_ms, Content::Plain(record.value)),
+            Ok(_) => return all,
+            Err(FileError::Key { key, .. }) => {
+                let module_key = take_module_key(&mut reader).expect("a document or a filter");
+                (key, module_key.expires_ms, Content::Payload(module_key.payload))
+            }
+            Err(error) => panic!("an export cannot be read: {error}"),
+        };
+        all.insert((reader.database() as u8, key), (expiry, content));
     }
-    all
 }
 
 /// Leaves out the order of sets and hashes, and what no command can give a stream.
-fn comparable(value: &Value) -> Value {
-    match value.clone() {
+fn comparable(content: &Content) -> Content {
+    let Content::Plain(value) = content else { return content.clone() };
+    Content::Plain(match value.clone() {
         Value::Set(members) => Value::Set(BTreeSet::from_iter(&members).into_iter().collect()),
         Value::Hash(hash) => {
             let mut sorted = ringfort_rdb::Hash::default();
@@ -170,5 +191,5 @@ fn comparable(value: &Value) -> Value {
             Value::Stream(stream)
         }
         other => other,
-    }
+    })
 }
