@@ -83,11 +83,6 @@ impl<'a> Edits<'a> {
         Self { root, changes: BTreeMap::new(), part: 0 }
     }
 
-    /// Whether no change has been noted.
-    pub fn is_empty(&self) -> bool {
-        self.changes.is_empty()
-    }
-
     /// Starts another part. If there are several, all changes must be [`Change::Set`] or [`Change::Add`].
     pub fn next_part(&mut self) {
         self.part += 1;
@@ -107,8 +102,9 @@ impl<'a> Edits<'a> {
         budget.spend(2 * TABLE_STEPS).await
     }
 
-    /// Writes the changed copy.
-    pub async fn apply(self, budget: &mut Budget<'_>) -> Result<Edited, Error> {
+    /// Writes the changed copy, if there is any change.
+    pub async fn apply(self, budget: &mut Budget<'_>) -> Result<Option<Edited>, Error> {
+        let Some(&(first_offset, _)) = self.changes.keys().next() else { return Ok(None) };
         let mut edits = Vec::with_capacity(self.changes.len());
         for ((offset, part), change) in self.changes {
             edits.push(Edit { offset, part, change });
@@ -117,8 +113,7 @@ impl<'a> Edits<'a> {
         let mut writer =
             Writer { root: self.root, out: Builder::for_about(self.root.as_bytes().len()), count: 0, budget };
         writer.node(self.root, None, &edits).await?;
-        let first_offset = edits.first().map_or(0, |edit| edit.offset);
-        Ok(Edited { bytes: writer.out.finish()?.into_bytes(), count: writer.count, first_offset })
+        Ok(Some(Edited { bytes: writer.out.finish()?.into_bytes(), count: writer.count, first_offset }))
     }
 }
 

@@ -118,10 +118,10 @@ impl Path {
         self.query.is_singular
     }
 
-    /// The JSON text of the name in which a singular path ends.
+    /// The JSON text of the name in which the path ends, if it does.
     pub fn last_name(&self) -> Option<&[u8]> {
         match self.query.segments.last()?.selectors.as_slice() {
-            [Selector::Name(name)] if self.is_singular() => Some(name),
+            [Selector::Name(name)] => Some(name),
             _ => None,
         }
     }

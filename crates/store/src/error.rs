@@ -6,7 +6,7 @@ use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::{ReplyWriter, ScanError, timeout::TimeoutError};
 
 use crate::{
-    commands::{BitError, GeoError, StringError, stream::StreamError},
+    commands::{BitError, GeoError, StringError, json::JsonError, stream::StreamError},
     record::WrongType,
     types::{bloom::BloomError, hyperloglog::SketchError},
 };
@@ -24,12 +24,16 @@ pub enum Limit {
     Reply,
     /// The memory into which one command may expand its input, as RESTORE, SORT and LCS do.
     Expansion,
-    /// The length of a pattern of KEYS or of a scan.
+    /// The length of a pattern of KEYS or of a scan, or the size of one in a JSON path.
     Pattern,
     /// The steps of one command on a JSON document or a Bloom filter.
     Work,
     /// The number of layers of a Bloom filter.
     Layers,
+    /// The nesting of a JSON document.
+    Depth,
+    /// The length or the nesting of a JSON path, or the number of its matches.
+    Path,
 }
 
 impl fmt::Display for Limit {
@@ -41,6 +45,8 @@ impl fmt::Display for Limit {
             Self::Expansion => f.write_str("the working memory of one command"),
             Self::Pattern => f.write_str("the longest pattern"),
             Self::Work => f.write_str("the work of one command"),
+            Self::Depth => f.write_str("the deepest JSON document"),
+            Self::Path => f.write_str("the size or the matches of a JSON path"),
             Self::Layers => f.write_str("the most layers of a Bloom filter"),
         }
     }
@@ -230,6 +236,9 @@ pub(crate) enum CommandError {
     /// The string is not a valid HyperLogLog.
     #[error(transparent)]
     Sketch(#[from] SketchError),
+    /// An error of a command on a JSON document.
+    #[error(transparent)]
+    Json(#[from] JsonError),
     /// An error of a command on a Bloom filter.
     #[error(transparent)]
     Bloom(#[from] BloomError),
@@ -361,6 +370,7 @@ impl CommandError {
         match self {
             Self::KeyTooLong => Some(Limit::Key),
             Self::ValueTooLong | Self::Stream(StreamError::EntryTooLarge) => Some(Limit::Value),
+            Self::Json(error) => error.limit(),
             Self::Bloom(BloomError::TooLarge) => Some(Limit::Value),
             Self::Bloom(BloomError::TooManyLayers) => Some(Limit::Layers),
             Self::Bloom(BloomError::TooMuchWork) => Some(Limit::Work),

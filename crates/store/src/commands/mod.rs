@@ -18,6 +18,7 @@ mod generic;
 mod geo;
 mod hash;
 mod hyperloglog;
+pub(crate) mod json;
 mod list;
 mod lock;
 mod server;
@@ -212,6 +213,7 @@ fn begin(
         Command::ImportPlace => crate::keyspace::import_places::execute(store, args, reply).map(|()| None),
         Command::Put => guests::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
+        _ if command.is_json() => json::write(store, command, args, reply),
         _ if command.is_bloom() => bloom::write(store, command, args, reply),
         _ => Err(CommandError::NotServed),
     }
@@ -303,6 +305,7 @@ pub(crate) fn read(
         Command::HScan | Command::SScan | Command::ZScan => {
             collection::scan::scan(reader, command, args, reply)
         }
+        _ if command.is_json() => json::read(reader, command, args, reply),
         _ if command.is_bloom() => bloom::read(reader, command, args, reply),
         _ => Err(CommandError::NotServed),
     }

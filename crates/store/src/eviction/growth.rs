@@ -7,7 +7,7 @@ use ringfort_resp::{Command, level};
 use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
     commands::{
-        BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, bloom, open_payload, open_stream,
+        BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, bloom, json, open_payload, open_stream,
         parse_bit_offset, stream,
     },
     guests,
@@ -76,6 +76,18 @@ impl Estimator<'_> {
             }
             (overhead + key.len() as u64 + new_value_len).saturating_sub(old_bytes)
         };
+        // The growth of a document or a filter, given the added bytes as a function of the old value.
+        let flat = |key: &[u8], kind, added: &dyn Fn(Option<&[u8]>) -> u64| {
+            let record = self.record_of(key);
+            let grown = record.and_then(|record| record.flat(kind).ok()).map_or(0, |old| added(Some(old)));
+            // A key with an expiry may be gone when the command is applied.
+            match record
+                .is_none_or(|record| record.expires_at_ms().or_else(|| record.field_expiry()).is_some())
+            {
+                true => grown.max(pair(key, &|_| added(None))),
+                false => grown,
+            }
+        };
         let len = |arg: &[u8]| arg.len() as u64;
         match (command, args) {
             (Command::Set | Command::SetNx | Command::GetSet, [key, value, ..])
@@ -101,17 +113,17 @@ impl Estimator<'_> {
             (Command::PfAdd, [key, elements @ ..]) => {
                 pair(key, &|old| hyperloglog::len_max(old as usize, elements) as u64)
             }
+            (Command::JsonMSet, parts) => {
+                let part = |[key, rest @ ..]: &[&[u8]; 3]| {
+                    flat(key, Kind::Json, &|old| json::growth(command, old, rest))
+                };
+                parts.as_chunks().0.iter().map(part).sum()
+            }
+            (_, [key, rest @ ..]) if command.is_json() => {
+                flat(key, Kind::Json, &|old| json::growth(command, old, rest))
+            }
             (_, [key, rest @ ..]) if command.is_bloom() => {
-                let record = self.record_of(key);
-                let filter = record.and_then(|record| record.flat(Kind::Bloom).ok());
-                let grown = filter.map_or(0, |filter| bloom::growth(command, Some(filter), rest));
-                // A key with an expiry may be gone when the command is applied.
-                match record
-                    .is_none_or(|record| record.expires_at_ms().or_else(|| record.field_expiry()).is_some())
-                {
-                    true => grown.max(pair(key, &|_| bloom::growth(command, None, rest))),
-                    false => grown,
-                }
+                flat(key, Kind::Bloom, &|old| bloom::growth(command, old, rest))
             }
             (Command::PfMerge, [key, ..]) => pair(key, &|_| hyperloglog::DENSE_BYTES as u64),
             (Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember, _) => {

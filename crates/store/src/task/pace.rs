@@ -53,6 +53,13 @@ pub(crate) struct Pace {
 #[must_use]
 pub(crate) struct Pause(bool);
 
+impl Pause {
+    /// Whether awaiting this would pause.
+    pub(crate) fn is_due(&self) -> bool {
+        self.0
+    }
+}
+
 impl Future for Pause {
     type Output = ();
 

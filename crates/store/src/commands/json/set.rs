@@ -1,0 +1,157 @@
+//! JSON.SET, JSON.MERGE and JSON.MSET: the commands that can create a key or a member.
+
+use std::collections::BTreeMap;
+
+use ringfort_json::internal::{Budget, Change, Document, Edits, Matcher, Node, Path, Type, parse};
+use ringfort_resp::Command;
+
+use super::{Context, JsonError, Outcome, Write, arity, document};
+use crate::{
+    commands::{Done, is_option},
+    error::CommandError,
+    task::{CHANGE, Inputs},
+};
+
+/// Most bytes of all documents that one JSON.MSET changes. Their copies are held together, and stored without a pause.
+pub(super) const WRITTEN_BYTES_MAX: usize = 128 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Set,
+    /// NX.
+    OnlyAdd,
+    /// XX.
+    OnlyReplace,
+    Merge,
+}
+
+/// `JSON.SET key path json [NX | XX] [FPHA type]` and `JSON.MERGE key path json`: OK, or nil if nothing was set.
+pub(super) async fn set(
+    context: &mut Context<'_>,
+    root: Option<Node<'_>>,
+) -> Result<Option<Outcome>, CommandError> {
+    let [_, _, text, options @ ..] = context.args else { return Err(arity(context.command)) };
+    let mode = parse_options(context.command, options)?;
+    let path = context.path(1).await?;
+    let value = parse(text, &mut context.budget).await?;
+    let outcome = match (root, mode) {
+        (None, Mode::OnlyReplace) => None,
+        (None, _) | (_, Mode::Set | Mode::OnlyReplace) if path.is_root() => {
+            Some(Outcome::Stored(value.into_bytes(), None))
+        }
+        (None, _) => return Err(JsonError::NotAtRoot.into()),
+        (Some(root), _) => {
+            let mut plan = Plan::new(root);
+            plan.add_part(&path, &value, mode, &mut context.budget).await?;
+            plan.apply(&mut context.budget).await?
+        }
+    };
+    match outcome {
+        Some(_) => context.reply.ok(),
+        None => context.reply.null(),
+    }
+    Ok(outcome)
+}
+
+fn parse_options(command: Command, options: &[&[u8]]) -> Result<Mode, CommandError> {
+    let mut mode = if command == Command::JsonMerge { Mode::Merge } else { Mode::Set };
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        match mode {
+            _ if is_option(option, "format") => return Err(CommandError::newer_option(b"format")),
+            Mode::Set if is_option(option, "nx") => mode = Mode::OnlyAdd,
+            Mode::Set if is_option(option, "xx") => mode = Mode::OnlyReplace,
+            // Redis would narrow the doubles in arrays to this type. We keep their precision.
+            _ if is_option(option, "fpha") => {
+                let name = options.next().ok_or_else(|| arity(command))?;
+                if !["bf16", "fp16", "fp32", "fp64"].iter().any(|known| is_option(name, known)) {
+                    return Err(JsonError::FloatType.into());
+                }
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    Ok(mode)
+}
+
+/// `JSON.MSET key path json [key path json ...]`: OK. Each document is written once, however many parts name it.
+pub(super) async fn mset(context: &mut Context<'_>, inputs: Inputs<'_>) -> Result<Vec<Write>, CommandError> {
+    let (parts, []) = context.args.as_chunks::<3>() else { return Err(arity(context.command)) };
+    let mut by_key = BTreeMap::<_, Vec<_>>::new();
+    for (part, [key, _, text]) in parts.iter().enumerate() {
+        context.budget.spend(CHANGE).await?;
+        context.budget.spend_on(key).await?;
+        by_key.entry(key).or_default().push((part, parse(text, &mut context.budget).await?));
+    }
+    let mut writes = Vec::new();
+    let mut written_bytes = 0;
+    for ([key, ..], old) in parts.iter().zip(inputs.values) {
+        context.budget.spend(CHANGE).await?;
+        let Some(values) = by_key.remove(key) else { continue };
+        let root = document(*old)?;
+        let mut plan = Plan::new(root.unwrap_or(Node::NULL));
+        for (part, value) in &values {
+            let path = context.path(3 * part + 1).await?;
+            if root.is_none() && !path.is_root() {
+                return Err(JsonError::NotAtRoot.into());
+            }
+            plan.add_part(&path, value, Mode::Set, &mut context.budget).await?;
+        }
+        if let Some(Outcome::Stored(mut bytes, difference)) = plan.apply(&mut context.budget).await? {
+            // A copy has room for its original, which may have been much larger.
+            bytes.shrink_to_fit();
+            written_bytes += bytes.len();
+            writes.push(Write::new(inputs, key, Outcome::Stored(bytes, difference))?);
+        }
+        if written_bytes > WRITTEN_BYTES_MAX {
+            return Err(JsonError::WritesTooMuch.into());
+        }
+    }
+    context.reply.ok();
+    Ok(writes)
+}
+
+/// The changes that a command is going to make in one document.
+struct Plan<'a> {
+    root: Node<'a>,
+    matcher: Matcher<'a>,
+    edits: Edits<'a>,
+}
+
+impl<'a> Plan<'a> {
+    fn new(root: Node<'a>) -> Self {
+        Self { root, matcher: Matcher::new(root), edits: Edits::new(root) }
+    }
+
+    async fn add_part(
+        &mut self,
+        path: &Path,
+        value: &'a Document,
+        mode: Mode,
+        budget: &mut Budget<'_>,
+    ) -> Done {
+        self.edits.next_part();
+        let matches = self.matcher.select(path, budget).await?;
+        if mode == Mode::OnlyReplace || mode != Mode::OnlyAdd && !matches.is_empty() {
+            for node in matches {
+                let change = if mode == Mode::Merge { Change::Merge(value) } else { Change::Set(value) };
+                self.edits.push(node, change, budget).await?;
+            }
+        } else if !path.is_singular() {
+            return Err(JsonError::NotSingular.into());
+        } else if matches.is_empty() {
+            let name = path.last_name().ok_or(JsonError::NoElement)?;
+            if let Some(parent) = self.matcher.parent(path, budget).await?
+                && parent.json_type() == Type::Object
+            {
+                self.edits.push(parent, Change::Add { name: name.into(), value }, budget).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn apply(self, budget: &mut Budget<'_>) -> Result<Option<Outcome>, CommandError> {
+        let Some(edited) = self.edits.apply(budget).await? else { return Ok(None) };
+        Outcome::of(edited, self.root, budget).await.map(Some)
+    }
+}
