@@ -132,6 +132,16 @@ impl<'a> Input<'a> {
         }
     }
 
+    /// Skips a string, and returns the number of bytes that its compression saves.
+    pub(crate) fn skip_text(&mut self) -> Result<usize, ReadError> {
+        let mut after = self.clone();
+        let Len::Special(3) = after.any_len()? else { return self.text().map(|_| 0) };
+        let (compressed_len, len) = (after.usize()?, after.usize()?);
+        after.take(compressed_len)?;
+        *self = after;
+        Ok(len.saturating_sub(compressed_len))
+    }
+
     /// Reads a string in any encoding.
     pub(crate) fn text(&mut self) -> Result<Text<'a>, ReadError> {
         Ok(match self.any_len()? {

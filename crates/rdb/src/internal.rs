@@ -1,9 +1,10 @@
 //! What Ringfort's other crates need, and other programs are not offered.
 
+pub use crate::module::{FieldReader, FieldWriter, ModuleKey, ModuleType};
 pub use crate::packed::Backlen;
 use crate::write::{self, file::Format};
 use crate::{
-    Dialect, Stream, StreamEntries, Value,
+    Dialect, FileReader, Stream, StreamEntries, Value,
     payload::{Parts, StreamPieces},
 };
 
@@ -16,6 +17,8 @@ pub struct Features {
     pub has_released: bool,
     /// It is a stream whose encoding differs between the widths of backlens.
     pub depends_on_backlen: bool,
+    /// It is a JSON document or a Bloom filter.
+    pub module: Option<ModuleType>,
 }
 
 impl Features {
@@ -43,6 +46,11 @@ pub fn dump_stream(stream: &Stream, format: Format, width: Backlen) -> Vec<u8> {
     write::stream::write_for(stream, format, width, &mut out);
     write::seal(write::version_of(code), &mut out);
     out
+}
+
+/// Takes the key of the latest [`FileError::Key`](crate::FileError::Key), if it was rejected only for its [`ModuleType`].
+pub fn take_module_key(reader: &mut FileReader) -> Option<ModuleKey> {
+    reader.module_key.take()
 }
 
 /// Whether all records of this RDB version are known.

@@ -23,6 +23,7 @@ mod input;
 #[doc(hidden)]
 pub mod internal;
 mod lzf;
+mod module;
 mod number;
 mod packed;
 pub mod payload;

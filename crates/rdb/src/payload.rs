@@ -62,7 +62,7 @@ pub fn restore_extended(payload: &[u8], expanded_bytes_max: usize) -> Result<Val
 
 fn read_whole(parts: &Parts<'_>) -> Result<Value, PayloadError> {
     parts.verify(Checksum(crc64(0, parts.summed())))?;
-    let mut input = Input::new(parts.rest, parts.expanded_bytes_max);
+    let mut input = parts.value_input();
     input.takes_released = parts.is_extended;
     let code = input.u8()?;
     Ok(read_value(code, parts.dialect, &mut input)?)
@@ -189,6 +189,11 @@ impl<'a> Parts<'a> {
     /// Returns the number of bytes of the value that have not been read.
     pub fn bytes_left(&self) -> usize {
         self.rest.len() + if let Next::Packed(parts) = &self.next { parts.bytes_left() } else { 0 }
+    }
+
+    /// Returns a cursor at the type code.
+    pub(crate) fn value_input(&self) -> Input<'a> {
+        Input::new(self.value, self.expanded_bytes_max)
     }
 
     fn read(&mut self, input: &mut Input<'a>) -> Result<Option<Value>, ReadError> {

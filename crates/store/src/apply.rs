@@ -127,7 +127,7 @@ impl Store {
             self.apply_read(ctx, command, args, reply)
         } else {
             if self.effects.is_some() {
-                self.begin_recorded_write();
+                self.begin_recorded_write(command, args);
             }
             self.check_writer(command, args).and_then(|()| commands::write(self, ctx, command, args, reply))
         };

@@ -9,6 +9,7 @@
 //! - A rollback leaves no effect.
 //! - The effects do not depend on the size of slices.
 
+mod modules;
 mod rules;
 pub(crate) mod streams;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use crate::{
     task::BYTES_PER_STEP,
     types::{element::Element, value::OwnedValue},
 };
+use modules::ChangedNode;
 use streams::Journal;
 use values::Wanted;
 
@@ -52,6 +54,10 @@ pub struct EffectLog {
     journals: BTreeMap<Vec<u8>, Journal>,
     /// The ranks that the running command removes from a sorted set.
     ranks: Range<usize>,
+    /// What the running command has changed in each document, unless that is the root.
+    changed_nodes: BTreeMap<Vec<u8>, ChangedNode>,
+    /// The stored size of the filter that the running command has found.
+    filter_len: Option<usize>,
 }
 
 /// Effects that are still to be read from a copy of a value.
@@ -140,7 +146,11 @@ impl Store {
 
     /// Prepares to record a write that is about to start.
     #[inline(never)]
-    pub(crate) fn begin_recorded_write(&mut self) {
+    pub(crate) fn begin_recorded_write(&mut self, command: Command, args: &[&[u8]]) {
+        if command.is_bloom() {
+            let filter_len = args.first().and_then(|key| self.filter_len(self.database, key));
+            self.effects.iter_mut().for_each(|log| log.filter_len = filter_len);
+        }
         self.changes.collect_events(true);
     }
 
@@ -177,6 +187,7 @@ impl Store {
                 rules::Finished { store: self, database, command, args, reply }.record(&mut log);
             }
             log.journals.clear();
+            log.changed_nodes.clear();
             self.count_spent((log.bytes.len() - len_before) / BYTES_PER_STEP);
             self.effects = Some(log);
         }
@@ -201,6 +212,8 @@ impl Store {
             && let Some(log) = &mut self.effects
         {
             log.writer(name.database).put(Command::Del, [name.key]);
+            // A command that finds its filter expired creates another, perhaps of the same size.
+            log.filter_len = None;
         }
     }
 
@@ -247,6 +260,7 @@ impl Store {
         self.changes.collect_events(false);
         let Some(log) = &mut self.effects else { return };
         log.running = None;
+        log.changed_nodes.clear();
         log.journals.clear();
         let values = log.deferred.drain(kept_len..).filter_map(|deferred| deferred.value.into_large());
         values.for_each(|body| self.garbage.push_large(body));

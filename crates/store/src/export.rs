@@ -4,7 +4,7 @@
 
 use std::io::{self, Write};
 
-use ringfort_rdb::internal::{Backlen, Features};
+use ringfort_rdb::internal::{Backlen, Features, ModuleType};
 use ringfort_rdb::write::{self, code, file};
 
 use crate::{
@@ -136,6 +136,11 @@ fn features_of(value: Value<'_>) -> Features {
         has_expiring_fields: matches!(value, Value::Large(Body::Hash(hash)) if hash.first_expiry().is_some()),
         has_released: matches!(value, Value::Large(Body::Stream(stream)) if stream.groups.has_released()),
         depends_on_backlen: depends_on_backlen(value),
+        module: match value {
+            Value::Stored(Kind::Json, _) => Some(ModuleType::Json),
+            Value::Stored(Kind::Bloom, _) => Some(ModuleType::Bloom),
+            _ => None,
+        },
     }
 }
 

@@ -82,6 +82,7 @@ pub use types::lock::LockTokens;
 /// What Ringfort's other crates need, and other programs are not offered.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::commands::restored_len;
     pub use crate::effects::EffectLog;
     pub use crate::eviction::clock::HandMove;
     pub use crate::export::Export;

@@ -65,6 +65,9 @@ pub(in crate::cli) struct Args {
     /// The kind of server that follows
     #[arg(long = "for", value_enum, value_name = "TARGET", required_unless_present = "cut_over")]
     server: Option<Server>,
+    /// The target has the JSON module, and with --for redis-* also Redis's Bloom module; without them it would exit
+    #[arg(long)]
+    modules: bool,
     /// The address for readers
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6390")]
     listen: String,
@@ -107,7 +110,9 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let Some(server) = args.server.filter(|_| !args.cut_over) else {
         return cut_over::ask(&args.dir, args.timeout, args.replica);
     };
-    let dialect = Dialect::new(server, args.databases, &args.database).map_err(anyhow::Error::msg)?;
+    let dialect = Dialect::new(server, args.databases, &args.database)
+        .map_err(anyhow::Error::msg)?
+        .with_modules(args.modules);
     args.log.start(&LogConfig::default())?;
     let tls = args.tls()?;
     let (folder, control) = Folder::open(&args.dir)?;

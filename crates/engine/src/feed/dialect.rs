@@ -1,6 +1,6 @@
 //! What the target of a feed can take. A replica reports no error to its primary, so the feed must know that beforehand.
 
-use ringfort_rdb::internal::{Backlen, Features, dump_stream};
+use ringfort_rdb::internal::{Backlen, Features, ModuleType, dump_stream};
 use ringfort_rdb::payload::restore_extended;
 use ringfort_rdb::write::file::Format;
 use ringfort_rdb::write::{code, stream};
@@ -53,6 +53,8 @@ pub struct Dialect {
     /// The number of the target's databases.
     databases: u8,
     numbers: [Option<u8>; DATABASES],
+    /// Whether a Redis or Valkey has its modules for JSON and Bloom filters.
+    has_modules: bool,
 }
 
 impl Dialect {
@@ -78,7 +80,13 @@ impl Dialect {
             }
             numbers[usize::from(from)] = Some(to);
         }
-        Ok(Self { server, databases, numbers })
+        Ok(Self { server, databases, numbers, has_modules: false })
+    }
+
+    /// Sets the value of `--modules`.
+    #[must_use]
+    pub fn with_modules(self, has_modules: bool) -> Self {
+        Self { has_modules: has_modules && self.server != Server::Ringfort, ..self }
     }
 
     /// The value of `--for`.
@@ -149,6 +157,14 @@ impl Dialect {
         } else if features.depends_on_backlen && self.server == Server::Valkey9 {
             Err("has an element that Valkey 9.0 and 9.1 encode differently: use --for valkey-9.0 or valkey-9.1"
                 .to_owned())
+        } else if features.module == Some(ModuleType::Bloom) && self.format() == Format::Valkey {
+            Err("is a Bloom filter, which Valkey cannot read even with its module: delete the key".to_owned())
+        } else if let Some(module) = features.module
+            && !self.has_modules
+            && self.server != Server::Ringfort
+        {
+            let what = if module == ModuleType::Json { "JSON document" } else { "Bloom filter" };
+            Err(format!("is a {what}: add --modules if the target has that module, or else delete the key"))
         } else {
             number.ok_or_else(|| format!("has no place in the target: {}", self.cure_for(database)))
         }
@@ -170,6 +186,7 @@ impl Dialect {
         key: &[u8],
         payload: &[u8],
     ) -> Result<Option<Vec<u8>>, Lacking> {
+        self.admit(database, key, Features { module: ModuleType::of(payload), ..Features::default() })?;
         let differing =
             [code::EXPIRING_HASH_REDIS, stream::code(false), stream::code(true), stream::CODE_WITH_RELEASED];
         if self.server == Server::Ringfort || !payload.first().is_some_and(|code| differing.contains(code)) {
@@ -208,7 +225,12 @@ impl Dialect {
 
     /// Differs between any two dialects that write different streams.
     pub(super) fn fingerprint(&self) -> Vec<u8> {
-        self.numbers.iter().map(|number| number.unwrap_or(u8::MAX)).chain([self.server as u8]).collect()
+        self.numbers
+            .iter()
+            .map(|number| number.unwrap_or(u8::MAX))
+            .chain([self.server as u8])
+            .chain(self.has_modules.then_some(1))
+            .collect()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ringfort_rdb::internal::Features;
+use ringfort_rdb::internal::{Features, ModuleType};
 use ringfort_resp::{Command, write_command};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionId, SLOTS};
@@ -139,6 +139,11 @@ impl Encoder {
             has_expiring_fields: matches!(command, Command::HPExpireAt | Command::HPersist),
             has_released: command == Command::XNack,
             depends_on_backlen: false,
+            module: match command {
+                Command::JsonSet => Some(ModuleType::Json),
+                Command::BfMAdd => Some(ModuleType::Bloom),
+                _ => None,
+            },
         };
         let number = self.dialect.admit(database, key, features)?;
         if self.selected.replace(number) != Some(number) {

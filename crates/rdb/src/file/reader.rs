@@ -8,7 +8,13 @@ use super::{
     layout::{layout, opcode},
     record::{Decoded, read},
 };
-use crate::{Dialect, ReadError, crc::crc64, input::Input, payload::Foreign};
+use crate::{
+    Dialect, ReadError,
+    crc::crc64,
+    input::Input,
+    module::{self, ModuleKey},
+    payload::Foreign,
+};
 
 const HEADER_BYTES: usize = 9;
 /// The first RDB version whose files end with a checksum.
@@ -45,6 +51,7 @@ pub struct FileReader {
     is_extended: bool,
     has_checksum: bool,
     foreign: Option<Foreign>,
+    pub(crate) module_key: Option<ModuleKey>,
     modules: Vec<String>,
     imported_slots: Vec<RangeInclusive<u64>>,
 }
@@ -77,6 +84,7 @@ impl FileReader {
             is_extended: false,
             has_checksum: false,
             foreign: None,
+            module_key: None,
             modules: Vec::new(),
             imported_slots: Vec::new(),
         }
@@ -182,12 +190,19 @@ impl FileReader {
 
     /// Returns a record for the caller, or stores state that applies to later keys and returns `None`.
     fn handle_record(&mut self, decoded: Decoded) -> Result<Option<Record>, FileError> {
+        self.module_key = None;
         match decoded {
             Decoded::Record(record) => return Ok(Some(record)),
             Decoded::Rejected(key, error, foreign) => {
                 // Drop the metadata, or it would apply to the next key.
                 (self.next_key, self.foreign) = (KeyMetadata::default(), foreign);
                 return Err(FileError::Key { key, error });
+            }
+            Decoded::Module(key, payload) => {
+                let KeyMetadata { expires_ms, required_class, .. } = core::mem::take(&mut self.next_key);
+                self.foreign = Foreign::of(&payload);
+                self.module_key = required_class.is_none().then_some(ModuleKey { payload, expires_ms });
+                return Err(FileError::Key { key, error: ReadError::Unsupported(module::CODE) });
             }
             Decoded::Key(key, value) => {
                 let metadata = core::mem::take(&mut self.next_key);

@@ -6,14 +6,18 @@ use super::{Record, layout::opcode};
 use crate::{
     Dialect, ReadError, Value,
     input::Input,
+    module::FieldReader,
     payload::foreign::{Foreign, module_name, skip_metadata},
     read::read_value,
+    write,
 };
 
 /// A decoded record, including the kinds that the caller never sees.
 pub(super) enum Decoded {
     Record(Record),
     Key(Vec<u8>, Value),
+    /// A key of a known module type, and its value as a payload.
+    Module(Vec<u8>, Vec<u8>),
     /// A key whose value was rejected, with what it holds if it is not damaged.
     Rejected(Vec<u8>, ReadError, Option<Foreign>),
     Database(u64),
@@ -55,6 +59,11 @@ pub(super) fn read(record: &[u8], dialect: Dialect, mut input: Input<'_>) -> Res
         opcode::END => Decoded::End(input.u64()?),
         code => {
             let key = input.text()?.into_vec();
+            if FieldReader::new(code, input.clone()).is_some() {
+                let mut payload = [&[code], input.take(input.left())?].concat();
+                write::seal(write::VERSION, &mut payload);
+                return Ok(Decoded::Module(key, payload));
+            }
             let at_value = input.clone();
             match read_value(code, dialect, &mut input) {
                 Ok(value) => {

@@ -10,6 +10,8 @@ use crate::Command;
 pub enum EffectRule {
     /// The command means the same on every server, and is its own effect if it has an event.
     Itself,
+    /// The command itself, but RESTORE for a Bloom filter.
+    Copy,
     /// The command has no event, and is its own effect unless it answers 0.
     Counted,
     /// The command acts on whole databases. It is its own effect in every partition, even in an empty one.
@@ -18,6 +20,10 @@ pub enum EffectRule {
     Values,
     /// SET, RESTORE or DEL for the key in the first argument, with or without an event.
     FirstValue,
+    /// Like `Values`, but for a large document JSON.SET of the node that has changed.
+    Documents,
+    /// RESTORE of a Bloom filter that is new or has a new layer, and otherwise BF.MADD of the new items.
+    Additions,
     /// PEXPIREAT, PERSIST or DEL.
     Expiry,
     /// HSET, HPEXPIREAT or HDEL for each named field. The command may have passed over an expired one.
@@ -45,19 +51,21 @@ impl EffectRule {
         use crate::Command::*;
         match command {
             Append | SetRange | Incr | IncrBy | Decr | DecrBy | MSet | Del | Unlink | Persist | Rename
-            | RenameNx | Copy | Move | SetBit | BitField | PfAdd | HSet | HMSet | SAdd | SRem | LPush | RPush
+            | RenameNx | Move | SetBit | BitField | PfAdd | HSet | HMSet | SAdd | SRem | LPush | RPush
             | LPushX | RPushX | LPop | RPop | LSet | LInsert | LRem | LTrim | ZRem | ZPopMin | ZPopMax
             | XDel => Self::Itself,
+            Copy => Self::Copy,
             XAck | XNack => Self::Counted,
             FlushAll | FlushDb | SwapDb => Self::Databases,
             Set | SetNx | SetEx | PSetEx | GetSet | GetDel | DelIfEq | DelEx | IncrByFloat | IncrEx | MSetNx
             | MSetEx | BitOp | PfMerge | Restore | Sort | SortStore | SInterStore | SUnionStore | SDiffStore
             | ZRangeStore | ZUnionStore | ZInterStore | ZDiffStore | GeoSearchStore | GeoRadius
             | GeoRadiusByMember => Self::Values,
-            Put => Self::FirstValue,
+            Put | BfLoadChunk | BfReserve => Self::FirstValue,
             JsonArrAppend | JsonArrInsert | JsonArrPop | JsonArrTrim | JsonClear | JsonDel | JsonForget
             | JsonMerge | JsonMSet | JsonNumIncrBy | JsonNumMultBy | JsonNumPowBy | JsonSet | JsonStrAppend
-            | JsonToggle | BfAdd | BfInsert | BfLoadChunk | BfMAdd | BfReserve => Self::Values,
+            | JsonToggle => Self::Documents,
+            BfAdd | BfInsert | BfMAdd => Self::Additions,
             JsonArrIndex | JsonArrLen | JsonDebug | JsonGet | JsonMGet | JsonObjKeys | JsonObjLen | JsonResp
             | JsonStrLen | JsonType | BfCard | BfExists | BfInfo | BfMExists | BfScanDump => Self::NoWrite,
             Expire | PExpire | ExpireAt | PExpireAt | GetEx => Self::Expiry,

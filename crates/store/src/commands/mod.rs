@@ -32,6 +32,8 @@ use ringfort_resp::{Command, ReplyWriter, level};
 pub(crate) use bitmap::bitfield::Accesses as BitAccesses;
 pub(crate) use bitmap::{BitError, parse_bit_offset};
 pub(crate) use generic::CopyOptions;
+pub(crate) use generic::dump::modules::estimated_len;
+pub use generic::dump::modules::restored_len;
 pub(crate) use generic::dump::{Encoding, open_payload, open_stream, payload_of, serialize};
 pub(crate) use generic::sort::Query as SortQuery;
 pub(crate) use geo::{GeoError, Query as GeoQuery};

@@ -29,10 +29,13 @@ impl<'a> Finished<'a> {
             EffectRule::Stream => self.record_streams(log),
             EffectRule::StreamGroup => self.record_group(log),
             EffectRule::FirstValue => self.record_value(log, key),
+            EffectRule::Additions => self.record_additions(log, key),
             // The other rules need an event. WATCH relies on the same events, so each change has one.
             _ if self.events().next().is_none() => {}
             EffectRule::Itself => self.record_itself(log),
-            EffectRule::Values => self.record_values(log),
+            EffectRule::Copy => self.record_copy(log),
+            EffectRule::Values => self.changed_keys().for_each(|key| self.record_value(log, key)),
+            EffectRule::Documents => self.changed_keys().for_each(|key| self.record_document(log, key)),
             EffectRule::Expiry => self.record_expiry(log, key),
             EffectRule::Fields => self.record_fields(log, key),
             EffectRule::Scores => self.record_scores(log, key),
@@ -58,11 +61,11 @@ impl<'a> Finished<'a> {
         log.writer(self.database).put(self.command, self.args.iter().copied());
     }
 
-    fn record_values(&self, log: &mut EffectLog) {
+    fn changed_keys(&self) -> impl Iterator<Item = &'a [u8]> {
         let mut keys: Vec<_> = self.events().map(|(_, key)| key).collect();
         keys.sort_unstable();
         keys.dedup();
-        keys.into_iter().for_each(|key| self.record_value(log, key));
+        keys.into_iter()
     }
 
     pub(super) fn record_value(&self, log: &mut EffectLog, key: &[u8]) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_rdb::{Value, payload::restore_extended};
+use ringfort_rdb::{Value, internal::ModuleType, payload::restore_extended};
 use ringfort_resp::internal::{EffectRule, Effects};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands};
 use ringfort_testing::Rng;
@@ -46,6 +46,14 @@ const STREAMS: &str = "XADD X J f N; XADD X J f N; XADD X J f N; XADD X J f N; X
     XREADGROUP GROUP g N NOACK COUNT 1 STREAMS X >; XREADGROUP GROUP g N CLAIM N STREAMS X >; XACK X g I I I; \
     XCLAIM X g N N I I IDLE N FORCE LASTID I; XAUTOCLAIM X g N N -; XNACK X g SILENT IDS 2 I I FORCE; \
     XACKDEL X g ACKED IDS 3 I I I; XDELEX X DELREF IDS 2 I I";
+/// `O` and `F` are the keys of a document and a filter, and `W` is a document of over 4 KiB.
+const DOCUMENTS: &str = "JSON.SET O $ W; JSON.SET O $ W; JSON.SET O $ W NX; JSON.SET O $ [[1]]; JSON.SET O $.*.new N; \
+    JSON.MSET O $.a.n N O $.a.m N; JSON.MERGE O $.a {\"n\":null,\"m\":1.5}; JSON.DEL O $..[0]; JSON.FORGET O $.*.n; \
+    JSON.CLEAR O $..l; JSON.NUMINCRBY O $..n N; JSON.NUMMULTBY O $..l[-1] 0.1; JSON.NUMPOWBY O $..l[*] 2; \
+    JSON.TOGGLE O $..t; JSON.STRAPPEND O $..s \"x\"; JSON.ARRAPPEND O $..l N; JSON.ARRINSERT O $..l 0 N; \
+    JSON.ARRPOP O $..l; JSON.ARRTRIM O $..l 1 N";
+const FILTERS: &str = "BF.RESERVE F 0.1 2; BF.RESERVE F 0.1 3 NONSCALING; BF.ADD F T; BF.MADD F T T T; DEL F; PEXPIRE F N; \
+    BF.INSERT F CAPACITY 2 EXPANSION N ITEMS T T; BF.LOADCHUNK F 9 12345678";
 const KEYS: &str = "DEL K K; UNLINK K; RENAME K K; RENAMENX K K; COPY K K DB D REPLACE; MOVE K D; EXPIRE K 1; PEXPIRE K T; \
     PEXPIRE K T; EXPIREAT K B; PEXPIREAT K A LT; PERSIST K; PERSIST K; EXISTS K K; RESTORE K T payload REPLACE";
 const WHOLE_DATABASES: &str = "FLUSHDB ASYNC; FLUSHALL; SWAPDB D D";
@@ -91,10 +99,11 @@ impl History {
         .collect();
         let rng = &mut self.rng;
         let words = templates[rng.index(templates.len())].split(' ').map(|word| match word {
-            "S" | "P" | "H" | "E" | "L" | "Z" | "G" | "X" => {
+            "S" | "P" | "H" | "E" | "L" | "Z" | "G" | "X" | "O" | "F" => {
                 format!("{{t}}{word}{}", rng.below(KEYS_PER_TYPE))
             }
             "K" => format!("{{t}}{}{}", self.types[rng.index(self.types.len())], rng.below(KEYS_PER_TYPE)),
+            "W" => large_document(),
             "N" => rng.below(8).to_string(),
             "T" => rng.range(1, 30).to_string(),
             "A" => (self.now_ms - 5 + rng.below(30)).to_string(),
@@ -185,15 +194,23 @@ impl History {
             let record = store.record_of(Name { key: key.as_bytes(), database })?;
             let payload = at_once(payload_of(record.value(), 0, Encoding::Effect, &mut { Pace::UNLIMITED }))
                 .unwrap()?;
-            Some((
-                (database, key),
-                (record.expires_at_ms(), comparable(restore_extended(&payload, 1 << 30).unwrap())),
-            ))
+            let value = match ModuleType::of(&payload) {
+                Some(_) => Value::String(payload),
+                None => comparable(restore_extended(&payload, 1 << 30).unwrap()),
+            };
+            Some(((database, key), (record.expires_at_ms(), value)))
         };
         keys.flat_map(|key| (0..DATABASES).map(move |database| (database, key.clone())))
             .filter_map(read)
             .collect()
     }
+}
+
+fn large_document() -> String {
+    format!(
+        r#"{{"a":{{"n":1,"\"\\":{{"l":[2,3,4]}},"\n":{{"t":true}},"é":{{"s":""}}}},"b":"{}"}}"#,
+        "x".repeat(4096)
+    )
 }
 
 /// Leaves out the order of sets and hashes, and what no command can give a stream.
@@ -241,9 +258,15 @@ fn shown(effects: &[u8]) -> String {
 fn the_effects_of_every_write_give_a_replica_equal_keys() {
     let mut effective = BTreeSet::new();
     for seed in 1..=std::env::var("SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
-        for (templates, types) in
-            [(STRINGS, "SP"), (HASHES, "H"), (COLLECTIONS, "EL"), (SORTED_SETS, "ZG"), (STREAMS, "X")]
-        {
+        for (templates, types) in [
+            (STRINGS, "SP"),
+            (HASHES, "H"),
+            (COLLECTIONS, "EL"),
+            (SORTED_SETS, "ZG"),
+            (STREAMS, "X"),
+            (DOCUMENTS, "O"),
+            (FILTERS, "F"),
+        ] {
             let mut history = History::new(seed, types);
             (0..300).for_each(|_| history.step(templates));
             effective.append(&mut history.effective);
@@ -278,6 +301,30 @@ fn effects_have_no_clock_no_lock_and_nothing_that_changes_nothing() {
         session.run(line);
         assert_eq!(shown(&finish(&mut session.store)), expected, "{line}");
         session.now_ms += 1;
+    }
+}
+
+#[test]
+fn documents_and_filters_are_sent_whole_unless_little_has_changed() {
+    let mut session = Session::of_tag();
+    session.run_args(Command::JsonSet, &[b"{t}large", b"$", large_document().as_bytes()]);
+    for (line, expected) in [
+        ("JSON.NUMINCRBY {t}large ..n 1", r#"json.set {t}large $[\"a\"][\"n\"] 2"#),
+        ("JSON.SET {t}large $.c 1", "restore {t}large"),
+        ("JSON.SET {t}small $ [1]", "restore {t}small"),
+        ("JSON.SET {t}small $[0] 2", "restore {t}small"),
+        ("JSON.DEL {t}small $[0]", "del {t}small"),
+        ("BF.RESERVE {t}f 0.001 2 NONSCALING", "restore {t}f"),
+        ("BF.MADD {t}f a a b c", "bf.madd {t}f a b"),
+        ("BF.MADD {t}f a c", ""),
+        ("COPY {t}f {t}copy DB 1", "restore {t}copy"),
+        ("BF.INSERT {t}g CAPACITY 1 ITEMS a", "restore {t}g"),
+        ("BF.ADD {t}g b", "restore {t}g"),
+        ("BF.ADD {t}g c", "bf.madd {t}g c"),
+    ] {
+        begin(&mut session.store, usize::MAX);
+        session.run(line);
+        assert_eq!(shown(&finish(&mut session.store)).split(" 0 \\x07").next(), Some(expected), "{line}");
     }
 }
 

@@ -5,6 +5,7 @@
 
 use core::cell::RefCell;
 
+use ringfort_json::internal::{self as json, Budget};
 use ringfort_rdb::Texts;
 use ringfort_resp::{Command, DoubleText};
 
@@ -14,7 +15,8 @@ use super::{
 use crate::{
     Event, Store,
     commands::{Encoding, payload_of},
-    task::{BYTES_PER_STEP, CHANGE, Pace, at_once},
+    record::Kind,
+    task::{BYTES_PER_STEP, CHANGE, PARSED_BYTES_PER_STEP, Pace, at_once},
     types::{Hash, element::Element, value::Value},
 };
 
@@ -32,6 +34,10 @@ pub(super) enum Wanted {
     /// Members of a sorted set.
     Scores(Texts),
     Stream(Journal),
+    /// All of the value, which is the node at this path of the key's document.
+    Node {
+        path: Vec<u8>,
+    },
 }
 
 impl Finished<'_> {
@@ -40,6 +46,11 @@ impl Finished<'_> {
         let Some(value) = self.find(key).map(|record| record.value()) else {
             return log.writer(self.database).put(Command::Del, [key]);
         };
+        self.record_from(log, key, value, wanted);
+    }
+
+    /// Writes or defers what is wanted of `value`.
+    pub(super) fn record_from(&self, log: &mut EffectLog, key: &[u8], value: Value<'_>, wanted: Wanted) {
         if log.has_overflowed() {
             return;
         }
@@ -94,8 +105,13 @@ pub(super) async fn write_deferred(store: &RefCell<Store>, pace: &mut Pace) {
 impl Wanted {
     /// Estimates the steps and the bytes of [`Self::write`].
     fn estimate(&self, value: Value<'_>) -> (usize, usize) {
+        if let Value::Stored(Kind::Json, stored) = value {
+            return (1 + stored.len() / PARSED_BYTES_PER_STEP, stored.len());
+        }
         let (parts, bytes) = match self {
-            Self::Whole { .. } => return (value.size().0 + value.size().1 / BYTES_PER_STEP, value.size().1),
+            Self::Whole { .. } | Self::Node { .. } => {
+                return (value.size().0 + value.size().1 / BYTES_PER_STEP, value.size().1);
+            }
             Self::Fields(fields, Event::HSet | Event::HPersist) if fields.len() <= LISTED_MAX => {
                 // A few fields may have long values. More fields are deferred anyway.
                 let hash = value.hash().unwrap_or_default();
@@ -117,6 +133,14 @@ impl Wanted {
                 if let Ok(Some(payload)) = payload_of(value, 0, Encoding::Effect, pace).await {
                     let at_ms = decimal(expires_at_ms.unwrap_or(0));
                     out.put(Command::Restore, [key, &at_ms, &payload, b"REPLACE", b"ABSTTL"]);
+                }
+            }
+            Self::Node { path } => {
+                let mut text = Vec::new();
+                if let Value::Stored(_, node) = value
+                    && json::print(node, &mut text, &mut Budget::new(pace)).await.is_ok()
+                {
+                    out.put(Command::JsonSet, [key, path, &text]);
                 }
             }
             Self::Fields(fields, event) => {

@@ -1,7 +1,7 @@
 //! Bounds how much a command can grow the keyspace, so that the leader can evict enough keys before it proposes the
 //! command.
 
-use ringfort_rdb::Value;
+use ringfort_rdb::{Value, internal::FieldReader};
 use ringfort_resp::{Command, level};
 
 use crate::{
@@ -410,6 +410,9 @@ fn share(bytes: u64, count: usize, len: usize) -> u64 {
 /// the first entries.
 fn restored_bytes(payload: &[u8], level: u16) -> u64 {
     let Ok(mut parts) = open_payload(payload, level) else { return 0 };
+    if let Some(fields) = FieldReader::of(&parts).filter(|_| level >= level::internal::JSON_AND_BLOOM) {
+        return LOGICAL_EXPIRY_BYTES + crate::commands::estimated_len(fields) as u64;
+    }
     let cost = |text: &[u8]| Element::new(text).encoded_len();
     let (mut bytes, mut trees) = (0, LOGICAL_TIMED_BYTES);
     while bytes < SAMPLE_BYTES

@@ -2,7 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 
-use ringfort_rdb::internal::{Backlen, Features};
+use ringfort_rdb::internal::{Backlen, Features, ModuleType};
 use ringfort_rdb::write::file::{self as records, Format};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_script::internal::OtherServer;
@@ -15,7 +15,7 @@ use super::file::RdbFile;
 use crate::cli::admin::users;
 use crate::cli::data::promote;
 use crate::cli::settings::{self, SettingValues};
-use crate::cli::terminal::output::{bytes, grouped};
+use crate::cli::terminal::output::{bytes, counted, grouped};
 use crate::cli::terminal::progress::{self, Progress};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
@@ -23,6 +23,9 @@ use crate::shard::machine::PartitionMachine;
 
 /// The first auxiliary field of a file that SAVE has written.
 const SAVE_AUX_NAME: &str = "ringfort-save";
+
+/// Most Bloom filters that a backup for Valkey names.
+const NAMED_FILTERS_MAX: u64 = 20;
 
 /// Whether a single server's SAVE has written the file at `path`.
 pub(in crate::cli) fn is_written_by_save(path: &std::path::Path) -> bool {
@@ -76,6 +79,8 @@ pub(super) struct Written {
     /// Whether a library keeps the other one of Redis and Valkey from opening the file.
     is_refused_by_other: bool,
     backlen_dependent_keys: u64,
+    documents: u64,
+    filters: u64,
     file_bytes: u64,
 }
 
@@ -136,6 +141,8 @@ impl<'a> Writer<'a> {
             refused_libraries,
             is_refused_by_other,
             backlen_dependent_keys: 0,
+            documents: 0,
+            filters: 0,
             file_bytes: 0,
         };
         Ok(Self { file, progress, written })
@@ -150,6 +157,17 @@ impl<'a> Writer<'a> {
             if features.depends_on_backlen {
                 written.backlen_dependent_keys += 1;
                 progress.warn(&backlen_warning(backlen, database, key));
+            }
+            written.documents += u64::from(features.module == Some(ModuleType::Json));
+            if features.module == Some(ModuleType::Bloom) {
+                written.filters += 1;
+                if !written.server.is_redis() && written.filters <= NAMED_FILTERS_MAX {
+                    progress.warn(&format!(
+                        "Valkey will not open this file, because it cannot read the Bloom filter \"{}\" in database \
+                         {database}: delete the key, and back up again",
+                        key.escape_ascii()
+                    ));
+                }
             }
             Ok(database)
         };
@@ -199,6 +217,8 @@ impl Written {
             refused_libraries,
             is_refused_by_other,
             backlen_dependent_keys,
+            documents,
+            filters,
             file_bytes,
         } = self;
         let seconds = SystemClock.now().boot_us.saturating_sub(started_us) as f64 / 1e6;
@@ -226,6 +246,9 @@ impl Written {
                 "`ringfort restore`; {target} refuses these function libraries: {}",
                 refused_libraries.join(", ")
             )
+        } else if filters != 0 && (format == Format::Common || !server.is_redis()) {
+            let reader = if server.is_redis() { target } else { "`ringfort restore`" };
+            format!("{reader}; Valkey cannot read its Bloom filters")
         } else if is_refused_by_other && format == Format::Common {
             format!("{target}; a function library keeps {other} from opening it")
         } else {
@@ -244,6 +267,13 @@ impl Written {
                 totals.last_database, UNSHARDED_DATABASES.end
             );
         }
+        let modules = [(documents, "JSON"), (filters, "Bloom")];
+        for (keys, module) in modules.into_iter().filter(|(keys, _)| *keys != 0) {
+            text += &format!(
+                "\na server needs the {module} module to open it, for {}",
+                counted(keys, "key", "keys")
+            );
+        }
         if totals.locks != 0 {
             text += &format!("\nlocks are not backed up: {} left out", grouped(totals.locks));
         }
@@ -257,6 +287,8 @@ impl Written {
             "last_database": totals.last_database,
             "rdb_version": version,
             "at_ms": at_ms,
+            "json_documents": documents,
+            "bloom_filters": filters,
             "version_dependent_keys": backlen_dependent_keys,
         });
         progress.finish(&text, fields);

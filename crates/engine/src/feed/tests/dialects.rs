@@ -1,5 +1,6 @@
 //! What each target gets, and what stops its feed.
 
+use ringfort_rdb::internal::{FieldWriter, ModuleType};
 use ringfort_rdb::{self as rdb, Hash, Stream, StreamId, Value};
 
 use super::*;
@@ -32,6 +33,8 @@ fn what_the_target_lacks_stops_the_feed_before_its_unit() {
         ("17 xgroup create k g 0", "--database 17:N"),
         ("2 hpexpireat k 5 FIELDS 1 f", "redis-7.4"),
         ("2 xnack k g FAIL IDS 1 1-1", "redis-8.8"),
+        ("2 json.set k $[0] 1", "--modules"),
+        ("2 bf.madd k a", "--modules"),
     ] {
         let mut fixture = mapped();
         let units =
@@ -67,6 +70,24 @@ fn payloads_get_the_version_of_their_target() {
             Some(payload[payload.len() - 10])
         };
         assert_eq!(values.each_ref().map(version), versions, "{server:?}");
+    }
+}
+
+#[test]
+fn documents_and_filters_need_a_target_with_their_module() {
+    for (server, has_modules, expected) in [
+        (Server::Redis8_8, false, [false, false]),
+        (Server::Redis8_8, true, [true, true]),
+        (Server::Valkey9, true, [true, false]),
+        (Server::Ringfort, false, [true, true]),
+    ] {
+        let dialect = Dialect::new(server, None, &[]).unwrap().with_modules(has_modules);
+        let admitted = [ModuleType::Json, ModuleType::Bloom].map(|module| {
+            let mut payload = FieldWriter::new(module, Vec::new()).end();
+            rdb::write::seal(rdb::write::VERSION, &mut payload);
+            dialect.convert(0, b"k", &payload).is_ok()
+        });
+        assert_eq!(admitted, expected, "{server:?}");
     }
 }
 

@@ -1,8 +1,10 @@
 //! DUMP and RESTORE, in Redis's format ([`ringfort_rdb`]).
 
+pub(in crate::commands) mod modules;
+
 use ringfort_rdb::{
     self as rdb, PayloadError, ReadError,
-    internal::Backlen,
+    internal::{Backlen, FieldReader},
     payload::{Checksum, Foreign, Parts, StreamPieces},
     write::{self, code, file::Format},
 };
@@ -40,7 +42,8 @@ const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadEr
 
 /// `DUMP key`: the serialised value, or nil if the key is missing or a lock.
 ///
-/// Redis 5.0 and later and every Valkey can restore the payload. A hash with expiring fields needs Redis 7.4.
+/// Redis 5.0 and later and every Valkey can restore the payload. A hash with expiring fields needs Redis 7.4, and a
+/// document or a filter needs its module.
 pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("dump")) };
     reader.walk(&[key], &[], reply, async |inputs, call| {
@@ -127,9 +130,9 @@ pub(crate) async fn serialize(
     };
     let out = match value {
         // A restored lock would bring back a token that may have been superseded.
-        Value::Missing | Value::Stored(Kind::Stream | Kind::Lock | Kind::Json | Kind::Bloom, _) => {
-            return Ok(None);
-        }
+        Value::Missing | Value::Stored(Kind::Stream | Kind::Lock, _) => return Ok(None),
+        Value::Stored(Kind::Json, stored) => Box::pin(modules::serialize_document(stored, pace)).await,
+        Value::Stored(Kind::Bloom, stored) => Ok(modules::serialize_filter(stored, pace).await),
         Value::Large(Body::Stream(stream)) => stream::serialize(stream, encoding, pace).await,
         Value::Stored(Kind::String, string) => {
             let mut out = vec![code::STRING];
@@ -312,6 +315,15 @@ async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored
     if inputs.look(|reader| reader.store().level) < level::internal::RDB_LOADING {
         return decode(Parts::new(payload, PART_BYTES_MAX)?, inputs, call).await;
     }
+    if inputs.look(|reader| reader.store().level) >= level::internal::JSON_AND_BLOOM
+        && let Ok(parts) = Parts::extended(payload, PART_BYTES_MAX)
+        && let Some(fields) = FieldReader::of(&parts)
+    {
+        parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
+        let (kind, stored) = Box::pin(modules::deserialize(fields, &mut call.pace)).await?;
+        call.reply.ok();
+        return Ok(Restored::Flat(kind, stored));
+    }
     if let Some((foreign, (summed, stated))) = Foreign::of(payload).zip(payload.split_last_chunk()) {
         // Damage can look like another type or version, so believe only a payload with the right checksum.
         let is_intact = checksum(summed, &mut call.pace).await.to_bytes() == *stated;
@@ -369,7 +381,8 @@ async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Re
 
 /// A value that is being restored.
 enum Restored {
-    String(Vec<u8>),
+    /// A string, a document or a filter.
+    Flat(Kind, Vec<u8>),
     List(ListMut),
     Set(SetMut),
     Hash(HashMut),
@@ -381,7 +394,7 @@ impl Restored {
     /// Creates an empty value of the same type as `part`.
     fn new(part: &rdb::Value, thresholds: Thresholds) -> Result<Self, CommandError> {
         Ok(match part {
-            rdb::Value::String(_) => Self::String(Vec::new()),
+            rdb::Value::String(_) => Self::Flat(Kind::String, Vec::new()),
             rdb::Value::List(_) => Self::List(ListMut::building()),
             rdb::Value::Set(_) => Self::Set(Collection::new(thresholds, Vec::new())),
             rdb::Value::Hash(_) => Self::Hash(Collection::new(thresholds, Vec::new())),
@@ -401,7 +414,7 @@ impl Restored {
             }
         };
         match (self, part) {
-            (Self::String(string), rdb::Value::String(text)) => {
+            (Self::Flat(_, string), rdb::Value::String(text)) => {
                 count(&text, 1)?.await;
                 *string = text;
             }
@@ -440,10 +453,10 @@ impl Restored {
         Ok(())
     }
 
-    /// Finishes the value for storing: `Ok` with a collection's kind and form, or `Err` with a string's bytes.
-    fn close(self) -> Result<(Kind, Form), Vec<u8>> {
+    /// Finishes the value for storing: `Ok` with a collection's kind and form, or `Err` with a flat value's kind and bytes.
+    fn close(self) -> Result<(Kind, Form), (Kind, Vec<u8>)> {
         match self {
-            Self::String(string) => Err(string),
+            Self::Flat(kind, bytes) => Err((kind, bytes)),
             Self::List(list) => Ok(list.built().close()),
             Self::Set(set) => Ok(set.close()),
             Self::Hash(hash) => Ok(hash.close()),
@@ -455,7 +468,9 @@ impl Restored {
     fn put(self, store: &mut Store, place: KeyPlace, key: &[u8], expires_at_ms: Option<u64>) {
         match self.close() {
             Ok(form) => store.put_form(place, store.find_at(place, key), key, form, expires_at_ms),
-            Err(string) => store.put(place, Content::new(place.name(key), &string, expires_at_ms)),
+            Err((kind, bytes)) => {
+                store.put(place, Content { kind, ..Content::new(place.name(key), &bytes, expires_at_ms) })
+            }
         }
     }
 

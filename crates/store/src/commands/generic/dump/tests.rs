@@ -190,6 +190,43 @@ fn what_is_foreign_is_named() {
 }
 
 #[test]
+fn each_version_of_a_document_is_restored_and_dumped_as_text() {
+    let payload = |fields: &[u8]| sealed(9, &[b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c", fields].concat());
+    let text = b"\x03\x05\x0e{\"a\":[7,true]}\0";
+    for fields in [
+        &text[..],
+        b"\0\x02\x20\x02\x01\x02\x40\x80\x05\x01a\x02\x40\x40\x02\x02\x02\x08\x02\x07\x02\x10\x05\xc0\x01\0",
+        b"\x02\x05\x0e{\"a\":[7,true]}\x02\x01\x05\x01x\x05\x01y\0",
+        b"\x04\x05\x06\xa1\x61a\x82\x07\xf5\0",
+    ] {
+        let mut session = at_level(level::internal::JSON_AND_BLOOM);
+        assert_eq!(restore(&mut session, "0", &payload(fields), ""), "+OK");
+        for len in 1..fields.len() {
+            assert_eq!(
+                restore(&mut session, "0", &payload(&fields[..len]), "REPLACE"),
+                "-ERR Bad data format"
+            );
+        }
+        assert_eq!(dumped(&mut session), payload(text));
+    }
+}
+
+#[test]
+fn only_the_filters_of_redis_are_restored_and_only_at_their_level() {
+    let mut session = at_level(level::internal::JSON_AND_BLOOM);
+    session.run("BF.INSERT k CAPACITY 1 ITEMS a b c d");
+    let payload = dumped(&mut session);
+    assert_eq!(restore(&mut session, "0", &payload, "REPLACE"), "+OK");
+    assert_eq!(dumped(&mut session), payload);
+    assert!(
+        restore(&mut at_level(level::internal::JSON_AND_BLOOM - 1), "0", &payload, "")
+            .contains("'MBbloom--'")
+    );
+    let of_valkey = sealed(80, b"\x07\x81\x6e\x5a\x28\x99\xf9\x6d\xac\x01\0");
+    assert!(restore(&mut session, "0", &of_valkey, "REPLACE").contains("'bloomfltr'"));
+}
+
+#[test]
 fn metadata_is_dropped_if_its_module_allows_that() {
     // Two classes: one with an integer and a double, and one with a float and a string.
     let metadata = b"\xf3\x02\x01\xf5\xc4\x28\x02\x05\x0412345678\0\x09\xf6\xc4\x28\x031234\x05\x02ab\0";

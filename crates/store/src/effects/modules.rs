@@ -1,0 +1,75 @@
+//! The effects of writes to JSON documents and Bloom filters.
+//!
+//! No such write is its own effect: another server refuses or misreads some of our paths, and sizes filters by its own defaults.
+
+use ringfort_resp::Command;
+
+use super::{EffectLog, rules::Finished, values::Wanted};
+use crate::{
+    Name, Store,
+    commands::{self, CopyOptions},
+    record::Kind,
+    types::value::Value,
+};
+
+/// Most bytes of a document that is sent whole, however little of it has changed.
+const WHOLE_DOCUMENT_BYTES_MAX: usize = 4 << 10;
+
+/// The smallest node of a document that holds all changes of the running command.
+#[derive(Debug)]
+pub(super) struct ChangedNode {
+    path: Vec<u8>,
+    stored: Vec<u8>,
+}
+
+impl Store {
+    /// Tells that the running command changes only the node at `path` of a document, to the stored bytes `node`.
+    pub(crate) fn record_json_change(&mut self, key: &[u8], path: &[u8], node: &[u8]) {
+        if let Some(log) = &mut self.effects {
+            log.changed_nodes
+                .insert(key.to_vec(), ChangedNode { path: path.to_vec(), stored: node.to_vec() });
+        }
+    }
+
+    /// The stored size of a filter, which grows with each layer. `None` if the key holds none.
+    pub(super) fn filter_len(&self, database: u8, key: &[u8]) -> Option<usize> {
+        self.record_of(Name { key, database })?.flat(Kind::Bloom).ok().map(<[u8]>::len)
+    }
+}
+
+impl Finished<'_> {
+    pub(super) fn record_document(&self, log: &mut EffectLog, key: &[u8]) {
+        let is_large =
+            self.find(key).is_some_and(|record| record.value().size().1 > WHOLE_DOCUMENT_BYTES_MAX);
+        match log.changed_nodes.remove(key) {
+            Some(ChangedNode { path, stored }) if is_large => {
+                self.record_from(log, key, Value::Stored(Kind::Json, &stored), Wanted::Node { path });
+            }
+            _ => self.record_value(log, key),
+        }
+    }
+
+    pub(super) fn record_additions(&self, log: &mut EffectLog, key: &[u8]) {
+        if log.filter_len != self.store.filter_len(self.database, key) {
+            return self.record_value(log, key);
+        }
+        // An item that a full filter has refused must not be sent, or the replica would count an error.
+        let answers = self.reply.split(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"*"));
+        let items = commands::bloom::items(self.command, self.args).iter().zip(answers);
+        let added = items.filter(|(_, answer)| matches!(*answer, b":1\r" | b"#t\r")).map(|(item, _)| item);
+        log.writer(self.database).put_listed(Command::BfMAdd, key, added);
+    }
+
+    /// Redis refuses to copy a filter, so it gets the new key's value instead.
+    pub(super) fn record_copy(&self, log: &mut EffectLog) {
+        if let [_, target, options @ ..] = self.args
+            && let Ok(CopyOptions { database, .. }) =
+                CopyOptions::parse(options, self.database, self.store.level)
+            && self.store.filter_len(database, target).is_some()
+        {
+            Self { database, ..*self }.record_value(log, target);
+        } else {
+            self.record_itself(log);
+        }
+    }
+}
