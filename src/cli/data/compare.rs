@@ -5,6 +5,7 @@
 
 mod comparison;
 mod digest;
+mod document;
 mod finding;
 mod recheck;
 mod report;

@@ -11,10 +11,21 @@ use twox_hash::XxHash3_64;
 const BUCKETS: u64 = 4096;
 /// Expiries that are closer count as equal. Copies that go by PTTL, such as `import --scan`, shift them by a round trip.
 const EXPIRY_TOLERANCE_MS: u64 = 1000;
+/// Units in the last place by which a double of a document may differ, because Redis does not parse it exactly.
+const DOUBLE_TOLERANCE: u128 = 8;
 
 /// The sums that are not 0, by their bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Digest(pub(super) BTreeMap<u16, u64>);
+
+/// A weighted sum of a document's doubles, which changes little if their last digits do.
+///
+/// Hashes of rounded numbers would not do: among a million pairs of neighbours, some round differently.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Doubles {
+    sum: u128,
+    weights: u128,
+}
 
 /// What one side has under a key.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +37,7 @@ pub(super) struct Summary {
     /// The earliest expiry of a field.
     pub(super) field_expires_ms: Option<i64>,
     pub(super) elements: Digest,
+    pub(super) doubles: Doubles,
     /// Whether the key has a type or a size that Ringfort cannot hold.
     pub(super) is_unsupported: bool,
     /// Why the key could not be read whole.
@@ -76,11 +88,29 @@ impl Digest {
     }
 }
 
+impl Doubles {
+    /// Adds a number. The hash of its path gives the weight, so that two numbers cannot change places unnoticed.
+    pub(super) fn add(&mut self, path: u64, number: f64) {
+        let weight = u128::from(path as u32 | 1 << 31);
+        // Adding 0 drops the sign of a zero.
+        self.sum += weight * u128::from((number + 0.0).to_bits());
+        self.weights += weight;
+    }
+
+    fn is_like(self, other: Self) -> bool {
+        self.sum.abs_diff(other.sum) <= DOUBLE_TOLERANCE * self.weights.min(other.weights)
+    }
+}
+
 impl Summary {
     /// Whether both keys were read whole, and are equal.
     pub(super) fn equals(&self, other: &Self) -> bool {
         let is_read = self.failure.is_none() && other.failure.is_none();
-        is_read && self.kind == other.kind && self.elements == other.elements && self.expires_like(other)
+        is_read && self.kind == other.kind && self.has_value_of(other) && self.expires_like(other)
+    }
+
+    pub(super) fn has_value_of(&self, other: &Self) -> bool {
+        self.elements == other.elements && self.doubles.is_like(other.doubles)
     }
 
     /// The buckets in which two keys differ.
@@ -97,6 +127,9 @@ impl Summary {
             digest.add(&[b"type", summary.kind.as_deref().unwrap_or_default().as_bytes()]);
             if !self.expires_like(other) {
                 digest.add(&[b"expiry", &summary.expires_ms.unwrap_or(-1).to_le_bytes()]);
+            }
+            if !self.doubles.is_like(other.doubles) {
+                digest.add_named(b"doubles", &summary.doubles.sum.to_le_bytes());
             }
             digest
         })

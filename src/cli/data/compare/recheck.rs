@@ -84,7 +84,7 @@ impl Difference {
             (_, None) => Self::Missing,
             (None, _) => Self::Extra,
             (Some(other), Some(cluster)) if other != cluster => Self::Type { other, cluster },
-            (Some(kind), _) if other.elements != cluster.elements => Self::Value(kind),
+            (Some(kind), _) if !other.has_value_of(cluster) => Self::Value(kind),
             _ => Self::Expiry { other: other.expires_ms, cluster: cluster.expires_ms },
         })
     }

@@ -9,6 +9,7 @@ use ringfort_store::internal::dense_registers;
 use ringfort_store::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::digest::{Summary, hash};
+use super::document;
 use super::side::text_bytes;
 use crate::cli::data::import::text_of;
 
@@ -19,6 +20,10 @@ const FIRST_PAGE_LEN: usize = 16;
 const PAGE_LEN_MAX: usize = 1024;
 /// Ringfort and Redis move a field's later expiry to this time, in the year 4199.
 const FIELD_EXPIRY_MS_MAX: i64 = (1 << 46) - 1;
+
+/// The sizes of the header of BF.SCANDUMP without its layers, and of each layer in it.
+const FILTER_HEAD_BYTES: usize = 20;
+const LAYER_BYTES: usize = 53;
 
 /// The low bits of a score that [`Detail::RoundedScores`] leaves out.
 const ROUNDED_BITS: u32 = 20;
@@ -63,6 +68,8 @@ enum Read {
     List { offset: usize, len: usize },
     Scan { command: &'static str, cursor: Vec<u8> },
     FieldExpiries { fields: Vec<Vec<u8>> },
+    Document,
+    Filter { cursor: i64 },
     Stream,
     Entries { from: String, to: Vec<u8> },
     Groups { to: Vec<u8> },
@@ -97,6 +104,8 @@ impl<'a> Reader<'a> {
                 let head: [&[u8]; 4] = [b"HPEXPIRETIME", key, b"FIELDS", &number(fields.len())];
                 encode(&head.into_iter().chain(fields.iter().map(Vec::as_slice)).collect::<Vec<_>>())
             }
+            Read::Document => encode(&[b"JSON.GET", key]),
+            Read::Filter { cursor } => encode(&[b"BF.SCANDUMP", key, cursor.to_string().as_bytes()]),
             Read::Stream => encode(&[b"XINFO", b"STREAM", key]),
             Read::Entries { from, to } => {
                 encode(&[b"XRANGE", key, from.as_bytes(), to, b"COUNT", &number(count)])
@@ -186,6 +195,12 @@ impl<'a> Reader<'a> {
                     }
                 }
             }
+            Read::Document => {
+                let text = reply.as_bytes()?;
+                self.summary.is_unsupported |= text.len() > VALUE_BYTES_MAX;
+                document::add(text, &mut self.summary)?;
+            }
+            Read::Filter { cursor } => self.take_filter(cursor, reply)?,
             Read::Stream => {
                 let to = text_of(reply, "last-generated-id")?.to_vec();
                 self.add(&[b"last", &to]);
@@ -235,6 +250,8 @@ impl<'a> Reader<'a> {
             "zset" => scan("ZSCAN"),
             "hash" => scan("HSCAN"),
             "stream" => Some(Read::Stream),
+            "ReJSON-RL" => Some(Read::Document),
+            "MBbloom--" => Some(Read::Filter { cursor: 0 }),
             _ => None,
         };
         self.summary.kind = Some(escape(kind));
@@ -279,6 +296,31 @@ impl<'a> Reader<'a> {
                 fields: texts.iter().step_by(2).map(|field| field.to_vec()).collect(),
             });
         }
+        Some(())
+    }
+
+    fn take_filter(&mut self, cursor: i64, reply: &Value) -> Option<()> {
+        let [Value::Integer(next), chunk] = reply.elements()? else { return None };
+        if *next <= cursor {
+            return (*next == 0).then_some(());
+        }
+        let chunk = chunk.as_bytes()?;
+        if cursor == 0 {
+            let (head, layers) = chunk.split_first_chunk::<FILTER_HEAD_BYTES>()?;
+            // The expansion comes last. With the option for not scaling, it is only the default of the filter's server.
+            let is_scaling = head[12] & 8 == 0;
+            self.add(&[if is_scaling { head } else { &head[..16] }]);
+            // Leave out the bits per item, whose last digit depends on the server's logarithm.
+            for layer in layers.as_chunks::<LAYER_BYTES>().0 {
+                self.add(&[&layer[..32], &layer[40..]]);
+            }
+        } else {
+            for (offset, page) in (cursor..*next).step_by(PAGE_BYTES).zip(chunk.chunks(PAGE_BYTES)) {
+                self.add(&[&offset.to_le_bytes(), page]);
+            }
+        }
+        self.summary.is_unsupported |= *next > VALUE_BYTES_MAX as i64;
+        self.reads.push(Read::Filter { cursor: *next });
         Some(())
     }
 
