@@ -2,6 +2,7 @@
 //!
 //! - [`Transfer`] divides the answer to PSYNC into the RDB file and the stream of commands.
 //! - [`Rewriter`] decodes that stream, and turns its commands into ones that have the same effect in Ringfort.
+//! - `SourceModules` does the same for JSON and Bloom commands, whose effect depends on the source.
 //! - `StreamReader` holds back a transaction until it is complete, and `Schedule` reorders the writes.
 //! - [`Round`] collects those that may be sent at the same time.
 //! - With `--state`, `Batches` collects them into transactions instead.
@@ -16,6 +17,8 @@ mod batches;
 mod cut_over;
 #[doc(hidden)]
 mod info;
+#[doc(hidden)]
+mod modules;
 #[doc(hidden)]
 mod reader;
 mod rewrite;
@@ -35,6 +38,7 @@ pub mod internal {
     pub use super::append_only::{AppendOnlyError, AppendOnlyReader};
     pub use super::batches::{Batches, Place, Step};
     pub use super::info::{DELETIONS, Info};
+    pub use super::modules::SourceModules;
     pub use super::reader::{Checkpoint, StreamCommand, StreamReader};
     pub use super::rewrite::FIELD_EXPIRY_MS_MAX;
     pub use super::schedule::{MoveHalf, Schedule};

@@ -139,14 +139,14 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
             return Ok(());
         }
         // The source may be lost, and `ringfort promote --source-lost` needs a running import.
-        return live::run(
-            &args,
-            &Source::known(url, &args.source_tls, saved.feed_of)?,
-            state.as_ref(),
-            &progress,
-        );
+        let mut source = Source::known(url, &args.source_tls, saved.feed_of)?;
+        source.modules = saved.modules;
+        return live::run(&args, &source, state.as_ref(), &progress);
     }
-    let source = Source::discover(url, &args.source_tls, &progress)?;
+    let mut source = Source::discover(url, &args.source_tls, &progress)?;
+    if !args.scan {
+        source.learn_modules()?;
+    }
     warn_of_other_databases(&source, &args, &progress);
     if args.check {
         match predict::commands(&source, &args) {
@@ -178,7 +178,10 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
             !source.is_cluster(),
             "--state follows a feed or a single server, not a Redis Cluster"
         );
-        state.update(|saved| saved.feed_of.clone_from(&source.feed_of))?;
+        state.update(|saved| {
+            saved.feed_of.clone_from(&source.feed_of);
+            saved.modules.clone_from(&source.modules);
+        })?;
     }
     live::run(&args, &source, state.as_ref(), &progress)
 }

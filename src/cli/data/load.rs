@@ -16,6 +16,7 @@ mod diagnose;
 mod filter;
 mod functions;
 mod input;
+mod key;
 mod leaders;
 mod missing;
 mod records;
@@ -53,9 +54,9 @@ use commands::Batch;
 pub(in crate::cli) use filter::{Expired, Filter, Mapping, Slots, excess};
 pub(in crate::cli) use functions::{Codes, codes_in};
 pub(in crate::cli) use input::{no_room, spool_file};
+pub(in crate::cli) use key::{Content, KeyRecord};
 use leaders::{Connections, Leaders};
 use records::Item;
-pub(in crate::cli) use records::VALUE_BYTES_MAX as UNPACKED_BYTES_MAX;
 use setup::SetupChanges;
 pub(in crate::cli) use setup::{Setup, list_settings};
 pub(in crate::cli) use size::EVICTION_RATIO;
@@ -129,6 +130,7 @@ pub(in crate::cli) struct Loader<'a> {
     expired: Expired,
     target: &'a Target,
     leaders: Arc<Leaders>,
+    feature_level: u16,
     /// The databases that `--replace` may empty.
     announced: OnceLock<BTreeSet<u8>>,
 }
@@ -252,7 +254,15 @@ impl<'a> Loader<'a> {
             level::internal::RDB_LOADING
         );
         let leaders = Arc::new(Leaders::new(&status, greeting)?);
-        Ok(Self { options, progress, expired, target, leaders, announced: OnceLock::new() })
+        Ok(Self {
+            options,
+            progress,
+            expired,
+            target,
+            leaders,
+            feature_level: status.feature_level,
+            announced: OnceLock::new(),
+        })
     }
 
     /// The cluster's rule for the slots of keys.
@@ -463,7 +473,9 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// The values of `--database` contradict each other.
     pub(in crate::cli) fn filter(&self) -> anyhow::Result<Filter> {
-        Filter::new(self.options, self.expired)
+        let mut filter = Filter::new(self.options, self.expired)?;
+        filter.takes_modules = self.feature_level >= level::internal::JSON_AND_BLOOM;
+        Ok(filter)
     }
 
     /// Starts the threads that write keys.

@@ -10,6 +10,7 @@ mod first_hour;
 mod implied_tags;
 mod import;
 pub(crate) mod metrics;
+mod modules;
 pub(crate) mod operator;
 mod page;
 mod restore;

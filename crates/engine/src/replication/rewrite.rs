@@ -1,6 +1,7 @@
 //! Turns the commands of a replication stream into commands that have the same effect in a following database.
 //!
-//! A primary sends only writes that have succeeded, and has already replaced what is random. What is left to do:
+//! A primary sends only writes that have succeeded, apart from BF.ADD, and has already replaced what is random. What is left
+//! to do:
 //!
 //! - Relative expiries, which Redis sends up to version 6.2, become absolute, because an import's commands run at the time 0.
 //! - Conditions that have held, and options that Ringfort lacks and that change no key, are dropped.
@@ -468,7 +469,7 @@ pub(super) mod tests {
             XDELEX k ACKED IDS 1 1-1 -> xdelex k ACKED IDS 1 1-1
             XDELEX k IDS 1 1-1 DELREF -> xdelex k IDS 1 1-1 DELREF
             XDELEX k KEEPREF KEEPREF KEEPREF -> xdelex k KEEPREF KEEPREF KEEPREF
-            JSON.SET k . 1 -> Unsupported("JSON.SET 'k'")
+            TS.ADD k 1 1 -> Unsupported("TS.ADD 'k'")
             EVAL code 1 k -> Unsupported("EVAL 'code'")
             BLPOP k 0 -> Unsupported("BLPOP 'k'")
             CONFIG SET requirepass x -> Unsupported("CONFIG 'SET'")"#;

@@ -24,7 +24,7 @@ use crate::cli::data::load::{Input, Options};
 use crate::cli::terminal::output::{counted, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::AppendOnlyReader;
+use crate::replication::internal::{AppendOnlyReader, SourceModules};
 use ringfort_engine::internal::files::PathContext as _;
 
 /// Bytes of commands that are applied at once.
@@ -51,13 +51,14 @@ pub(in crate::cli) fn load(
     let live = live::connect(&args, &source, None, progress)?;
 
     let mut truncation = None;
+    let mut modules = SourceModules::default();
     for (nth, (path, file)) in parts.iter().zip(&files).enumerate() {
         if let Some(truncation) = truncation {
             anyhow::bail!("{truncation}, although further files follow it");
         }
         let name = || path.display().to_string();
-        let offset = if nth == 0 { load_base(&live, file).with_context(name)? } else { 0 };
-        if let bytes @ 1.. = apply(&live, file, offset).with_context(name)? {
+        let offset = if nth == 0 { load_base(&live, file, &mut modules).with_context(name)? } else { 0 };
+        if let bytes @ 1.. = apply(&live, file, offset, &modules).with_context(name)? {
             truncation = Some(format!(
                 "{} ends with {} of an incomplete command or transaction",
                 name(),
@@ -73,12 +74,17 @@ pub(in crate::cli) fn load(
 }
 
 /// Makes all databases follow, and loads the RDB data at the start of `file`, if it has any. Returns the length of that.
-fn load_base(live: &Live<'_>, file: &File) -> anyhow::Result<u64> {
+///
+/// Sets `modules` by the server that has written the data.
+fn load_base(live: &Live<'_>, file: &File, modules: &mut SourceModules) -> anyhow::Result<u64> {
     let mut magic = [0; 6];
     file.read_at(&mut magic, 0)?;
     let is_rdb = magic.starts_with(b"REDIS") || magic.starts_with(b"VALKEY");
     let mut inputs: Vec<Input> = if is_rdb { vec![file.try_clone()?.into()] } else { Vec::new() };
     let plan = live.prepare_first((0..DATABASES.into()).collect(), &mut inputs)?;
+    if let Some((server, version)) = plan.survey.written_by.as_ref().and_then(|it| it.split_once(' ')) {
+        *modules = SourceModules::new(server == "Valkey", version);
+    }
     for input in inputs {
         live.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
         let keys = live.loader.load(input)?;
@@ -88,12 +94,13 @@ fn load_base(live: &Live<'_>, file: &File) -> anyhow::Result<u64> {
 }
 
 /// Applies the commands from byte `offset` on. Returns the number of bytes after the last complete one.
-fn apply(live: &Live<'_>, mut file: &File, offset: u64) -> anyhow::Result<u64> {
+fn apply(live: &Live<'_>, mut file: &File, offset: u64, modules: &SourceModules) -> anyhow::Result<u64> {
     live.progress.phase("applying", Total::Bytes(file.metadata()?.len().saturating_sub(offset)));
     file.seek(SeekFrom::Start(offset))?;
     let mut input = BufReader::with_capacity(READ_BYTES, file);
     let mut reader = AppendOnlyReader::new(offset);
     let mut applier = Applier::new(live, &live.feeds[0]);
+    applier.modules = Some(modules);
     while let bytes @ [_, ..] = input.fill_buf()? {
         let len = bytes.len();
         applier.apply_all(reader.read(bytes, SystemClock.now().wall_ms)?)?;

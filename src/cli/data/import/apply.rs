@@ -35,7 +35,7 @@ use crate::cli::data::load::Filter;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::internal::cut_over::Writes;
-use crate::replication::internal::{MoveHalf, Schedule, StreamCommand, StreamReader};
+use crate::replication::internal::{MoveHalf, Schedule, SourceModules, StreamCommand, StreamReader};
 use crate::replication::{Action, Round, StreamError, Write};
 pub(super) use once::{Once, read_places};
 
@@ -58,6 +58,8 @@ type Group = Vec<Write>;
 pub(super) struct Applier<'a> {
     live: &'a Live<'a>,
     feed: &'a Feed<'a>,
+    /// `None` if the source is a feed, whose commands mean the same here.
+    pub(super) modules: Option<&'a SourceModules>,
     schedule: Schedule,
     round: Round,
     /// The elements of the divided moves that are popped and not yet pushed, by the number of their move.
@@ -71,6 +73,7 @@ impl<'a> Applier<'a> {
         Self {
             live,
             feed,
+            modules: (!live.source.is_feed()).then_some(&live.source.modules),
             schedule: Schedule::new(live.loader.implied_tags()),
             round: Round::new(live.loader.implied_tags()),
             popped: Mutex::default(),
@@ -171,6 +174,9 @@ impl<'a> Applier<'a> {
         let live = self.live;
         for StreamCommand { database, actions, .. } in &mut commands {
             actions.retain(|action| is_imported(&live.filter, *database, action));
+            if let Some(modules) = self.modules {
+                modules.translate(actions);
+            }
         }
         commands.retain(|command| !command.actions.is_empty());
         while !live.with_writes(Writes::begin_batch) {

@@ -14,7 +14,7 @@ use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 
 use crate::cli::access::client::Client;
-use crate::replication::internal::Info;
+use crate::replication::internal::{Info, SourceModules};
 
 /// Most databases that are tried one by one. A server has 16 by default.
 const TRIED_DATABASES_MAX: u64 = 1 << 16;
@@ -147,6 +147,21 @@ pub(super) fn functions(connection: &mut Client) -> anyhow::Result<Option<Vec<u8
         None => lacks(connection, "FCALL")?,
     };
     if has_none { Ok(None) } else { Err(refusal("copy the functions", "+function|dump", &error)) }
+}
+
+/// Returns the kind of server, and its defaults for Bloom filters if it shows them.
+///
+/// # Errors
+/// The connection fails.
+pub(super) fn modules(mut connection: Client) -> anyhow::Result<SourceModules> {
+    let info = try_info(&mut connection, "server")?.ok();
+    let [valkey, redis] = ["valkey_version", "redis_version"].map(|field| info.as_ref()?.get(field));
+    let mut modules = SourceModules::new(valkey.is_some(), redis.unwrap_or_default());
+    let settings = connection.try_call(&["CONFIG", "GET", "bf-*"])?.unwrap_or(Value::Null);
+    let values = SourceModules::BLOOM_SETTINGS.iter().filter_map(|name| text_of(&settings, name));
+    let values: Vec<String> = values.map(|value| String::from_utf8_lossy(value).into_owned()).collect();
+    modules.bloom_defaults = values.try_into().ok();
+    Ok(modules)
 }
 
 /// Sends one SCAN. Returns the next cursor and the keys.

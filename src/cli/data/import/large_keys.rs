@@ -5,8 +5,7 @@
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_rdb::payload::restore_extended;
-use ringfort_rdb::{Hash, KeyRecord, SortedSet, Texts, Value};
+use ringfort_rdb::{Hash, SortedSet, Texts, Value};
 use ringfort_resp::reply::Value as Reply;
 use ringfort_resp::{Command, parse_i64, write_command};
 
@@ -15,7 +14,7 @@ use super::cluster::{RETRY_PAUSE, may_pass};
 use super::feed::NeedsCopy;
 use super::live::Live;
 use crate::cli::access::client::Client;
-use crate::cli::data::load::{UNPACKED_BYTES_MAX, excess};
+use crate::cli::data::load::{Content, KeyRecord, excess};
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::Write;
@@ -62,7 +61,7 @@ pub(super) fn execute(
 /// # Errors
 /// The cluster fails for long, or cannot hold the value.
 pub(super) fn restore(live: &Live<'_>, write: &Write) -> anyhow::Result<()> {
-    let value = match restore_extended(&write.args[3], UNPACKED_BYTES_MAX) {
+    let value = match Content::decode(&write.args[3]) {
         Ok(value) => value,
         Err(error) => return live.skip(&format!("the payload of {} is refused: {error}", write.describe())),
     };
@@ -184,13 +183,13 @@ fn read(connection: &mut Client, key: &[u8]) -> anyhow::Result<Option<KeyRecord>
     let expiry = read_with_due(connection, key, &[b"PEXPIRETIME", key])?.as_integer();
     let value = match read_with_due(connection, key, &[b"TYPE", key])?.as_bytes().context(MALFORMED)? {
         b"none" => return Ok(None),
-        b"list" => Value::List(read_list(connection, key)?),
-        b"set" => Value::Set(read_set(connection, key)?),
-        b"zset" => Value::SortedSet(read_sorted_set(connection, key)?),
-        b"hash" => Value::Hash(read_hash(connection, key)?),
+        b"list" => Content::Plain(Value::List(read_list(connection, key)?)),
+        b"set" => Content::Plain(Value::Set(read_set(connection, key)?)),
+        b"zset" => Content::Plain(Value::SortedSet(read_sorted_set(connection, key)?)),
+        b"hash" => Content::Plain(Value::Hash(read_hash(connection, key)?)),
         _ => {
             let payload = read_with_due(connection, key, &[b"DUMP", key])?;
-            restore_extended(payload.as_bytes().context(MALFORMED)?, UNPACKED_BYTES_MAX)?
+            Content::decode(payload.as_bytes().context(MALFORMED)?)?
         }
     };
     Ok(Some(record_of(value, expiry)))
@@ -247,15 +246,8 @@ fn read_hash(connection: &mut Client, key: &[u8]) -> anyhow::Result<Hash> {
 }
 
 /// Returns a record that has no name yet.
-fn record_of(value: Value, expiry: Option<i64>) -> KeyRecord {
-    KeyRecord {
-        database: 0,
-        key: Vec::new(),
-        value,
-        expires_ms: expiry_of(expiry),
-        idle_s: None,
-        frequency: None,
-    }
+fn record_of(value: Content, expiry: Option<i64>) -> KeyRecord {
+    KeyRecord { database: 0, key: Vec::new(), value, expires_ms: expiry_of(expiry) }
 }
 
 fn expiry_of(number: Option<i64>) -> Option<u64> {

@@ -14,7 +14,7 @@ use super::inspect::{self, refusal};
 use super::members::Members;
 use super::source::{Primary, REWRITTEN, Source};
 use crate::cli::access::client::Client;
-use crate::replication::internal::DELETIONS;
+use crate::replication::internal::{DELETIONS, SourceModules};
 
 /// The options that an import can follow, for the writes that reach the stream with all of theirs. A server counts only its
 /// commands, so an option that it documents beyond these may or may not be in use.
@@ -51,7 +51,11 @@ pub(super) fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<
                 inspect::info(&mut connection, "commandstats")?.calls().filter(|(_, calls)| *calls != 0)
             {
                 let shown = escape(&name.to_uppercase());
-                let clauses = [consequence(&mut connection, name)?, conflict(name, args).map(str::to_owned)];
+                let clauses = [
+                    consequence(&mut connection, name)?,
+                    conflict(name, args).map(str::to_owned),
+                    of_filters(name, &source.modules).filter(|_| !args.scan).map(str::to_owned),
+                ];
                 sentences.extend(
                     clauses.iter().flatten().map(|it| format!("the source's clients use {shown}, {it}")),
                 );
@@ -114,6 +118,20 @@ fn conflict(name: &str, args: &Args) -> Option<&'static str> {
         return Some("which would stop a live import with --merge if it concerns an imported database");
     }
     crosses_databases.then_some("which takes a new copy each time that it brings keys from another database")
+}
+
+/// What a write to a Bloom filter means for an import from this source, as the end of a sentence.
+fn of_filters(name: &str, source: &SourceModules) -> Option<&'static str> {
+    commands::lookup(name.as_bytes()).filter(|spec| spec.is_write && spec.command.is_bloom())?;
+    if source.is_valkey {
+        return Some(
+            "which would stop a live import, because Ringfort lacks Valkey's Bloom filters ('bloomfltr')",
+        );
+    }
+    source
+        .bloom_defaults
+        .is_none()
+        .then_some("whose new filters get Redis's default sizes here, because CONFIG GET bf-* shows none")
 }
 
 /// The options in a reply to COMMAND DOCS that are not among the `known` words.

@@ -19,7 +19,7 @@ use super::inspect::{self, refusal};
 use crate::cli::access::client::{Busy, Client, Limits};
 use crate::cli::data::load::{Input, Slots};
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::replication::internal::Info;
+use crate::replication::internal::{Info, SourceModules};
 
 /// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
 const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
@@ -59,6 +59,7 @@ pub(in crate::cli) struct Source {
     pub(in crate::cli) primaries: Vec<Primary>,
     /// If the server is `ringfort feed`, the id of its cluster.
     pub(super) feed_of: Option<String>,
+    pub(super) modules: SourceModules,
 }
 
 /// One server with keys of its own.
@@ -109,7 +110,18 @@ impl Source {
         let from_environment = || std::env::var_os(PASSWORD).filter(|text| !text.is_empty());
         url.password = url.password.or_else(|| Some(from_environment()?.into_vec()));
         let primaries = vec![Primary { address: url.address.clone(), slots: Slots(None) }];
-        Ok(Self { url, tls, primaries, feed_of })
+        Ok(Self { url, tls, primaries, feed_of, modules: SourceModules::default() })
+    }
+
+    /// Asks the first primary what its JSON and Bloom commands mean. Those of a feed need no translation.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub(super) fn learn_modules(&mut self) -> anyhow::Result<()> {
+        if !self.is_feed() {
+            self.modules = self.ask(&self.primaries[0].address, inspect::modules)?;
+        }
+        Ok(())
     }
 
     pub(in crate::cli) fn is_feed(&self) -> bool {

@@ -33,7 +33,7 @@ use super::libraries::Libraries;
 use super::source_history::SourceHistory;
 use super::spool::Spool;
 use crate::cli::data::load::Options;
-use crate::replication::internal::{Checkpoint, Step};
+use crate::replication::internal::{Checkpoint, SourceModules, Step};
 
 const STATE: &str = "state.json";
 const FUNCTIONS: &str = "functions.json";
@@ -55,6 +55,8 @@ pub(super) struct Saved {
     selection: (Option<u64>, Vec<(u64, u8)>),
     /// The id of the source's cluster, if the source is a feed.
     pub(super) feed_of: Option<String>,
+    #[serde(default)]
+    pub(super) modules: SourceModules,
     pub(super) has_claimed: bool,
     pub(super) is_promoted: bool,
     /// For each database of the cluster that is ready for the stream, the source's database.

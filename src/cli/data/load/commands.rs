@@ -6,8 +6,9 @@
 //! After a failover nobody knows whether the last commands were executed, so they are sent again. Therefore each piece
 //! has the same effect however often it is executed, and whichever of its commands failed the time before.
 
+use super::{Content, KeyRecord};
 use crate::replication::internal::FIELD_EXPIRY_MS_MAX;
-use ringfort_rdb::{Dialect, KeyRecord, Stream, StreamGroup, StreamId, StreamPending, Texts, Value};
+use ringfort_rdb::{Stream, StreamGroup, StreamId, StreamPending, Texts, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_store::VALUE_BYTES_MAX;
@@ -138,12 +139,12 @@ pub(super) fn length(value: &Value) -> Option<(Command, usize)> {
 pub(super) fn write(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<()> {
     let (key, expiry) = (&record.key[..], record.expires_ms.map(|at| at.to_string()));
     match (&record.value, &expiry) {
-        (value, _) if is_large(value) => {
+        (Content::Plain(value), _) if is_large(value) => {
             write_pieces(key, value, sink)?;
             write_expiry(record, sink)
         }
-        (Value::String(string), None) => sink.command(Command::Set, &[key, string]),
-        (Value::String(string), Some(at)) => {
+        (Content::Plain(Value::String(string)), None) => sink.command(Command::Set, &[key, string]),
+        (Content::Plain(Value::String(string)), Some(at)) => {
             sink.command(Command::Set, &[key, string, b"PXAT", at.as_bytes()])
         }
         (value, _) => restore(key, value, expiry.as_deref().unwrap_or("0"), sink),
@@ -157,8 +158,8 @@ pub(super) fn write_expiry(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::
     record.expires_ms.map_or(Ok(()), expire)
 }
 
-fn restore(key: &[u8], value: &Value, expiry: &str, sink: &mut impl Sink) -> anyhow::Result<()> {
-    let payload = ringfort_rdb::dump(value, Dialect::Redis);
+fn restore(key: &[u8], value: &Content, expiry: &str, sink: &mut impl Sink) -> anyhow::Result<()> {
+    let payload = value.payload();
     sink.command(Command::Restore, &[key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"])
 }
 
@@ -293,7 +294,7 @@ impl<S: Sink> Pieces<'_, S> {
             skeleton.groups.push(StreamGroup { name, consumers, pending: kept, ..*group });
             claimed.push((group, rest));
         }
-        restore(self.key, &Value::Stream(Box::new(skeleton)), "0", self.sink)?;
+        restore(self.key, &Content::Plain(Value::Stream(Box::new(skeleton))), "0", self.sink)?;
         self.end()?;
         for (id, texts) in stream.entries.iter() {
             let id = id.to_string();

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use ringfort_rdb::{KeyRecord, Value};
+use ringfort_rdb::Value;
 use ringfort_ring::slot_of;
 use ringfort_store::{DATABASES, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::commands::{ENTRY_BYTES_MAX, skeleton_bytes};
-use super::{Options, quoted};
+use super::{Content, KeyRecord, Options, quoted};
 use crate::cli::terminal::output::bytes;
 use crate::clock::{Clock as _, SystemClock};
 
@@ -53,6 +53,8 @@ pub(in crate::cli) struct Filter {
     only: Option<u64>,
     /// See [`Options::is_append_only`].
     pub(super) is_append_only: bool,
+    /// Whether the cluster's feature level has JSON documents and Bloom filters.
+    pub(super) takes_modules: bool,
     /// For each database of the cluster, the source's database that has been routed to it.
     sources: [Option<u64>; DATABASES as usize],
     /// Keys that expire until then are left out, in ms since 1970.
@@ -100,6 +102,7 @@ impl Filter {
             mappings,
             only: options.only,
             is_append_only: options.is_append_only,
+            takes_modules: true,
             sources: Default::default(),
             expired_ms,
         })
@@ -136,6 +139,10 @@ impl Filter {
                 format!("needs --database {source}:TO, because the databases are 0 to {}", DATABASES - 1);
             return Ok(Destination::Unsupported(describe(source, key, &why)));
         };
+        if !self.takes_modules && matches!(record.value, Content::Module { .. }) {
+            let why = "holds a JSON document or a Bloom filter, which needs `ringfort upgrade --finish`";
+            return Ok(Destination::Unsupported(describe(source, key, why)));
+        }
         if let Some(why) = excess(key, &record.value) {
             return Ok(Destination::Unsupported(describe(source, key, &why)));
         }
@@ -154,13 +161,13 @@ pub(in crate::cli) fn describe(database: u64, key: &[u8], why: &str) -> String {
 }
 
 /// Says which limit of the store a key or its value exceeds.
-pub(in crate::cli) fn excess(key: &[u8], value: &Value) -> Option<String> {
+pub(in crate::cli) fn excess(key: &[u8], content: &Content) -> Option<String> {
     let over = |what: &str, len: usize, max: usize| {
         (len > max)
             .then(|| format!("has {what} of {}, and the limit is {}", bytes(len as u64), bytes(max as u64)))
     };
     let element = |text: &[u8]| over("an element", text.len(), VALUE_BYTES_MAX);
-    over("a name", key.len(), KEY_BYTES_MAX).or_else(|| match value {
+    let of_plain = |value: &Value| match value {
         Value::String(string) => over("a string", string.len(), VALUE_BYTES_MAX),
         Value::List(texts) | Value::Set(texts) => texts.iter().find_map(element),
         Value::SortedSet(set) => set.iter().find_map(|(member, _)| element(member)),
@@ -186,6 +193,13 @@ pub(in crate::cli) fn excess(key: &[u8], value: &Value) -> Option<String> {
             });
             entries.or_else(|| over("consumer groups", skeleton_bytes(stream), VALUE_BYTES_MAX))
         }
+    };
+    over("a name", key.len(), KEY_BYTES_MAX).or_else(|| match content {
+        Content::Plain(value) => of_plain(value),
+        Content::Module { stored_len: Err(error), .. } => {
+            Some(format!("has a value that RESTORE refuses ({error})"))
+        }
+        Content::Module { payload, .. } => over("a value", payload.len(), VALUE_BYTES_MAX),
     })
 }
 
@@ -199,8 +213,8 @@ mod tests {
     }
 
     fn record(database: u64, value_bytes: usize, expires_ms: Option<u64>) -> KeyRecord {
-        let value = Value::String(vec![0; value_bytes]);
-        KeyRecord { database, key: b"k".to_vec(), value, expires_ms, idle_s: None, frequency: None }
+        let value = Content::Plain(Value::String(vec![0; value_bytes]));
+        KeyRecord { database, key: b"k".to_vec(), value, expires_ms }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::io::Seek as _;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ringfort_rdb::{Dialect, KeyRecord, Value};
+use ringfort_rdb::Value;
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 use ringfort_ring::internal::ImpliedTags;
@@ -19,7 +19,7 @@ use super::leaders::Connections;
 use super::records::{self, Item};
 use super::size::Sizes;
 use super::writer::{ATTEMPTS_MAX, Direct, Skipped, SkippedKey, Writer};
-use super::{Input, Loader, Plan, counted, quoted};
+use super::{Content, Input, KeyRecord, Loader, Plan, counted, quoted};
 use crate::cli::terminal::progress::{Progress, Total, duration};
 use crate::clock::{Clock as _, SystemClock};
 
@@ -39,12 +39,12 @@ const ASKED_BYTES: usize = 4 << 20;
 pub(super) fn write(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<()> {
     let (key, expiry) = (&record.key[..], record.expires_ms.map(|at| at.to_string()));
     match (&record.value, expiry.as_deref()) {
-        (Value::String(string), None) => sink.command(Command::Set, &[key, string, b"NX"]),
-        (Value::String(string), Some(at)) => {
+        (Content::Plain(Value::String(string)), None) => sink.command(Command::Set, &[key, string, b"NX"]),
+        (Content::Plain(Value::String(string)), Some(at)) => {
             sink.command(Command::Set, &[key, string, b"NX", b"PXAT", at.as_bytes()])
         }
         (value, at) => {
-            let payload = ringfort_rdb::dump(value, Dialect::Redis);
+            let payload = value.payload();
             sink.command(Command::Restore, &[key, at.unwrap_or("0").as_bytes(), &payload, b"ABSTTL"])
         }
     }
@@ -53,6 +53,7 @@ pub(super) fn write(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<
 /// Creates a large key. Returns `false` if it exists.
 pub(super) fn write_large(
     record: &KeyRecord,
+    value: &Value,
     tags: &ImpliedTags,
     direct: &mut Direct<'_>,
 ) -> anyhow::Result<bool> {
@@ -67,7 +68,7 @@ pub(super) fn write_large(
         .find(|name| tags.slot_in(direct.database, name) == direct.slot)
         .context("no temporary name is in its slot")?;
     let mut temporary = Temporary { direct, name: &name };
-    let is_created = temporary.build_and_rename(record);
+    let is_created = temporary.build_and_rename(record, value);
     let removed = temporary.direct.call(Command::Unlink, &[&name]);
     is_created.and_then(|is_created| removed.map(|_| is_created))
 }
@@ -79,11 +80,11 @@ struct Temporary<'a, 'b> {
 }
 
 impl Temporary<'_, '_> {
-    fn build_and_rename(&mut self, record: &KeyRecord) -> anyhow::Result<bool> {
+    fn build_and_rename(&mut self, record: &KeyRecord, value: &Value) -> anyhow::Result<bool> {
         let (name, key) = (self.name, &record.key[..]);
         for _ in 0..ATTEMPTS_MAX {
-            commands::write_pieces(name, &record.value, self)?;
-            let (count, len_min) = least_length(&record.value);
+            commands::write_pieces(name, value, self)?;
+            let (count, len_min) = least_length(value);
             if self.direct.call(count, &[name])? < Some(len_min as i64) {
                 continue;
             }

@@ -2,16 +2,17 @@
 
 use std::io::{ErrorKind, Read};
 
-use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, ReadError, Record};
+use ringfort_rdb::internal::{ModuleKey, take_module_key};
+use ringfort_rdb::{FileError, FileLimits, FileReader, ReadError, Record};
 use ringfort_ring::slot_of;
 
 use super::filter::{Destination, Filter, Slots, describe};
-use super::{diagnose, released};
+use super::{Content, KeyRecord, diagnose, released};
 use crate::cli::terminal::progress::Progress;
 use crate::config::reason;
 
 /// Maximum size of one value, both in the file and unpacked. A value is held in memory whole.
-pub(in crate::cli) const VALUE_BYTES_MAX: usize = 8 << 30;
+pub(super) const VALUE_BYTES_MAX: usize = 8 << 30;
 
 /// Bytes that are read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -93,20 +94,19 @@ fn take_records(
             Ok(Some(Record::Aux(name, _))) if filter.is_append_only && name == b"aof-base" => {}
             Ok(Some(Record::Aux(name, value))) => take(Item::Aux(&name, &value))?,
             Ok(Some(Record::Function(code))) => take(Item::Library(&code))?,
-            Ok(Some(Record::Key(record))) if !filter.includes(record.database) => {}
-            Ok(Some(Record::Key(record))) if is_partial_copy(reader, &record.key) => {}
-            Ok(Some(Record::Key(record))) if !slots.serves(&record.key) => take(Item::Misplaced)?,
-            Ok(Some(Record::Key(mut record))) => take(match filter.route(&record)? {
-                Destination::Database(database) => {
-                    released::restore(&mut record.value);
-                    Item::Key(database, &record)
-                }
-                Destination::Expired => Item::Expired,
-                Destination::Unsupported(what) => Item::Unsupported(what),
-            })?,
+            Ok(Some(Record::Key(record))) => take_key((*record).into(), reader, slots, filter, &mut take)?,
             // Old servers could save a collection without elements, which means that the key does not exist.
             Err(FileError::Key { error: ReadError::Empty, .. }) => {}
             Err(error) => {
+                if let FileError::Key { key, .. } = &error
+                    && let Some(ModuleKey { payload, expires_ms }) = take_module_key(reader)
+                {
+                    let value = Content::decode(&payload)?;
+                    let record =
+                        KeyRecord { database: reader.database(), key: key.clone(), value, expires_ms };
+                    take_key(record, reader, slots, filter, &mut take)?;
+                    continue;
+                }
                 let why = match (&error, reader.foreign()) {
                     (FileError::Key { key, .. }, Some(foreign)) => (key, format!("holds {foreign}")),
                     (FileError::Key { key, error: ReadError::TooLarge }, None) => {
@@ -120,6 +120,29 @@ fn take_records(
             }
         }
     }
+}
+
+fn take_key(
+    mut record: KeyRecord,
+    reader: &FileReader,
+    slots: &Slots,
+    filter: &mut Filter,
+    take: impl FnOnce(Item<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    if !filter.includes(record.database) || is_partial_copy(reader, &record.key) {
+        return Ok(());
+    }
+    if !slots.serves(&record.key) {
+        return take(Item::Misplaced);
+    }
+    take(match filter.route(&record)? {
+        Destination::Database(database) => {
+            released::restore(&mut record.value);
+            Item::Key(database, &record)
+        }
+        Destination::Expired => Item::Expired,
+        Destination::Unsupported(what) => Item::Unsupported(what),
+    })
 }
 
 /// Whether a key belongs to another server, from which the file's server was only receiving it.

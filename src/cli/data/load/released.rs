@@ -6,12 +6,13 @@
 use ringfort_rdb::{StreamGroup, StreamPending, Value};
 use ringfort_store::VALUE_BYTES_MAX;
 
+use super::Content;
 use super::commands::{PENDING_BYTES, skeleton_bytes};
 
 /// Removes such consumers from a stream, and releases their entries. If the entries are too many for one RESTORE they keep
 /// their owner, and still are the first that any claim takes.
-pub(super) fn restore(value: &mut Value) {
-    let Value::Stream(stream) = value else { return };
+pub(super) fn restore(value: &mut Content) {
+    let Content::Plain(Value::Stream(stream)) = value else { return };
     let owned = |group: &StreamGroup| {
         added_owner(group).map_or(0, |owner| group.pending.iter().filter(|it| it.consumer == owner).count())
     };

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_rdb::{KeyRecord, Value};
+use ringfort_rdb::Value;
 use ringfort_resp::Command;
 use ringfort_resp::internal::ErrorClass;
 
 use super::commands::{self, Batch, Sink};
 use super::records::{self, Item};
-use super::{Input, Loader};
+use super::{Content, Input, KeyRecord, Loader};
 use crate::cli::access::client::Client;
 use crate::cli::access::find;
 use crate::cli::status::{NodeState, Status};
@@ -34,11 +34,11 @@ pub(super) struct NeededCommands(BTreeMap<&'static str, (Command, Vec<u8>)>);
 impl NeededCommands {
     /// Adds the commands that store `record`.
     pub(super) fn add(&mut self, record: &KeyRecord) -> anyhow::Result<()> {
-        if !commands::is_large(&record.value) {
+        let Some(value) = record.value.large() else {
             return self.command(first_command(record), &[&record.key]);
-        }
+        };
         commands::write(record, self)?;
-        commands::length(&record.value).map_or(Ok(()), |(length, _)| self.command(length, &[&record.key]))
+        commands::length(value).map_or(Ok(()), |(length, _)| self.command(length, &[&record.key]))
     }
 }
 
@@ -52,9 +52,9 @@ impl Sink for NeededCommands {
 /// The command with which the writer begins to store `record`.
 fn first_command(record: &KeyRecord) -> Command {
     match &record.value {
-        value if commands::is_large(value) => Command::Unlink,
-        Value::String(_) if record.expires_ms.is_none() => Command::MSet,
-        Value::String(_) => Command::Set,
+        value if value.large().is_some() => Command::Unlink,
+        Content::Plain(Value::String(_)) if record.expires_ms.is_none() => Command::MSet,
+        Content::Plain(Value::String(_)) => Command::Set,
         _ => Command::Restore,
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use ringfort_rdb::{KeyRecord, Value};
+use ringfort_rdb::Value;
 use ringfort_resp::reply::Value as Reply;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::internal::ImpliedTags;
@@ -15,7 +15,7 @@ use ringfort_store::{ApplyContext, MemoryLimit, Store, Thresholds};
 
 use super::commands::{self, Batch, Sink};
 use super::leaders::Connections;
-use super::quoted;
+use super::{Content, KeyRecord, quoted};
 use crate::cli::settings::SettingValues;
 use crate::cli::status::Status;
 use crate::cli::terminal::output::bytes;
@@ -117,11 +117,14 @@ impl Sizes {
     pub(super) fn measure(&mut self, record: &KeyRecord) -> anyhow::Result<u64> {
         let of_key = KEY_BYTES + record.key.len() + record.expires_ms.map_or(0, |_| EXPIRY_BYTES);
         let bytes = match (&record.value, &mut self.scratch) {
-            (Value::String(string), _) => (of_key + string.len()) as u64,
+            (Content::Plain(Value::String(string)), _) => (of_key + string.len()) as u64,
+            (Content::Module { stored_len, .. }, _) => {
+                (of_key + stored_len.clone().map_err(anyhow::Error::msg)?) as u64
+            }
             (_, Some(scratch)) => {
                 scratch.measure(record).with_context(|| format!("key {}", quoted(&record.key)))?
             }
-            (value, None) => {
+            (Content::Plain(value), None) => {
                 self.has_bounds = true;
                 (of_key + bound(value)) as u64
             }
@@ -308,7 +311,7 @@ mod tests {
                 let record = record(value);
                 let (bound, exact) =
                     (size(Sizes::bounded(partitions), &record), scratch.measure(&record).unwrap());
-                let is_string = matches!(record.value, Value::String(_));
+                let is_string = matches!(record.value, Content::Plain(Value::String(_)));
                 assert!(exact <= bound && is_string == (exact == bound), "{exact} and {bound}: {record:?}");
             }
         }

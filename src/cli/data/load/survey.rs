@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_client::terminal::escape;
-use ringfort_rdb::{FileReader, KeyRecord, Value};
+use ringfort_rdb::internal::ModuleType;
+use ringfort_rdb::{FileReader, Value};
 use ringfort_session::functions::{examine, named};
 use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library};
 use serde::Serialize;
@@ -12,7 +13,7 @@ use serde_json::json;
 use super::records::{self, Item};
 use super::rights::NeededCommands;
 use super::size::Sizes;
-use super::{Filter, Input, Options, Setup, counted, quoted};
+use super::{Content, Filter, Input, KeyRecord, Options, Setup, counted, quoted};
 use crate::cli::terminal::output::{self, Cell, Style, bytes, grouped};
 use crate::cli::terminal::progress::Progress;
 
@@ -23,7 +24,9 @@ pub(super) const LISTED_MAX: usize = 20;
 const SETTINGS_JSON_BYTES_MAX: usize = 64 << 10;
 
 /// The types, by the names that TYPE gives them.
-const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+const TYPES: [&str; 8] = ["string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "MBbloom--"];
+/// How many of the [`TYPES`] need no module.
+const PLAIN_TYPES: usize = 6;
 
 /// What some files hold.
 pub(in crate::cli) struct Survey {
@@ -47,7 +50,7 @@ pub(in crate::cli) struct Survey {
     misplaced: u64,
     /// The RDB version, the writing program and the Unix time of the last file.
     version: u16,
-    written_by: Option<String>,
+    pub(in crate::cli) written_by: Option<String>,
     written_s: Option<u64>,
 }
 
@@ -137,12 +140,14 @@ impl Survey {
         counts.keys += 1;
         counts.expiring += u64::from(record.expires_ms.is_some());
         counts.types[match record.value {
-            Value::String(_) => 0,
-            Value::List(_) => 1,
-            Value::Set(_) => 2,
-            Value::SortedSet(_) => 3,
-            Value::Hash(_) => 4,
-            Value::Stream(_) => 5,
+            Content::Plain(Value::String(_)) => 0,
+            Content::Plain(Value::List(_)) => 1,
+            Content::Plain(Value::Set(_)) => 2,
+            Content::Plain(Value::SortedSet(_)) => 3,
+            Content::Plain(Value::Hash(_)) => 4,
+            Content::Plain(Value::Stream(_)) => 5,
+            Content::Module { module: ModuleType::Json, .. } => 6,
+            Content::Module { module: ModuleType::Bloom, .. } => 7,
         }] += 1;
         self.sizes.add(database, record)?;
         self.commands.add(record)
@@ -294,18 +299,25 @@ impl Survey {
         expired.into_iter().chain(unsupported).reduce(|first, second| format!("{first} and {second}"))
     }
 
+    /// The types of modules are shown only if there are such keys.
+    fn shown_types(&self) -> impl Iterator<Item = &'static str> {
+        let has_modules = self.databases.values().any(|counts| counts.types[PLAIN_TYPES..] != [0, 0]);
+        TYPES.into_iter().take(if has_modules { TYPES.len() } else { PLAIN_TYPES })
+    }
+
     /// Formats the result of `--check`.
     pub(super) fn report(&self) -> String {
         let mut text = format!("RDB version {}, {}", self.version, bytes(self.file_bytes));
         text.extend(self.written_by.iter().map(|program| format!(", written by {program}")));
         text.extend(self.written_s.map(|at| format!(", at {}", utc(at))));
-        let head = ["DATABASE", "KEYS", "EXPIRING"].into_iter().chain(TYPES);
+        let head = ["DATABASE", "KEYS", "EXPIRING"].into_iter().chain(self.shown_types());
         let mut rows = vec![head.map(|name| Cell::plain(name.to_uppercase())).collect::<Vec<_>>()];
         for (database, counts) in &self.databases {
             let from = counts.from;
             let name =
                 if from == u64::from(*database) { from.to_string() } else { format!("{from}:{database}") };
-            let numbers = [counts.keys, counts.expiring].into_iter().chain(counts.types).map(grouped);
+            let types = counts.types.into_iter().take(self.shown_types().count());
+            let numbers = [counts.keys, counts.expiring].into_iter().chain(types).map(grouped);
             rows.push([name].into_iter().chain(numbers).map(Cell::plain).collect());
         }
         if !self.databases.is_empty() {
@@ -322,7 +334,7 @@ impl Survey {
     /// The fields of the result with `--json`.
     pub(super) fn json(&self) -> serde_json::Value {
         let databases = self.databases.iter().map(|(database, counts)| {
-            let types: BTreeMap<&str, u64> = TYPES.into_iter().zip(counts.types).collect();
+            let types: BTreeMap<&str, u64> = self.shown_types().zip(counts.types).collect();
             let mut json = json!(counts);
             (json["database"], json["types"]) = (json!(database), json!(types));
             json

@@ -13,14 +13,14 @@ use std::thread::JoinHandle;
 use anyhow::Context as _;
 use crossbeam::channel::{Sender, bounded};
 use parking_lot::Mutex;
-use ringfort_rdb::{KeyRecord, Value};
+use ringfort_rdb::Value;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId, Slot};
 
 use super::commands::{self, Batch, Sink};
 use super::leaders::{Connections, Leaders};
-use super::{missing, quoted};
+use super::{Content, KeyRecord, missing, quoted};
 
 /// Batches in flight.
 const THREADS: usize = 8;
@@ -176,8 +176,8 @@ impl Writer {
     pub(in crate::cli) fn put(&mut self, database: u8, record: &KeyRecord) -> anyhow::Result<()> {
         let slot = self.tags.slot_in(database, &record.key);
         let partition = self.partitions.of(slot);
-        if commands::is_large(&record.value) {
-            let written = self.put_large(database, slot, record);
+        if let Some(value) = record.value.large() {
+            let written = self.put_large(database, slot, record, value);
             return written
                 .map_err(|error| self.cause(error.context(format!("key {}", quoted(&record.key)))));
         }
@@ -193,7 +193,7 @@ impl Writer {
             name.extend_from_slice(&record.key);
             missing::write(record, &mut open.encoded)?;
             Some(1)
-        } else if let (Value::String(string), None) = (&record.value, record.expires_ms) {
+        } else if let (Content::Plain(Value::String(string)), None) = (&record.value, record.expires_ms) {
             let mut out = ReplyWriter::new(&mut open.encoded.bytes, Protocol::Resp2);
             out.bulk(&record.key);
             out.bulk(string);
@@ -240,21 +240,27 @@ impl Writer {
         self.error.lock().take().unwrap_or(error)
     }
 
-    fn put_large(&mut self, database: u8, slot: Slot, record: &KeyRecord) -> anyhow::Result<()> {
+    fn put_large(
+        &mut self,
+        database: u8,
+        slot: Slot,
+        record: &KeyRecord,
+        value: &Value,
+    ) -> anyhow::Result<()> {
         let connections = &mut self.connections;
         let mut direct = Direct { connections, database, slot, piece: Batch::default(), last_integer: None };
         if let Some(skipped) = &self.skipped {
-            if !missing::write_large(record, &self.tags, &mut direct)? {
+            if !missing::write_large(record, value, &self.tags, &mut direct)? {
                 skipped.lock().push(SkippedKey { database, key: record.key.to_vec(), is_resent: false });
             }
             return Ok(());
         }
-        let Some((count, len)) = commands::length(&record.value) else {
+        let Some((count, len)) = commands::length(value) else {
             return commands::write(record, &mut direct).and_then(|()| direct.end_piece());
         };
         // Between two pieces the key may be evicted, and a stream's entry may be refused while a later one is added.
         for _ in 0..ATTEMPTS_MAX {
-            commands::write_pieces(&record.key, &record.value, &mut direct)?;
+            commands::write_pieces(&record.key, value, &mut direct)?;
             if direct.call(count, &[&record.key])? == Some(len as i64) {
                 return commands::write_expiry(record, &mut direct).and_then(|()| direct.end_piece());
             }

@@ -51,10 +51,8 @@ pub(in crate::cli::data::load) fn record(value: Value) -> KeyRecord {
     KeyRecord {
         database: 0,
         key: b"k".to_vec(),
-        value,
+        value: Content::Plain(value),
         expires_ms: Some(YEAR_2100_MS),
-        idle_s: None,
-        frequency: None,
     }
 }
 
@@ -120,7 +118,9 @@ fn repeated_pieces_store_what_restore_stores() {
     let string = Value::String((0..2 * PIECE_BYTES + 1).map(|n| (n % 251) as u8).collect());
     for value in values(4200, 0).into_iter().skip(1).chain([string]) {
         let (mut whole, mut in_pieces) = (Repeating::new(), Repeating::new());
-        restore(b"k", &value, "0", &mut whole).and_then(|()| whole.end_piece()).unwrap();
+        restore(b"k", &Content::Plain(value.clone()), "0", &mut whole)
+            .and_then(|()| whole.end_piece())
+            .unwrap();
         in_pieces.apply(Command::Set, &[b"k", b"replaced"]);
         write_pieces(b"k", &value, &mut in_pieces).unwrap();
         assert!(
