@@ -194,9 +194,6 @@ impl Store {
         self.changes.collect_events(false);
     }
 
-    /// Tells which node holds all changes of a document.
-    pub(crate) fn record_json_change(&mut self, _key: &[u8], _path: &[u8], _node: &[u8]) {}
-
     /// Records a SET without options.
     #[inline(never)]
     pub(crate) fn record_set(&mut self, name: Name<'_>, value: &[u8]) {

@@ -50,10 +50,11 @@ pub fn restored_len(payload: &[u8]) -> Result<usize, String> {
 
 /// A quick estimate of [`restored_len`], which is generous for all but unusual documents.
 pub(crate) fn estimated_len(fields: FieldReader<'_>) -> usize {
-    let module = fields.module;
+    let FieldReader { module, version, .. } = fields;
     let bytes = fields.expanded_bytes(8 * (1 + LAYERS_MAX as usize)).unwrap_or(0).min(VALUE_BYTES_MAX);
     VALUE_BYTES_MAX.min(match module {
-        ModuleType::Json => 5 * bytes,
+        ModuleType::Json if version == 4 => 5 * bytes,
+        ModuleType::Json => 2 * bytes,
         ModuleType::Bloom => bytes + bytes.min(LAYERS_MAX as usize * Layer::BYTES),
     })
 }
