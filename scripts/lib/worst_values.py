@@ -28,7 +28,8 @@ def worst_cases(key: str) -> Iterator[Case]:
         "[" * 127 + json.dumps("a" * 30_000_000) + "]" * 127,
     ):
         yield ["JSON.SET", key, "$", text], True
-        yield from ((["JSON.GET", key, path], False) for path in PATHS)
+        for path in PATHS:
+            yield ["JSON.GET", key, path], False
         yield ["JSON.GET", key, "INDENT", " " * 1_000_000], False
         yield ["JSON.SET", key, "$.*", json.dumps("v" * 1_000_000)], False
         yield ["JSON.MERGE", key, "$", text], False
