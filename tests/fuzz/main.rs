@@ -64,7 +64,7 @@ fn check_target(target: &str) {
 macro_rules! check_target {
     ($($target:ident)*) => { mod target { $(#[test] fn $target() { super::check_target(stringify!($target)); })* } };
 }
-check_target!(resp reply log snapshot frames machine text replication acl feed);
+check_target!(resp reply log snapshot frames machine text replication acl feed json bloom);
 
 /// The seeds are real encodings, so they change with the formats. `FUZZ_WRITE_SEEDS=1` regenerates them.
 #[test]

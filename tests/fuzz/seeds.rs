@@ -43,6 +43,8 @@ pub(crate) fn all() -> Vec<(&'static str, Seeds)> {
         ("replication", of(replication())),
         ("acl", of(acl())),
         ("feed", of(feed())),
+        ("json", of(json())),
+        ("bloom", of(bloom())),
     ]
 }
 
@@ -83,6 +85,36 @@ fn acl() -> Vec<(&'static str, Vec<u8>)> {
             "SORT k LIMIT 0 1 BY w* GET # STORE d\nreset\nallkeys\nresetkeys\n%RW~*k\n+sort\n>a\n<a".into(),
         ),
     ]
+}
+
+fn json() -> Vec<(&'static str, Vec<u8>)> {
+    use ringfort_json::internal::{at_once, parse};
+    let text = br#"{"a":[1,-2.5e3,{"b":"x\n\ud83d\ude00","c":[true,null]}],"d":{},"d":18446744073709551615}"#;
+    let stored = at_once(async |budget| parse(text, budget).await).unwrap();
+    vec![
+        ("selectors", with(b"\0$..['a',\"\\u0063\",*][-1,0:9:2,::-1]\n", text)),
+        ("filter", with(b"\0$..[?@.b=~'^x+' && !(@.c[*]==1 || $.d<=2.5)]\n", text)),
+        ("functions", with(b"\0$.a[?length(@)>count(@..*) || match(value(@.b),'[a-z]{1,3}.')]\n", text)),
+        (
+            "cbor",
+            b"\x01a[0]\n\xa1\x61a\x85\x38\x63\xf5\xf9\x3c\0\xd8\x4d\x42\xfe\xff\xd8\x54\x42\xcd\x34".to_vec(),
+        ),
+        ("stored", with(b"\x02.\n", stored.as_bytes())),
+    ]
+}
+
+fn bloom() -> Vec<(&'static str, Vec<u8>)> {
+    use crate::targets::bloom::{apply, dumped_header};
+    let chunks = |expansion: &[u8]| {
+        let store = &mut ringfort_store::Store::new(0, ringfort_ring::SLOTS - 1);
+        apply(
+            store,
+            Command::BfInsert,
+            &[b"f", b"CAPACITY", b"1", b"EXPANSION", expansion, b"ITEMS", b"a", b"b"],
+        );
+        [short(&dumped_header(store)), vec![9], short(&[0x5a; 8])].concat()
+    };
+    vec![("scaling", chunks(b"2")), ("nonscaling", chunks(b"0"))]
 }
 
 fn feed() -> Vec<(&'static str, Vec<u8>)> {

@@ -9,9 +9,11 @@
 //! is a size in bytes.
 
 pub mod acl;
+pub mod bloom;
 pub mod feed;
 pub mod frames;
 pub mod input;
+pub mod json;
 pub mod log;
 pub mod machine;
 pub mod replication;
@@ -24,7 +26,7 @@ pub mod text;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// The fuzz targets in this crate.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 12] = [
     ("resp", resp::run),
     ("reply", reply::run),
     ("log", log::run),
@@ -35,4 +37,6 @@ pub const TARGETS: [Target; 10] = [
     ("replication", replication::run),
     ("acl", acl::run),
     ("feed", feed::run),
+    ("json", json::run),
+    ("bloom", bloom::run),
 ];
