@@ -12,9 +12,6 @@ use crate::{
     types::value::Value,
 };
 
-/// Most bytes of a document that is sent whole, however little of it has changed.
-const WHOLE_DOCUMENT_BYTES_MAX: usize = 4 << 10;
-
 /// The smallest node of a document that holds all changes of the running command.
 #[derive(Debug)]
 pub(super) struct ChangedNode {
@@ -23,7 +20,7 @@ pub(super) struct ChangedNode {
 }
 
 impl Store {
-    /// Tells that the running command changes only the node at `path` of a document, to the stored bytes `node`.
+    /// Tells that the running command changes only the node at `path` of a large document, to the stored bytes `node`.
     pub(crate) fn record_json_change(&mut self, key: &[u8], path: &[u8], node: &[u8]) {
         if let Some(log) = &mut self.effects {
             log.changed_nodes
@@ -39,13 +36,11 @@ impl Store {
 
 impl Finished<'_> {
     pub(super) fn record_document(&self, log: &mut EffectLog, key: &[u8]) {
-        let is_large =
-            self.find(key).is_some_and(|record| record.value().size().1 > WHOLE_DOCUMENT_BYTES_MAX);
         match log.changed_nodes.remove(key) {
-            Some(ChangedNode { path, stored }) if is_large => {
+            Some(ChangedNode { path, stored }) => {
                 self.record_from(log, key, Value::Stored(Kind::Json, &stored), Wanted::Node { path });
             }
-            _ => self.record_value(log, key),
+            None => self.record_value(log, key),
         }
     }
 

@@ -80,7 +80,7 @@ impl Header {
 }
 
 impl Layer {
-    pub(super) const BYTES: usize = 53;
+    pub(crate) const BYTES: usize = 53;
     const WIDTHS: [usize; 8] = [8, 8, 8, 8, 8, 4, 8, 1];
 
     /// Sizes an empty layer. The sizes saturate, so [`Self::end_from`] also refuses an error rate that has underflowed.
