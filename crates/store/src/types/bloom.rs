@@ -89,11 +89,6 @@ impl<'a> Filter<'a> {
         LastLayer { header: self.header(), layer, start: self.0.len() - bitmap.len() - Layer::BYTES }
     }
 
-    /// Whether the last layer may have been created for one of the `added` newest items.
-    pub(crate) fn has_new_layer(self, added: u64) -> bool {
-        self.last_layer().layer.items <= added
-    }
-
     /// Whether a layer has all bits of an item. Adds the number of probed bits to `steps`.
     pub(crate) fn contains(self, hash: ItemHash, steps: &mut usize) -> bool {
         self.layers().any(|(layer, bitmap)| {
