@@ -51,7 +51,8 @@ impl PartitionCount {
 
     /// The partition that holds `slot`.
     pub const fn of(self, slot: Slot) -> PartitionId {
-        PartitionId(slot.0 / (SLOTS / self.0))
+        // The count divides SLOTS, so this is the slot divided by a partition's width, without a slow division.
+        PartitionId((slot.0 as u32 * self.0 as u32 / SLOTS as u32) as u16)
     }
 
     /// First and last slot of a partition; `partition` must be below the count.
