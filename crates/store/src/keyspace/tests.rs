@@ -162,3 +162,32 @@ fn flushed_records_are_freed_in_slices() {
     assert!((10..=40).contains(&steps), "{steps} steps");
     assert!(!session.store.reclaim(1));
 }
+
+#[test]
+fn generic_commands_keep_the_type_of_documents_and_filters() {
+    let long = format!("JSON.SET a $ \"{}\"", "x".repeat(70_000));
+    for (create, name) in [
+        ("JSON.SET a $ 1", "ReJSON-RL"),
+        (long.as_str(), "ReJSON-RL"),
+        ("BF.RESERVE a 0.01 10", "MBbloom--"),
+        ("BF.RESERVE a 0.01 100000", "MBbloom--"),
+    ] {
+        let mut session = Session::new();
+        assert_eq!(session.run(create), "+OK");
+        for line in ["GET a", "APPEND a x", "SETBIT a 1 1", "PFADD a x", "LLEN a", "SORT a", "ZUNION 1 a"] {
+            assert!(session.run(line).starts_with("-WRONGTYPE"), "{line}");
+        }
+        session.script(&format!(
+            "EXPIRE a 9 -> :1
+             COPY a b -> :1
+             RENAME b c -> +OK
+             MOVE c 1 -> :1
+             SELECT 1 -> +OK
+             TYPE c -> +{name}
+             TTL c -> :9
+             OBJECT ENCODING c -> $3|raw
+             MGET c -> *1|$-1
+             SCAN 0 COUNT 100000 TYPE {name} -> *2|$1|0|*1|$1|c"
+        ));
+    }
+}

@@ -8,11 +8,12 @@ use super::{Pair, numbers, slices, split};
 use crate::{Event, Name, Store, Thresholds, eviction::memory::next_random};
 
 /// A letter after `$` stands for a key: `s` of a string, `p` of a HyperLogLog, `h` of a hash, `e` of a set, `l` of a list,
-/// `z` of a sorted set, `x` of a stream, and `k` for any of them. `$n` is a small number, `$m` many numbers, and `$d` a
-/// database.
+/// `z` of a sorted set, `x` of a stream, `j` of a document, `f` of a filter, and `k` for any of them. `$n` is a small number,
+/// `$m` many numbers, and `$d` a database.
 const FILLING: &str = "SET $s $n; SET $s abc$n PX 9$n; SETRANGE $s 66000 x; PFADD $p $n $n; PFADD $p $m; HSET $h $n $n; \
     HSETEX $h PX 9$n FIELDS 1 $n v; SADD $e $n $n; SADD $e a$n; SADD $e $m; RPUSH $l $n $n; RPUSH $l $m; ZADD $z $n $n; \
-    ZADD $z $m; GEOADD $z 1.$n 1 $n; XADD $x * f $n; XGROUP CREATE $x g 0 MKSTREAM; PEXPIRE $k 9$n; SPOP $e";
+    ZADD $z $m; GEOADD $z 1.$n 1 $n; XADD $x * f $n; XGROUP CREATE $x g 0 MKSTREAM; PEXPIRE $k 9$n; SPOP $e; \
+    JSON.SET $j . [$n]; BF.ADD $f $n";
 const SEVERAL_KEYS: &str = "RENAME $k $k; RENAMENX $k $k; COPY $k $k; COPY $k $k DB $d REPLACE; COPY $k $k DB x; DEL $k $k; \
     UNLINK $k $k; EXISTS $k $k; TOUCH $k $k; MGET $s $k; MSET $s 1 $k 2; MSETNX $s 1 $k 2; MSETEX 2 $s 1 $k 2 XX PX 9$n; \
     LCS $s $k LEN; BITOP XOR $s $s $s; BITOP NOT $k $s; PFCOUNT $p $p; PFMERGE $p $p $p; SINTER $e $e; SUNION $e $k; \
@@ -24,7 +25,8 @@ const SEVERAL_KEYS: &str = "RENAME $k $k; RENAMENX $k $k; COPY $k $k; COPY $k $k
     BLPOP $l $l 0; BRPOP $l $l 0; SORT $l STORE $k; SORT $e ALPHA STORE $l; SORT A:l BY A:s* GET A:h*->1 GET # STORE $l; \
     SORT $l BY C:s* ALPHA STORE $l; GEOSEARCHSTORE $z $z FROMLONLAT 1 1 BYRADIUS 90 km; GEORADIUS $z 1 1 90 km STORE $k; \
     GEORADIUSBYMEMBER $z $n 90 km STOREDIST $z; XREAD STREAMS $x $x 0 0; XREADGROUP GROUP g c$n COUNT 1 STREAMS $x $x > >; \
-    XREADGROUP GROUP g c STREAMS $x $x 0 >";
+    XREADGROUP GROUP g c STREAMS $x $x 0 >; JSON.MGET $j $k [0]; JSON.MSET $j . [$n] $j . [1]; \
+    JSON.MSET $j . [2] $k [0] $n";
 
 fn expand(templates: &str, state: &mut u64) -> String {
     let mut below = |bound: usize| next_random(state) as usize % bound;
@@ -32,7 +34,8 @@ fn expand(templates: &str, state: &mut u64) -> String {
     let mut parts = templates[below(templates.len())].split('$');
     let mut line = parts.next().unwrap().to_owned();
     for (letter, rest) in parts.map(|part| part.split_at(1)) {
-        let letter = if letter == "k" { ["s", "p", "h", "e", "l", "z", "x"][below(7)] } else { letter };
+        let letter =
+            if letter == "k" { ["s", "p", "h", "e", "l", "z", "x", "j", "f"][below(9)] } else { letter };
         line += &match letter {
             "n" => below(10).to_string(),
             "m" => numbers(2 * (1 + below(50))),
@@ -44,10 +47,14 @@ fn expand(templates: &str, state: &mut u64) -> String {
     line
 }
 
+/// The key, database, event and module command of a change, and whether it has created the key.
+type SeenEvent = (Vec<u8>, u8, Event, Option<Command>, bool);
+
 /// Removes all that has expired, and returns the events before that, ordered by key.
-fn settle(store: &mut Store, now_ms: u64) -> Vec<(Vec<u8>, u8, Event, bool)> {
-    let changes = store.take_changes().into_iter();
-    let events = changes.map(|change| (change.key, change.database, change.event, change.is_new)).collect();
+fn settle(store: &mut Store, now_ms: u64) -> Vec<SeenEvent> {
+    let changes = store.take_recorded_changes().into_iter();
+    let events =
+        changes.map(|it| (it.key.clone(), it.database, it.event, it.module_command, it.is_new)).collect();
     for key in store.due(now_ms, 1000) {
         store.expire(key.name(), key.expires_at_ms);
     }

@@ -61,3 +61,30 @@ impl Store {
         self.changes.take_released()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::Session;
+
+    #[test]
+    fn documents_have_the_events_of_their_commands_and_filters_only_changes() {
+        let mut session = Session::new();
+        session.store.record_changes(u16::MAX);
+        let set = Some((b'd', "json.set"));
+        for (line, expected) in [
+            ("JSON.SET j $ [1]", &[set][..]),
+            ("JSON.SET j $ [1] NX", &[]),
+            ("PEXPIRE j 1", &[Some((b'g', "expire"))]),
+            ("JSON.SET j $ [2]", &[Some((b'x', "expired")), set]),
+            ("JSON.FORGET j", &[Some((b'd', "json.del"))]),
+            ("BF.ADD f item", &[None]),
+            ("BF.ADD f item", &[]),
+            ("DEL f", &[Some((b'g', "del"))]),
+        ] {
+            session.now_ms += 1;
+            session.run(line);
+            let changes = session.store.take_recorded_changes();
+            assert_eq!(changes.iter().map(|it| it.notification()).collect::<Vec<_>>(), expected, "{line}");
+        }
+    }
+}

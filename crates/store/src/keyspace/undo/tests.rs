@@ -365,3 +365,18 @@ fn a_flush_is_undone_whether_a_running_snapshot_goes_on_or_is_aborted() {
         }
     }
 }
+
+#[test]
+fn an_item_does_not_copy_a_long_filter() {
+    let mut store = Session::of_tag().store;
+    apply(&mut store, "BF.RESERVE {t}f 0.01 1000000");
+    let address = |store: &Store| store.record_of(b"{t}f".into()).unwrap().stored().as_ptr();
+    let (digest, before, work) = (store.digest(), address(&store), store.work());
+    store.undo_begin();
+    apply(&mut store, "BF.ADD {t}f item");
+    assert!(store.undo_held_bytes() < 2000 && store.work() - work < 1000);
+    assert_eq!(address(&store), before);
+    assert_ne!(store.digest(), digest);
+    roll_back(&mut store, usize::MAX);
+    assert_eq!(store.digest(), digest);
+}

@@ -32,6 +32,11 @@ const STREAMS: &str = "XADD $X * f $w; XADD $X * f $n; XADD $X MAXLEN $n * f v; 
     XREADGROUP GROUP g c CLAIM 0 COUNT 2 STREAMS $X >; XADD $X $n f v; XNACK $X g FAIL IDS 2 $n $n FORCE; \
     XACKDEL $X g IDS 2 $n $n; XDELEX $X DELREF IDS 2 $n $n; XADD $X DELREF MAXLEN 1 * f v; XTRIM $X MAXLEN 0 ACKED; \
     XGROUP DELCONSUMER $X g c$n; XGROUP DESTROY $X g; XGROUP SETID $X g 0; XTRIM $X MAXLEN 1; XINFO STREAM $X FULL";
+/// Documents use the keys of hashes, and filters those of strings.
+const MODULES: &str = "JSON.SET $H . [[$n],$n]; JSON.SET $H [1] $n; JSON.ARRAPPEND $H [0] $m; JSON.ARRPOP $H; JSON.DEL $H; \
+    JSON.NUMINCRBY $H ..* 1; JSON.MSET $H . [[],1] $K . [$n]; JSON.GET $H; BF.ADD $S $n; BF.MADD $S $m; BF.CARD $S";
+const LONG_FILTERS: &str = "BF.INSERT $S CAPACITY 50000 ITEMS $n; BF.INSERT $S CAPACITY 2 EXPANSION 25000 ITEMS $t $t; \
+    BF.INSERT $S NOCREATE ITEMS $t; BF.INSERT $S NOCREATE ITEMS $m; PEXPIRE $S $t; RENAME $S $S; DEL $S; TYPE $S";
 const KEYS: &str = "DEL $K $K; RENAME $K $K; COPY $K $K REPLACE; COPY $K $K DB $d REPLACE; MOVE $K $d; PEXPIRE $K $t; \
     PERSIST $K; EXISTS $K $K; OBJECT ENCODING $K; RANDOMKEY";
 const WHOLE_DATABASES: &str = "FLUSHDB; SWAPDB $d $d; SWAPDB $d $d; FLUSHALL";
@@ -270,6 +275,12 @@ fn long_strings_are_undone() {
 #[test]
 fn collections_are_undone() {
     check(&[COLLECTIONS, KEYS], 2, 120);
+}
+
+#[test]
+fn documents_and_filters_are_undone() {
+    check(&[MODULES, MODULES, KEYS], 2, 80);
+    check(&[LONG_FILTERS], 2, 60);
 }
 
 #[test]
