@@ -726,11 +726,6 @@ impl Store {
         self.remove_as(Event::Del, place, key);
     }
 
-    /// Removes a document. Subscribers see the command's own event, and no `del`.
-    pub(crate) fn remove_written(&mut self, place: KeyPlace, key: &[u8]) {
-        self.remove(place, key);
-    }
-
     /// Like [`Store::remove`], but records `event`, such as an expiry or an eviction, instead of a deletion.
     pub(crate) fn remove_as(&mut self, event: Event, place: KeyPlace, key: &[u8]) -> bool {
         if event != Event::Del && self.effects.is_some() {

@@ -122,7 +122,8 @@ impl Write {
 
     fn store(self, store: &mut Store) {
         let Outcome::Stored(bytes, difference) = self.outcome else {
-            return store.remove_written(self.place, &self.key);
+            store.remove(self.place, &self.key);
+            return;
         };
         if let Some(Difference { path, node }) = difference {
             store.record_json_change(&self.key, &path, &bytes[node]);

@@ -35,11 +35,6 @@ impl Store {
         Ok((FoundFlat { place, key, kind, at }, record.map(|record| record.flat(kind)).transpose()?))
     }
 
-    /// Looks up a key again that the command has already found to be missing or of this kind.
-    pub(crate) fn find_flat<'k>(&self, place: KeyPlace, key: &'k [u8], kind: Kind) -> FoundFlat<'k> {
-        FoundFlat { place, key, kind, at: self.find_at(place, key) }
-    }
-
     /// Pads a value with zero bytes to `len_min`, creating it if necessary, and calls `change` on it. `change` returns
     /// whether it changed anything. The caller has checked `len_min` against the size limit.
     #[inline]
