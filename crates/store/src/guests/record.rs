@@ -4,6 +4,8 @@
 //! Unlike the payload of DUMP, it keeps the encoding, the expiry and the version, and does not depend on the thresholds
 //! of the store that reads it.
 
+use ringfort_json::internal::{Budget, check_paced};
+
 use super::too_large;
 use crate::{
     Name, Store,
@@ -101,10 +103,13 @@ impl DecodedRecord {
         let value = match stamp {
             Some(stamp) => DecodedValue::Large(read_parts(kind, stamp, &bytes[len..], pace).await?),
             None if len == bytes.len() => {
-                kind.check(value)?;
+                match kind {
+                    // A document may have millions of nodes, too many for one slice.
+                    Kind::Json => check_paced(value, &mut Budget::new(pace)).await.map_err(|_| Malformed)?,
+                    _ => kind.check(value)?,
+                }
                 let value = value.to_vec();
-                pace.spend(len / if kind == Kind::String { BYTES_PER_STEP } else { PARSED_BYTES_PER_STEP })
-                    .await;
+                pace.spend(len / if kind.is_flat() { BYTES_PER_STEP } else { PARSED_BYTES_PER_STEP }).await;
                 DecodedValue::Stored(kind, value)
             }
             None => return Err(Malformed),
