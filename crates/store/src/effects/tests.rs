@@ -310,7 +310,8 @@ fn documents_and_filters_are_sent_whole_unless_little_has_changed() {
     session.run_args(Command::JsonSet, &[b"{t}large", b"$", large_document().as_bytes()]);
     for (line, expected) in [
         ("JSON.NUMINCRBY {t}large ..n 1", r#"json.set {t}large $[\"a\"][\"n\"] 2"#),
-        ("JSON.SET {t}large $.c 1", "restore {t}large"),
+        ("JSON.SET {t}large $.c 1", r#"json.set {t}large $[\"c\"] 1"#),
+        ("JSON.DEL {t}large $.c", "restore {t}large"),
         ("JSON.SET {t}small $ [1]", "restore {t}small"),
         ("JSON.SET {t}small $[0] 2", "restore {t}small"),
         ("JSON.DEL {t}small $[0]", "del {t}small"),
