@@ -2,7 +2,7 @@
 
 use core::{
     future::poll_fn,
-    pin::pin,
+    pin::{Pin, pin},
     task::{Context, Poll, Waker},
 };
 
@@ -68,4 +68,10 @@ pub fn at_once<T>(work: impl AsyncFnOnce(&mut Budget<'_>) -> T) -> T {
             return output;
         }
     }
+}
+
+/// Puts the future of a recursive call on the heap. With `Box::pin`, its kilobytes would also stay in each caller's frame.
+#[inline(never)]
+pub(crate) fn boxed<F: Future>(call: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::pin(call())
 }

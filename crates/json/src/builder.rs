@@ -170,7 +170,7 @@ impl Builder {
     }
 
     /// Adds a scalar or a name, given exactly as it is printed.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn text(&mut self, text: &[u8]) -> Result<(), Error> {
         if !text.starts_with(b"\"") && self.expects_name() {
             return Err(Error::Malformed);
@@ -189,7 +189,7 @@ impl Builder {
     }
 
     /// Copies the bytes of `count` nodes, whose depth the caller has checked.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn nodes(&mut self, stored: &[u8], count: usize) -> Result<(), Error> {
         self.current.nodes += count;
         self.extend(stored)
@@ -210,7 +210,7 @@ impl Builder {
     }
 
     /// Appends bytes as they are.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn extend(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.check_room(bytes.len())?;
         self.bytes.extend_from_slice(bytes);

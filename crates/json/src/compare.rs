@@ -3,7 +3,7 @@
 use core::cmp::Ordering;
 
 use crate::{
-    budget::Budget,
+    budget::{Budget, boxed},
     error::Error,
     members::Members,
     node::{Node, Type},
@@ -31,7 +31,7 @@ pub async fn is_equal(
         return Ok(false);
     }
     if a.is_container() {
-        return Box::pin(are_children_equal(a, b, numbers, budget)).await;
+        return boxed(|| are_children_equal(a, b, numbers, budget)).await;
     }
     if let (Some(a), Some(b)) = (a.number(), b.number()) {
         budget.spend(DOUBLE_STEPS).await?;

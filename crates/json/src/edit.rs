@@ -10,7 +10,7 @@ use core::ops::Range;
 use std::collections::BTreeMap;
 
 use crate::{
-    budget::{Budget, TABLE_STEPS},
+    budget::{Budget, TABLE_STEPS, boxed},
     builder::{Builder, Document},
     error::{Error, MATCHES_MAX},
     members::Members,
@@ -155,7 +155,7 @@ impl<'a> Writer<'a, '_> {
             if later.is_empty() && inner.is_empty() || replacement.value.json_type() != node.json_type() {
                 return self.out.copy(replacement.value, self.budget).await;
             }
-            return Box::pin(self.replaced_container(node, replacement, later, inner)).await;
+            return boxed(|| self.replaced_container(node, replacement, later, inner)).await;
         }
         match own.first().map(|edit| &edit.change) {
             Some(Change::SetNumber(number)) => self.out.number(*number),
@@ -168,8 +168,8 @@ impl<'a> Writer<'a, '_> {
                 }
                 self.out.end_string(start)
             }
-            Some(Change::Merge(patch)) => Box::pin(self.merged(node, patch, inner)).await,
-            _ if node.is_container() => Box::pin(self.container(node, own, inner)).await,
+            Some(Change::Merge(patch)) => boxed(|| self.merged(node, patch, inner)).await,
+            _ if node.is_container() => boxed(|| self.container(node, own, inner)).await,
             _ => self.out.copy(node, self.budget).await,
         }
     }
@@ -180,7 +180,7 @@ impl<'a> Writer<'a, '_> {
             return merge(&mut self.out, node, patch.root(), self.budget).await;
         }
         let start = self.out.len();
-        self.container(node, &[], inner).await?;
+        boxed(|| self.container(node, &[], inner)).await?;
         let target = self.out.take_last(start);
         merge(&mut self.out, Node::new(&target), patch.root(), self.budget).await
     }
@@ -197,7 +197,7 @@ impl<'a> Writer<'a, '_> {
             Some(Change::Keep(range)) => {
                 let (_, rest) = self.split(node.nodes(), range.start).await?;
                 let (kept, _) = self.split(rest, range.len()).await?;
-                self.children(kept, range.len(), inner).await?;
+                boxed(|| self.children(kept, range.len(), inner)).await?;
             }
             Some(&Change::Insert { index, elements }) => {
                 let (before, after) = match index == node.count() {
@@ -205,11 +205,11 @@ impl<'a> Writer<'a, '_> {
                     false => self.split(node.nodes(), index).await?,
                 };
                 self.out.check_depth(elements.depth - 1)?;
-                self.children(before, index, inner).await?;
+                boxed(|| self.children(before, index, inner)).await?;
                 self.copy_children(elements.root().nodes().0, elements.root().count()).await?;
-                self.children(after, node.count() - index, inner).await?;
+                boxed(|| self.children(after, node.count() - index, inner)).await?;
             }
-            _ => self.children(node.nodes(), node.count(), inner).await?,
+            _ => boxed(|| self.children(node.nodes(), node.count(), inner)).await?,
         }
         self.add_members(own).await?;
         // Two parts may have added the same name.
@@ -258,7 +258,7 @@ impl<'a> Writer<'a, '_> {
                 self.count += 1;
             } else {
                 self.name(child.name).await?;
-                self.node(child.value, None, within).await?;
+                boxed(|| self.node(child.value, None, within)).await?;
             }
         }
         self.copy_children(uncopied, count).await
@@ -282,7 +282,7 @@ impl<'a> Writer<'a, '_> {
                 Some(original) => {
                     let (_, rest) = split_before(inner, original.offset_in(self.root));
                     let (within, _) = split_before(rest, original.end_in(self.root));
-                    self.node(original, Some(Replacement { value, ..replacement }), within).await?;
+                    boxed(|| self.node(original, Some(Replacement { value, ..replacement }), within)).await?;
                 }
                 None => self.out.copy(value, self.budget).await?,
             }

@@ -1,7 +1,7 @@
 //! JSON Merge Patch (RFC 7396, section 2). Members keep their places, and new ones follow them.
 
 use crate::{
-    budget::Budget,
+    budget::{Budget, boxed},
     builder::Builder,
     error::Error,
     members::Members,
@@ -19,11 +19,13 @@ pub(crate) async fn merge(
         return out.copy(patch, budget).await;
     }
     let mut patches = Members::of(patch, budget).await?;
+    let mut unused = patch.count();
     out.begin_object()?;
     if target.json_type() == Type::Object {
         for member in target.children() {
             budget.spend(Members::steps(member.name)).await?;
             if let Some(patch) = patches.take(member.name) {
+                unused -= 1;
                 merge_member(out, member, patch, budget).await?;
             } else {
                 out.text(member.name)?;
@@ -31,7 +33,7 @@ pub(crate) async fn merge(
             }
         }
     }
-    for Child { name, .. } in patch.children() {
+    for Child { name, .. } in patch.children().take_while(|_| unused > 0) {
         budget.spend(Members::steps(name)).await?;
         if let Some(patch) = patches.take(name) {
             merge_member(out, Child { name, value: Node::NULL }, patch, budget).await?;
@@ -50,5 +52,5 @@ async fn merge_member(
         return Ok(());
     }
     out.text(member.name)?;
-    Box::pin(merge(out, member.value, patch, budget)).await
+    boxed(|| merge(out, member.value, patch, budget)).await
 }

@@ -39,7 +39,7 @@ pub(crate) struct Scanned<'a> {
 }
 
 /// Finds the JSON number at the start of `text`.
-#[inline]
+#[inline(always)]
 pub(crate) fn scan(text: &[u8]) -> Option<Scanned<'_>> {
     let skip_digits = |start: usize| {
         let len = text[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();

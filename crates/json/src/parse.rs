@@ -49,11 +49,11 @@ async fn parse_into(builder: &mut Builder, text: &[u8], budget: &mut Budget<'_>)
         Parser { text, offset: 0, state: State::Value, base_depth: builder.depth(), builder, steps: 0 };
     while parser.offset < text.len() {
         let start = parser.offset;
-        let is_container_complete = parser.advance()?;
+        let is_object_complete = parser.advance()?;
         budget
             .spend(core::mem::take(&mut parser.steps) + (parser.offset - start) / PARSED_BYTES_PER_STEP)
             .await?;
-        if is_container_complete {
+        if is_object_complete {
             parser.builder.end(budget).await?;
         }
     }
@@ -88,23 +88,27 @@ enum State {
 }
 
 impl Parser<'_> {
-    /// Parses a piece of the text. Returns `true` at a closing bracket: ending an object may take long.
+    /// Parses a piece of the text. Returns `true` at a closing brace: ending an object may take long.
     fn advance(&mut self) -> Result<bool, Error> {
         let piece = &self.text[..self.text.len().min(self.offset + PIECE_BYTES)];
         while let Some(&byte) = piece.get(self.offset) {
             match self.state {
                 State::String { start } => self.continue_string(start)?,
                 _ if is_blank(byte) => self.offset += 1,
-                State::Value => self.value(byte)?,
-                State::FirstValue if !matches!(byte, b']' | b'}') => self.value(byte)?,
+                State::Value | State::FirstValue if !matches!(byte, b']' | b'}') => self.value(byte)?,
+                State::Value => return Err(self.expected("a value")),
                 State::FirstValue | State::Separator => {
                     self.check_separator(byte)?;
                     self.offset += 1;
                     if matches!(byte, b']' | b'}') {
                         self.state = State::Separator;
-                        return Ok(true);
+                        if byte == b'}' {
+                            return Ok(true);
+                        }
+                        self.builder.end_distinct()?;
+                    } else {
+                        self.state = State::Value;
                     }
-                    self.state = State::Value;
                 }
             }
         }

@@ -125,7 +125,10 @@ impl<'a> Printer<'a> {
             if current.is_object {
                 self.quoted_name(child.name)?;
             }
-            if child.value.is_container() {
+            if child.value.is_container() && self.can_print_at_once(child.value) {
+                self.text(b"")?;
+                self.steps += print_compact(child.value, self.out) / 2;
+            } else if child.value.is_container() {
                 let is_object = child.value.json_type() == Type::Object;
                 self.open(if is_object { b'{' } else { b'[' })?;
                 outer.push(core::mem::replace(current, Remaining { nodes: child.value.nodes(), is_object }));
@@ -134,6 +137,11 @@ impl<'a> Printer<'a> {
             }
         }
         Ok(false)
+    }
+
+    fn can_print_at_once(&self, node: Node<'_>) -> bool {
+        matches!(self.format, Format { indent: [], newline: [], space: [] })
+            && node.as_bytes().len() <= PIECE_BYTES.min(self.len_max.saturating_sub(self.out.len()))
     }
 
     #[inline(always)]
@@ -163,4 +171,24 @@ impl<'a> Printer<'a> {
         self.out.extend_from_slice(bytes);
         Ok(())
     }
+}
+
+/// The fast path for a small container without white space. Returns the number of its nodes.
+fn print_compact(container: Node<'_>, out: &mut Vec<u8>) -> usize {
+    let [opening, mut separator, mut other_separator, closing] =
+        *if container.json_type() == Type::Object { b"{:,}" } else { b"[,,]" };
+    let mut count = 0;
+    out.push(opening);
+    for node in container.nodes() {
+        match node.body() {
+            [b'[' | b'{', ..] => count += print_compact(node, out),
+            text => out.extend_from_slice(text),
+        }
+        count += 1;
+        out.push(separator);
+        core::mem::swap(&mut separator, &mut other_separator);
+    }
+    out.pop_if(|last| *last == b',');
+    out.push(closing);
+    count
 }

@@ -24,7 +24,7 @@ fn needs_escape(byte: u8) -> bool {
 }
 
 /// The number of leading bytes that need no escape, up to [`PIECE_BYTES`].
-#[inline]
+#[inline(always)]
 pub(crate) fn plain_len(bytes: &[u8]) -> usize {
     let repeated = |byte| u64::from_le_bytes([byte; 8]);
     // The lowest bit of the result is in the first byte of `word` that is below `limit`.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::{Expression, Operand, Query, Relation, select::Evaluation};
 use crate::{
-    budget::TABLE_STEPS,
+    budget::{TABLE_STEPS, boxed},
     builder::Document,
     compare::{Numbers, is_equal},
     error::Error,
@@ -50,7 +50,7 @@ impl<'a> Evaluation<'a, '_, '_> {
         let is_true = match expression {
             Expression::Or(terms) => self.has_term_that_is(true, current, terms).await?,
             Expression::And(terms) => !self.has_term_that_is(false, current, terms).await?,
-            Expression::Not(term) => !Box::pin(self.test(current, term)).await?,
+            Expression::Not(term) => !boxed(|| self.test(current, term)).await?,
             Expression::Exists(query) => self.query(current, query).await?.len() > 0,
             Expression::Relation(left, relation, right) => {
                 let left = self.operand(current, left).await?;
@@ -69,7 +69,7 @@ impl<'a> Evaluation<'a, '_, '_> {
         terms: &[Expression],
     ) -> Result<bool, Error> {
         for term in terms {
-            if Box::pin(self.test(current, term)).await? == wanted {
+            if boxed(|| self.test(current, term)).await? == wanted {
                 return Ok(true);
             }
         }
@@ -90,7 +90,7 @@ impl<'a> Evaluation<'a, '_, '_> {
             }
             Operand::Length(argument) => {
                 self.budget.spend(TABLE_STEPS).await?;
-                match Box::pin(self.operand(current, argument)).await?.iter().next() {
+                match boxed(|| self.operand(current, argument)).await?.iter().next() {
                     Some(node) if node.is_container() => Values::of_count(node.count()),
                     Some(node) if node.json_type() == Type::String => {
                         Values::of_count(count_chars(&node.string(self.budget).await?, self.budget).await?)
@@ -109,7 +109,7 @@ impl<'a> Evaluation<'a, '_, '_> {
         if let Some(known) = query.absolute_id.and_then(|id| self.absolute.get(&id)) {
             return Ok(Values::List(Rc::clone(known)));
         }
-        let found = Rc::new(Box::pin(self.select(start, &query.segments)).await?);
+        let found = Rc::new(boxed(|| self.select(start, &query.segments)).await?);
         if let Some(id) = query.absolute_id {
             self.held -= found.len();
             self.absolute_len += found.len();

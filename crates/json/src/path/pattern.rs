@@ -21,8 +21,8 @@ use crate::{
 const PATTERN_BYTES_MAX: usize = 8 << 10;
 /// Most Unicode classes, such as `\w` or `\p{Lu}`. Each takes some kilobytes.
 const CLASSES_MAX: usize = 256;
-/// Most classes that ignore case in a pattern with large classes. Each can take milliseconds.
-const FOLDS_MAX: usize = 16;
+/// Most steps for adding the other case to classes. One that spans all of Unicode takes milliseconds.
+const FOLDING_STEPS_MAX: usize = 1 << 21;
 /// Most groups, repetitions, sequences and alternations inside each other.
 const NESTING_MAX: u32 = 100;
 /// Most instructions of a pattern, with its repetitions expanded.
@@ -97,7 +97,6 @@ impl Patterns {
 fn parsing_steps(pattern: &[u8]) -> Result<usize, Error> {
     const BYTE_STEPS: usize = 32;
     const CLASS_STEPS: usize = 1 << 10;
-    const FOLD_STEPS: usize = 1 << 18;
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(Error::PatternTooLarge);
     }
@@ -110,19 +109,21 @@ fn parsing_steps(pattern: &[u8]) -> Result<usize, Error> {
             // With the flag `x`, blanks could hide a later `i` from this test.
             flags.iter().take_while(|byte| byte.is_ascii_alphabetic()).any(|flag| matches!(flag, b'i' | b'x'))
         });
-    let has_large_class = !pattern.is_ascii()
-        || pairs(b'\\', b"pPwWDSxuU") > 0
-        || pattern.iter().skip_while(|byte| **byte != b'[').any(|byte| *byte == b'^');
-    let mut folds = 0;
-    if ignores_case && has_large_class {
-        let set_operations = pairs(b'&', b"&") + pairs(b'-', b"-") + pairs(b'~', b"~");
-        folds =
-            pattern.iter().filter(|byte| **byte == b'[').count() + pairs(b'\\', b"pP") + 2 * set_operations;
-    }
-    if classes > CLASSES_MAX || folds > FOLDS_MAX {
+    let has_negation = pattern.iter().skip_while(|byte| **byte != b'[').any(|byte| *byte == b'^');
+    // The time to fold a class grows with its code points: all of them, those below U+10000, or only ASCII.
+    let steps_per_fold = match pattern.iter().max() {
+        _ if !ignores_case => 0,
+        highest if highest >= Some(&0xf0) || has_negation || pairs(b'\\', b"pPWDSxuU") > 0 => 1 << 18,
+        _ if !pattern.is_ascii() || classes > 0 => 1 << 14,
+        _ => 0,
+    };
+    let set_operations = pairs(b'&', b"&") + pairs(b'-', b"-") + pairs(b'~', b"~");
+    let folds =
+        pattern.iter().filter(|byte| **byte == b'[').count() + pairs(b'\\', b"pP") + 2 * set_operations;
+    if classes > CLASSES_MAX || folds * steps_per_fold > FOLDING_STEPS_MAX {
         return Err(Error::PatternTooLarge);
     }
-    Ok((pattern.len() + 4) * BYTE_STEPS + classes * CLASS_STEPS + folds * FOLD_STEPS)
+    Ok((pattern.len() + 4) * BYTE_STEPS + classes * CLASS_STEPS + folds * steps_per_fold)
 }
 
 impl Program {
