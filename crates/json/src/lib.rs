@@ -32,6 +32,8 @@ mod parse;
 mod path;
 mod print;
 mod string;
+#[cfg(test)]
+mod tests;
 
 /// What Ringfort's other crates need, and other programs are not offered.
 #[doc(hidden)]

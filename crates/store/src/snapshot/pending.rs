@@ -115,7 +115,11 @@ impl Pending {
 
     /// Checks the invariants of the type.
     pub(super) fn check_invariants(&self) {
-        assert_eq!(self.bytes, self.parts.iter().map(Part::bytes_len).sum(), "pending bytes are counted");
+        assert_eq!(
+            self.bytes,
+            self.parts.iter().map(Part::bytes_len).sum::<usize>(),
+            "pending bytes are counted"
+        );
     }
 }
 

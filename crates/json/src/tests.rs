@@ -1,0 +1,208 @@
+//! Texts, paths and differences. The store's tests of the commands cover the changes of documents.
+
+use crate::internal::*;
+
+fn parsed(text: &str) -> Result<Document, Error> {
+    at_once(async |budget| parse(text.as_bytes(), budget).await)
+}
+
+fn printed(stored: &[u8]) -> String {
+    let mut text = Vec::new();
+    at_once(async |budget| print(stored, &mut text, budget).await).unwrap();
+    String::from_utf8(text).unwrap()
+}
+
+fn reprinted(text: &str) -> String {
+    let stored = parsed(text).unwrap().into_bytes();
+    let result = printed(&stored);
+    assert!(check(&stored), "{text}");
+    assert!(result.len() < stored.len() && stored.len() <= stored_len_max(text.as_bytes()), "{text}");
+    result
+}
+
+fn selected(document: &str, path: &[u8]) -> Result<String, Error> {
+    let document = parsed(document)?;
+    let path = Path::parse(path)?;
+    let matches = at_once(async |budget| Matcher::new(document.root()).select(&path, budget).await)?;
+    Ok(matches.iter().map(|node| printed(node.as_bytes())).collect::<Vec<_>>().join(" "))
+}
+
+/// Splits lines of `input -> output`.
+fn cases(lines: &str) -> impl Iterator<Item = (&str, &str)> {
+    lines
+        .lines()
+        .map(|line| line.split_once(" ->").unwrap())
+        .map(|(input, output)| (input.trim(), output.trim()))
+}
+
+/// Documents hold these texts, so another result needs a feature level.
+#[test]
+fn values_have_one_printed_form() {
+    let lines = r#"2.50 -> 2.5
+        -0 -> -0.0
+        1E15 -> 1000000000000000.0
+        1e+16 -> 1e16
+        0.00002 -> 0.00002
+        0.000002 -> 2e-6
+        4.9e-324 -> 5e-324
+        1e-999 -> 0.0
+        0.10000000000000001 -> 0.1
+        9007199254740993.0 -> 9007199254740992.0
+        2.2250738585072011e-308 -> 2.225073858507201e-308
+        18446744073709551614 -> 18446744073709551614
+        28446744073709551614 -> 2.844674407370955e19
+        "\u0041\/\u000A\u001B\uD834\uDD1E" -> "A/\n\u001b𝄞"
+        { "a" : 1, "b" : [ ], "\u0061" : {"c":1,"c":2} } -> {"a":{"c":2},"b":[]}"#;
+    for (text, wanted) in cases(lines) {
+        assert_eq!(reprinted(text), wanted);
+    }
+}
+
+#[test]
+fn short_decimals_print_as_if_they_were_parsed() {
+    for n in 0..5000_u64 {
+        let digits = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 10_u64.pow(n as u32 % 19);
+        let width = n as usize % 17 + 1;
+        let unit = 10_u64.pow(width as u32);
+        let text = format!("{}.{:0width$}", digits / unit, digits % unit);
+        assert_eq!(reprinted(&text), reprinted(&format!("{text}e0")));
+    }
+}
+
+#[test]
+fn values_cross_the_sizes_of_headers_and_pieces() {
+    for len in (110..135).chain(4085..4100) {
+        let text = format!(r#"[["{0}é"],{{"{0}\t":1}}]"#, "x".repeat(len));
+        assert_eq!(reprinted(&text), text);
+    }
+}
+
+#[test]
+fn invalid_texts_and_paths_are_refused() {
+    for text in
+        r#" [ [} {] [,] [2,] {"a"} {"a":} {"a":1,} {1:2} ["a":1] 1,2 - 00 2.e1 1e999 tru "\ud800" "\q" ""#
+            .split(' ')
+    {
+        assert!(matches!(parsed(text), Err(Error::Syntax { .. })), "{text}");
+    }
+    assert!(at_once(async |budget| parse(b"\"\xc3\"", budget).await).is_err());
+    for path in
+        " a. $...a $[] $[1.5] $[-0] $['a $[?1] $[?!@==1] $[?length(@.*)==1] $[?count(1)==1]".split(' ')
+    {
+        assert!(matches!(Path::parse(path.as_bytes()), Err(Error::Path { .. })), "{path}");
+    }
+}
+
+#[test]
+fn a_damaged_document_fails_the_check_or_prints_as_json() {
+    let stored = parsed(r#"{"a":[1.5,"é\n",null],"b":{}}"#).unwrap().into_bytes();
+    for offset in 0..stored.len() {
+        assert!(!check(&stored[..offset]));
+        let mut damaged = stored.clone();
+        for byte in 0..=u8::MAX {
+            damaged[offset] = byte;
+            assert!(!check(&damaged) || parsed(&printed(&damaged)).is_ok());
+        }
+    }
+}
+
+#[test]
+fn paths_find_their_matches() {
+    let document =
+        r#"{"n":[5,6,7.0],"2-x":"né","r":[{"i":1,"t":["a","b"]},{"t":[],"i":2}],"c":{"i":2.0,"t":[]}}"#;
+    let lines = r#"$.n[::-2, 1, -9] -> 7.0 5 6
+        $.n[1::9223372036854775807] -> 6
+        $.n[::0] ->
+        n.[-1] -> 7.0
+        2-x -> "né"
+        $..i -> 1 2 2.0
+        $.n[?@ >= 7 || !(@ > 5)] -> 5 7.0
+        $.r[?@ == $.c].i -> 2
+        $.r[?@.t[*] == 'b'].i -> 1
+        $.r[?@.t[*] != 'b'].i -> 2
+        $.r[?count(@.t.*) == 2 && value(@..i) == 1].i -> 1
+        $[?length(@) == 2 && @ > 'n\n'] -> "né"
+        $[?match(@, 'n')] ->
+        $[?search(@, 'n')] -> "né""#;
+    for (path, wanted) in cases(lines) {
+        assert_eq!(selected(document, path.as_bytes()).unwrap(), wanted, "{path}");
+    }
+}
+
+#[test]
+fn an_import_gets_the_meaning_of_redis() {
+    let document = r#"{"a":[false]}"#;
+    let options = PathOptions { has_redis_meaning: true, keeps_empty_root: false };
+    for path in ["a[-2]", "a[?@.x != @.y]", "a[?@ < true]", "[' a'][0]"].map(str::as_bytes) {
+        assert_eq!(selected(document, path).unwrap(), "");
+        assert_eq!(selected(document, &options.mark(path)).unwrap(), "false");
+    }
+}
+
+#[test]
+fn patterns_match_texts_of_any_length() {
+    let is_match = |pattern: &str, text: &str| {
+        selected(&format!("[{text:?}]"), format!("$[?@=~{pattern:?}]").as_bytes())
+            .map(|found| !found.is_empty())
+    };
+    let long = "aé".repeat(10_000);
+    for (pattern, fitting, other) in [
+        ("^(ab|c|){2,3}d$", "abcd", "ccccd"),
+        (r"(?i)^\p{Greek}+É", "αβé", "aé"),
+        (r"\bcat\b", "a cat.", "écat"),
+        ("(?m)^b$", "a\nb\n", "ab"),
+        (r"^[\w.]{1,64}@\w+$", "a.b@c", "@c"),
+        ("(a*é*)*z", &format!("{long}z"), &long),
+    ] {
+        assert_eq!(
+            (is_match(pattern, fitting), is_match(pattern, other)),
+            (Ok(true), Ok(false)),
+            "{pattern}"
+        );
+    }
+    assert_eq!(is_match("(", "("), Ok(false));
+    for pattern in
+        ["a".repeat(9000), r"\w".repeat(300), r"(?i)[\S]".repeat(20), "(".repeat(200) + &")".repeat(200)]
+    {
+        assert_eq!(is_match(&pattern, ""), Err(Error::PatternTooLarge));
+    }
+}
+
+#[test]
+fn work_ends_with_its_budget() {
+    let result = at_once(async |budget| {
+        budget.limit(3);
+        parse(b"[1,2,3,4]", budget).await
+    });
+    assert_eq!(result, Err(Error::TooMuchWork));
+}
+
+#[test]
+fn a_difference_is_the_smallest_node_with_all_changes() {
+    let document = parsed(r#"{"a":[1,{"b\"":2," c":3}],"d":{"\n":4}}"#).unwrap();
+    let lines = r#"a[0] = 9 -> $["a"][0] = 9
+        a[0] = 1 -> $["a"][0] = 1
+        a.* = 9 -> $["a"] = [9,9]
+        a[1] = {"b\"":9} -> $["a"][1]["b\""] = 9
+        a[1][' c'] = 9 -> $["a"][1] = {"b\"":2," c":9}
+        d.* = 9 -> $["d"] = {"\n":9}
+        $ = {"d":{"e":[9]}} -> $["d"]["e"] = [9]
+        $ = {"a":null} ->
+        * = 9 ->"#;
+    for (change, wanted) in cases(lines) {
+        let (path, patch) = change.split_once(" = ").unwrap();
+        let found = at_once(async |budget| {
+            let patch = parsed(patch)?;
+            let mut edits = Edits::new(document.root());
+            for node in Matcher::new(document.root()).select(&Path::parse(path.as_bytes())?, budget).await? {
+                edits.push(node, Change::Merge(&patch), budget).await?;
+            }
+            let edited = edits.apply(budget).await?.unwrap();
+            let describe = |found: Difference| {
+                format!("{} = {}", String::from_utf8_lossy(&found.path), printed(&edited.bytes[found.node]))
+            };
+            Ok::<_, Error>(edited.difference(document.root(), budget).await?.map(describe))
+        });
+        assert_eq!(found.unwrap().unwrap_or_default(), wanted, "{change}");
+    }
+}
