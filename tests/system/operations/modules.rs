@@ -39,7 +39,7 @@ fn both_types_reach_a_second_site_and_come_back_from_a_backup() {
 
     second.wait_until_the_map_has_spread();
     run(&second, "backup all.rdb", 0, "needs the JSON module");
-    write(&second, "JSON.NUMINCRBY large $.n[0] 1e-9; BF.ADD grown e");
+    write(&second, "JSON.NUMINCRBY large $.n[0] 1e-15; BF.ADD grown e");
     run(&second, &compare, 3, "2 differed");
     run(&second, "restore all.rdb --merge", 0, "loaded 5 keys");
     run(&second, &compare, 0, "equal: compared 5 keys");

@@ -248,8 +248,11 @@ impl<'a> Comparison<'a> {
     }
 
     fn read_both(&mut self, keys: &[&Key]) -> anyhow::Result<Vec<(Summary, Summary)>> {
-        let other = self.read(OTHER, keys, self.options.detail)?;
-        Ok(other.into_iter().zip(self.read(CLUSTER, keys, self.options.detail)?).collect())
+        let mut other = self.read(OTHER, keys, self.options.detail)?;
+        let cluster = self.read(CLUSTER, keys, self.options.detail)?;
+        let is_exact = self.sides.iter().all(Side::is_ringfort);
+        other.iter_mut().for_each(|summary| summary.doubles.is_exact = is_exact);
+        Ok(other.into_iter().zip(cluster).collect())
     }
 
     /// Reads keys of one database on one side, with one command for each key in each round.

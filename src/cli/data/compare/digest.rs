@@ -18,11 +18,19 @@ const DOUBLE_TOLERANCE: u128 = 8;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Digest(pub(super) BTreeMap<u16, u64>);
 
-/// A weighted sum of a document's doubles, which changes little if their last digits do.
+/// Weighted sums of a document's doubles, which change little if their last digits do.
 ///
 /// Hashes of rounded numbers would not do: among a million pairs of neighbours, some round differently.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Doubles {
+    /// One number can use up the tolerance of all in its sum, so they are spread over the buckets.
+    buckets: BTreeMap<u16, WeightedSum>,
+    /// Whether the last digits count too.
+    pub(super) is_exact: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct WeightedSum {
     sum: u128,
     weights: u128,
 }
@@ -92,13 +100,19 @@ impl Doubles {
     /// Adds a number. The hash of its path gives the weight, so that two numbers cannot change places unnoticed.
     pub(super) fn add(&mut self, path: u64, number: f64) {
         let weight = u128::from(path as u32 | 1 << 31);
+        let bucket = self.buckets.entry(((path >> 32) % BUCKETS) as u16).or_default();
         // Adding 0 drops the sign of a zero.
-        self.sum += weight * u128::from((number + 0.0).to_bits());
-        self.weights += weight;
+        bucket.sum += weight * u128::from((number + 0.0).to_bits());
+        bucket.weights += weight;
     }
 
-    fn is_like(self, other: Self) -> bool {
-        self.sum.abs_diff(other.sum) <= DOUBLE_TOLERANCE * self.weights.min(other.weights)
+    /// The buckets that both have, with sums that are too far apart. A missing double shows as a missing element.
+    fn differing(&self, other: &Self) -> impl Iterator<Item = u16> {
+        let tolerance = if self.is_exact || other.is_exact { 0 } else { DOUBLE_TOLERANCE };
+        self.buckets.iter().filter_map(move |(bucket, ours)| {
+            let theirs = other.buckets.get(bucket)?;
+            (ours.sum.abs_diff(theirs.sum) > tolerance * ours.weights.min(theirs.weights)).then_some(*bucket)
+        })
     }
 }
 
@@ -110,7 +124,7 @@ impl Summary {
     }
 
     pub(super) fn has_value_of(&self, other: &Self) -> bool {
-        self.elements == other.elements && self.doubles.is_like(other.doubles)
+        self.elements == other.elements && self.doubles.differing(&other.doubles).next().is_none()
     }
 
     /// The buckets in which two keys differ.
@@ -128,8 +142,8 @@ impl Summary {
             if !self.expires_like(other) {
                 digest.add(&[b"expiry", &summary.expires_ms.unwrap_or(-1).to_le_bytes()]);
             }
-            if !self.doubles.is_like(other.doubles) {
-                digest.add_named(b"doubles", &summary.doubles.sum.to_le_bytes());
+            for bucket in self.doubles.differing(&other.doubles) {
+                digest.add_named(&bucket.to_le_bytes(), &summary.doubles.buckets[&bucket].sum.to_le_bytes());
             }
             digest
         })

@@ -93,12 +93,16 @@ mod tests {
     #[test]
     fn only_the_order_of_members_and_the_last_digits_of_doubles_may_differ() {
         let deep = "[".repeat(127) + &"]".repeat(127);
+        let long =
+            ["1700000000000.5", "1700000000001.5"].map(|time| format!("[{}{time}]", "0.5,".repeat(2000)));
         for (texts, is_equal) in [
             ([r#"{"a":1,"b":["é"]}"#, r#"{"b":["\u00e9"],"a":1}"#], true),
             (["[1.0,0.3]", "[0.9999999999999999,0.30000000000000004]"], true),
             ([deep.as_str(); 2], true),
             (["0.3", "0.30000000000001"], false),
             (["[0.5,1.5]", "[1.5,0.5]"], false),
+            (long.each_ref().map(String::as_str), false),
+            (["[0.5]", "[0.5,0.5]"], false),
             (["[1,2]", "[2,1]"], false),
             (["1", "1.0"], false),
             (["-1", "18446744073709551615"], false),
