@@ -29,6 +29,8 @@ const MALFORMED: CommandError =
 const FIELDS_STEPS: usize = 4;
 /// Room for what a payload has beyond the stored bytes, so that a large one is not copied to grow.
 const FRAME_BYTES: usize = 64;
+/// Up to this size of a document's payload, [`estimated_len`] covers the worst case.
+const SHORT_DOCUMENT_BYTES: usize = 1 << 10;
 
 impl From<ReadError> for CommandError {
     fn from(error: ReadError) -> Self {
@@ -48,13 +50,17 @@ pub fn restored_len(payload: &[u8]) -> Result<usize, String> {
     restored.map(|(_, stored)| stored.len()).map_err(|error| error.to_string())
 }
 
-/// A quick estimate of [`restored_len`], which is generous for all but unusual documents.
+/// A quick upper bound on [`restored_len`]. For a long document it is only a generous estimate, because the worst case would
+/// evict many times too much.
 pub(crate) fn estimated_len(fields: FieldReader<'_>) -> usize {
     let FieldReader { module, version, .. } = fields;
     let bytes = fields.expanded_bytes(8 * (1 + LAYERS_MAX as usize)).unwrap_or(0).min(VALUE_BYTES_MAX);
+    let short = bytes.min(SHORT_DOCUMENT_BYTES);
     VALUE_BYTES_MAX.min(match module {
-        ModuleType::Json if version == 4 => 5 * bytes,
-        ModuleType::Json => 2 * bytes,
+        // At worst, a float of two bytes becomes a node of twenty.
+        ModuleType::Json if version == 4 => (5 * bytes).max(10 * short),
+        // At worst, a character of version 0 becomes an escape of six bytes.
+        ModuleType::Json => (2 * bytes).max(6 * short),
         ModuleType::Bloom => bytes + bytes.min(LAYERS_MAX as usize * Layer::BYTES),
     })
 }

@@ -212,6 +212,24 @@ fn each_version_of_a_document_is_restored_and_dumped_as_text() {
 }
 
 #[test]
+fn the_estimate_covers_a_short_document_that_grows_much() {
+    use ringfort_rdb::{internal::FieldReader, payload::Parts};
+
+    use super::modules::{estimated_len, restored_len};
+
+    // Control characters, doubles with exponents, and booleans in CBOR.
+    for fields in [
+        [&b"\0\x02\x02\x05\x3c"[..], &[1; 60]].concat(),
+        format!("\x03\x05\x3f[{}0]", "1e15,".repeat(12)).into_bytes(),
+        [&b"\x04\x05\x3e\x98\x3c"[..], &[0xf4; 60]].concat(),
+    ] {
+        let payload = sealed(9, &[&b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c"[..], &fields[..], b"\0"].concat());
+        let reader = FieldReader::of(&Parts::extended(&payload, 0).unwrap()).unwrap();
+        assert!(restored_len(&payload).unwrap() <= estimated_len(reader));
+    }
+}
+
+#[test]
 fn only_the_filters_of_redis_are_restored_and_only_at_their_level() {
     let mut session = at_level(level::internal::JSON_AND_BLOOM);
     session.run("BF.INSERT k CAPACITY 1 ITEMS a b c d");
