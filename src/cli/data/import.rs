@@ -145,7 +145,7 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     }
     let mut source = Source::discover(url, &args.source_tls, &progress)?;
     if !args.scan {
-        source.learn_modules()?;
+        source.learn_modules(&progress)?;
     }
     warn_of_other_databases(&source, &args, &progress);
     if args.check {

@@ -60,6 +60,7 @@ pub(super) struct Applier<'a> {
     feed: &'a Feed<'a>,
     /// `None` if the source is a feed, whose commands mean the same here.
     pub(super) modules: Option<&'a SourceModules>,
+    has_warned_of_filters: bool,
     schedule: Schedule,
     round: Round,
     /// The elements of the divided moves that are popped and not yet pushed, by the number of their move.
@@ -74,6 +75,7 @@ impl<'a> Applier<'a> {
             live,
             feed,
             modules: (!live.source.is_feed()).then_some(&live.source.modules),
+            has_warned_of_filters: false,
             schedule: Schedule::new(live.loader.implied_tags()),
             round: Round::new(live.loader.implied_tags()),
             popped: Mutex::default(),
@@ -176,6 +178,9 @@ impl<'a> Applier<'a> {
             actions.retain(|action| is_imported(&live.filter, *database, action));
             if let Some(modules) = self.modules {
                 modules.translate(actions);
+                if modules.bloom_defaults.is_none() {
+                    self.warn_of_filters(actions);
+                }
             }
         }
         commands.retain(|command| !command.actions.is_empty());
@@ -185,6 +190,19 @@ impl<'a> Applier<'a> {
         let outcome = self.apply_batch(commands, source_ms, once);
         live.with_writes(Writes::end_batch);
         outcome
+    }
+
+    /// Warns at the first write that may create a Bloom filter with the source's defaults, which are unknown.
+    fn warn_of_filters(&mut self, actions: &[Action]) {
+        if let [Action::Write(write)] = actions
+            && matches!(write.spec.command, Command::BfInsert | Command::BfReserve)
+            && !std::mem::replace(&mut self.has_warned_of_filters, true)
+        {
+            self.live.progress.warn(
+                "the source's bf-* settings are unknown, so new Bloom filters get Redis's default sizes here; \
+                 if the source has other settings, check the filters with `ringfort compare`",
+            );
+        }
     }
 
     fn apply_batch(

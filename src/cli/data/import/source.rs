@@ -116,10 +116,23 @@ impl Source {
     /// Asks the first primary what its JSON and Bloom commands mean. Those of a feed need no translation.
     ///
     /// # Errors
-    /// The server does not answer.
-    pub(super) fn learn_modules(&mut self) -> anyhow::Result<()> {
+    /// A server does not answer.
+    pub(super) fn learn_modules(&mut self, progress: &Progress) -> anyhow::Result<()> {
         if !self.is_feed() {
             self.modules = self.ask(&self.primaries[0].address, inspect::modules)?;
+        }
+        // Most servers without these settings have no filters, so for them only a write to one causes a warning.
+        if self.modules.bloom_defaults.is_none() {
+            return Ok(());
+        }
+        for Primary { address, .. } in &self.primaries[1..] {
+            if self.ask(address, inspect::modules)?.bloom_defaults != self.modules.bloom_defaults {
+                progress.warn(&format!(
+                    "the source {address} shows other bf-* settings than {}, whose sizes all new Bloom filters get here: \
+                     make the settings equal before the import",
+                    self.primaries[0].address
+                ));
+            }
         }
         Ok(())
     }

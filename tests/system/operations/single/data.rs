@@ -140,6 +140,15 @@ fn appendonly_chooses_an_old_file_whose_keys_do_not_expire_early() {
 }
 
 #[test]
+fn filters_of_unknown_sizes_cause_one_warning_and_a_full_one_no_error() {
+    let place = Place::new();
+    place.write("appendonly.aof", &commands("BF.RESERVE f 0.001 1 NONSCALING; BF.ADD f a; BF.ADD f b"));
+    let (server, mut client) = place.serve("--appendonly yes");
+    assert_eq!(client.call("BF.CARD f"), ":1\r\n");
+    assert_eq!(server.output().matches("bf-* settings are unknown").count(), 1, "{}", server.output());
+}
+
+#[test]
 fn the_append_only_files_of_a_real_server_give_its_keys() {
     for preamble in ["yes", "no"] {
         let place = Place::new();
