@@ -10,7 +10,7 @@ pub(crate) mod series;
 
 use crate::clients::Clients;
 use crate::commands::{
-    acl, backup, cluster, config, feed, function, import, info, partition, script, transfer,
+    acl, backup, cluster, config, feed, function, import, info, modules, partition, script, transfer,
 };
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::session::NO_MAP;
@@ -27,6 +27,10 @@ use ringfort_wire::level;
 
 /// The error of a node's own port for keys in several slots, as in Redis Cluster.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+/// The error for a command that needs a higher feature level.
+pub(crate) const LEVEL_TOO_LOW: &str =
+    "ERR this command is not supported by the feature level of the cluster";
 
 /// The slot that a SCAN is sent to when its cursor is past the last slot.
 const LAST_SLOT: Slot = Slot(SLOTS - 1);
@@ -126,6 +130,9 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         && let Err(error) = connection.judge_database(spec, host)
     {
         return Dispatch::Error(Some(spec), error);
+    }
+    if modules::is_unavailable(spec.command, host) {
+        return Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned());
     }
     if let Some(error) = late_error {
         return Dispatch::Fails(spec, error);

@@ -4,6 +4,7 @@
 
 use crate::clients::Clients;
 use crate::connection::integer;
+use crate::dispatch::LEVEL_TOO_LOW;
 use crate::dispatch::distributed::is_distributed;
 use crate::session::Next;
 use crate::session::hub_ops::HubOp;
@@ -216,7 +217,7 @@ impl Session {
         };
         let keys = &rest[shape.1.clone()];
         if host.map().is_none_or(|map| map.feature_level < LEVEL.max(spec.feature_level)) {
-            self.refuse(Some(spec), "ERR this command is not supported by the feature level of the cluster");
+            self.refuse(Some(spec), LEVEL_TOO_LOW);
         } else if WAIT_KEYS_MAX < keys.len() || WAIT_BYTES_MAX < args.body_bytes() {
             let error =
                 format!("ERR this command takes at most {WAIT_KEYS_MAX} keys and {WAIT_BYTES_MAX} bytes");

@@ -15,6 +15,16 @@ pub(super) fn names(host: &dyn Host) -> &'static [&'static str] {
     if has_modules { &[JSON, BLOOM] } else { &[] }
 }
 
+/// Whether the command belongs to a module that the cluster's feature level lacks.
+///
+/// The session must refuse it, because a leader checks only the outer command before it logs one. An EXEC that has it would
+/// wait for a held key only on the replicas that know its keys. JSON.MSET over several slots would reach the log as
+/// records, which older replicas cannot read.
+#[inline]
+pub(crate) fn is_unavailable(command: Command, host: &dyn Host) -> bool {
+    command.is_of_module() && host.map().is_some_and(|map| map.feature_level < command.spec().feature_level)
+}
+
 /// Whether the module of this name has the command.
 pub(super) fn has_command(name: &[u8], command: Command) -> bool {
     name == JSON.as_bytes() && command.is_json() || name == BLOOM.as_bytes() && command.is_bloom()

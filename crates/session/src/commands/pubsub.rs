@@ -1,7 +1,7 @@
 //! Checks the pub/sub commands, and turns them into operations for the [hub](crate::hub).
 
 use crate::connection::{Connection, Outcome};
-use crate::dispatch::{Dispatch, slots_of};
+use crate::dispatch::{Dispatch, LEVEL_TOO_LOW, slots_of};
 use crate::session::NO_MAP;
 use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Slots};
@@ -188,7 +188,7 @@ impl Connection {
         }
         let Some(map) = host.map() else { return refuse(NO_MAP) };
         if map.feature_level < LEVEL {
-            return refuse("ERR this command is not supported by the feature level of the cluster");
+            return refuse(LEVEL_TOO_LOW);
         }
         if self.is_monitor && is_publication(spec) {
             return refuse("ERR Replica can't interact with the keyspace");

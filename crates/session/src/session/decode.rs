@@ -2,7 +2,7 @@
 
 use super::{Due, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
-use crate::commands::{auth, info, pubsub, tracking};
+use crate::commands::{auth, info, modules, pubsub, tracking};
 use crate::dispatch::{CROSSSLOT, Dispatch, classify, cross_slot};
 use crate::events::{Episode, Event, journal};
 use crate::standalone::ServerCommand;
@@ -168,8 +168,8 @@ impl Session {
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
         let can_use_fast_path = !self.is_put_back && self.connection.can_use_fast_path();
-        let Some((spec, slot)) = can_use_fast_path.then(|| self.connection.classify_fast(args)).flatten()
-        else {
+        let fast = can_use_fast_path.then(|| self.connection.classify_fast(args)).flatten();
+        let Some((spec, slot)) = fast.filter(|(spec, _)| !modules::is_unavailable(spec.command, host)) else {
             return self.dispatch_classified(start, host);
         };
         self.connection.asked(spec);

@@ -191,3 +191,18 @@ fn the_keys_of_a_read_over_two_slots_are_tracked() {
     let keys = session.take_tracked().unwrap();
     assert!(keys.with_slots().map(|(_, key)| key).eq([x.as_bytes(), y.as_bytes()]));
 }
+
+#[test]
+fn documents_and_filters_enter_no_transaction_below_their_level() {
+    let mut host = proxy();
+    host.map.as_mut().unwrap().feature_level = ringfort_wire::level::internal::JSON_AND_BLOOM - 1;
+    let refusal = format!("-{}\r\n", crate::dispatch::LEVEL_TOO_LOW);
+    for command in ["BF.ADD a x", "JSON.GET a", "JSON.MSET a $ 1 b $ 2"] {
+        assert_eq!(reply(&host, command), refusal);
+        assert_eq!(
+            reply(&host, &format!("MULTI\r\n{command}\r\nEXEC")),
+            format!("+OK\r\n{refusal}{ABORTED}")
+        );
+        assert_eq!(reply(&newest(), &format!("MULTI\r\n{command}")), "+OK\r\n+QUEUED\r\n");
+    }
+}
