@@ -11,8 +11,12 @@ use crate::{
     node::{Child, Node},
 };
 
-/// The bits of a slot that hold a member's offset. The others are from its hash, and save most comparisons.
+/// The bits of a slot that hold a member's offset.
 const OFFSET_MASK: u32 = 2 * DOCUMENT_BYTES_MAX.next_power_of_two() as u32 - 1;
+/// The bit of a slot that [`Members::take`] sets.
+const TAKEN_FLAG: u32 = OFFSET_MASK + 1;
+/// The other bits are from the name's hash, and save most comparisons.
+const HASH_MASK: u32 = !(OFFSET_MASK | TAKEN_FLAG);
 /// Names that are hashed before any is inserted, so that the cache misses of the insertions overlap.
 const BATCH_LEN: usize = 32;
 
@@ -21,7 +25,6 @@ pub(crate) struct Members<'a> {
     object: Node<'a>,
     /// Probed linearly, and at most half full. 0 is a free slot.
     slots: Vec<u32>,
-    is_taken: Vec<bool>,
     hasher: RandomState,
     pub(crate) has_duplicates: bool,
 }
@@ -29,8 +32,7 @@ pub(crate) struct Members<'a> {
 impl<'a> Members<'a> {
     pub(crate) async fn of(object: Node<'a>, budget: &mut Budget<'_>) -> Result<Self, Error> {
         let slots = vec![0; (2 * object.count()).next_power_of_two()];
-        let mut members =
-            Self { object, slots, is_taken: Vec::new(), hasher: RandomState::new(), has_duplicates: false };
+        let mut members = Self { object, slots, hasher: RandomState::new(), has_duplicates: false };
         let mut names = object.nodes().step_by(2);
         let mut batch = Vec::with_capacity(BATCH_LEN);
         for _ in 0..object.count().div_ceil(BATCH_LEN) {
@@ -41,7 +43,7 @@ impl<'a> Members<'a> {
             for (name, hash) in batch.drain(..) {
                 let (slot, earlier) = members.probe(name.body(), hash);
                 members.has_duplicates |= earlier.is_some();
-                members.slots[slot] = hash as u32 & !OFFSET_MASK | name.offset_in(object) as u32;
+                members.slots[slot] = hash as u32 & HASH_MASK | name.offset_in(object) as u32;
                 steps += Self::steps(name.body());
             }
             budget.spend(steps).await?;
@@ -61,9 +63,8 @@ impl<'a> Members<'a> {
 
     /// Like [`Members::get`], but returns each member only once.
     pub(crate) fn take(&mut self, name: &[u8]) -> Option<Node<'a>> {
-        self.is_taken.resize(self.slots.len(), false);
         let (slot, value) = self.probe(name, self.hasher.hash_one(name));
-        value.filter(|_| !core::mem::replace(&mut self.is_taken[slot], true))
+        value.filter(|_| self.slots[slot] & TAKEN_FLAG == 0).inspect(|_| self.slots[slot] |= TAKEN_FLAG)
     }
 
     /// Returns the slot and the value of a name, or the free slot where it belongs.
@@ -71,7 +72,7 @@ impl<'a> Members<'a> {
         let mask = self.slots.len() - 1;
         let mut slot = hash as usize & mask;
         while self.slots[slot] != 0 {
-            if self.slots[slot] ^ hash as u32 <= OFFSET_MASK
+            if (self.slots[slot] ^ hash as u32) & HASH_MASK == 0
                 && let Some(member) =
                     self.object.nodes_from((self.slots[slot] & OFFSET_MASK) as usize).next_child(true)
                 && member.name == name
