@@ -1,4 +1,7 @@
 //! Bounds what a JSON write adds to its document, for eviction. It runs on the leader without a pause.
+//!
+//! Matches that take too long to count are only estimated: a bound for them is often the largest document, and would evict
+//! keys for nothing. If the write adds more, eviction catches up with the next entry, as it does after a script.
 
 use ringfort_json::internal::{DOCUMENT_BYTES_MAX, Matcher, Node, Path, at_once, stored_len_max};
 use ringfort_resp::Command;
@@ -9,8 +12,10 @@ const NUMBER_BYTES: usize = 24;
 const HEADERS_BYTES: usize = 43 * 6;
 /// Most steps for counting the matches of a path: about one slice.
 const COUNTING_STEPS: usize = 8192;
+/// Bytes for the matches that an estimate misses.
+const MARGIN_BYTES: usize = 16 << 10;
 
-/// An upper bound of the bytes that a write adds to the document `old`. `args` are those after the key, and for
+/// The bytes that a write may add to the document `old`. `args` are those after the key, and for
 /// JSON.MSET those of one part.
 pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]]) -> u64 {
     let stored_len = |texts: &[&[u8]]| texts.iter().copied().map(stored_len_max).sum();
@@ -32,31 +37,47 @@ pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]]) -> u6
     let Some(old) = old else { return added.min(DOCUMENT_BYTES_MAX) as u64 };
     let bytes = match (command, path) {
         (Command::JsonSet | Command::JsonMSet, b"$" | b".") => added.saturating_sub(old.len()),
-        _ => {
-            let matches = matches_max(command, path, old);
-            // The path may hold a new member's name, in which a control character takes six bytes.
-            let overhead = (matches * HEADERS_BYTES).min(2 * old.len() + 3) + 6 * path.len() + 3;
-            matches.saturating_mul(added).saturating_add(overhead)
-        }
+        _ => growth_at(command, path, old, added),
     };
     bytes.min(DOCUMENT_BYTES_MAX.saturating_sub(old.len())) as u64
 }
 
-/// Counts the matches if that is quick, because a loose bound evicts keys for nothing. At least 1, for a new member.
-fn matches_max(command: Command, path: &[u8], document: &[u8]) -> usize {
-    if !b"*?,:".iter().any(|sign| path.contains(sign)) && !path.windows(2).any(|pair| pair == b"..") {
-        return 1;
+/// The growth of `document` if each match of the path `text` gets up to `added` bytes.
+fn growth_at(command: Command, text: &[u8], document: &[u8], added: usize) -> usize {
+    let bound = |matches: usize| {
+        // The path may hold a new member's name, in which a control character takes six bytes.
+        let overhead = (matches * HEADERS_BYTES).min(2 * document.len() + 3) + 6 * text.len() + 3;
+        matches.saturating_mul(added).saturating_add(overhead)
+    };
+    if !b"*?,:".iter().any(|sign| text.contains(sign)) && !text.windows(2).any(|pair| pair == b"..") {
+        return bound(1);
     }
-    // A match takes at least two bytes, and those of the name in which the path ends.
-    let by_size = |name: &[u8]| document.len() / (2 + name.len());
-    // JSON.MSET may have too many parts to spend that much on each.
-    if command == Command::JsonMSet || path.len() > COUNTING_STEPS / 2 {
-        return by_size(b"");
+    // A node takes at least two bytes.
+    let estimate = |matches: usize| {
+        matches.saturating_mul(added).saturating_add(bound(1) + MARGIN_BYTES).min(bound(document.len() / 2))
+    };
+    // JSON.MSET may have too many parts to count the matches of each.
+    if command == Command::JsonMSet || text.len() > COUNTING_STEPS / 2 {
+        return estimate(0);
     }
-    let Ok(path) = Path::parse(path) else { return 1 };
+    let Ok(path) = Path::parse(text) else { return 0 };
     let matches = at_once(async |budget| {
         budget.limit(COUNTING_STEPS);
         Matcher::new(Node::new(document)).select(&path, budget).await
     });
-    matches.map_or_else(|_| by_size(path.last_name().unwrap_or_default()), |matches| matches.len()).max(1)
+    match matches {
+        Ok(matches) => bound(matches.len().max(1)),
+        // A filter mostly picks a few of many values.
+        Err(_) if text.contains(&b'?') => estimate(0),
+        Err(_) => estimate(path.last_name().map_or(COUNTING_STEPS, |name| occurrences(name, document))),
+    }
+}
+
+/// Estimates from evenly spread samples how often the JSON text `name` occurs in `document`.
+fn occurrences(name: &[u8], document: &[u8]) -> usize {
+    const SAMPLES_MAX: usize = 32;
+    const SAMPLE_BYTES: usize = 1 << 10;
+    let stride = 1 + document.len() / (SAMPLES_MAX * SAMPLE_BYTES);
+    let samples = document.chunks(SAMPLE_BYTES).step_by(stride);
+    stride * samples.flat_map(|sample| sample.windows(name.len())).filter(|text| *text == name).count()
 }

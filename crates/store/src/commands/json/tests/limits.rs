@@ -100,3 +100,25 @@ fn work_is_linear_and_independent_of_slices() {
         assert!(large <= 12 * small, "command {index}: {small} and {large} steps");
     }
 }
+
+#[test]
+fn expected_growth_is_near_the_real_one_where_matches_are_not_counted() {
+    let items: Vec<_> = (0..9000).map(|id| format!(r#"{{"id":{id},"tag":0}}"#)).collect();
+    let value = format!(r#""{}""#, "v".repeat(200));
+    for (name, path) in [
+        ("SET", "$..x"),
+        ("SET", "$.items[?@.id==7].tag"),
+        ("MSET", "$..x"),
+        ("SET", "$..tag"),
+        ("SET", "$.items[*]"),
+    ] {
+        let mut session = Session::of_tag();
+        run(&mut session, &format!(r#"SET $ {{"items":[{}],"x":0}}"#, items.join(",")));
+        let command = lookup(format!("JSON.{name}").as_bytes()).unwrap().command;
+        let expected = session.store.growth_max(command, &[b"{t}", path.as_bytes(), value.as_bytes()]);
+        let before = session.store.logical_bytes();
+        assert_eq!(run(&mut session, &format!("{name} {path} {value}")), "+OK");
+        let grown = session.store.logical_bytes() - before;
+        assert!((grown..2 * grown + 20_000).contains(&expected), "{name} {path}: {grown} of {expected}");
+    }
+}
