@@ -17,6 +17,7 @@ use crate::{
     merge::merge,
     node::{Child, Node, Nodes, Type},
     number::Number,
+    path::Path,
     string::unquoted,
 };
 
@@ -59,6 +60,7 @@ pub struct Edits<'a> {
     /// By the node's offset, then by part.
     changes: BTreeMap<(usize, usize), Change<'a>>,
     part: usize,
+    refuses_repeats: bool,
 }
 
 /// A changed copy of a document.
@@ -80,7 +82,13 @@ struct Edit<'a> {
 impl<'a> Edits<'a> {
     /// No changes yet of the document `root`.
     pub fn new(root: Node<'a>) -> Self {
-        Self { root, changes: BTreeMap::new(), part: 0 }
+        Self { root, changes: BTreeMap::new(), part: 0, refuses_repeats: false }
+    }
+
+    /// Like [`Edits::new`], for changes at `path` that may give another result when they are repeated. Redis repeats them
+    /// if the path names a node twice. An imported write then fails, so that it cannot leave other data than on its source.
+    pub fn unrepeatable(root: Node<'a>, path: &Path) -> Self {
+        Self { refuses_repeats: path.options().has_redis_meaning, ..Self::new(root) }
     }
 
     /// Starts another part. If there are several, all changes must be [`Change::Set`] or [`Change::Add`].
@@ -95,7 +103,10 @@ impl<'a> Edits<'a> {
         change: Change<'a>,
         budget: &mut Budget<'_>,
     ) -> Result<(), Error> {
-        self.changes.insert((node.offset_in(self.root), self.part), change);
+        let is_repeat = self.changes.insert((node.offset_in(self.root), self.part), change).is_some();
+        if is_repeat && self.refuses_repeats {
+            return Err(Error::RepeatedMatch);
+        }
         if self.changes.len() > MATCHES_MAX {
             return Err(Error::TooManyMatches);
         }

@@ -39,6 +39,8 @@ pub enum Error {
     PatternTooLarge,
     #[error("JSON path has more than {MATCHES_MAX} matches")]
     TooManyMatches,
+    #[error("imported JSON path names a value twice: Redis changes it twice, and Ringfort cannot")]
+    RepeatedMatch,
     #[error("JSON command needs more than {STEPS_MAX} steps of work")]
     TooMuchWork,
 }

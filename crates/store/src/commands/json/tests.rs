@@ -148,3 +148,18 @@ fn an_imported_deletion_can_keep_the_emptied_root() {
     assert_eq!(session.run_args(Command::JsonDel, &[b"{t}", &path]), b":1\r\n");
     assert_eq!(run(&mut session, "GET"), "[]");
 }
+
+#[test]
+fn an_imported_write_fails_where_redis_has_changed_a_value_twice() {
+    let mut session = Session::of_tag();
+    run(&mut session, "SET $ [1,2]");
+    let options = PathOptions { keeps_empty_root: false, has_redis_meaning: true };
+    let twice = options.mark(b"$[0,1,-9]");
+    for command in [Command::JsonNumIncrBy, Command::JsonDel] {
+        assert!(session.run_args(command, &[b"{t}", &twice, b"1"]).starts_with(b"-ERR imported JSON path"));
+        assert_eq!(run(&mut session, "GET"), "[1,2]");
+    }
+    session.run_args(Command::JsonSet, &[b"{t}", &twice, b"5"]);
+    session.run_args(Command::JsonNumIncrBy, &[b"{t}", &options.mark(b"$[0,1]"), b"1"]);
+    assert_eq!(run(&mut session, "GET"), "[6,6]");
+}

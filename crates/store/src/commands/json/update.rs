@@ -55,7 +55,7 @@ async fn change_and_count(
     change_of: fn(Node<'_>) -> Option<Change<'static>>,
 ) -> Result<Option<Outcome>, CommandError> {
     let budget = &mut context.budget;
-    let mut edits = Edits::new(root);
+    let mut edits = Edits::unrepeatable(root, path);
     for node in Matcher::new(root).select(path, budget).await? {
         budget.spend(MATCH_STEPS).await?;
         if let Some(change) = change_of(node) {
@@ -85,7 +85,7 @@ pub(super) async fn update(
     let is_legacy = path.is_legacy() && !(is_arithmetic && is_resp3);
 
     let mut matcher = Matcher::new(root);
-    let mut edits = Edits::new(root);
+    let mut edits = Edits::unrepeatable(root, &path);
     let mut answers = Vec::new();
     for node in matcher.select(&path, &mut context.budget).await? {
         context.budget.spend(MATCH_STEPS).await?;
