@@ -54,7 +54,7 @@ fn a_due_key_is_removed_for_good_and_no_other_key_is_affected() {
         [":-2", ":101", ":-1", ":1"]
     );
     let expired = p.leader.take_changes().into_iter().filter(|change| change.event == Event::Expired);
-    assert_eq!(expired.map(|change| change.key).collect::<Vec<_>>(), [&b"f"[..], b"{f}n"]);
+    assert_eq!(expired.map(|change| change.key.clone()).collect::<Vec<_>>(), [&b"f"[..], b"{f}n"]);
 }
 
 #[test]
