@@ -327,7 +327,12 @@ impl<'a> Reader<'a> {
             ));
         }
         if self.folder.last_stop == LastStop::Machine && !self.folder.map.fsync {
-            self.progress.warn("the node stopped unplanned: if its machine crashed, the last second of writes may be missing");
+            // Files from before a flush do not record how that run of the node has ended.
+            let condition = match self.folder.kept {
+                Some(_) => "if the node's machine crashed right after the flush",
+                None => "the node stopped unplanned: if its machine crashed",
+            };
+            self.progress.warn(&format!("{condition}, the last second of writes may be missing"));
         }
     }
 
