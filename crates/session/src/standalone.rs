@@ -8,6 +8,7 @@ mod saves;
 pub use saves::Saves;
 
 use crate::clients::Clients;
+use crate::commands::blocking::Goal;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
 use crate::{Args, Host, Session, Ticket};
@@ -133,10 +134,10 @@ impl Session {
         let number = saves.request();
         // The statistics need a row of the command table.
         let spec = Command::LastSave.spec();
-        match command {
-            ServerCommand::Save => self.wait_for_save(spec, start, number),
-            _ if is_in_progress => self.answer_at_once(spec, start, b"+Background saving scheduled\r\n"),
-            _ => self.answer_at_once(spec, start, b"+Background saving started\r\n"),
+        let is_background = command != ServerCommand::Save;
+        match is_background && is_in_progress {
+            true => self.answer_at_once(spec, start, b"+Background saving scheduled\r\n"),
+            false => self.wait_for_save(spec, start, Goal::Save { number, is_background }),
         }
     }
 

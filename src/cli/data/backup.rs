@@ -28,6 +28,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::shard::machine::PartitionMachine;
 use cut::Cut;
 use file::RdbFile;
+pub(in crate::cli) use file::SaveHooks;
 use nodes::RETRY;
 use pins::Pins;
 pub(in crate::cli) use writer::is_written_by_save;
@@ -86,9 +87,10 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Writes the file of SAVE, for the single server that has `map`.
-pub(in crate::cli) fn save(map: &ClusterMap, path: &std::path::Path) -> anyhow::Result<()> {
+pub(in crate::cli) fn save(map: &ClusterMap, path: &std::path::Path, hooks: SaveHooks) -> anyhow::Result<()> {
+    (hooks.check_target)()?;
     let mut file = RdbFile::create(path)?;
-    file.is_of_save = true;
+    file.save = Some(hooks);
     let progress = Progress::new(progress::Options::default(), Stdout::Data);
     back_up_cluster(Cluster::of(map.clone()), Server::Redis, file, &progress).map(drop)
 }
@@ -126,6 +128,9 @@ fn write_cluster(
         users: acl_file(cluster, progress)?,
         settings: fetch_settings(cluster, progress)?,
     };
+    if let Some(save) = &file.save {
+        (save.cut_taken)();
+    }
     let mut writer = Writer::begin(file, server, &head, progress)?;
 
     lower_priority();

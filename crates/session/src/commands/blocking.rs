@@ -47,8 +47,11 @@ pub(crate) enum Goal {
     Disks([i64; 2]),
     /// WAITAOF in `buffered` mode, until every leader has synced its log.
     Sync,
-    /// SAVE, until the save with this number has ended.
-    Save(u64),
+    /// SAVE, until the save with this number has ended; or BGSAVE, until that save has its cut.
+    Save {
+        number: u64,
+        is_background: bool,
+    },
 }
 
 impl Goal {
@@ -105,7 +108,7 @@ impl Wait {
             Goal::Pop(_) | Goal::Move | Goal::Lock => WaitKind::List,
             Goal::Read => WaitKind::Stream,
             Goal::ReadGroup { .. } => WaitKind::Group,
-            Goal::Followers { .. } | Goal::Disks(_) | Goal::Sync | Goal::Save(_) => WaitKind::Followers,
+            Goal::Followers { .. } | Goal::Disks(_) | Goal::Sync | Goal::Save { .. } => WaitKind::Followers,
         }
     }
 
@@ -245,9 +248,9 @@ impl Session {
         }
     }
 
-    /// Has the SAVE at `start` answered when the save `number` has ended. Its client does not count as blocked.
-    pub(crate) fn wait_for_save(&mut self, spec: &'static CommandSpec, start: usize, number: u64) {
-        let wait = self.new_wait(spec, start, (Goal::Save(number), 0..0, Timeout::AtOnce), Vec::new());
+    /// Has the SAVE or BGSAVE at `start` wait for a [`Goal::Save`]. Its client does not count as blocked.
+    pub(crate) fn wait_for_save(&mut self, spec: &'static CommandSpec, start: usize, goal: Goal) {
+        let wait = self.new_wait(spec, start, (goal, 0..0, Timeout::AtOnce), Vec::new());
         self.start_wait(spec, start, wait);
     }
 

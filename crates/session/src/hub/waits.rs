@@ -184,8 +184,11 @@ impl Hub {
             false => EarlierWrites::Committed,
         };
         let next = match earlier_writes {
-            _ if let Goal::Save(number) = waiter.wait.goal => {
-                match self.shared.all().save_state().outcome(number) {
+            _ if let Goal::Save { number, is_background } = waiter.wait.goal => {
+                let state = self.shared.all().save_state();
+                let has_started = is_background && state.has_cut(number);
+                match state.outcome(number) {
+                    _ if has_started => Next::Reply(b"+Background saving started\r\n".to_vec()),
                     Some(outcome) => Next::Reply(crate::meta_requests::reply(&outcome)),
                     None => Next::Until(self.now_us + SAVE_POLL_US),
                 }

@@ -2,6 +2,7 @@
 //!
 //! # Invariants
 //! - A request is served by a save that begins after it. So the file has every write that was acknowledged before.
+//! - BGSAVE is answered once its save has taken its cut. So the file has no write that is sent afterwards, as in Redis.
 
 use parking_lot::{Condvar, Mutex};
 
@@ -12,11 +13,12 @@ pub struct Saves {
     requested: Condvar,
 }
 
-/// The numbers of the last saves that were requested, have begun, have ended and have succeeded.
+/// The numbers of the last saves that were requested, have begun, have their cut, have ended and have succeeded.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SaveState {
     requested: u64,
     begun: u64,
+    cut: u64,
     ended: u64,
     succeeded: u64,
     /// Why the last save has failed, if it has.
@@ -28,6 +30,10 @@ pub(crate) struct SaveState {
 impl SaveState {
     pub(crate) fn is_in_progress(&self) -> bool {
         self.ended < self.requested
+    }
+
+    pub(crate) fn has_cut(&self, number: u64) -> bool {
+        self.cut >= number
     }
 
     /// The outcome of the save `number`, once it has ended. The file of a later one is as good.
@@ -49,6 +55,12 @@ impl Saves {
             state.saved_s = saved_s;
         }
         state.error = outcome.err();
+    }
+
+    /// Notes that no further write can reach the file of the running save.
+    pub fn cut_taken(&self) {
+        let mut state = self.state.lock();
+        state.cut = state.begun;
     }
 
     /// Returns the number of the save that serves this request.

@@ -22,13 +22,21 @@ pub(super) struct RdbFile {
     file: File,
     name: String,
     is_stdout: bool,
-    /// Whether a single server writes the file, and so marks it as its own.
-    pub(super) is_of_save: bool,
+    /// Set if a single server writes the file, and so marks it as its own.
+    pub(super) save: Option<SaveHooks>,
     /// `None` for standard output, a pipe or a device.
     paths: Option<Paths>,
     checksum: Checksum,
     bytes: u64,
     synced_bytes: u64,
+}
+
+/// What a single server does at two steps of its SAVE.
+pub(in crate::cli) struct SaveHooks {
+    /// Called once no further write can reach the file.
+    pub(in crate::cli) cut_taken: Box<dyn Fn() + Send>,
+    /// Fails if the file that has the name now must not be replaced.
+    pub(in crate::cli) check_target: Box<dyn Fn() -> io::Result<()> + Send>,
 }
 
 struct Paths {
@@ -62,7 +70,7 @@ impl RdbFile {
             file,
             name,
             is_stdout,
-            is_of_save: false,
+            save: None,
             paths,
             checksum: Checksum::default(),
             bytes: 0,
@@ -99,6 +107,12 @@ impl RdbFile {
             if !paths.is_named {
                 platform::link_unnamed(&self.file, &paths.temporary)?;
                 paths.is_named = true;
+            }
+            let folder = File::open(folder_of(&paths.target))?;
+            if let Some(save) = &self.save {
+                // Two servers may save to one name. On a file system without locks, the check alone must do.
+                let _ = folder.lock();
+                (save.check_target)()?;
             }
             files::rename_durably(&paths.temporary, &paths.target).map_err(files::cause)?;
             paths.is_named = false;

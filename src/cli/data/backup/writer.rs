@@ -130,7 +130,8 @@ impl<'a> Writer<'a> {
         }
 
         let name = file.name().to_owned();
-        file.write_all(&head.encode(format, file.is_of_save)).map_err(|error| cannot_write(&name, &error))?;
+        file.write_all(&head.encode(format, file.save.is_some()))
+            .map_err(|error| cannot_write(&name, &error))?;
         let written = Written {
             name,
             server,

@@ -165,19 +165,17 @@ pub(super) fn saver(options: &Options, folder: &DataFolder) -> std::io::Result<S
     let has_loaded = folder.is_none() && loads_saved_file(&files, options);
     // What this process has loaded or written, whether or not a folder records it.
     let known = RefCell::new(if has_loaded { files.fingerprints() } else { Fingerprints::new() });
-    Ok(Box::new(move |server: &OwnServer, map: &ClusterMap| {
+    Ok(Box::new(move |server: &OwnServer, map: &ClusterMap, saves| {
         let (name, path) = (Path::new(&files.dump_name), files.dump());
         let mut loaded = folder.as_deref().map(read_loaded).unwrap_or_default();
         loaded.extend(known.borrow().clone());
-        let is_loaded =
-            files.fingerprints().get(name).is_none_or(|present| loaded.get(name) == Some(present));
-        anyhow::ensure!(
-            is_loaded,
-            "{} has data that this server has not loaded: move it away",
-            path.display()
-        );
+        let (checked, own) = (files.clone(), loaded.get(name).cloned());
+        let hooks = backup::SaveHooks {
+            cut_taken: Box::new(move || saves.cut_taken()),
+            check_target: Box::new(move || check_own_dump(&checked, own.as_ref())),
+        };
         OWN_SERVER.get_or_init(|| server.clone());
-        backup::save(map, &path)?;
+        backup::save(map, &path, hooks)?;
         loaded.extend(files.fingerprints().remove_entry(name));
         known.replace(loaded.clone());
         let Some(folder) = &folder else { return Ok(()) };
@@ -190,6 +188,17 @@ pub(super) fn saver(options: &Options, folder: &DataFolder) -> std::io::Result<S
             options,
         )?)
     }))
+}
+
+/// Fails if there is an RDB file with another fingerprint than `own`.
+fn check_own_dump(files: &RedisFiles, own: Option<&String>) -> std::io::Result<()> {
+    if files.fingerprints().get(Path::new(&files.dump_name)).is_none_or(|present| Some(present) == own) {
+        return Ok(());
+    }
+    Err(std::io::Error::other(format!(
+        "{} has data that this server has not loaded: move it away",
+        files.dump().display()
+    )))
 }
 
 fn read_loaded(folder: &Path) -> Fingerprints {

@@ -20,6 +20,7 @@ const SAMPLE_BYTES: u64 = 64 << 10;
 pub(super) type Fingerprints = BTreeMap<PathBuf, String>;
 
 /// Where Redis has its files under the server's options.
+#[derive(Clone)]
 pub(super) struct RedisFiles {
     pub(super) dir: PathBuf,
     pub(super) dump_name: String,

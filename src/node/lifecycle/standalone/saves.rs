@@ -15,7 +15,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 /// Writes the RDB file of a server that has this map.
-pub(crate) type Save = Box<dyn Fn(&OwnServer, &ClusterMap) -> anyhow::Result<()> + Send>;
+pub(crate) type Save = Box<dyn Fn(&OwnServer, &ClusterMap, Arc<Saves>) -> anyhow::Result<()> + Send>;
 
 /// The way from a thread of this process to its node. It needs neither an open port nor a password.
 #[derive(Clone)]
@@ -55,12 +55,12 @@ impl OwnServer {
 pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>> {
     let saves = Arc::new(Saves::default());
     let served = Arc::clone(&saves);
-    let save_once = move || {
+    let save_once = move |saves| {
         let saved = server
             .shared
             .map()
             .context("the node has no cluster map")
-            .and_then(|map| server.check_memory().and_then(|()| save(&server, &map)));
+            .and_then(|map| server.check_memory().and_then(|()| save(&server, &map, saves)));
         saved.map(|()| SystemClock.now().wall_ms / 1000).map_err(|error| {
             tracing::warn!("the data is not saved: {error:#}");
             format!("ERR the data is not saved: {error:#}")
@@ -68,7 +68,7 @@ pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>>
     };
     let serve = move || {
         loop {
-            served.serve_next(&save_once);
+            served.serve_next(|| save_once(Arc::clone(&served)));
         }
     };
     std::thread::Builder::new().name("save".to_owned()).spawn(serve).context("cannot start a thread")?;

@@ -71,7 +71,7 @@ fn save_needs_only_its_own_right_and_the_next_start_knows_the_file() {
          AUTH a a -> +OK
          SET k 1 -> +OK
          SAVE -> -NOPERM
-         BGSAVE -> +Background saving started",
+         BGSAVE -> has not loaded",
     );
     wait_for_part(&mut client, "INFO persistence", "rdb_last_bgsave_status:err");
     expect(&mut client, "CLIENT PAUSE 900000 WRITE -> +OK\nAUTH b b -> +OK\nSAVE -> has not loaded");
@@ -89,6 +89,30 @@ fn save_needs_only_its_own_right_and_the_next_start_knows_the_file() {
     server.stop();
     fs::remove_dir_all(place.path("dump.ringfort")).unwrap();
     assert_eq!(place.serve("").1.call("INCR k"), ":2\r\n");
+}
+
+#[test]
+fn a_flush_after_the_reply_of_bgsave_is_not_in_the_file() {
+    let place = Place::new();
+    let (mut server, mut client) = place.serve("--save");
+    expect(&mut client, "MSET a 1 b 2 c 3 -> +OK\nBGSAVE -> +Background saving started\nFLUSHALL -> +OK");
+    wait_for_part(&mut client, "INFO persistence", "rdb_bgsave_in_progress:0");
+    server.stop();
+    assert_eq!(place.serve("--save").1.call("DBSIZE"), ":3\r\n");
+}
+
+#[test]
+fn save_keeps_a_file_that_appears_while_it_writes() {
+    let place = Place::new();
+    let (_server, mut client) = place.serve("");
+    // Another server holds this lock while it gives its own file the name.
+    let folder = fs::File::open(place.path("")).unwrap();
+    folder.lock().unwrap();
+    expect(&mut client, "BGSAVE -> +Background saving started");
+    place.write("dump.rdb", b"of another server");
+    folder.unlock().unwrap();
+    wait_for_part(&mut client, "INFO persistence", "rdb_last_bgsave_status:err");
+    assert_eq!(fs::read(place.path("dump.rdb")).unwrap(), b"of another server");
 }
 
 #[test]

@@ -38,7 +38,7 @@ impl Fence {
     pub(super) fn error_for(self, Waiter { number, wait, .. }: &Waiter) -> Option<&'static str> {
         match wait.goal {
             _ if self.databases >> wait.database & 1 == 0 => None,
-            Goal::Followers { .. } | Goal::Disks(_) | Goal::Sync | Goal::Save(_) => None,
+            Goal::Followers { .. } | Goal::Disks(_) | Goal::Sync | Goal::Save { .. } => None,
             // A fenced cluster still serves reads, and a new one with a timeout ends by itself.
             Goal::Read => {
                 (*number <= self.last_waiter || wait.timeout == Timeout::Never).then_some(UNBLOCKED)

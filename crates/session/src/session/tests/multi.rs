@@ -195,7 +195,7 @@ fn the_keys_of_a_read_over_two_slots_are_tracked() {
 #[test]
 fn documents_and_filters_enter_no_transaction_below_their_level() {
     let mut host = proxy();
-    host.map.as_mut().unwrap().feature_level = ringfort_wire::level::internal::JSON_AND_BLOOM - 1;
+    host.map.as_mut().unwrap().feature_level = level::internal::JSON_AND_BLOOM - 1;
     let refusal = format!("-{}\r\n", crate::dispatch::LEVEL_TOO_LOW);
     for command in ["BF.ADD a x", "JSON.GET a", "JSON.MSET a $ 1 b $ 2"] {
         assert_eq!(reply(&host, command), refusal);
