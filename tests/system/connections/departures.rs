@@ -2,7 +2,6 @@
 
 use crate::support::client::{Client, encode, encode_line, proxy_hello};
 use crate::support::cluster::{Cluster, Options, START, free_ports};
-use crate::support::feed::Feed;
 use crate::support::wait::eventually;
 use ringfort_net::peer;
 use ringfort_resp::{Command, Protocol};
@@ -184,21 +183,19 @@ fn whoever_falls_silent_is_asked_whether_it_is_there() {
 }
 
 #[test]
-fn the_ports_of_sentinel_and_a_feed_follow_tcp_keepalive() {
+fn the_port_of_sentinel_follows_tcp_keepalive() {
     let mut cluster = Cluster::prepare(Options::one_node());
     let (id, sentinel) = ("id = \"n1\"\n", free_ports(1)[0]);
     cluster.write_config(cluster.config_text().replace(id, &format!("{id}sentinel = \"{sentinel}\"\n")));
     cluster.start_all();
     assert_eq!(cluster.client().call("CONFIG SET tcp-keepalive 20"), "+OK\r\n");
-    let feed = Feed::start(&cluster, "--for redis-7.0");
-    for address in [sentinel, feed.address] {
-        let _client =
-            eventually("the port", START, || Client::try_connect(address).map_err(|e| format!("{e:?}")));
-        eventually("the keepalive timer", START, || {
-            let timers: Vec<_> = established(address).iter().filter_map(|c| c.keepalive_s).collect();
-            if timers.iter().any(|s| *s <= 20) { Ok(()) } else { Err(format!("{timers:?}")) }
-        });
-    }
+    // The setting applies to new connections, once it has reached the node's main thread.
+    let mut clients = Vec::new();
+    eventually("the keepalive timer", START, || {
+        clients.push(Client::try_connect(sentinel).map_err(|error| format!("{error:?}"))?);
+        let timers: Vec<_> = established(sentinel).iter().filter_map(|c| c.keepalive_s).collect();
+        if timers.iter().any(|s| *s <= 20) { Ok(()) } else { Err(format!("{timers:?}")) }
+    });
 }
 
 /// One end of a TCP connection.

@@ -50,7 +50,7 @@ async fn accept(shared: &Arc<Shared>, listener: &TcpListener, tls: Option<&Tls>)
     let admit = |socket: ClientSocket, peer: SocketAddr| {
         if Rc::strong_count(&open) > CONNECTIONS_MAX {
             socket.turn_away(b"-ERR max number of clients reached\r\n");
-        } else if let Ok(stream) = ClientStream::with_keepalive(socket, listeners::keepalive(&shared.map())) {
+        } else if let Ok(stream) = ClientStream::new(socket) {
             let shared = Rc::clone(&open);
             tokio::task::spawn_local(async move { connection::serve(&shared, &stream, peer).await });
         }
