@@ -8,7 +8,7 @@ const TEMPLATES: &str = "JSON.SET doc $ tree; JSON.SET doc . tree NX; JSON.SET d
     JSON.MSET doc $ tree doc path value; JSON.MERGE doc path value; JSON.GET doc INDENT item path path; \
     JSON.MGET doc any path; JSON.DEL doc path; JSON.FORGET any path; JSON.CLEAR doc path; JSON.TYPE any path; \
     JSON.NUMINCRBY doc path index; JSON.NUMMULTBY doc path value; JSON.NUMPOWBY doc path index; JSON.TOGGLE doc path; \
-    JSON.STRAPPEND doc path value; JSON.STRLEN doc path; JSON.ARRLEN doc path; JSON.OBJLEN doc path; \
+    JSON.STRAPPEND doc path \"s\"; JSON.STRLEN doc path; JSON.ARRLEN doc path; JSON.OBJLEN doc path; \
     JSON.OBJKEYS doc path; JSON.ARRAPPEND doc path value value; JSON.ARRINSERT doc path index value; \
     JSON.ARRINDEX doc path value index; JSON.ARRPOP doc path index; JSON.ARRTRIM doc path index index; \
     JSON.RESP doc path; JSON.DEBUG MEMORY doc path; BF.RESERVE filter 0.01 capacity; BF.ADD filter item; \
