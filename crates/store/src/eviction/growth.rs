@@ -45,7 +45,7 @@ pub(crate) const COLLECTION_BYTES_MAX: u64 = 128;
 impl Store {
     /// An upper bound on the logical bytes by which a command grows database 0, given its arguments and the current
     /// keys. It is only an estimate for RESTORE of many entries, for a part of a large collection, for what SORT
-    /// finds with GET, and for a JSON write whose matches take long to count.
+    /// finds with GET, and for a JSON write with a long text or many matches.
     pub fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
         self.growth_max_in(0, command, args)
     }

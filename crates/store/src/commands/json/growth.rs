@@ -18,15 +18,14 @@ const MARGIN_BYTES: usize = 16 << 10;
 /// The bytes that a write may add to the document `old`. `args` are those after the key, and for
 /// JSON.MSET those of one part.
 pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]]) -> u64 {
-    let stored_len = |texts: &[&[u8]]| texts.iter().copied().map(stored_len_max).sum();
     let (path, added): (&[u8], usize) = match (command, args) {
         (Command::JsonStrAppend, [value]) => (b".", value.len()),
         (Command::JsonStrAppend, [path, value, ..]) => (path, value.len()),
         (Command::JsonSet | Command::JsonMSet | Command::JsonMerge, [path, value, ..]) => {
-            (path, stored_len_max(value))
+            (path, stored_len(value))
         }
         (Command::JsonArrAppend, [path, values @ ..]) | (Command::JsonArrInsert, [path, _, values @ ..]) => {
-            (path, stored_len(values))
+            (path, values.iter().copied().map(stored_len).sum())
         }
         (Command::JsonNumIncrBy | Command::JsonNumMultBy | Command::JsonNumPowBy, [path, ..]) => {
             (path, NUMBER_BYTES)
@@ -40,6 +39,18 @@ pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]]) -> u6
         _ => growth_at(command, path, old, added),
     };
     bytes.min(DOCUMENT_BYTES_MAX.saturating_sub(old.len())) as u64
+}
+
+/// Bounds the stored size of `text`. That of a long text is estimated, because a pass over 32 MiB would delay heartbeats.
+fn stored_len(text: &[u8]) -> usize {
+    const SAMPLES_MAX: usize = 16;
+    const SAMPLE_BYTES: usize = 16 << 10;
+    let stride = text.len().div_ceil(SAMPLES_MAX * SAMPLE_BYTES);
+    if stride <= 1 {
+        return stored_len_max(text);
+    }
+    let added = |sample: &[u8]| stored_len_max(sample) - sample.len();
+    text.len() + stride * text.chunks(SAMPLE_BYTES).step_by(stride).map(added).sum::<usize>()
 }
 
 /// The growth of `document` if each match of the path `text` gets up to `added` bytes.
@@ -80,4 +91,16 @@ fn occurrences(name: &[u8], document: &[u8]) -> usize {
     let stride = 1 + document.len() / (SAMPLES_MAX * SAMPLE_BYTES);
     let samples = document.chunks(SAMPLE_BYTES).step_by(stride);
     stride * samples.flat_map(|sample| sample.windows(name.len())).filter(|text| *text == name).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_samples_of_a_long_text_give_about_its_bound() {
+        let text = ["[1e9],".repeat(100_000), "0,".repeat(300_000)].concat().into_bytes();
+        let bound = stored_len_max(&text);
+        assert!(stored_len(&text).abs_diff(bound) < bound / 10);
+    }
 }
