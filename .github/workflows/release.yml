@@ -17,13 +17,16 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The binaries need the glibc that they are built with, and Debian 12's is older than the runner's.
     container: rust:1-bookworm
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - run: .ci/prepare dpkg-dev python3 redis-tools
+      - run: scripts/dist-pgo
       - run: scripts/dist
+        env:
+          RINGFORT_BIN: target/pgo
       - run: scripts/dist-check
       - uses: actions/upload-artifact@v6
         with:

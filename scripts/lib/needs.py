@@ -61,6 +61,11 @@ def actionlint() -> dict[str, str]:
     return {"ACTIONLINT_BIN": str(installed("ACTIONLINT_BIN", "actionlint-1.7", "actionlint", ["actionlint=1.7"]))}
 
 
+def llvm() -> dict[str, str]:
+    version = subprocess.check_output(["rustc", "-vV"], text=True).partition("LLVM version: ")[2].partition(".")[0]
+    return {"LLVM_BIN": str(installed("LLVM_BIN", f"llvm-{version}", "llvm-profdata", [f"llvm-tools={version}"]))}
+
+
 def cargo_deny() -> dict[str, str]:
     is_installed = shutil.which("cargo-deny") or succeeds("cargo", "install", "--locked", "cargo-deny@0.19.0")
     return require(is_installed, "cargo-deny, which cargo could not install")
@@ -92,6 +97,7 @@ NEEDS: dict[str, Callable[[], dict[str, str]]] = {
     "kubernetes": kubernetes,
     "macos-rust": macos_rust,
     "actionlint": actionlint,
+    "llvm": llvm,
     "cargo-deny": cargo_deny,
     "advisories": lambda: require(succeeds("cargo", "deny", "fetch", "db"), "the advisories, whose download has failed"),
     "aarch64-rust": aarch64_rust,
