@@ -40,7 +40,7 @@ pub enum Change<'a> {
     Add {
         /// The JSON text of the name.
         name: Box<[u8]>,
-        /// Its value.
+        /// The new member's value.
         value: &'a Document,
     },
     /// Inserts elements into an array.

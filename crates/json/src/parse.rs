@@ -74,12 +74,12 @@ struct Parser<'a> {
     steps: usize,
 }
 
-/// What comes next.
+/// What the parser expects next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     /// A value, or a name.
     Value,
-    /// The same, or the end of an empty container.
+    /// A value, a name, or the end of an empty container.
     FirstValue,
     /// A colon, a comma, or the end of a container or of the text.
     Separator,

@@ -47,11 +47,11 @@ pub fn log_matching(a: (&LogEntry, Option<u64>), b: (&LogEntry, Option<u64>)) ->
 /// An entry that some replica knew to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Committed {
-    /// Its index.
+    /// The entry's index.
     pub index: u64,
-    /// Its term.
+    /// The entry's term.
     pub term: u64,
-    /// Hash of its data.
+    /// Hash of the entry's data.
     pub hash: u64,
     /// The lowest term in which a replica knew it to be committed; it was committed in that term or before.
     pub known_in: u64,
