@@ -1,13 +1,66 @@
-//! Decodes the frames that a node sends on a link.
+//! The links to the nodes: tracks which are up, hands out their output and decodes the frames that arrive.
 
 use super::Proxy;
+use crate::upstream::WantedLink;
+use ringfort_session::Answer;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, WorkerReport, next_frame};
+use ringfort_wire::internal::{FrameKind, HoldReport, WorkerReport, next_frame};
 use ringfort_wire::request::ReplyPart;
+use ringfort_wire::working::Working;
 use ringfort_wire::{Reply, WireError};
 
 impl Proxy {
+    /// The links that the shell should keep open.
+    pub fn wanted_links(&self) -> Vec<WantedLink> {
+        self.upstream.wanted_links()
+    }
+
+    /// Whether [`Proxy::wanted_links`] may have changed since the last call.
+    pub fn take_links_changed(&mut self) -> bool {
+        self.upstream.take_links_changed()
+    }
+
+    /// Marks a link as up after its handshake. The node has `workers` workers, and supports the feature levels up to
+    /// `level`. Returns `false` if the link is unusable and should be closed.
+    pub fn link_up_at(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
+        self.set_now(now_us);
+        let is_used = self.upstream.link_up(link, workers, level);
+        if is_used && ringfort_wire::hub::LEVEL <= level {
+            self.hub.link_up(link, self.upstream.node_id(link).clone(), workers);
+        }
+        is_used
+    }
+
+    /// Handles the loss of a link. Its unsent output is dropped, and its unanswered requests are retried.
+    pub fn link_down(&mut self, link: LinkId, now_us: u64) {
+        self.set_now(now_us);
+        self.upstream.link_down(link);
+        self.hub.link_down(link);
+    }
+
+    /// Moves the frames to send on a link to the end of `out`.
+    pub fn take_link_output(&mut self, link: LinkId, out: &mut Vec<u8>) {
+        if let Some(output) = self.upstream.link_output(link) {
+            if out.is_empty() {
+                core::mem::swap(out, output);
+            } else {
+                out.append(output);
+            }
+        }
+    }
+
+    /// Links with frames to send.
+    pub fn links_with_output(&self) -> Vec<LinkId> {
+        self.upstream.links_with_output().collect()
+    }
+
+    /// Resets a link's silence timer, because bytes arrived. They need not complete a frame.
+    pub fn link_received(&mut self, link: LinkId, now_us: u64) {
+        self.set_now(now_us);
+        self.upstream.link_received(link);
+    }
+
     /// Handles the complete frames at the start of `bytes`, and returns their total length.
     ///
     /// # Errors
@@ -47,5 +100,29 @@ impl Proxy {
     /// The frame is malformed. The caller should drop the link.
     pub fn link_worker_stats(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
         WorkerReport::decode(body).map(|report| self.upstream.handle_worker_report(link, report))
+    }
+
+    /// Handles a [`Working`](ringfort_wire::Kind::Working) frame, in which a leader reports progress.
+    ///
+    /// # Errors
+    /// The frame is malformed. The caller should drop the link.
+    pub fn link_working(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+        if HoldReport::is_in(body) {
+            return HoldReport::decode(body).map(|report| self.follow_hold_report(link, report, now_us));
+        }
+        let working = Working::decode(body)?;
+        self.set_now(now_us);
+        if let Working::Accepted(request) = working {
+            self.answer_accepted(link, request);
+            return Ok(());
+        }
+        if let Working::Timing(timing) = working {
+            self.shared.add_link_timing(link, timing);
+            return Ok(());
+        }
+        for (origin, error) in self.upstream.working(link, working) {
+            self.deliver(origin, Answer::Copied(error));
+        }
+        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use ringfort_session::internal::{HeldBytes, TOO_MANY_LARGE};
 use ringfort_wire::many::{self, Answered, ReadMany};
+use ringfort_wire::request::ReplyPart;
 use std::sync::Arc;
 
 const HELD_MAX: usize = 4 << 20;

@@ -1,6 +1,7 @@
 //! Large replies and long commands: the proxy keeps waiting while a leader shows that it works.
 
 use super::*;
+use ringfort_wire::request::ReplyPart;
 
 #[test]
 fn reads_behind_a_large_reply_wait_for_it_and_are_not_asked_again() {
