@@ -1,4 +1,4 @@
-//! Prefetches what the writes of collections read after they have found their records.
+//! Prefetches what the lookup of a key reads, and what the write of a collection reads after that.
 
 use super::{KeyLocation, KeyPlace, Store};
 use crate::{
@@ -17,11 +17,46 @@ const CACHED_BYTES_MAX: u64 = 256 << 10;
 /// A longer element is not prefetched, because hashing it twice would cost more than the cache misses.
 const ELEMENT_BYTES_MAX: usize = 256;
 
+/// One of the memory accesses that a key lookup makes.
+///
+/// Each stage's address is read from the previous stage, so prefetching a later stage blocks on memory if the earlier
+/// one is not cached yet (about 100 ns in a large keyspace). A caller with several keys prefetches the first stage for
+/// all of them, then the second, and so on, and only then executes the commands. The cache misses then overlap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PrefetchStage {
+    /// The slot's entry in the database.
+    Slot,
+    /// The segment of the slot's hash table that holds the key.
+    Segment,
+    /// The bucket at which the lookup starts.
+    Bucket,
+    /// The first record that the lookup would compare.
+    Record,
+}
+
+impl PrefetchStage {
+    /// All stages, in lookup order.
+    pub const ALL: [Self; 4] = [Self::Slot, Self::Segment, Self::Bucket, Self::Record];
+    /// All stages that depend on an earlier one, in lookup order.
+    pub const AFTER_SLOT: [Self; 3] = [Self::Segment, Self::Bucket, Self::Record];
+}
+
 impl Store {
+    /// Prefetches one stage of a key's lookup into the CPU cache. Changes nothing.
+    #[inline(always)]
+    pub fn prefetch(&self, KeyLocation(place): KeyLocation, stage: PrefetchStage) {
+        let table = self.databases.table_of(place);
+        if let Some(tables) = self.tables(place)
+            && table < tables.slots_len()
+        {
+            tables.prefetch(table, place.hash, stage);
+        }
+    }
+
     /// Prefetches the collections that up to 16 writes are about to change, so that their cache misses overlap. Changes
     /// nothing.
     ///
-    /// Each write is the location of its key, whose [record](super::PrefetchStage::Record) should have been prefetched,
+    /// Each write is the location of its key, whose [record](PrefetchStage::Record) should have been prefetched,
     /// and a function that returns its arguments, key first. The function is called only for a large collection, of
     /// which one element is prefetched.
     pub fn prefetch_collections<'a, A: AsRef<[&'a [u8]]>>(

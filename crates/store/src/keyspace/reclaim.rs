@@ -9,10 +9,11 @@ use std::collections::VecDeque;
 use crate::{
     Store,
     keyspace::{
-        databases::Database,
+        databases::{Database, Stripe},
         slots::{RecordPosition, SlotTables},
         undo::{DiscardedDraft, DiscardedLog},
     },
+    record::arena::DefragMode,
     snapshot::Pending,
     types::large::{Body, LargeGarbage},
 };
@@ -42,6 +43,17 @@ enum Garbage {
 }
 
 impl Store {
+    /// Does up to `max` small steps of freeing garbage, such as flushed tables, and of defragmenting sparse pages.
+    /// Returns whether work remains. A worker calls this between commands; writes also do a few steps. It has no
+    /// observable effect.
+    pub fn reclaim(&mut self, max: usize) -> bool {
+        // New keys are about to fill the cells that eviction has freed, so their pages would only be faulted in again.
+        let mode = if self.usage.is_evicting() { DefragMode::Busy } else { DefragMode::Idle };
+        let defrag =
+            |Stripe { tables, .. }: &mut Stripe| tables.compact() || (0..max).all(|_| tables.defrag(mode));
+        self.garbage.step_when_idle(max) || self.databases.stripes_mut().any(defrag)
+    }
+
     /// Frees up to `max` pieces of garbage for a command, and charges the turn for it. Otherwise the thousands of short
     /// commands of one turn would free a whole flushed database.
     pub(crate) fn reclaim_for_command(&mut self, max: usize) {

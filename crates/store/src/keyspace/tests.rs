@@ -3,8 +3,10 @@
 use ringfort_resp::Command;
 use ringfort_testing::slot_of;
 
+use super::slot_keys::SORTED_SLOT_KEYS_MAX;
 use super::*;
 use crate::commands::testing::{START_MS, Session, apply};
+use crate::record::hash_key;
 
 /// Returns two keys of 16 bytes with the same hash and the same slot.
 ///

@@ -8,7 +8,10 @@ use core::ops::ControlFlow;
 use ringfort_ring::UNSHARDED_DATABASES;
 
 use crate::{
-    ExpiredKey, Name, Store, keyspace::slots::due::SearchTime, record::Record, types::large_hash::SWEPT_MAX,
+    ExpiredKey, Name, Store,
+    keyspace::{changes::Event, slots::due::SearchTime},
+    record::Record,
+    types::large_hash::SWEPT_MAX,
 };
 
 /// Maximum bytes of key names in one batch. The last name may exceed the limit.
@@ -39,6 +42,38 @@ struct Search {
 }
 
 impl Store {
+    /// Removes a key if its expiry is exactly `expires_at_ms`. Otherwise removes some of its hash fields that have
+    /// expired by that time. Returns whether anything was removed.
+    ///
+    /// The condition lets a SET, EXPIRE or PERSIST win that was committed after the leader found the key expired.
+    pub fn expire<'a>(&mut self, name: impl Into<Name<'a>>, expires_at_ms: u64) -> bool {
+        let name = name.into();
+        let (Ok(place), false) = (self.locate(name), self.is_following(name.database)) else { return false };
+        let is_same = self.find(place, name.key).is_some_and(|r| r.expires_at_ms() == Some(expires_at_ms));
+        is_same && self.remove_as(Event::Expired, place, name.key)
+            || self.find_at(place, name.key).is_some_and(|at| self.sweep(place, name.key, at, expires_at_ms))
+    }
+
+    /// Returns up to `max` keys that have expired at `now_ms`, oldest expiry first, for the leader to propose. O(1) if
+    /// nothing has expired.
+    ///
+    /// Hashes with expired fields follow the keys, and may take at least half of the `max` entries. A hash with many
+    /// expired fields is listed several times.
+    pub fn due(&self, now_ms: u64, max: usize) -> Vec<ExpiredKey> {
+        let hashes: Vec<_> = self.due_hashes(now_ms).take(max).collect();
+        if self.totals.expires == 0 {
+            return hashes;
+        }
+        let due = self
+            .databases
+            .soonest_within(now_ms, max - hashes.len().min(max / 2), usize::MAX, &[])
+            .into_iter();
+        due.map(|(expires_at_ms, key)| ExpiredKey::new(key.name(), expires_at_ms))
+            .chain(hashes)
+            .take(max)
+            .collect()
+    }
+
     /// Whether a key or field may have expired at `now_ms`. `false` is certain. O(databases).
     #[inline]
     pub fn may_have_expired(&self, now_ms: u64) -> bool {
