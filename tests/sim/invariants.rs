@@ -3,22 +3,21 @@
 //!
 //! [`Invariants::check`] runs after every turn, on the replicas of the worker that took it.
 
+mod disk;
+mod memory;
+mod replies;
+
+pub(crate) use disk::recover;
+pub(crate) use memory::COMMAND_BYTES_MAX;
+
 use crate::distributed::logs::Logs;
-use crate::options::Options;
 use crate::order::PrimaryOrder;
-use ringfort_engine::internal::OfflineLog;
-use ringfort_engine::log::{LastStop, LogOptions, MemDisk, Recovered, stored_id};
 use ringfort_engine::shard::invariants::{self as laws, Committed, View};
 use ringfort_engine::shard::membership::{Change, Membership};
-use ringfort_engine::shard::raft::{ENTRY_CHANGE, Message};
+use ringfort_engine::shard::raft::ENTRY_CHANGE;
 use ringfort_engine::shard::{Group, Machine};
-use ringfort_engine::worker::WorkerCore;
 use ringfort_testing::Rng;
-use ringfort_wire::frame::{self, Kind, Reader};
-use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, next_frame};
-use ringfort_wire::request::{Request, RequestKind, Status};
-use ringfort_wire::{ClusterMap, GroupId, Reply, level};
+use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
@@ -26,27 +25,8 @@ use twox_hash::XxHash3_64;
 /// Digests and sessions are compared only at multiples of this index, because they cost more than all other checks.
 const DIGEST_EVERY: u64 = 16;
 
-/// One batch of Raft messages in this many is checked against the disk, because each check reads a whole log.
-const PROMISE_EVERY: u64 = 128;
-
 /// Most members at which every node's map is compared with the newest one.
 const COMPARED_NODES_MAX: usize = 8;
-
-/// Most logical bytes by which one command of the workload grows a partition: a set of ten members that becomes large.
-pub(crate) const COMMAND_BYTES_MAX: u64 = 32 + 9 + 8 + 128 + 10 * 9;
-
-/// Returns a replica's logical bytes and the most that it may hold, or `None` if it has no memory limit.
-fn memory(group: &Group, options: &Options) -> Option<(u64, u64)> {
-    let (quota, policy) = options.memory?;
-    let Machine::Partition(machine) = group.machine() else { return None };
-    let store = machine.store();
-    // A transaction of the distributed workload may lie in one slot, and then needs no newer level.
-    let commands = if crate::distributed::is_in(options.seed) { 4 } else { 1 };
-    // Allow for one entry's growth, and for eviction candidates that changed after they were chosen. Both last one more
-    // entry.
-    let slack = commands * COMMAND_BYTES_MAX + if policy.evicts() { quota } else { 0 };
-    (store.limit().quota_bytes != 0).then(|| (store.logical_bytes(), quota + slack))
-}
 
 /// A replica's state at its last check.
 #[derive(Debug)]
@@ -375,114 +355,6 @@ impl Invariants {
         Ok(news)
     }
 
-    /// Checks that the votes and acknowledgements in outgoing Raft messages are on the worker's disk. `core` is that
-    /// worker's.
-    pub(crate) fn check_promises<'a>(
-        &mut self,
-        batches: impl Iterator<Item = &'a [u8]>,
-        disk: &MemDisk,
-        is_fsync: bool,
-        core: &WorkerCore<MemDisk>,
-    ) -> Result<(), String> {
-        self.promising += 1;
-        if !self.promising.is_multiple_of(PROMISE_EVERY) {
-            return Ok(());
-        }
-        let mut images: [Option<BTreeMap<u16, Recovered>>; 2] = [None, None];
-        for mut rest in batches {
-            while let Ok(Some(f)) = frame::next(rest) {
-                rest = &rest[f.consumed..];
-                let mut r = Reader::new(f.body, "Raft frame");
-                if f.kind != Kind::Raft {
-                    continue;
-                }
-                let (Ok(id), Ok(incarnation)) = (r.u16(), r.u32()) else { continue };
-                let message = Message::decode(r.rest()).map_err(|e| format!("a bad Raft message: {e}"))?;
-                let Some(promise) = message.promise() else { continue };
-                let group = core.group(GroupId(id));
-                // The sender may be a parent that has been divided since.
-                if core.splits() > 0 && group.is_none_or(|group| group.incarnation() != incarnation) {
-                    continue;
-                }
-                let index_term = group.and_then(|group| group.raft().term_at(promise.index));
-                let needs_sync = is_fsync || GroupId(id) == GroupId::META;
-                let image = &mut images[usize::from(needs_sync)];
-                let image = match image {
-                    Some(image) => image,
-                    None => image.insert(recover(disk, needs_sync)?),
-                };
-                let found = image
-                    .get(&stored_id(id, core.splits()))
-                    .ok_or_else(|| format!("group {id} is not on disk at all"))?;
-                laws::kept_promise(&laws::Promise { index_term, ..promise }, found)
-                    .map_err(|v| format!("group {id}: {v}"))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Records the writes and `Try` steps that a node receives from a proxy.
-    pub(crate) fn record_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
-        while let Ok(Some(f)) = next_frame(bytes, Channel::Requests) {
-            bytes = &bytes[f.consumed..];
-            if f.kind == FrameKind::Request
-                && let Ok(request) = Request::decode(f.body)
-            {
-                if request.kind == RequestKind::Write {
-                    let write = (GroupId(request.partition.0 + 1), request.session, request.seq);
-                    self.asked.insert((conn, life, request.id), write);
-                } else if let Some(logs) = &mut self.logs {
-                    logs.follow_read((conn, life, request.id), &request);
-                }
-            }
-        }
-    }
-
-    /// Checks a reply to a proxy. A write always gets the same reply, however often it is sent and whichever replica
-    /// answers.
-    pub(crate) fn check_reply(&mut self, conn: usize, life: u64, reply: &Reply<'_>) -> Result<(), String> {
-        if let Some(logs) = &mut self.logs {
-            logs.follow_reply((conn, life, reply.id), reply.status);
-        }
-        let Some((group, session, seq)) = self.asked.remove(&(conn, life, reply.id)) else { return Ok(()) };
-        let Status::Done(bytes) = reply.status else { return Ok(()) };
-        // A reply that is no longer stored cannot be compared.
-        if session == 0 || bytes.starts_with(b"-ERR outcome unknown") {
-            return Ok(());
-        }
-        let hash = XxHash3_64::oneshot(bytes);
-        let first = *self.told.entry((group, session, seq)).or_insert(hash);
-        laws::stable_reply(session, seq, first, hash).map_err(|v| format!("{v} in {group}"))
-    }
-
-    /// Checks that below [`level::BOUNDS`] a partition exceeds its equal share by no more than the slack in [`memory`].
-    /// Entries proposed before the limit was applied are exempt, until the partition has first been within it.
-    pub(crate) fn check_equal_share(
-        &mut self,
-        node: usize,
-        group: &Group,
-        options: &Options,
-    ) -> Result<(), String> {
-        let Some((bytes, bytes_max)) = memory(group, options) else { return Ok(()) };
-        // A leader follows its node's budget as soon as its map has the level, which may be before its log has it.
-        if self.map.as_ref().is_some_and(|map| level::BOUNDS <= map.feature_level) {
-            return Ok(());
-        }
-        let view = View::of(group);
-        let known = self.groups.entry((view.group, view.incarnation)).or_default();
-        // A leader and its successor may each have this many entries in flight that ignored the limit.
-        let uncounted = 2 * options.limits.inflight_entries as u64;
-        let counted_from = *known.counted_from.get_or_insert(view.applied + uncounted);
-        if bytes <= bytes_max {
-            if counted_from <= view.applied {
-                known.within_from.get_or_insert(view.applied);
-            }
-        } else if known.within_from.is_some_and(|from| from <= view.applied) {
-            return Err(format!("n{}: {} holds {bytes} bytes, {bytes_max} at most", node + 1, group.id()));
-        }
-        Ok(())
-    }
-
     /// Checks Log Matching (Raft, figure 3) for two replicas at a random index: equal index and term imply the same
     /// entry, and the same term before it.
     pub(crate) fn check_log_matching(a: &Group, b: &Group, rng: &mut Rng) -> Result<(), String> {
@@ -508,15 +380,4 @@ fn at<T: Default>(list: &mut Vec<T>, number: usize) -> &mut T {
         list.resize_with(number + 1, T::default);
     }
     &mut list[number]
-}
-
-/// Returns what a restart would recover in the worst case that the durability mode allows: only synced data if
-/// `needs_sync`, otherwise everything written.
-pub(crate) fn recover(disk: &MemDisk, needs_sync: bool) -> Result<BTreeMap<u16, Recovered>, String> {
-    let (image, last_stop) =
-        if needs_sync { (disk.synced(), LastStop::Machine) } else { (disk.written(), LastStop::Process) };
-    let options = LogOptions { last_stop, ..LogOptions::default() };
-    let (_, recovered) =
-        OfflineLog::open(image, options).map_err(|e| format!("a crash now would damage the log: {e}"))?;
-    Ok(recovered.into_iter().map(|r| (r.group, r)).collect())
 }

@@ -1,0 +1,45 @@
+//! Matches the requests of proxies with their replies, and checks that the reply to a write never changes.
+
+use super::Invariants;
+use ringfort_engine::shard::invariants as laws;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::{FrameKind, next_frame};
+use ringfort_wire::request::{Request, RequestKind, Status};
+use ringfort_wire::{GroupId, Reply};
+use twox_hash::XxHash3_64;
+
+impl Invariants {
+    /// Records the writes and `Try` steps that a node receives from a proxy.
+    pub(crate) fn record_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
+        while let Ok(Some(f)) = next_frame(bytes, Channel::Requests) {
+            bytes = &bytes[f.consumed..];
+            if f.kind == FrameKind::Request
+                && let Ok(request) = Request::decode(f.body)
+            {
+                if request.kind == RequestKind::Write {
+                    let write = (GroupId(request.partition.0 + 1), request.session, request.seq);
+                    self.asked.insert((conn, life, request.id), write);
+                } else if let Some(logs) = &mut self.logs {
+                    logs.follow_read((conn, life, request.id), &request);
+                }
+            }
+        }
+    }
+
+    /// Checks a reply to a proxy. A write always gets the same reply, however often it is sent and whichever replica
+    /// answers.
+    pub(crate) fn check_reply(&mut self, conn: usize, life: u64, reply: &Reply<'_>) -> Result<(), String> {
+        if let Some(logs) = &mut self.logs {
+            logs.follow_reply((conn, life, reply.id), reply.status);
+        }
+        let Some((group, session, seq)) = self.asked.remove(&(conn, life, reply.id)) else { return Ok(()) };
+        let Status::Done(bytes) = reply.status else { return Ok(()) };
+        // A reply that is no longer stored cannot be compared.
+        if session == 0 || bytes.starts_with(b"-ERR outcome unknown") {
+            return Ok(());
+        }
+        let hash = XxHash3_64::oneshot(bytes);
+        let first = *self.told.entry((group, session, seq)).or_insert(hash);
+        laws::stable_reply(session, seq, first, hash).map_err(|v| format!("{v} in {group}"))
+    }
+}
