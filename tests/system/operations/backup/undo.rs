@@ -1,6 +1,6 @@
 //! A flush is undone by `backup --until` and `restore --missing`.
 
-use super::folder::back_up_folder;
+use super::folder::{back_up_folder, wait_until_the_folder_has};
 use crate::compatibility::data::entries;
 use crate::membership::split::split;
 use crate::support::client::{Client, encode, pipeline};
@@ -169,18 +169,20 @@ fn flushed_keys_come_back_after_a_split_and_a_restart_and_newer_ones_stay() {
 }
 
 #[test]
-fn a_time_after_the_planned_stop_of_one_replica_is_refused() {
+fn logs_that_end_before_the_time_count_only_as_a_majority() {
     let mut cluster = Cluster::start(Options::default());
     assert_eq!(cluster.client().call("SET a 1"), OK);
     cluster.wait_until_equal();
     let (before, folder) = (pass_time(), cluster.node_folder(2));
     cluster.stop_node(2);
+    eventually("a write without the node", START, || equals(cluster.client().call("SET b 2"), OK));
+    wait_until_the_folder_has(&cluster, 0, "b");
     let after = pass_time();
     let refusal = back_up_folder(&folder, &["--until", &after]).err().expect("a refusal");
     assert!(refusal.contains("stopped earlier, and the latest time"), "{refusal}");
 
     // The node returns alone, so it has later events but cannot catch up.
-    cluster.kill_all();
+    cluster.stop_all();
     cluster.start_node(2);
     eventually("the stored start", START, || {
         let bytes = std::fs::read(folder.join("events.jsonl")).unwrap_or_default();
@@ -189,7 +191,25 @@ fn a_time_after_the_planned_stop_of_one_replica_is_refused() {
         equals(last_ms > after.parse::<u64>().ok(), true)
     });
     cluster.kill(2);
-    let refusal = back_up_folder(&folder, &["--until", &after]).err().expect("a refusal");
-    assert!(refusal.contains("may not have caught up"), "{refusal}");
-    assert_eq!(back_up_folder(&folder, &["--until", &before]).expect("a backup").0.number("a"), 1);
+    let (own, other) = (folder.display().to_string(), cluster.node_folder(0).display().to_string());
+    // The node ran at the first time, but its folder cannot show that it was neither paused nor cut off.
+    for (time, numbers) in [(&before, [1, 0]), (&after, [1, 2])] {
+        for flags in [&["--until", time.as_str()][..], &["--until", time, "--data-dir", &own]] {
+            let refusal = back_up_folder(&folder, flags).err().expect("a refusal");
+            assert!(refusal.contains("may not have caught up"), "{refusal}");
+        }
+        let (content, said) =
+            back_up_folder(&folder, &["--until", time, "--data-dir", &other]).expect("a backup");
+        assert_eq!(["a", "b"].map(|key| content.number(key)), numbers, "{said}");
+    }
+}
+
+#[test]
+fn several_folders_need_a_time_and_one_cluster() {
+    let mut clusters = [Cluster::one_node(), Cluster::one_node()];
+    clusters.iter_mut().for_each(Cluster::stop_all);
+    let (folder, other) = (clusters[0].node_folder(0), clusters[1].node_folder(0).display().to_string());
+    let refusal = |flags: &[&str]| back_up_folder(&folder, flags).err().expect("a refusal");
+    assert!(refusal(&["--data-dir", &other]).contains("several data folders need --until"));
+    assert!(refusal(&["--data-dir", &other, "--until", "0s"]).contains("belongs to another cluster"));
 }

@@ -30,12 +30,8 @@ struct Source<'r, 'a> {
     partition: PartitionId,
     replica: StoredReplica<'a>,
     flushes: Vec<LoggedFlush>,
-    /// Whether anything in the data folder shows that its node still ran at the wanted time.
+    /// Whether anything in the data folder shows that its node ran at the wanted time or later.
     has_run: bool,
-    /// Whether the node has reached no majority from before that time on.
-    is_cut_off: bool,
-    /// Whether the node has started since that time, at which other replicas may have gone on without it.
-    has_returned: bool,
 }
 
 /// The search for one time in the files of all folders.
@@ -132,12 +128,14 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
         nodes.extend(best.map(|(source, _)| source.reader.folder.node.to_string()));
         if let Some((source, stop)) = best.filter(|_| sent_ms.is_none()) {
             let replica = &source.replica;
-            ended.extend((stop.index > replica.last_index).then_some(source));
+            // A later entry proves nothing until it is committed: a deposed leader may have appended it.
+            let ends_earlier = stop.index > replica.commit_index;
+            ended.extend(ends_earlier.then_some(source));
             quarantined.extend((replica.identity.standing != Standing::Active).then_some(partition.0));
             let is_snapshot = replica.snapshot_index != 0
                 && replica.first_after(0).is_ok_and(|first| first.is_none_or(|first| first >= stop));
             compacted.extend(is_snapshot.then_some(partition.0));
-            if stop.index > replica.last_index && sources.iter().any(|other| source.is_behind(other)) {
+            if ends_earlier && sources.iter().any(|other| source.is_behind(other)) {
                 let why =
                     "perhaps behind: one node's log ends before that time, and another's begins after it";
                 by_loss.entry(why.to_owned()).or_default().push(partition.0);
@@ -199,8 +197,6 @@ impl<'r, 'a> Search<'r, 'a> {
                         flushes: replica.flushes()?,
                         replica,
                         has_run: false,
-                        is_cut_off: false,
-                        has_returned: false,
                     });
                     Ok(())
                 });
@@ -244,32 +240,41 @@ impl<'r, 'a> Search<'r, 'a> {
                     .sources
                     .iter()
                     .any(|it| is_own(it) && (it.flush(until_ms).is_some() || reaches(&it.replica)));
-            let lost = events::nodes_lost_since(events, time_ms);
-            for source in &mut self.sources {
-                if is_own(source) {
-                    source.has_returned = source.reader.map.replicas > 1
-                        && events::may_have_been_down(events, &source.reader.folder.node.0, time_ms);
-                    source.has_run = has_run && !source.has_returned;
-                    source.is_cut_off =
-                        source.reader.map.replicas > 1 && 2 * lost > source.reader.map.nodes.len();
-                }
-            }
+            self.sources
+                .iter_mut()
+                .filter(|source| is_own(source))
+                .for_each(|source| source.has_run = has_run);
         }
     }
 
-    /// Says why a log that ends before the wanted time may lack writes. All chosen logs end by `end_ms`.
+    /// Whether the folders have a majority of the logs of `source`'s partition, as they were at the wanted time or later.
+    /// One of those has each entry that was committed by then (Raft §5.4.1).
+    fn has_majority_with(&self, source: &Source<'r, 'a>) -> bool {
+        let (map, group) = (&source.reader.map, GroupId::of(source.partition));
+        let voters = self.sources_of(map, source.partition).into_iter().filter(|other| {
+            other.has_run
+                && other.replica.identity.standing == Standing::Active
+                && source.reader.is_member(group, other.replica.identity)
+                && self.stop_in(other, None).is_some()
+        });
+        let nodes: BTreeSet<_> = voters.map(|voter| &voter.reader.folder.node).collect();
+        map.group(group).is_some_and(|group| 2 * nodes.len() > group.nodes().len())
+    }
+
+    /// Says why a log without a commit after the wanted time may lack writes. All chosen logs end by `end_ms`.
     fn doubt_about(&self, source: &Source<'r, 'a>, end_ms: u64, has_other_ports: bool) -> Option<String> {
         let (folder, node) = (source.reader.folder, &source.reader.folder.node);
-        if source.is_cut_off {
-            Some(format!("node {node} had lost most other nodes by that time"))
-        } else if source.has_returned {
-            Some(format!("node {node} started after that time, and may not have caught up"))
+        if source.has_run && source.reader.map.replicas > 1 && !self.has_majority_with(source) {
+            // The log of an idle partition looks like that of a node that was down, paused or cut off.
+            Some(format!(
+                "node {node} has no later write, and may not have caught up; only the folders of a majority of the replicas can tell"
+            ))
         } else if source.has_run {
             // The node may have come back later.
             (has_other_ports || self.unlogged_ms.is_some()).then(|| {
                 format!("several cluster ports were flushed, but the log of node {node} ends without a flush")
             })
-        } else if self.sources.iter().any(|other| other.has_run || other.has_returned) {
+        } else if self.sources.iter().any(|other| other.has_run) {
             Some(format!("nothing shows that node {node} still ran at that time"))
         } else {
             let latest_ms = end_ms.max(self.last_event_ms);
@@ -395,10 +400,10 @@ impl<'a> Source<'_, 'a> {
         self.flushes.iter().find(|flush| flush.time.sent_ms == sent_ms).map(|flush| flush.place)
     }
 
-    /// Whether another node has committed entries beyond the end of this log.
+    /// Whether another node has committed entries beyond the committed ones of this log.
     fn is_behind(&self, other: &Source<'_, '_>) -> bool {
         other.reader.folder.node != self.reader.folder.node
-            && other.replica.commit_index > self.replica.last_index
+            && other.replica.commit_index > self.replica.commit_index
     }
 
     fn earliest_ms(&self) -> Option<u64> {
