@@ -65,7 +65,7 @@ pub(in crate::cli) struct Args {
     /// The kind of server that follows
     #[arg(long = "for", value_enum, value_name = "TARGET", required_unless_present = "cut_over")]
     server: Option<Server>,
-    /// The target has the JSON module, and with --for redis-* also Redis's Bloom module; without them it would exit
+    /// The target has the JSON module, and from --for redis-7.4 on also Redis's Bloom module; without them it would exit
     #[arg(long)]
     modules: bool,
     /// The address for readers

@@ -59,6 +59,7 @@ fn a_replica_without_the_modules_gets_neither_type() {
     feed.process.wait_until_it_says("\"document\" in database 0 is a JSON document: add --modules");
     write(&cluster, "DEL document; BF.ADD filter a");
     feed.restart(&cluster, "--for redis-7.0");
-    feed.process.wait_until_it_says("\"filter\" in database 0 is a Bloom filter: add --modules");
+    feed.process
+        .wait_until_it_says("\"filter\" in database 0 is a Bloom filter, at which a Valkey would exit");
     assert_eq!(replica.call("DBSIZE"), ":1\r\n");
 }

@@ -159,6 +159,10 @@ impl Dialect {
                 .to_owned())
         } else if features.module == Some(ModuleType::Bloom) && self.format() == Format::Valkey {
             Err("is a Bloom filter, which Valkey cannot read even with its module: delete the key".to_owned())
+        } else if features.module == Some(ModuleType::Bloom) && self.format() == Format::Common {
+            // Valkey loads this format too, so the target may be one.
+            Err("is a Bloom filter, at which a Valkey would exit: use a server of --for redis-7.4 with --modules, or delete \
+                 the key".to_owned())
         } else if let Some(module) = features.module
             && !self.has_modules
             && self.server != Server::Ringfort

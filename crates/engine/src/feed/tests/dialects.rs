@@ -78,6 +78,7 @@ fn documents_and_filters_need_a_target_with_their_module() {
     for (server, has_modules, expected) in [
         (Server::Redis8_8, false, [false, false]),
         (Server::Redis8_8, true, [true, true]),
+        (Server::Redis7_0, true, [true, false]),
         (Server::Valkey9, true, [true, false]),
         (Server::Ringfort, false, [true, true]),
     ] {
