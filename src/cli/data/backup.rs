@@ -118,7 +118,7 @@ fn write_cluster(
     progress.phase("preparing", Total::Unknown);
     let first_map = cluster.map.clone();
     cut::shorten_logs(cluster);
-    let (cut, pins) = pinned_cut(cluster)?;
+    let (cut, pins) = pinned_cut(cluster, progress)?;
     check_nothing_lost(&first_map, &cut)?;
     let head = Head {
         map: &cluster.map,
@@ -185,7 +185,7 @@ fn check_complete(machine: &PartitionMachine) -> anyhow::Result<()> {
 }
 
 /// Takes cuts until one is pinned in every partition.
-fn pinned_cut(cluster: &mut Cluster) -> anyhow::Result<(Cut, Pins)> {
+fn pinned_cut(cluster: &mut Cluster, progress: &Progress) -> anyhow::Result<(Cut, Pins)> {
     const FAILED: &str = "the backup cannot start";
     let mut retry = RETRY;
     loop {
@@ -194,7 +194,11 @@ fn pinned_cut(cluster: &mut Cluster) -> anyhow::Result<(Cut, Pins)> {
             Ok((pins, cut)) => return Ok((cut, pins)),
             Err(error) if error.is::<pins::TooManyBackups>() => return Err(error),
             Err(error) if error.is::<nodes::TooOld>() => return Err(error.context(FAILED)),
-            Err(error) => retry.wait_after(error).context(FAILED)?,
+            Err(error) => {
+                let why = format!("{error:#}");
+                progress.detail(format!("trying again: {why}"), serde_json::json!({ "last_error": why }));
+                retry.wait_after(error).context(FAILED)?;
+            }
         }
         cluster.refresh();
     }

@@ -6,6 +6,7 @@ mod undo;
 use crate::operations::metrics;
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::process::Process;
 use crate::support::tool::{ringfort, stdout_of, subcommand};
 use crate::support::wait::{equals, eventually};
 use ringfort_rdb::{FileLimits, FileReader, Record, Value};
@@ -250,4 +251,13 @@ fn a_backup_names_each_library_that_its_target_would_refuse() {
             assert!(said.trim_end().ends_with(ending), "{said}");
         }
     }
+}
+
+#[test]
+fn a_backup_says_why_it_waits() {
+    let mut cluster = Cluster::start(Options { replicas: 1, ..Options::default() });
+    cluster.kill(cluster.leader_of("key"));
+    let (file, log) = (cluster.folder.0.join("late.rdb"), cluster.folder.0.join("backup.log"));
+    let backup = Process::spawn(cluster.tool("backup --json").arg(file), &log);
+    backup.wait_until_it_says("last_error");
 }
