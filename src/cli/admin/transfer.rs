@@ -6,7 +6,7 @@ use anyhow::Context as _;
 
 use crate::cli::access::find::{Target, connect};
 use crate::cli::process::pause;
-use crate::cli::status::{NodeState, PartitionStatus, Status, fetch_status};
+use crate::cli::status::{NodeState, NodeStatus, PartitionStatus, Status, fetch_status};
 use crate::cli::terminal::output::out;
 use crate::cli::terminal::waiting::name_wait;
 use crate::clock::{Clock as _, SystemClock};
@@ -43,6 +43,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let before = check_transfer(&status, number, node)?;
     let addresses = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| &node.client);
     let address = addresses.clone().next().context("no node is up")?;
+    name_wait(format!("{node} to take over: {}", obstacle(&status, node)));
     connect(address)?.change(&["RINGFORT", "TRANSFER", &number.to_string(), node])?;
     let started_us = SystemClock.now().boot_us;
     loop {
@@ -63,10 +64,10 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
         }
         anyhow::ensure!(
             waited_us < WAIT_US,
-            "{node} is the preferred leader of partition {number} now, but does not lead it after {} s: see `ringfort status`",
-            WAIT_US / 1_000_000
+            "{node} is the preferred leader of partition {number} now, but does not lead it after {} s: {}",
+            WAIT_US / 1_000_000,
+            obstacle(&status, node)
         );
-        name_wait("the new leader to take over");
         pause(POLL);
     }
 }
@@ -97,9 +98,20 @@ fn check_transfer(status: &Status, number: u16, node: &str) -> anyhow::Result<St
     );
     anyhow::ensure!(
         !partition.lagging.iter().any(|lagging| lagging.0 == node),
-        "{node} is not up to date with partition {number}: see `ringfort status`"
+        "{node} is not up to date with partition {number}: {}",
+        obstacle(status, node)
     );
     Ok(leader.0.clone())
+}
+
+/// Says what keeps `node` from leading, or else where to look.
+fn obstacle(status: &Status, node: &str) -> String {
+    match status.nodes.iter().find(|known| known.id.0 == node) {
+        Some(NodeStatus { is_disk_full: true, .. }) => "its disk is full".to_owned(),
+        Some(NodeStatus { is_disk_slow: true, .. }) => "its disk is slow".to_owned(),
+        Some(NodeStatus { slow_reason: Some(reason), .. }) => format!("its {reason} is slow"),
+        _ => "see `ringfort status`".to_owned(),
+    }
 }
 
 fn partition(status: &Status, number: u16) -> anyhow::Result<&PartitionStatus> {

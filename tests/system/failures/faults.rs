@@ -2,6 +2,7 @@
 
 use crate::support::checker::paced_rate;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
+use crate::support::process::Process;
 use crate::support::wait::{contains, equals, eventually};
 use ringfort_loadgen::check;
 use std::time::Duration;
@@ -197,6 +198,9 @@ fn a_leader_whose_disk_stalls_hands_over_and_loses_nothing() {
     let report = checking.join().expect("the check ends").expect("the check can run");
     assert_clean(&report);
     assert_ne!(cluster.leader_of("k"), leader);
+    let mut transfer = cluster.tool(&format!("transfer 0 n{}", leader + 1));
+    Process::spawn(transfer.env("RINGFORT_WAITING_TICK_MS", "10"), &cluster.folder.0.join("transfer.log"))
+        .wait_until_it_says("its disk is slow");
     assert!(cluster.node_client(leader).call("RINGFORT FAULT HEAL").starts_with('$'));
     cluster.wait_until_equal();
     assert_eq!(cluster.client().call("GET k"), "$5\r\nafter\r\n");
