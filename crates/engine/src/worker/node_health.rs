@@ -33,9 +33,10 @@ impl SlowReason {
 }
 
 /// What a worker reports at each tick.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct WorkerHealth {
-    pub(super) reason: Option<SlowReason>,
+#[derive(Debug, Clone, Copy, Default)]
+pub struct WorkerHealth {
+    /// Why the worker is slow; `None` if it is not.
+    pub reason: Option<SlowReason>,
     pub(super) is_calm: bool,
     pub(super) keeps_losing: bool,
     pub(super) unsynced_since_us: Option<u64>,
@@ -85,7 +86,8 @@ impl NodeHealth {
         self.slow_reason().is_some() && !self.0.iter().any(|report| report.keeps_losing.load(Relaxed))
     }
 
-    pub(super) fn publish(&self, worker: u16, health: WorkerHealth) {
+    /// Replaces the report of a worker.
+    pub fn publish(&self, worker: u16, health: WorkerHealth) {
         let report = &self.0[usize::from(worker)];
         report.reason.store(health.reason.map_or(0, |reason| reason as u8), Relaxed);
         report.is_nearly_slow.store(!health.is_calm, Relaxed);

@@ -15,6 +15,8 @@ use ringfort::shard::{Activity, FollowerStatus, GroupStatus};
 use ringfort::worker::shared::NodeState;
 use ringfort::worker::status::{DatabaseSizes, WorkerStatus};
 use ringfort::worker::{Shared, View};
+use ringfort_cluster::internal::StartKeys;
+use ringfort_engine::internal::{SlowReason, WorkerHealth};
 use ringfort_net::http::health;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
@@ -26,6 +28,7 @@ use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Completed, FenceStep};
 use ringfort_wire::functions::{ChangeOutcome, Functions};
 use ringfort_wire::internal::split::{Parents, SplitState};
+use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::map::{DurabilityStep, MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
@@ -47,7 +50,7 @@ pub(super) fn add(list: &mut List) {
     let split = full.split_state_mut();
     (split.announced, split.former_counts, split.parents) =
         (ringfort_ring::PartitionCount::new(32), Vec::new(), None);
-    let nodes = || [full_node(&full), plain_node(&plain)];
+    let nodes = || [full_node(&full, &config), plain_node(&plain)];
     let told = |query| nodes().map(|node| ask(&node, query));
     let mut importing = plain.clone();
     importing.change_following(Change::Begin(1, 1));
@@ -206,7 +209,7 @@ fn empty_fields(text: &str) -> Vec<&str> {
 }
 
 /// Returns a node that leads one partition, whose membership is changing, and knows no leader for another.
-fn full_node(map: &ClusterMap) -> View {
+fn full_node(map: &ClusterMap, config: &Config) -> View {
     let groups = vec![
         group(GroupId::META, Some(&map.nodes[0].id), &map.nodes[1].id),
         group(GroupId::of(PartitionId(0)), Some(&map.nodes[0].id), &map.nodes[1].id),
@@ -231,6 +234,14 @@ fn full_node(map: &ClusterMap) -> View {
     node.publish_worker(0, WorkerStatus { proxy_level: Some(1), ..WorkerStatus::default() });
     node.memory_bytes.store(1, Ordering::Relaxed);
     *node.last_trouble.lock() = Some(Event::trouble(EventKind::Node, "node n1 is lost", 1));
+    let mut slow = WorkerHealth::default();
+    slow.reason = Some(SlowReason::Cpu);
+    node.health.publish(0, slow);
+    let offices = vec![(PartitionId(0), LeaderTerm::default())];
+    node.leaders
+        .receive(&Leads { node: map.nodes[0].id.clone(), worker: 0, workers: 1, offices }, map.splits());
+    let keys = StartKeys::of(config, "x.toml".as_ref(), config.nodes.first());
+    node.started_with.get_or_init(|| serde_json::json!(keys));
     node.set_state(NodeState::Up);
     View::new(node)
 }
