@@ -255,7 +255,8 @@ impl<'r, 'a> Search<'r, 'a> {
             other.has_run
                 && other.replica.identity.standing == Standing::Active
                 && source.reader.is_member(group, other.replica.identity)
-                && self.stop_in(other, None).is_some()
+                && other.reader.has_all_until(self.log_time_ms())
+                && !source.lacks_writes_of(other)
         });
         let nodes: BTreeSet<_> = voters.map(|voter| &voter.reader.folder.node).collect();
         map.group(group).is_some_and(|group| 2 * nodes.len() > group.nodes().len())
@@ -267,7 +268,8 @@ impl<'r, 'a> Search<'r, 'a> {
         if source.has_run && source.reader.map.replicas > 1 && !self.has_majority_with(source) {
             // The log of an idle partition looks like that of a node that was down, paused or cut off.
             Some(format!(
-                "node {node} has no later write, and may not have caught up; only the folders of a majority of the replicas can tell"
+                "node {node} has no later write, and may not have caught up; only the folders of a majority \
+                 of the replicas can tell"
             ))
         } else if source.has_run {
             // The node may have come back later.
@@ -404,6 +406,12 @@ impl<'a> Source<'_, 'a> {
     fn is_behind(&self, other: &Source<'_, '_>) -> bool {
         other.reader.folder.node != self.reader.folder.node
             && other.replica.commit_index > self.replica.commit_index
+    }
+
+    /// Whether another log has writes beyond the end of this one. They may be committed although its node did not know.
+    fn lacks_writes_of(&self, other: &Source<'_, '_>) -> bool {
+        let end = self.replica.last_index.max(other.replica.snapshot_index);
+        other.replica.last_index > end && other.replica.writes_above(end) != Ok(0)
     }
 
     fn earliest_ms(&self) -> Option<u64> {
