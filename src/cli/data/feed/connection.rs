@@ -23,6 +23,8 @@ use crate::feed::{ReaderRequest, RequestDecoder};
 
 /// Time in which a connection must show the rights of a reader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a refused reader's connection stays open. Redis connects again as soon as it is closed.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// Time for which a verdict on a user counts.
 const RIGHTS_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause after a refused login, each of which costs a node a connection.
@@ -100,7 +102,12 @@ impl Connection<'_> {
                         if self.wants_only_functions {
                             return replicate::send_functions(self, &request).await;
                         }
-                        return replicate::run(self, input, request).await;
+                        replicate::run(self, input, request).await?;
+                        // A stream ends only by an error, so a reader that wants one has been refused.
+                        if !self.is_copy_only {
+                            tokio::time::sleep(REFUSAL_PAUSE).await;
+                        }
+                        return Ok(());
                     }
                     Ok(()) => {
                         self.answer(request, out).await.unwrap_or_else(|it| out.error(&format!("ERR {it:#}")))
