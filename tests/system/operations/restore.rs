@@ -12,11 +12,12 @@ use ringfort_rdb::{
 use ringfort_resp::reply::parse;
 use serde_json::Value as Json;
 
+use crate::failures::faults::prepared;
 use crate::membership::split::split;
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 
 const YEAR_2100_MS: u64 = 4_102_444_800_000;
 const LIBRARY: &str = "#!lua name=restored\nredis.register_function('seven', function() return 7 end)";
@@ -343,4 +344,23 @@ fn a_restore_goes_on_across_splits() {
             format!(":500\r\n:{keys}\r\n")
         );
     }
+}
+
+#[test]
+fn a_key_that_exists_at_a_second_attempt_is_kept_and_counted_apart() {
+    let cluster = prepared(Options::one_node());
+    let (mut client, mut node) = (cluster.client(), cluster.node_client(0));
+    assert_eq!(client.call("SET {a}taken new"), "+OK\r\n");
+    assert!(node.call("RINGFORT FAULT DISK-FULL 60000").starts_with('$'));
+    eventually("a full disk", START, || contains(client.call("SET {a}taken new"), "MISCONF"));
+    let path = saved(&cluster, &File::new().string("{a}taken", "old").string("{a}absent", "old").end());
+    let log = cluster.folder.0.join("restore.log");
+    let mut restore = Process::spawn(command(&cluster, "--missing --json").arg(path), &log);
+    // The node's port counts only the errors of its own clients.
+    eventually("a refused attempt", START, || contains(node.call("INFO errorstats"), "MISCONF"));
+    assert!(node.call("RINGFORT FAULT HEAL").starts_with('$'));
+    assert!(restore.exit_status(START).success(), "{}", restore.output());
+    let done = last_json(&restore.output());
+    assert_eq!(["keys", "skipped", "resent"].map(|name| done[name].as_u64()), [1, 0, 1].map(Some));
+    assert_eq!(client.call("MGET {a}taken {a}absent"), "*2\r\n$3\r\nnew\r\n$3\r\nold\r\n");
 }
