@@ -37,6 +37,8 @@ pub enum Error {
     PathTooLarge,
     #[error("regular expression in a JSON path is too large")]
     PatternTooLarge,
+    #[error("regular expression in a JSON path has a group whose name is not ASCII")]
+    GroupName,
     #[error("JSON path has more than {MATCHES_MAX} matches")]
     TooManyMatches,
     #[error("imported JSON path names a value twice: Redis changes it twice, and Ringfort cannot")]

@@ -139,12 +139,15 @@ fn an_import_gets_the_meaning_of_redis() {
     }
 }
 
+fn is_match(pattern: &str, text: &str) -> Result<bool, Error> {
+    let quoted = |raw: &str| String::from_utf8(crate::string::quoted(raw.as_bytes())).unwrap();
+    selected(&format!("[{}]", quoted(text)), format!("$[?@=~{}]", quoted(pattern)).as_bytes())
+        .map(|found| !found.is_empty())
+}
+
 #[test]
 fn patterns_match_texts_of_any_length() {
-    let is_match = |pattern: &str, text: &str| {
-        selected(&format!("[{text:?}]"), format!("$[?@=~{pattern:?}]").as_bytes())
-            .map(|found| !found.is_empty())
-    };
+    let words = (0..800).map(|n| format!("word{n}")).collect::<Vec<_>>().join("|");
     let long = "aé".repeat(10_000);
     for (pattern, fitting, other) in [
         ("^(ab|c|){2,3}d$", "abcd", "ccccd"),
@@ -152,6 +155,13 @@ fn patterns_match_texts_of_any_length() {
         (r"\bcat\b", "a cat.", "écat"),
         ("(?m)^b$", "a\nb\n", "ab"),
         (r"^[\w.]{1,64}@\w+$", "a.b@c", "@c"),
+        ("^(a?b){0,2}c{0}d{2,}$", "babddd", "bbbdd"),
+        (r"(?i)\w+@[^ ]+", "É@b", "a@ "),
+        (r"(?i)^[\w.+-]+@[\w-]+\.[\pL.]+$", "a@b.C", "a@b.1"),
+        (r"(?i)^[^/]+/[^/]+/[^/]+/[^\s]+/[а-я]$", "a/b/c/d/Я", "a/b/c/Я"),
+        (r"(?i)a[\s\S]*b[\s\S]*c", "A\nBC", "acb"),
+        (r"(?<name>é).*?<é>", "é<é>", "<é>"),
+        (&format!("(?i)^({words})$"), "Word799", "word800"),
         ("(a*é*)*z", &format!("{long}z"), &long),
     ] {
         assert_eq!(
@@ -161,10 +171,36 @@ fn patterns_match_texts_of_any_length() {
         );
     }
     assert_eq!(is_match("(", "("), Ok(false));
-    for pattern in
-        ["a".repeat(9000), r"\w".repeat(300), r"(?i)[\S]".repeat(20), "(".repeat(200) + &")".repeat(200)]
-    {
-        assert_eq!(is_match(&pattern, ""), Err(Error::PatternTooLarge));
+}
+
+#[test]
+fn patterns_that_would_stall_a_worker_are_refused() {
+    for pattern in [
+        "a".repeat(9000),
+        r"\w".repeat(700),
+        "(".repeat(200) + &")".repeat(200),
+        r"(?i)\p{Any}".repeat(3),
+        r"(?i:\P{Any})".repeat(3),
+        r"(?i)[\S]".repeat(3),
+        "(?i)[[[[^a]b]c]d]".to_owned(),
+        "(?i)[ -\u{ffff}]".repeat(10),
+        r"\p{Age=16.0}".repeat(100),
+        format!(r"[\w{}]", "[a]".repeat(2000)),
+        format!(r"\w{}", "|[ab]".repeat(1500)),
+        format!(r"[\w{}]", "~~a".repeat(90)).repeat(20),
+        "(?:".repeat(45) + &".a".repeat(3000) + &")b".repeat(45),
+    ] {
+        assert_eq!(is_match(&pattern, ""), Err(Error::PatternTooLarge), "{pattern}");
+    }
+}
+
+/// Matches are replicated, so another version of Unicode needs a feature level.
+#[test]
+fn patterns_follow_unicode_16_under_every_compiler() {
+    assert_eq!(is_match(r"\pL", "\u{1c89}"), Ok(true), "a letter since version 16");
+    assert_eq!(is_match(r"\pL", "\u{11db0}"), Ok(false), "a letter since version 17");
+    for pattern in ["(?<\u{11db0}>a)", "(?P<aé>a)", "(?x)( #\n?<é>a)"] {
+        assert_eq!(is_match(pattern, "a"), Err(Error::GroupName), "{pattern}");
     }
 }
 

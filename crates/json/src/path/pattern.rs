@@ -3,11 +3,13 @@
 //! `regex-syntax` parses them and supplies Unicode's classes. They then run here, by Thompson's simulation of an automaton
 //! over characters, because a library's engine can neither pause nor count its work. So a text may have any length.
 
+mod cost;
+
 use std::{collections::BTreeMap, rc::Rc};
 
 use regex_syntax::{
-    ParserBuilder, ast,
-    hir::{Class, ClassUnicodeRange, Hir, HirKind, Look, LookSet, Repetition},
+    ast::{ErrorKind, parse::ParserBuilder},
+    hir::{Class, ClassUnicodeRange, Hir, HirKind, Look, LookSet, Repetition, translate::TranslatorBuilder},
     is_word_character,
 };
 
@@ -17,12 +19,10 @@ use crate::{
     string::utf8_piece,
 };
 
-/// Most bytes of a pattern. This limit and the next two bound its parsing, which cannot pause.
+/// Most bytes of a pattern, whose parsing cannot pause.
 const PATTERN_BYTES_MAX: usize = 8 << 10;
-/// Most Unicode classes, such as `\w` or `\p{Lu}`. Each takes some kilobytes.
-const CLASSES_MAX: usize = 256;
-/// Most steps for adding the other case to classes. One that spans all of Unicode takes milliseconds.
-const FOLDING_STEPS_MAX: usize = 1 << 21;
+/// Steps to parse a byte of a pattern.
+const BYTE_STEPS: usize = 24;
 /// Most groups, repetitions, sequences and alternations inside each other.
 const NESTING_MAX: u32 = 100;
 /// Most instructions of a pattern, with its repetitions expanded.
@@ -78,9 +78,7 @@ impl Patterns {
     ) -> Result<bool, Error> {
         let programs = &mut self.0[mode as usize];
         if !programs.contains_key(pattern) {
-            budget.spend(parsing_steps(pattern)?).await?;
-            let program = Program::compile(pattern, mode)?;
-            budget.spend(program.as_ref().map_or(0, |program| program.instructions.len())).await?;
+            let program = Box::pin(Program::compile(pattern, mode, budget)).await?;
             if programs.len() == KEPT_MAX {
                 programs.pop_last();
             }
@@ -93,56 +91,35 @@ impl Patterns {
     }
 }
 
-/// Estimates from its text the steps of parsing a pattern, and refuses one that could take too long.
-fn parsing_steps(pattern: &[u8]) -> Result<usize, Error> {
-    const BYTE_STEPS: usize = 32;
-    const CLASS_STEPS: usize = 1 << 10;
-    if pattern.len() > PATTERN_BYTES_MAX {
-        return Err(Error::PatternTooLarge);
-    }
-    let pairs = |first, seconds: &[u8]| {
-        pattern.windows(2).filter(|pair| pair[0] == first && seconds.contains(&pair[1])).count()
-    };
-    let classes = pairs(b'\\', b"pPwWdDsS");
-    let ignores_case =
-        pattern.split(|byte| *byte == b'(').filter_map(|group| group.strip_prefix(b"?")).any(|flags| {
-            // With the flag `x`, blanks could hide a later `i` from this test.
-            flags.iter().take_while(|byte| byte.is_ascii_alphabetic()).any(|flag| matches!(flag, b'i' | b'x'))
-        });
-    let has_negation = pattern.iter().skip_while(|byte| **byte != b'[').any(|byte| *byte == b'^');
-    // The time to fold a class grows with its code points: all of them, those below U+10000, or only ASCII.
-    let steps_per_fold = match pattern.iter().max() {
-        _ if !ignores_case => 0,
-        highest if highest >= Some(&0xf0) || has_negation || pairs(b'\\', b"pPWDSxuU") > 0 => 1 << 18,
-        _ if !pattern.is_ascii() || classes > 0 => 1 << 14,
-        _ => 0,
-    };
-    let set_operations = pairs(b'&', b"&") + pairs(b'-', b"-") + pairs(b'~', b"~");
-    let folds =
-        pattern.iter().filter(|byte| **byte == b'[').count() + pairs(b'\\', b"pP") + 2 * set_operations;
-    if classes > CLASSES_MAX || folds * steps_per_fold > FOLDING_STEPS_MAX {
-        return Err(Error::PatternTooLarge);
-    }
-    Ok((pattern.len() + 4) * BYTE_STEPS + classes * CLASS_STEPS + folds * steps_per_fold)
-}
-
 impl Program {
-    fn compile(pattern: &[u8], mode: Mode) -> Result<Option<Self>, Error> {
-        let mut parser = ParserBuilder::new().nest_limit(NESTING_MAX).crlf(mode != Mode::Operator).build();
-        let tree = match parser.parse(&String::from_utf8_lossy(pattern)) {
-            Ok(tree) if mode == Mode::Match => {
-                Hir::concat(vec![Hir::look(Look::Start), tree, Hir::look(Look::End)])
-            }
-            Ok(tree) => tree,
-            Err(regex_syntax::Error::Parse(error))
-                if matches!(error.kind(), ast::ErrorKind::NestLimitExceeded(_)) =>
-            {
+    /// Parses and translates a pattern, and may pause before each of the two.
+    async fn compile(pattern: &[u8], mode: Mode, budget: &mut Budget<'_>) -> Result<Option<Self>, Error> {
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(Error::PatternTooLarge);
+        }
+        budget.spend((pattern.len() + 4) * BYTE_STEPS).await?;
+        let pattern = &*String::from_utf8_lossy(pattern);
+        check_group_names(pattern)?;
+        let parsed = match ParserBuilder::new().nest_limit(NESTING_MAX).build().parse(pattern) {
+            Ok(parsed) => parsed,
+            Err(error) if matches!(error.kind(), ErrorKind::NestLimitExceeded(_)) => {
                 return Err(Error::PatternTooLarge);
             }
             Err(_) => return Ok(None),
         };
+        // A refusal is charged too, because a script can repeat it.
+        let steps = cost::translation_steps(pattern, &parsed);
+        budget.spend(steps.unwrap_or(cost::STEPS_MAX)).await?;
+        steps?;
+        let mut translator = TranslatorBuilder::new().crlf(mode != Mode::Operator).build();
+        let Ok(mut tree) = translator.translate(pattern, &parsed) else { return Ok(None) };
+        if mode == Mode::Match {
+            tree = Hir::concat(vec![Hir::look(Look::Start), tree, Hir::look(Look::End)]);
+        }
         let mut instructions = Vec::new();
-        emit(&tree, &mut instructions)?;
+        let emitted = emit(&tree, &mut instructions);
+        budget.spend(instructions.len()).await?;
+        emitted?;
         let is_anchored = tree.properties().look_set_prefix().contains(Look::Start);
         Ok(Some(Self { visited: vec![0; instructions.len()], instructions, is_anchored, position: 0 }))
     }
@@ -194,6 +171,21 @@ impl Program {
     }
 }
 
+/// Refuses a group's name that is not ASCII. The parser would judge it by the standard library's version of Unicode, so
+/// replicas from different compilers could disagree.
+fn check_group_names(pattern: &str) -> Result<(), Error> {
+    for (at, opening) in pattern.match_indices("?<").chain(pattern.match_indices("?P<")) {
+        // Under the flag `x`, blanks may follow the parenthesis.
+        let opens_group = pattern[..at].ends_with(|c: char| c == '(' || c.is_whitespace());
+        let mut name =
+            pattern[at + opening.len()..].chars().take_while(|c| !matches!(c, '>' | '=' | '!' | '?'));
+        if opens_group && name.any(|c| !c.is_ascii()) {
+            return Err(Error::GroupName);
+        }
+    }
+    Ok(())
+}
+
 /// Appends the instructions of `tree`.
 fn emit(tree: &Hir, out: &mut Vec<Instruction>) -> Result<(), Error> {
     match tree.kind() {
@@ -233,21 +225,30 @@ fn emit(tree: &Hir, out: &mut Vec<Instruction>) -> Result<(), Error> {
 }
 
 fn emit_repetition(repetition: &Repetition, out: &mut Vec<Instruction>) -> Result<(), Error> {
-    let start = out.len();
-    emit(&repetition.sub, out)?;
-    let body = out.split_off(start);
     let required = repetition.min as usize;
     let copies = repetition.max.map_or_else(|| required.max(1), |max| max as usize);
+    let is_unbounded = repetition.max.is_none();
+    // The first copy is emitted in its place, or each repetition around it would move it again. The translator leaves no
+    // repetition without a copy.
+    if required == 0 {
+        out.push(Instruction::Split(0));
+    }
+    let start = out.len();
+    emit(&repetition.sub, out)?;
+    let body = start..out.len();
     if copies.saturating_mul(body.len().max(1)) > INSTRUCTIONS_MAX {
         return Err(Error::PatternTooLarge);
     }
-    let is_unbounded = repetition.max.is_none();
-    for copy in 0..copies {
+    let skip_from =
+        |copy| Instruction::Split(((copies - copy) * (body.len() + 1) + usize::from(is_unbounded)) as isize);
+    if required == 0 {
+        out[start - 1] = skip_from(0);
+    }
+    for copy in 1..copies {
         if copy >= required {
-            let distance_to_end = (copies - copy) * (body.len() + 1) + usize::from(is_unbounded);
-            out.push(Instruction::Split(distance_to_end as isize));
+            out.push(skip_from(copy));
         }
-        out.extend_from_slice(&body);
+        out.extend_from_within(body.clone());
     }
     if is_unbounded {
         out.push(Instruction::Split(-(body.len() as isize)));
