@@ -169,6 +169,8 @@ pub struct Session {
     pub(crate) is_paused: bool,
     /// Whether the next command is an EVALSHA whose flags were already requested during CLIENT PAUSE.
     pub(crate) has_probed: bool,
+    /// Whether the next command is a SHUTDOWN SAVE that has already requested its save.
+    pub(crate) awaits_final_save: bool,
     /// Whether the next command was already handed to the host once; see [`Session::put_back`].
     pub(crate) is_put_back: bool,
     /// Whether the reply of the command decoded last is dropped (CLIENT REPLY).
@@ -225,6 +227,7 @@ impl Session {
             pushes: Default::default(),
             is_paused: false,
             has_probed: false,
+            awaits_final_save: false,
             is_put_back: false,
             is_silent: false,
             is_disconnected: false,

@@ -4,14 +4,16 @@
 //! client can stop a process of a cluster, and no script can stop any.
 
 mod saves;
+mod shutdown;
 
 pub use saves::Saves;
+pub use shutdown::FinalSave;
 
 use crate::clients::Clients;
 use crate::commands::blocking::Goal;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
-use crate::{Args, Host, Session, Ticket};
+use crate::{Args, Host, Session};
 use ringfort_resp::Command;
 use ringfort_wire::acl::{Denial, Reason, Selector, User};
 use std::collections::BTreeMap;
@@ -29,13 +31,15 @@ const NOTHING_KEPT: &str =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServerCommand {
     Shutdown,
+    ShutdownSave { is_forced: bool },
     Save,
     BgSave { may_schedule: bool },
 }
 
 /// A server that consists of one process.
 pub struct Standalone {
-    /// Asks the process to stop, and returns at once. `None` on the cluster port, which has no SHUTDOWN or SAVE.
+    /// Asks the process to stop after the [`FinalSave`], if there is one, and returns at once. `None` on the cluster port,
+    /// which has no SHUTDOWN or SAVE.
     pub request_stop: Option<Box<dyn Fn() + Send + Sync>>,
     /// Whether the data outlives the process.
     pub keeps_data: bool,
@@ -95,9 +99,7 @@ impl Connection {
                 Ok(ServerCommand::BgSave { may_schedule: true })
             }
             ("bgsave", _) => Err("ERR syntax error".to_owned()),
-            ("shutdown", _) if standalone.request_stop.is_some() => {
-                check_options(&options, keeps_data).map(|()| ServerCommand::Shutdown)
-            }
+            ("shutdown", _) if standalone.request_stop.is_some() => shutdown::parse(&options),
             _ => return None,
         };
         Some(match self.judge_by_name(&name, &options, host).and(command) {
@@ -140,19 +142,6 @@ impl Session {
             false => self.wait_for_save(spec, start, Goal::Save { number, is_background }),
         }
     }
-
-    /// Executes SHUTDOWN, which has no reply. All earlier commands are answered.
-    #[cold]
-    pub(crate) fn shut_down(&mut self) {
-        // A client takes the end of its connection to mean that the ports are free, so the stopping proxy must close it.
-        // Until then, wait for a ticket that is never issued, so that no later command runs.
-        self.awaited = Some(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
-        if let Some(Standalone { request_stop: Some(request_stop), .. }) =
-            self.connection.clients.all().standalone.get()
-        {
-            request_stop();
-        }
-    }
 }
 
 /// Judges by the user's rules, because compiled rights cover only the command table.
@@ -167,23 +156,6 @@ fn may_send(user: &User, command: &str, first_option: Option<&[u8]>) -> bool {
         last.is_some_and(|rule| rule.starts_with('+'))
     };
     allows(user.root()) || user.selectors().iter().any(allows)
-}
-
-fn check_options(options: &[&[u8]], keeps_data: bool) -> Outcome {
-    let count =
-        |name: &str| options.iter().filter(|option| option.eq_ignore_ascii_case(name.as_bytes())).count();
-    let [save, no_save, now, force, abort] = ["save", "nosave", "now", "force", "abort"].map(count);
-    let error = if abort > 0 && abort == options.len() {
-        "ERR No shutdown in progress."
-    } else if save + no_save + now + force != options.len() || save > 0 && no_save > 0 {
-        "ERR syntax error"
-    } else if save > 0 && force == 0 && !keeps_data {
-        "ERR Errors trying to SHUTDOWN: this server keeps no data. Send SAVE first, or start with \
-         --appendonly yes next time"
-    } else {
-        return Ok(());
-    };
-    Err(error.to_owned())
 }
 
 #[cfg(test)]
@@ -205,24 +177,6 @@ mod tests {
         ] {
             let user = User::from_line(rules).unwrap();
             assert_eq!(may_send(&user, "shutdown", Some(b"NOSAVE")), is_allowed, "{rules}");
-        }
-    }
-
-    #[test]
-    fn shutdown_save_fails_unless_the_data_is_kept() {
-        for (line, keeps_data, stops) in [
-            ("", false, true),
-            ("NOSAVE now", false, true),
-            ("SAVE", true, true),
-            ("SAVE", false, false),
-            ("SAVE FORCE", false, true),
-            ("SAVE NOSAVE", true, false),
-            ("ABORT", true, false),
-            ("ABORT NOW", true, false),
-            ("soon", true, false),
-        ] {
-            let options: Vec<_> = line.split_whitespace().map(str::as_bytes).collect();
-            assert_eq!(check_options(&options, keeps_data).is_ok(), stops, "{line}");
         }
     }
 }

@@ -19,7 +19,8 @@ use ringfort_net::stream::ClientSocket;
 use ringfort_proxy::server::internal::{Handover, ProxyBuilder};
 use ringfort_proxy::server::{ProxyOptions, Running};
 use ringfort_resp::internal::ErrorClass;
-use ringfort_session::internal::{Saves, Standalone};
+use ringfort_session::clients::Clients;
+use ringfort_session::internal::{FinalSave, Saves, Standalone};
 use ringfort_wire::acl::{Change, DEFAULT_USER, OPEN_LINE, Request, User};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
@@ -38,7 +39,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, LocalSet, spawn_local};
 
-/// Time between two checks during the start. A test suite may wait for a start before each of its tests.
+/// Time between two checks during the start or the stop. A test suite may wait for a start before each of its tests.
 const POLL: Duration = Duration::from_millis(1);
 
 /// How a standalone server differs from a node of a cluster.
@@ -105,6 +106,7 @@ pub(crate) fn run_standalone(
                 OwnServer { shared: Arc::clone(&node.control.shared), inbox: Arc::clone(&inboxes[0]) };
             let saves = saves::start(server, save)?;
             let (proxy, handover) = start_proxy(&node, inboxes, &options, &saves, Arc::clone(&shutdown))?;
+            let clients = Arc::clone(proxy.clients());
             services.proxy = Some(proxy);
             // Tools need the cluster port. Without a TCP port, it would bypass the permissions of the Unix socket.
             if options.address.is_some() {
@@ -118,6 +120,9 @@ pub(crate) fn run_standalone(
             serve::report_ready(&node);
             on_ready();
             shutdown.notified().await;
+            while wait_for_final_save(&clients).await == FinalSave::Failed {
+                shutdown.notified().await;
+            }
             anyhow::Ok(())
         };
         let outcome = tokio::select! {
@@ -128,8 +133,24 @@ pub(crate) fn run_standalone(
         };
         on_stop();
         acceptors.shutdown().await;
+        // A signal waits for SHUTDOWN SAVE too, whose client takes the end of its connection for success.
+        if let Some(proxy) = &services.proxy
+            && wait_for_final_save(proxy.clients()).await == FinalSave::Done
+        {
+            // The stop would wait for the paused clients in vain.
+            proxy.clients().kill_all();
+        }
         outcome.and(stop::stop(&node.control, services, workers, &mut signals).await)
     })
+}
+
+async fn wait_for_final_save(clients: &Clients) -> FinalSave {
+    loop {
+        match FinalSave::poll(clients) {
+            FinalSave::Running => tokio::time::sleep(POLL).await,
+            outcome => return outcome,
+        }
+    }
 }
 
 /// Waits until every partition serves, and the map is current.

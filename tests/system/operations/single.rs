@@ -71,6 +71,7 @@ fn each_start_keeps_the_data_and_serves_only_by_its_own_options() {
     assert!(client.call("EXEC").starts_with("-EXECABORT"));
     client.send(b"SET k 1\r\nSHUTDOWN SAVE\r\nSET k 5\r\n").unwrap();
     assert_eq!(client.rest(), OK);
+    assert!(place.path("dump.rdb").exists());
 
     let mut second = place.start("user default on >a ~* &* +@all", "--dir . --appendfsync always");
     assert!(first.exit_status(START).success(), "{}", first.output());
@@ -99,7 +100,7 @@ fn a_daemon_serves_on_a_unix_socket_and_removes_its_files() {
     let had_pid = place.path("pid").exists();
     let mut socket = UnixStream::connect(place.path("s")).unwrap();
     socket.set_read_timeout(Some(START)).unwrap();
-    socket.write_all(b"BLPOP a 0.05\r\nCONFIG SET appendonly yes\r\nSHUTDOWN SAVE\r\nSHUTDOWN\r\n").unwrap();
+    socket.write_all(b"BLPOP a 0.05\r\nCONFIG SET appendonly yes\r\nSHUTDOWN ABORT\r\nSHUTDOWN\r\n").unwrap();
     let mut replies = String::new();
     socket.read_to_string(&mut replies).unwrap();
     assert_eq!(

@@ -9,6 +9,8 @@ pub(crate) struct Pause {
     until_us: AtomicU64,
     /// Whether all commands wait, not only writes.
     is_all: AtomicBool,
+    /// Whether writes wait for SHUTDOWN SAVE. That pause neither ends the one of CLIENT PAUSE nor ends with it.
+    is_for_shutdown: AtomicBool,
 }
 
 impl Pause {
@@ -28,12 +30,20 @@ impl Pause {
         self.until_us.store(0, Relaxed);
     }
 
+    pub(crate) fn set_for_shutdown(&self, is_paused: bool) {
+        self.is_for_shutdown.store(is_paused, Relaxed);
+    }
+
     pub(crate) fn until_us(&self) -> Option<u64> {
+        if self.is_for_shutdown.load(Relaxed) {
+            return Some(u64::MAX);
+        }
         Some(self.until_us.load(Relaxed)).filter(|&until_us| until_us > 0)
     }
 
     /// Whether the pause holds back a command of this kind at `now_us`.
     pub(crate) fn holds(&self, is_write: bool, now_us: u64) -> bool {
         now_us < self.until_us.load(Relaxed) && (is_write || self.is_all.load(Relaxed))
+            || is_write && self.is_for_shutdown.load(Relaxed)
     }
 }

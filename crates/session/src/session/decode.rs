@@ -329,6 +329,9 @@ impl Session {
                 self.is_starved = true;
                 self.shut_down();
             }
+            Dispatch::Server(ServerCommand::ShutdownSave { is_forced }) => {
+                self.save_and_shut_down(is_forced, start);
+            }
             Dispatch::Server(command) => self.save(command, start),
             Dispatch::Denied => {
                 journal().continue_episode(Episode::ProtectedMode, self.connection.clients.wall_us() / 1000);

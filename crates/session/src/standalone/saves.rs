@@ -4,6 +4,7 @@
 //! - A request is served by a save that begins after it. So the file has every write that was acknowledged before.
 //! - BGSAVE is answered once its save has taken its cut. So the file has no write that is sent afterwards, as in Redis.
 
+use super::shutdown::ShutdownRequest;
 use parking_lot::{Condvar, Mutex};
 
 /// The saves of a process, numbered from 1.
@@ -11,6 +12,7 @@ use parking_lot::{Condvar, Mutex};
 pub struct Saves {
     state: Mutex<SaveState>,
     requested: Condvar,
+    pub(super) shutdown: Mutex<Option<ShutdownRequest>>,
 }
 
 /// The numbers of the last saves that were requested, have begun, have their cut, have ended and have succeeded.

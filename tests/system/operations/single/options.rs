@@ -102,6 +102,39 @@ fn a_flush_after_the_reply_of_bgsave_is_not_in_the_file() {
 }
 
 #[test]
+fn shutdown_save_acknowledges_no_write_that_its_file_lacks() {
+    let place = Place::new();
+    let (mut server, mut client) = place.serve("--save");
+    let mut earlier = place.connect();
+    assert_eq!(earlier.call("INCR k"), ":1\r\n");
+    // The save cannot end without this lock.
+    let folder = fs::File::open(place.path("")).unwrap();
+    folder.lock().unwrap();
+    client.send(b"SHUTDOWN SAVE\r\nINCR k\r\n").unwrap();
+    assert_eq!(earlier.rest(), "");
+    let mut later = place.connect();
+    expect(&mut later, "SHUTDOWN SAVE -> in progress\nCLIENT UNPAUSE -> +OK");
+    later.send(b"PING\r\nINCR k\r\n").unwrap();
+    assert_eq!(later.reply(), "+PONG\r\n");
+    folder.unlock().unwrap();
+    assert_eq!([client.rest(), later.rest()], ["", ""]);
+    assert!(server.exit_status(START).success(), "{}", server.output());
+    assert_eq!(place.serve("--save").1.call("INCR k"), ":2\r\n");
+}
+
+#[test]
+fn a_failed_shutdown_save_stops_the_server_only_with_force() {
+    let place = Place::new();
+    let (mut server, mut client) = place.serve("--save");
+    place.write("dump.rdb", b"of another server");
+    expect(&mut client, "SHUTDOWN SAVE -> Errors trying to SHUTDOWN\nINCR k -> :1");
+    client.send(b"SHUTDOWN SAVE FORCE\r\n").unwrap();
+    assert_eq!(client.rest(), "");
+    assert!(server.exit_status(START).success(), "{}", server.output());
+    assert_eq!(fs::read(place.path("dump.rdb")).unwrap(), b"of another server");
+}
+
+#[test]
 fn save_keeps_a_file_that_appears_while_it_writes() {
     let place = Place::new();
     let (_server, mut client) = place.serve("");

@@ -1,0 +1,134 @@
+//! SHUTDOWN of a single server, which has a reply only if it fails.
+//!
+//! The file of SHUTDOWN SAVE must have every write that was ever acknowledged. So writes are paused before the save
+//! begins, and the pause ends only if the server goes on.
+
+use super::{ServerCommand, Standalone};
+use crate::clients::Clients;
+use crate::{Session, Ticket};
+use std::sync::Arc;
+
+const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
+
+/// A SHUTDOWN SAVE that has not failed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ShutdownRequest {
+    save_number: u64,
+    is_forced: bool,
+}
+
+/// The state of the save that SHUTDOWN SAVE asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FinalSave {
+    /// No client has sent the command.
+    NotRequested,
+    /// The file is being written.
+    Running,
+    /// The file is written, or FORCE accepts the failure. Writes stay paused.
+    Done,
+    /// The server must go on. This is reported once.
+    Failed,
+}
+
+impl FinalSave {
+    /// Returns the state on the port of `clients`, and resumes them if the save has failed.
+    pub fn poll(clients: &Clients) -> Self {
+        let Some(Standalone { saves, .. }) = clients.standalone.get() else { return Self::NotRequested };
+        let mut request = saves.shutdown.lock();
+        let Some(ShutdownRequest { save_number, is_forced }) = *request else { return Self::NotRequested };
+        match saves.state().outcome(save_number) {
+            None => Self::Running,
+            Some(Err(_)) if !is_forced => {
+                *request = None;
+                clients.pause().set_for_shutdown(false);
+                clients.wake_workers();
+                Self::Failed
+            }
+            Some(_) => Self::Done,
+        }
+    }
+}
+
+impl Session {
+    /// Executes a SHUTDOWN without SAVE. All earlier commands are answered.
+    #[cold]
+    pub(crate) fn shut_down(&mut self) {
+        // A client takes the end of its connection to mean that the ports are free, so the stopping proxy must close it.
+        // Until then, wait for a ticket that is never issued, so that no later command runs.
+        self.awaited = Some(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
+        if let Some(Standalone { request_stop: Some(request_stop), .. }) =
+            self.connection.clients.all().standalone.get()
+        {
+            request_stop();
+        }
+    }
+
+    /// Executes the SHUTDOWN SAVE at `start`. All earlier commands are answered.
+    ///
+    /// The command waits in its own pause, so it is decoded a second time if the save fails.
+    #[cold]
+    pub(crate) fn save_and_shut_down(&mut self, is_forced: bool, start: usize) {
+        if core::mem::take(&mut self.awaits_final_save) {
+            return self.refuse(None, FAILED);
+        }
+        let clients = Arc::clone(self.connection.clients.all());
+        let Some(Standalone { request_stop: Some(request_stop), saves, .. }) = clients.standalone.get()
+        else {
+            return;
+        };
+        let mut request = saves.shutdown.lock();
+        if request.is_some() {
+            return self.refuse(None, "ERR another SHUTDOWN SAVE is in progress");
+        }
+        clients.pause().set_for_shutdown(true);
+        // A write that is already in flight may miss the file, so its client must get no reply.
+        for record in clients.records() {
+            if !Arc::ptr_eq(&record, &self.connection.record) {
+                clients.kill(&record);
+            }
+        }
+        *request = Some(ShutdownRequest { save_number: saves.request(), is_forced });
+        self.start = start;
+        self.is_paused = true;
+        self.awaits_final_save = true;
+        request_stop();
+    }
+}
+
+/// Parses the options of SHUTDOWN.
+pub(super) fn parse(options: &[&[u8]]) -> Result<ServerCommand, String> {
+    let count =
+        |name: &str| options.iter().filter(|option| option.eq_ignore_ascii_case(name.as_bytes())).count();
+    let [save, no_save, now, force, abort] = ["save", "nosave", "now", "force", "abort"].map(count);
+    if abort > 0 && abort == options.len() {
+        Err("ERR No shutdown in progress.".to_owned())
+    } else if save + no_save + now + force != options.len() || save > 0 && no_save > 0 {
+        Err("ERR syntax error".to_owned())
+    } else if save > 0 {
+        Ok(ServerCommand::ShutdownSave { is_forced: force > 0 })
+    } else {
+        Ok(ServerCommand::Shutdown)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_option_save_asks_for_a_file() {
+        for (line, expected) in [
+            ("", Some(ServerCommand::Shutdown)),
+            ("NOSAVE now", Some(ServerCommand::Shutdown)),
+            ("SAVE", Some(ServerCommand::ShutdownSave { is_forced: false })),
+            ("SAVE FORCE", Some(ServerCommand::ShutdownSave { is_forced: true })),
+            ("SAVE NOSAVE", None),
+            ("ABORT", None),
+            ("ABORT NOW", None),
+            ("soon", None),
+        ] {
+            let options: Vec<_> = line.split_whitespace().map(str::as_bytes).collect();
+            assert_eq!(parse(&options).ok(), expected, "{line}");
+        }
+    }
+}
