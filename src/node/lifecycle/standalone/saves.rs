@@ -25,20 +25,11 @@ pub(crate) struct OwnServer {
 }
 
 impl OwnServer {
-    /// Refuses a save that could get the process killed. It rebuilds one partition at a time, and without a disk also keeps
-    /// the snapshots of all in memory.
+    /// Refuses a save that could get the process killed.
     fn check_memory(&self) -> anyhow::Result<()> {
         let sizes: Vec<u64> = self.shared.statuses().iter().map(|group| group.bytes).collect();
-        let snapshot_bytes: u64 = if self.shared.has_disk { 0 } else { sizes.iter().sum() };
-        let need = snapshot_bytes + sizes.iter().max().unwrap_or(&0) * 3 / 2;
         let free = process::machine_memory().unwrap_or(u64::MAX).saturating_sub(process::usage().rss_bytes);
-        anyhow::ensure!(
-            need <= free,
-            "that needs {} MiB of memory, and only {} MiB are left",
-            need >> 20,
-            free >> 20
-        );
-        Ok(())
+        check_fit(&sizes, self.shared.has_disk, free)
     }
 
     /// Opens a connection like one to the cluster port, with all rights.
@@ -73,4 +64,33 @@ pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>>
     };
     std::thread::Builder::new().name("save".to_owned()).spawn(serve).context("cannot start a thread")?;
     Ok(saves)
+}
+
+/// Fails unless a save of partitions of these sizes fits into `free` bytes. It rebuilds one partition at a time, and
+/// without a disk also keeps the snapshots of all in memory.
+fn check_fit(sizes: &[u64], has_disk: bool, free: u64) -> anyhow::Result<()> {
+    let snapshot_bytes: u64 = if has_disk { 0 } else { sizes.iter().sum() };
+    let need = snapshot_bytes + sizes.iter().max().unwrap_or(&0) * 3 / 2;
+    anyhow::ensure!(
+        need <= free,
+        "that needs {} MiB of memory, and only {} MiB are left",
+        need >> 20,
+        free >> 20
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_save_needs_room_for_the_largest_partition_and_without_a_disk_for_all() {
+        let sizes = [10 << 20, 40 << 20];
+        for (has_disk, need_mib) in [(true, 60_u64), (false, 110)] {
+            check_fit(&sizes, has_disk, need_mib << 20).unwrap();
+            let error = check_fit(&sizes, has_disk, (need_mib << 20) - 1).unwrap_err();
+            assert!(error.to_string().contains(&format!("needs {need_mib} MiB")), "{error}");
+        }
+    }
 }
