@@ -25,8 +25,7 @@ const POLL_MAX: Duration = Duration::from_millis(16);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// How long a silent node is awaited if other nodes lead all partitions. Longer than two heartbeats, which bring it the map.
 const SILENCE_WAIT: Duration = Duration::from_millis(250);
-/// How long followers are awaited, and partitions that no reachable node leads. That is enough for several elections.
-/// A partition that is down must not keep an operator from changing the settings.
+/// How long followers are awaited, and leaders that may be too old to report. That is enough for several elections.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 /// How long a leader may take, for example behind a long script.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -75,7 +74,7 @@ pub(super) async fn wait_until_followed(
             Some(()) = next_finished(&mut polls) => {}
             _ = timeout(POLL_MAX, changes.changed()) => {}
         }
-        let (wait, outcome) = judge(&changes.borrow_and_update(), &first_slots);
+        let (wait, outcome) = judge(&changes.borrow_and_update(), &first_slots, map.feature_level);
         if started.elapsed() >= wait {
             return outcome.map_err(str::to_owned);
         }
@@ -83,7 +82,11 @@ pub(super) async fn wait_until_followed(
 }
 
 /// Returns how long to wait in all if nothing changes any more, and the outcome after that time.
-fn judge(nodes: &[NodeProgress], first_slots: &BTreeSet<u16>) -> (Duration, Result<(), &'static str>) {
+fn judge(
+    nodes: &[NodeProgress],
+    first_slots: &BTreeSet<u16>,
+    feature_level: u16,
+) -> (Duration, Result<(), &'static str>) {
     let mut sum = SettingsReport::default();
     let (mut is_any_connecting, mut is_any_asked) = (false, false);
     for node in nodes {
@@ -95,7 +98,10 @@ fn judge(nodes: &[NodeProgress], first_slots: &BTreeSet<u16>) -> (Duration, Resu
         }
     }
     let lacks_leader = !first_slots.is_subset(&sum.led_slots.into_iter().collect());
-    if sum.is_leader_behind || lacks_leader && is_any_asked {
+    // A leader that is not reached may serve other clients by the old settings, or return with an old map. During an
+    // upgrade that is no error, because an older leader never reports.
+    let can_leader_report = is_any_asked || feature_level >= level::internal::SETTINGS_REPORTS;
+    if sum.is_leader_behind || lacks_leader && can_leader_report {
         (LEADER_WAIT, Err(NOT_FOLLOWED))
     } else if lacks_leader || sum.is_follower_behind || is_any_asked {
         (ELECTION_WAIT, Ok(()))
@@ -140,7 +146,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_does_not_confirm_is_an_error_and_a_node_that_is_down_is_none() {
+    fn a_leader_that_does_not_confirm_is_an_error_and_a_follower_that_is_down_is_none() {
+        let needed = level::internal::SETTINGS_REPORTS;
         let leads = |slots: &[u16]| SettingsReport { led_slots: slots.to_vec(), ..SettingsReport::default() };
         let slow_leader = SettingsReport { is_leader_behind: true, ..leads(&[]) };
         let slow_follower = SettingsReport { is_follower_behind: true, ..leads(&[]) };
@@ -148,13 +155,16 @@ mod tests {
             (&[0][..], Reported(leads(&[8])), (Duration::ZERO, Ok(()))),
             (&[0], Reported(slow_leader), (LEADER_WAIT, Err(NOT_FOLLOWED))),
             (&[0], Asked, (LEADER_WAIT, Err(NOT_FOLLOWED))),
-            (&[0], Unreachable, (ELECTION_WAIT, Ok(()))),
+            (&[0], Unreachable, (LEADER_WAIT, Err(NOT_FOLLOWED))),
+            (&[0], Connecting, (LEADER_WAIT, Err(NOT_FOLLOWED))),
             (&[0, 8], Reported(slow_follower), (ELECTION_WAIT, Ok(()))),
             (&[0, 8], Connecting, (SILENCE_WAIT, Ok(()))),
             (&[0, 8], Unreachable, (Duration::ZERO, Ok(()))),
         ] {
             let nodes = [Reported(leads(led)), other];
-            assert_eq!(judge(&nodes, &[0, 8].into()), expected, "{nodes:?}");
+            assert_eq!(judge(&nodes, &[0, 8].into(), needed), expected, "{nodes:?}");
         }
+        let beside_older = [Reported(leads(&[0])), Unreachable];
+        assert_eq!(judge(&beside_older, &[0, 8].into(), needed - 1), (ELECTION_WAIT, Ok(())));
     }
 }
