@@ -30,7 +30,7 @@ pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the 
 
 /// The error for a command that needs a higher feature level.
 pub(crate) const LEVEL_TOO_LOW: &str =
-    "ERR this command is not supported by the feature level of the cluster";
+    "ERR this command is not supported by the feature level of the cluster; run `ringfort upgrade --finish`";
 
 /// The slot that a SCAN is sent to when its cursor is past the last slot.
 const LAST_SLOT: Slot = Slot(SLOTS - 1);
@@ -131,8 +131,12 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     {
         return Dispatch::Error(Some(spec), error);
     }
-    if modules::is_unavailable(spec.command, host) {
-        return Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned());
+    if modules::is_unavailable(spec.command, args, host) {
+        return match spec.command {
+            // The partition would refuse it only when it runs, so it aborts no transaction.
+            Command::Restore => Dispatch::Fails(spec, modules::NOT_RESTORED.to_owned()),
+            _ => Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned()),
+        };
     }
     if let Some(error) = late_error {
         return Dispatch::Fails(spec, error);

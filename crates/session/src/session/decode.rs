@@ -169,7 +169,8 @@ impl Session {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
         let can_use_fast_path = !self.is_put_back && self.connection.can_use_fast_path();
         let fast = can_use_fast_path.then(|| self.connection.classify_fast(args)).flatten();
-        let Some((spec, slot)) = fast.filter(|(spec, _)| !modules::is_unavailable(spec.command, host)) else {
+        let Some((spec, slot)) = fast.filter(|(spec, _)| !modules::is_unavailable(spec.command, args, host))
+        else {
             return self.dispatch_classified(start, host);
         };
         self.connection.asked(spec);

@@ -206,3 +206,16 @@ fn documents_and_filters_enter_no_transaction_below_their_level() {
         assert_eq!(reply(&newest(), &format!("MULTI\r\n{command}")), "+OK\r\n+QUEUED\r\n");
     }
 }
+
+#[test]
+fn restore_of_a_document_names_the_upgrade_and_aborts_no_transaction() {
+    let mut host = proxy();
+    host.map.as_mut().unwrap().feature_level = level::internal::JSON_AND_BLOOM - 1;
+    // The session does not verify the checksum.
+    let restore = r#"RESTORE k 0 "\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x011\x00\x09\x00checksum""#;
+    let refusal = format!("-{}\r\n", crate::commands::modules::NOT_RESTORED);
+    assert_eq!(reply(&host, restore), refusal);
+    assert_eq!(reply(&host, &format!("MULTI\r\n{restore}")), "+OK\r\n+QUEUED\r\n");
+    assert_ne!(reply(&host, "RESTORE k 0 other"), refusal);
+    assert_ne!(reply(&newest(), restore), refusal);
+}

@@ -265,7 +265,7 @@ fn nobody_waits_below_the_level() {
     let client = bench.open("BLPOP a b 0\nWAIT 2 0");
     assert_eq!(
         bench.read(client),
-        "-ERR this command is not supported by the feature level of the cluster :1"
+        "-ERR this command is not supported by the feature level of the cluster; run `ringfort upgrade --finish` :1"
     );
 }
 
