@@ -45,6 +45,7 @@ const FILES: [(&str, &str, &str); 10] = [
 const STARTING: &str = "this process is starting, and has no current cluster map yet";
 const UNAUTHENTICATED: &str = "give the name and the password of a user who may run RINGFORT NODE";
 const PROTECTED: &str = "without a password, the page is served only on loopback: set password_file, and run `ringfort users --reset-default`";
+const UNENCRYPTED: &str = "this cluster requires TLS, which this port lacks, so the page is served only on loopback: open it through a tunnel, such as `ssh -L`";
 const UNKNOWN_HOST: &str = "without a password, the page is served only at an IP address, `localhost` or a name from the config file";
 
 /// The state of one process's page.
@@ -128,6 +129,10 @@ impl State {
 
     /// Decides whether a request may see the cluster, and returns the map by which it may, and its viewer.
     fn admit(&self, request: &Request, process: &dyn Process) -> Result<(Arc<ClusterMap>, Viewer), Response> {
+        // This comes first, because a 401 would make the browser ask for a password and send it unencrypted.
+        if self.server.needs_tls && !request.is_loopback {
+            return Err(Response::text(403, UNENCRYPTED));
+        }
         let map = process.map().ok_or_else(|| Response::text(503, STARTING))?;
         let credentials = request.credentials.as_ref().map(|(user, password)| (&user[..], &password[..]));
         if request.path == LOGIN_PATH && credentials.is_none() {
@@ -177,6 +182,42 @@ fn is_known_host(header: &str, hosts: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    struct WithoutMap;
+
+    impl Process for WithoutMap {
+        fn map(&self) -> Option<Arc<ClusterMap>> {
+            None
+        }
+        fn clients(&self) -> &ringfort_session::clients::Clients {
+            unreachable!("no viewer is judged without a map")
+        }
+        fn directory(&self) -> &ringfort_net::directory::Directory {
+            unreachable!("no node is asked without a map")
+        }
+        fn secret(&self) -> Option<&ringfort_wire::PeerSecret> {
+            None
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_requires_tls_asks_no_other_machine_for_a_password() {
+        for (needs_tls, is_loopback, status) in [(true, false, 403), (true, true, 503), (false, false, 503)] {
+            let server = Server {
+                node: None,
+                launcher: "shell",
+                program: "ringfort",
+                config: String::new(),
+                log_dir: None,
+                needs_tls,
+            };
+            let state = State { server, hosts: Vec::new(), report: Mutex::default() };
+            let request = Request::parse(b"GET /login HTTP/1.1\r\nHost: localhost\r\n\r\n", is_loopback)
+                .unwrap()
+                .unwrap();
+            assert_eq!(state.admit(&request, &WithoutMap).err().map(|refusal| refusal.status), Some(status));
+        }
+    }
 
     #[test]
     fn only_addresses_and_the_names_of_the_file_are_known_hosts() {
