@@ -14,7 +14,7 @@ use ringfort_ring::NodeId;
 use ringfort_session::viewers::internal::{Refusal, Viewer, page_json};
 use ringfort_wire::ClusterMap;
 use serde::Serialize;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -45,7 +45,7 @@ const FILES: [(&str, &str, &str); 10] = [
 const STARTING: &str = "this process is starting, and has no current cluster map yet";
 const UNAUTHENTICATED: &str = "give the name and the password of a user who may run RINGFORT NODE";
 const PROTECTED: &str = "without a password, the page is served only on loopback: set password_file, and run `ringfort users --reset-default`";
-const UNENCRYPTED: &str = "this cluster requires TLS, which this port lacks, so the page is served only on loopback: open it through a tunnel, such as `ssh -L`";
+const UNENCRYPTED: &str = "this cluster requires TLS, which this port lacks, so the page is served only to its own machine: open it through a tunnel, such as `ssh -L`";
 const UNKNOWN_HOST: &str = "without a password, the page is served only at an IP address, `localhost` or a name from the config file";
 
 /// The state of one process's page.
@@ -130,7 +130,7 @@ impl State {
     /// Decides whether a request may see the cluster, and returns the map by which it may, and its viewer.
     fn admit(&self, request: &Request, process: &dyn Process) -> Result<(Arc<ClusterMap>, Viewer), Response> {
         // This comes first, because a 401 would make the browser ask for a password and send it unencrypted.
-        if self.server.needs_tls && !request.is_loopback {
+        if self.server.needs_tls && !is_from_this_machine(request) {
             return Err(Response::text(403, UNENCRYPTED));
         }
         let map = process.map().ok_or_else(|| Response::text(503, STARTING))?;
@@ -171,6 +171,14 @@ impl State {
     }
 }
 
+/// Whether a request has crossed no network. The port often listens only at the machine's own address, and the end of a
+/// tunnel then connects from that address.
+fn is_from_this_machine(request: &Request) -> bool {
+    let ip = |address: &str| address.parse::<SocketAddr>().ok().map(|address| address.ip());
+    request.is_loopback
+        || ip(&request.address.peer).is_some_and(|peer| Some(peer) == ip(&request.address.local))
+}
+
 /// Whether the header `Host` names this cluster. Any other name may be that of a web site which has pointed it at this
 /// address, so that its scripts can read the page through a visitor's browser (DNS rebinding).
 fn is_known_host(header: &str, hosts: &[String]) -> bool {
@@ -202,7 +210,12 @@ mod tests {
 
     #[test]
     fn a_cluster_that_requires_tls_asks_no_other_machine_for_a_password() {
-        for (needs_tls, is_loopback, status) in [(true, false, 403), (true, true, 503), (false, false, 503)] {
+        for (needs_tls, peer, status) in [
+            (true, "192.0.2.2:5", 403),
+            (true, "192.0.2.1:5", 503),
+            (true, "127.0.0.1:5", 503),
+            (false, "192.0.2.2:5", 503),
+        ] {
             let server = Server {
                 node: None,
                 launcher: "shell",
@@ -212,9 +225,10 @@ mod tests {
                 needs_tls,
             };
             let state = State { server, hosts: Vec::new(), report: Mutex::default() };
-            let request = Request::parse(b"GET /login HTTP/1.1\r\nHost: localhost\r\n\r\n", is_loopback)
-                .unwrap()
-                .unwrap();
+            let head = b"GET /login HTTP/1.1\r\nHost: localhost\r\n\r\n";
+            let mut request = Request::parse(head, peer.starts_with("127.")).unwrap().unwrap();
+            request.address.peer = peer.into();
+            request.address.local = "192.0.2.1:7300".into();
             assert_eq!(state.admit(&request, &WithoutMap).err().map(|refusal| refusal.status), Some(status));
         }
     }
