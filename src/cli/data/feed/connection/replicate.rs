@@ -22,8 +22,6 @@ use crate::feed::{BacklogReader, ReaderRequest};
 const PIECE_BYTES: usize = 256 << 10;
 /// Time between the newlines that keep a reader waiting for its copy.
 const NEWLINE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a refused reader stays connected. Redis answers most errors with SYNC, and reconnects as soon as that fails.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 struct Replication<'a> {
     connection: &'a Connection<'a>,
@@ -80,9 +78,7 @@ pub(super) async fn send_functions(
 async fn refuse(connection: &Connection<'_>, error: &str) -> anyhow::Result<()> {
     let mut reply = Vec::new();
     ReplyWriter::new(&mut reply, Protocol::Resp2).error(error);
-    timeout(READER_TIMEOUT, send(connection.stream, &reply)).await??;
-    sleep(REFUSAL_PAUSE).await;
-    Ok(())
+    Ok(timeout(READER_TIMEOUT, send(connection.stream, &reply)).await??)
 }
 
 impl Replication<'_> {
