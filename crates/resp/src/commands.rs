@@ -558,6 +558,14 @@ static FIRST_ROWS: [u16; SPECS.len()] = {
 mod tests {
     use super::*;
 
+    /// Even a command that no script may call needs its level: an older replica gives the script another error for it, and
+    /// cannot parse a user's rule that names it.
+    #[test]
+    fn a_final_level_gains_no_command() {
+        let counts = [8, 9].map(|level| rows().filter(|spec| spec.feature_level <= level).count());
+        assert_eq!(counts, [389, 429]);
+    }
+
     #[test]
     fn finds_every_command_by_name_and_by_number() {
         for spec in all() {

@@ -399,6 +399,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("node:string"),
             row(Command::Ringfort, "ringfort|events", -2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
+                .level(crate::level::internal::EVENTS)
                 .about("server", "0.5.0", "Get the events that this process keeps as JSON")
                 .complexity("O(N) where N is the number of events")
                 .arguments("since-ms:integer?"),
