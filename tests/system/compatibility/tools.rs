@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::data::copy;
+use super::data::{copy, entries};
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::feed::Feed;
@@ -12,13 +12,17 @@ use crate::support::process::Process;
 use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 
-fn stored(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/42e81682").join(name)
+/// The folders of the versions that `scripts/tools-fixture` has run with.
+fn stored_versions() -> Vec<PathBuf> {
+    let mut versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
+    versions.retain(|version| version.join("single").exists());
+    assert!(!versions.is_empty());
+    versions
 }
 
-fn start_site(name: &str) -> Cluster {
-    let mut cluster = Cluster::of_file(&stored(name).join("cluster.toml"));
-    copy(&stored(name), &cluster.folder.0);
+fn start_site(stored: &Path) -> Cluster {
+    let mut cluster = Cluster::of_file(&stored.join("cluster.toml"));
+    copy(stored, &cluster.folder.0);
     cluster.start_node(0);
     cluster.start_proxy();
     cluster
@@ -41,7 +45,12 @@ fn wait_for_stages(cluster: &Cluster, stages: &str, writer: &Process) {
 
 /// The caller holds the lock on the stored addresses.
 pub(super) fn a_second_site_continues_without_a_new_copy() {
-    let (mut first, second) = (start_site("first-site"), start_site("second-site"));
+    stored_versions().iter().for_each(|version| continue_sites(version));
+}
+
+fn continue_sites(version: &Path) {
+    let mut first = start_site(&version.join("first-site"));
+    let second = start_site(&version.join("second-site"));
     first.wait_until_serving();
     wait_for_stages(&second, "copied applied", first.node(0));
     let feed = Feed::start(&first, "--for ringfort");
@@ -56,9 +65,13 @@ pub(super) fn a_second_site_continues_without_a_new_copy() {
 
 #[test]
 fn a_single_server_keeps_its_data() {
+    stored_versions().iter().for_each(|version| open_single_server(version));
+}
+
+fn open_single_server(version: &Path) {
     let place = Cluster::prepare(Options::default());
     let (folder, address) = (&place.folder.0, place.proxy_address);
-    copy(&stored("single"), folder);
+    copy(&version.join("single"), folder);
     let mut command = Command::new(Process::binary());
     command.arg0("redis-server").args(["--appendonly", "yes"]).current_dir(folder);
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);

@@ -9,7 +9,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::tool::{ringfort, stdout_of, subcommand};
 use crate::support::wait::{equals, eventually};
-use ringfort_rdb::{FileLimits, FileReader, Record, Value};
+use ringfort_rdb::{FileError, FileLimits, FileReader, Record, Value, internal::take_module_key};
 use ringfort_testing::redis::Redis;
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -33,15 +33,23 @@ impl Content {
         let mut content = Self::default();
         reader.push(file);
         loop {
-            match reader.next_record().expect("an intact file").expect("a whole file") {
-                Record::Key(key) => {
-                    let name = (key.database, key.key.escape_ascii().to_string());
-                    assert!(content.keys.insert(name, (key.value, key.expires_ms)).is_none(), "a key twice");
+            let (key, value) = match reader.next_record().transpose().expect("a whole file") {
+                Ok(Record::Key(key)) => (key.key, (key.value, key.expires_ms)),
+                // `Value` has no variant for a document or a filter, so its payload stands for it.
+                Err(FileError::Key { key, .. }) => {
+                    let module = take_module_key(&mut reader).expect("an intact value");
+                    (key, (Value::String(module.payload), module.expires_ms))
                 }
-                Record::Function(code) => content.libraries.push(code),
-                Record::Aux(..) => {}
-                Record::End => return content,
-            }
+                Ok(Record::Function(code)) => {
+                    content.libraries.push(code);
+                    continue;
+                }
+                Ok(Record::Aux(..)) => continue,
+                Ok(Record::End) => return content,
+                Err(error) => panic!("a damaged file: {error}"),
+            };
+            let name = (reader.database(), key.escape_ascii().to_string());
+            assert!(content.keys.insert(name, value).is_none(), "a key twice");
         }
     }
 

@@ -108,3 +108,27 @@ pub enum MetaChange {
     #[serde(skip)]
     UserRequest(acl::Request),
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::internal::NodeLeases;
+    use ringfort_ring::internal::ImpliedTags;
+
+    /// The clusters in `tests/data` are sharded and keep their lost partitions, so they have none of these.
+    #[test]
+    fn stored_forms_of_level_9_are_still_read() {
+        for stored in [
+            r#"{"lease":{"set":{"is_on":true,"planned_epoch":3}}}"#,
+            r#"{"lease":{"confirm":["n1",4]}}"#,
+            r#"{"lease":{"reserve":5}}"#,
+            r#"{"recover_among":{"group":1,"incarnation":2,"running":["n1"]}}"#,
+        ] {
+            assert_eq!(MetaChange::from_json(stored.as_bytes()).unwrap().to_json(), stored.as_bytes());
+        }
+        let stored = r#"{"is_on":true,"epoch":4,"unconfirmed":["n1"],"before":false,"tokens":{"floor_ms":1,"limit_ms":2}}"#;
+        let leases: NodeLeases = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&leases).unwrap(), stored);
+        assert!(!serde_json::from_str::<ImpliedTags>(r#"[""]"#).unwrap().is_sharded());
+    }
+}
