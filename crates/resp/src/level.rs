@@ -21,7 +21,7 @@
 //! | 6 | 0.2.0 | scripts and functions; blocking commands, pub/sub and tracking; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
 //! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; writes that a leader accepts before their commit; one partition for PUBLISH; DELEX, DIGEST, MSETEX, `XREAD +` and all conditions of SET; negative cursors are refused; transactions over any keys; locks; databases that follow an import; users and their rights; encrypted links; five replicas; changes of durability; the times of slow commands ([`BOUNDS`]) |
 //! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; Sentinel ports name replicas; imports claim their databases, answer probes and record or refuse their cut-over; imports store their place; the fence of a cut-over; a cluster can be recovered without a majority of its meta group; the key `leaders`; flushes, swaps and any patterns of SORT in transactions; holds by key; implied tags; the setting `repl-backlog-size`; holds are renewed; XDELEX, XACKDEL, XNACK, INCREX and the options of Redis 8; users' rules that name commands of newer servers; a transaction judges expiry at one moment; partitions split; a put-back restores its key's expiry |
-//! | 9 | 0.5.0 | messages follow the order of their commits; scripts report the keys that they have read; partitions keep their history; databases that are loading; a cut-over records what it has not checked; lost partitions restart on running nodes; RESTORE derives the lag of old streams; the setting `leave-slow-nodes`; the key `lost_partitions`; JSON documents and Bloom filters |
+//! | 9 | 0.5.0 | messages follow the order of their commits; scripts report the keys that they have read; partitions keep their history; databases that are loading; a cut-over records what it has not checked; lost partitions restart on running nodes; RESTORE derives the lag of old streams; the setting `leave-slow-nodes`; the keys `lost_partitions` and `sharded`; flushes carry their time, and scripts report them; queries for the whole cluster; nodes without a plain port; the settings `flush-undo-seconds` and `tcp-keepalive`; larger batches for SCAN in scripts; errors name the options of newer servers; JSON documents and Bloom filters |
 //!
 //! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
 //! level that it is given, and keep the old behaviour for lower levels.
@@ -61,7 +61,7 @@ pub const NEWEST: u16 = 9;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 4;
+pub const DRAFT: u8 = 0;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
