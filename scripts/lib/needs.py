@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+from lib.aarch64 import TRIPLE
 from lib.paths import build_release, cache_folder
 
 
@@ -72,9 +73,10 @@ def cargo_deny() -> dict[str, str]:
 
 
 def aarch64_rust() -> dict[str, str]:
-    target = "aarch64-unknown-linux-gnu"
-    folder = subprocess.check_output(["rustc", "--print", "target-libdir", "--target", target], text=True).strip()
-    return require(Path(folder).is_dir(), f"`rustup target add {target}`")
+    folder = subprocess.check_output(["rustc", "--print", "target-libdir", "--target", TRIPLE], text=True).strip()
+    if Path(folder).is_dir():
+        return {}
+    return {"ARM_RUST_BIN": str(installed("ARM_RUST_BIN", "aarch64-rust-1.95", "cargo", ["rust=1.95", "rust-src=1.95"]))}
 
 
 def releases() -> dict[str, str]:
