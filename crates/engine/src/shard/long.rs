@@ -164,6 +164,14 @@ impl Group {
         }
     }
 
+    /// Counts ticks that the worker has dropped after a long turn, if a script holds up this group.
+    pub(crate) fn count_dropped_ticks(&mut self, ticks: u64) {
+        if self.running_script().is_some() || self.waits_to_start_script() {
+            self.long.ticks += ticks;
+            self.age_script(ticks);
+        }
+    }
+
     /// Whether the backlog is so large that appends are dropped. The leader resends them.
     pub(super) fn is_backlog_full(&self) -> bool {
         self.limits.queue_bytes < self.long.backlog_bytes

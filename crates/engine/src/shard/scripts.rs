@@ -139,7 +139,10 @@ impl Group {
     /// Advances the age of the suspended script, and checks it against `busy-reply-threshold`.
     pub(super) fn age_script(&mut self, ticks: u64) {
         let was_overdue = std::mem::take(&mut self.scripts.is_overdue);
-        let Some(running) = self.running_script() else { return };
+        let Some(running) = self.running_script() else {
+            self.scripts.is_overdue = self.is_start_overdue();
+            return;
+        };
         running.age_ms.fetch_add(ticks * TICK_MS, Relaxed);
         self.scripts.is_overdue = self.is_overdue(&running);
         if self.scripts.is_overdue && !was_overdue && self.raft.is_leader() {
@@ -154,14 +157,22 @@ impl Group {
         (1..=waited_ms).contains(&self.scripts.busy_ms) && !running.is_killed.load(Relaxed)
     }
 
+    /// Whether the next script has waited for `busy-reply-threshold`, because those of other partitions hold the memory.
+    fn is_start_overdue(&self) -> bool {
+        self.waits_to_start_script() && (1..=self.long.waited_ms()).contains(&self.scripts.busy_ms)
+    }
+
     /// What kind of script has passed `busy-reply-threshold`, if one has.
     #[inline]
     pub(crate) fn overdue_script(&self) -> Option<Overdue> {
         if !self.scripts.is_overdue {
             return None;
         }
-        let running = self.running_script().filter(|running| self.is_overdue(running))?;
-        Some(if running.is_function { Overdue::Function } else { Overdue::Script })
+        let Some(running) = self.running_script() else {
+            return self.is_start_overdue().then_some(Overdue::Script);
+        };
+        let kind = if running.is_function { Overdue::Function } else { Overdue::Script };
+        self.is_overdue(&running).then_some(kind)
     }
 
     /// The BUSY error for commands, if a script has run for too long.

@@ -14,6 +14,7 @@ use super::turn_budget::TurnBudget;
 use crate::clock::{Clock, Now};
 use crate::shard::Group;
 use crate::shard::limits::Limits;
+use crate::shard::raft::TICK_MS;
 use crate::worker::ports::PortTable;
 use std::collections::VecDeque;
 
@@ -21,6 +22,8 @@ use std::collections::VecDeque;
 const SHARE_US_MAX: u64 = 10_000;
 /// Most slices of one share that are too short for the clock to measure.
 const UNMEASURED_SLICES_MAX: usize = 15;
+/// Most ticks of one turn that count towards a script's age. A pause of the process must not make a short script overdue.
+const DROPPED_TICKS_MAX: u64 = 300 / TICK_MS;
 
 /// The groups that have long work, served round-robin.
 #[derive(Debug, Default)]
@@ -140,6 +143,16 @@ impl LongWork {
 }
 
 impl Core {
+    /// Keeps the ages of scripts to the clock. By its ticks alone, a worker with turns of 100 ms would take ten times
+    /// `busy-reply-threshold` to answer BUSY.
+    pub(super) fn age_scripts(&mut self, dropped_ticks: u64) {
+        for &id in &self.partitions.long.groups {
+            if let Some(group) = self.groups.get_mut(id) {
+                group.count_dropped_ticks(dropped_ticks.min(DROPPED_TICKS_MAX));
+            }
+        }
+    }
+
     /// Gives the ordinary long commands their share of this turn, and then the overdue scripts.
     pub(super) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
         if self.partitions.long.owes_slices {

@@ -10,7 +10,7 @@
 //!   message is handled (see [`Core::handle_peer_frame`]), so a voter that has just heard from its leader supports it
 //!   for as long as the lease assumes ([`crate::shard::lease`]).
 //! - Ticks never burst: after a stall, no more are counted than the worker meant to sleep through.
-//! - Heartbeats and work reports keep to the clock even then, because their recipients' timeouts do.
+//! - Heartbeats, work reports and BUSY replies keep to the clock even then, because their recipients' timeouts do.
 //! - A worker is idle only while all its replicas are [quiescent](Group::is_quiescent). A follower that misses its
 //!   leader counts every tick, so idling does not delay elections.
 
@@ -179,6 +179,7 @@ impl Core {
     pub(super) fn pass_time(&mut self, now: Now) -> bool {
         let Some((ticks, late_us)) = self.time.take_due_ticks(now) else { return false };
         self.health.count_delay(late_us);
+        self.age_scripts(late_us / TICK_US);
         if let Err(error) = self.tick(ticks, now) {
             self.time.fail(error);
         }

@@ -93,6 +93,37 @@ fn a_delayed_write_gets_busy_once_the_script_is_overdue() {
 }
 
 #[test]
+fn long_turns_count_towards_the_busy_threshold_but_a_pause_does_not() {
+    let mut leader = Leader::with_busy_threshold(550);
+    leader.start_script("k", LONG_SCRIPT);
+    leader.run(10_000);
+    let mut now_us = leader.cluster.now_us;
+    let overdue = [10_000_000, 100_000, 200_000].map(|turn_us| {
+        now_us += turn_us;
+        leader.node().pass_time(at(now_us));
+        leader.group_of("k").overdue_script().is_some()
+    });
+    assert_eq!(overdue, [false, false, true]);
+}
+
+#[test]
+fn a_read_gets_busy_behind_a_script_that_waits_for_memory() {
+    let mut map = map_without_limit();
+    map.settings.insert("busy-reply-threshold".to_owned(), "100".to_owned());
+    map.settings.insert(settings::SCRIPT_BYTES.to_owned(), (1 << 20).to_string());
+    let mut leader = Leader::new(&map);
+    let keys = leader.led_keys();
+    for key in &keys[..4] {
+        leader.start_script(key, &format!("local s = ('x'):rep(600000) {LONG_SCRIPT}"));
+        leader.run(10_000);
+    }
+    leader.read(id(1, 1), Command::Get, &[&keys[3]]);
+    leader.run(150_000);
+    assert!(leader.group_of(&keys[3]).waits_to_start_script());
+    assert_eq!(leader.take_replies(), [(id(1, 1), "busy".to_owned())]);
+}
+
+#[test]
 fn a_worker_reports_its_work_after_each_long_turn() {
     let mut leader = Leader::new(&sample_map());
     leader.set(&["k", &"v".repeat(LARGE_BYTES)]);
