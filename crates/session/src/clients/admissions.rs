@@ -304,7 +304,7 @@ impl Admission {
 
     #[inline]
     pub(crate) fn is_authenticated(&self) -> bool {
-        self.is_authenticated.load(Relaxed)
+        self.is_authenticated.load(Acquire)
     }
 
     /// Whether the connection is authenticated, and its user has not changed since [`Admission::confirm`].
@@ -358,7 +358,8 @@ impl Admission {
 
     fn forget(&self, login: &mut Option<Login>) {
         *login = None;
-        self.is_authenticated.store(false, Relaxed);
+        // A session that sees this must also see the flag that `end` has set.
+        self.is_authenticated.store(false, Release);
         self.is_current.store(false, Relaxed);
     }
 }
