@@ -385,7 +385,7 @@ impl<'r, 'a> Search<'r, 'a> {
             None => format!("the data of {until}, by the leaders' clocks{}", self.describe_flushes()),
         };
         if !others.is_empty() {
-            text += &format!(", and before those on other cluster ports of {}", listed(others));
+            text += &format!(", and before those in other partitions of {}", listed(others));
         }
         if self.named.is_some() && !by_clock.is_empty() {
             text += &format!(
