@@ -131,16 +131,30 @@ pub(crate) fn run_standalone(
             () = signals.requested() => Ok(()),
             _ = hang_up.recv(), if stops_on_hang_up => Ok(()),
         };
+        // A first signal waits for SHUTDOWN SAVE too. The ports and the pid file stay meanwhile, or the next server could
+        // start from the previous file.
+        let final_save = match &services.proxy {
+            Some(proxy) => tokio::select! {
+                biased;
+                state = wait_for_final_save(proxy.clients()) => state,
+                () = signals.requested() => FinalSave::Failed,
+            },
+            None => FinalSave::NotRequested,
+        };
         on_stop();
         acceptors.shutdown().await;
-        // A signal waits for SHUTDOWN SAVE too, whose client takes the end of its connection for success.
         if let Some(proxy) = &services.proxy
-            && wait_for_final_save(proxy.clients()).await == FinalSave::Done
+            && final_save == FinalSave::Done
         {
             // The stop would wait for the paused clients in vain.
             proxy.clients().kill_all();
         }
-        outcome.and(stop::stop(&node.control, services, workers, &mut signals).await)
+        outcome.and(stop::stop(&node.control, services, workers, &mut signals).await)?;
+        anyhow::ensure!(
+            final_save != FinalSave::Failed,
+            "a signal has stopped the server, and SHUTDOWN SAVE has not succeeded"
+        );
+        Ok(())
     })
 }
 

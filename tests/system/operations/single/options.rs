@@ -5,6 +5,7 @@ use crate::support::client::{Client, wait_for_part};
 use crate::support::cluster::START;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
+use rustix::process::Signal;
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 
@@ -120,6 +121,23 @@ fn shutdown_save_acknowledges_no_write_that_its_file_lacks() {
     assert_eq!([client.rest(), later.rest()], ["", ""]);
     assert!(server.exit_status(START).success(), "{}", server.output());
     assert_eq!(place.serve("--save").1.call("INCR k"), ":2\r\n");
+}
+
+#[test]
+fn a_second_signal_ends_a_shutdown_save_as_a_failure() {
+    let place = Place::new();
+    let (mut server, mut client) = place.serve("--save");
+    let mut other = place.connect();
+    assert_eq!(other.call("SET k 1"), OK);
+    // The save cannot end without this lock.
+    let folder = fs::File::open(place.path("")).unwrap();
+    folder.lock().unwrap();
+    client.send(b"SHUTDOWN SAVE\r\n").unwrap();
+    assert_eq!(other.rest(), "");
+    server.signal(Signal::TERM);
+    expect(&mut place.connect(), "SHUTDOWN SAVE -> in progress");
+    server.signal(Signal::INT);
+    server.fails_with("SHUTDOWN SAVE has not succeeded");
 }
 
 #[test]
