@@ -26,7 +26,7 @@ struct Node {
     config: NodeConfig,
     /// The certificate for TLS clients.
     tls: Option<Arc<Tls>>,
-    /// Whether the replicas of partitions may be [`stale`].
+    /// Whether the data folder may be [`stale`].
     may_be_stale: bool,
 }
 

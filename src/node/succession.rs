@@ -97,8 +97,12 @@ impl Control {
 
     /// The JSON of the map for the answer to a probe; empty if the node has none.
     pub(super) fn map_for_probe(&self) -> Vec<u8> {
-        // A lost node that starts at the same moment as this one must learn of the recovery too.
-        let stored = || self.folder.map().ok().flatten().filter(has_predecessor).map(|map| map.to_json());
+        // A lost node that starts at the same moment as this one must learn of the recovery too, and the nodes of a cache
+        // wait for each other's maps after a power cut.
+        let file_has_key = self.config.keys().empties_lost_partitions;
+        let is_needed =
+            |map: &ClusterMap| has_predecessor(map) || map.empties_lost_partitions() || file_has_key;
+        let stored = || self.folder.map().ok().flatten().filter(is_needed).map(|map| map.to_json());
         self.shared.map().map(|map| map.to_json()).or_else(stored).unwrap_or_default()
     }
 
@@ -135,7 +139,7 @@ impl Control {
         Ok(())
     }
 
-    fn prober(&self, map: &ClusterMap) -> Prober<'_> {
+    pub(super) fn prober(&self, map: &ClusterMap) -> Prober<'_> {
         let secret = self.secret.as_ref();
         Prober { hello: self.hello(), secret, level: map.feature_level, timeout: PROBE_TIMEOUT }
     }

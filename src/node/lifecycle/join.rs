@@ -2,7 +2,7 @@
 
 use super::stop::StopSignals;
 use super::workers::Workers;
-use super::{ClientPorts, Node};
+use super::{ClientPorts, Node, stale};
 use crate::failpoint::{self, Point};
 use crate::log::LastStop;
 use crate::node::{leaders, random, waiting};
@@ -22,8 +22,12 @@ pub(super) async fn join(
     let shared = &control.shared;
     // Until the workers run, clients get LOADING or a redirect.
     let mut waiting = Box::pin(waiting::serve(&ports.plain, &ports.tls, node.tls.as_deref(), shared));
-    let map = tokio::select! {
-        map = control.join_cluster(random()?) => map?,
+    let joined = async {
+        let map = control.join_cluster(random()?).await?;
+        if node.may_be_stale { stale::wait_for_voters(control, map).await } else { Ok((map, false)) }
+    };
+    let (map, may_be_stale) = tokio::select! {
+        joined = joined => joined?,
         never = &mut waiting => match never {},
         () = signals.requested() => return Ok(None),
     };
@@ -52,7 +56,7 @@ pub(super) async fn join(
     let kept = Arc::new(map.clone());
     // In `buffered` mode, a machine crash may have lost acknowledged entries, so the replicas must be quarantined.
     // The stored map decides, not a newer one: the workers kept their promises by this one.
-    let is_suspect = node.may_be_stale
+    let is_suspect = may_be_stale
         || !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
     // The workers write nothing until this is set. If the start fails before that, the next start still classifies the
     // logs by the same last stop.

@@ -188,6 +188,36 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
 }
 
 #[test]
+fn after_a_power_cut_the_nodes_wait_for_each_other_and_a_folder_from_before_the_key_starts_empty() {
+    let mut cluster = prepare();
+    cluster.start_all();
+    let keys = keys(&cluster, true);
+    wait_for(&cluster, &keys, "SET @ old", "+OK\r\n");
+    let (folder, copy) = (cluster.node_folder(2), cluster.folder.0.join("copy"));
+    copy_in_place(&folder, &copy);
+    add_key(&cluster, "5m");
+    stdout_of(&mut subcommand(["apply", cluster.config_path().to_str().unwrap()]));
+    eventually("n1 stores that all nodes have confirmed", START, || {
+        let json = fs::read(cluster.node_folder(0).join("cluster.json")).unwrap();
+        let map: serde_json::Value = serde_json::from_slice(&json).unwrap();
+        equals(map["meta"]["node_leases"]["unconfirmed"].to_string(), "[]")
+    });
+    wait_for(&cluster, &keys, "SET @ new", "+OK\r\n");
+    (0..3).for_each(|n| cluster.kill(n));
+    fs::remove_dir_all(&folder).unwrap();
+    copy_in_place(&copy, &folder);
+    for n in [2, 1, 0] {
+        // A later run voids the note, as a restart of the machine does.
+        fs::write(cluster.node_folder(n).join("run"), (1_u64 << 60).to_string()).unwrap();
+        cluster.start_node(n);
+        if n != 0 {
+            cluster.node(n).wait_until_it_says("waits for more nodes");
+        }
+    }
+    wait_for(&cluster, &keys, "GETEX @", NIL);
+}
+
+#[test]
 fn a_one_way_cut_is_reported_and_sentinel_names_the_third_node() {
     if !require_cuts() {
         return;
