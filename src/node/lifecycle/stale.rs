@@ -19,8 +19,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
-const WAITING: &str = "this node cannot prove that its data folder is the latest, and waits for more nodes of the meta \
-    group; if they are lost, see docs/operate/cache.md";
+const WAITING: &str = "the data folder may be from before `lost_partitions` was set, so this node waits for more nodes of \
+    the meta group; if they are lost, start it without that key";
 
 /// What another node of the cluster has answered.
 struct Answer {
@@ -97,17 +97,25 @@ pub(super) async fn check_folder(
     Ok(true)
 }
 
-/// Waits until the node may vote even if its folder has gone back. Returns the map with which it starts, and whether its
-/// replicas of partitions must be quarantined.
+/// If the stored map lacks the key, waits for the maps of a majority of the meta group. Returns the map with which the node
+/// starts, and whether its replicas of partitions must be quarantined.
 pub(super) async fn wait_for_voters(
     control: &Control,
     mut stored: ClusterMap,
 ) -> anyhow::Result<(ClusterMap, bool)> {
+    // Such a node serves nothing without a lease, and `recover` needs it running if it is the only survivor.
+    if stored.empties_lost_partitions() {
+        return Ok((stored, true));
+    }
     loop {
         let answers = ask_others(&control.prober(&stored), &control.config, &stored).await;
-        if may_vote(&control.node, &stored, &answers) {
+        let newest = newest_map(&stored, &answers);
+        let voters = &newest.meta.seats;
+        let heard =
+            voters.iter().filter(|seat| seat.node == control.node || answers.contains_key(&seat.node));
+        if heard.count() * 2 > voters.len() {
             *control.shared.join_obstacle.lock() = None;
-            let is_suspect = has_followed_key(&control.node, &stored, newest_map(&stored, &answers));
+            let is_suspect = has_followed_key(&control.node, &stored, newest);
             return Ok((stored, is_suspect));
         }
         if control.shared.join_obstacle.lock().replace(format!("{NOT_JOINED}: {WAITING}")).is_none() {
@@ -116,22 +124,6 @@ pub(super) async fn wait_for_voters(
         tokio::time::sleep(PROBE_INTERVAL).await;
         stored = control.stored_or_successor(stored).await?;
     }
-}
-
-/// Whether every majority of the meta group has a voter that knows of the last restart of a partition.
-fn may_vote(node: &NodeId, stored: &ClusterMap, answers: &Answers) -> bool {
-    let newest = newest_map(stored, answers);
-    let incarnations = |map: &ClusterMap| map.groups.iter().map(|it| u64::from(it.incarnation)).sum::<u64>();
-    let (mut unheard, mut behind) = (0, 0);
-    for seat in &newest.meta.seats {
-        let answer = answers.get(&seat.node).map(|it| &*it.map);
-        let map = if seat.node == *node { Some(stored) } else { answer };
-        // This node counts as unheard: it may have forgotten what it has committed with the silent voters.
-        unheard += usize::from(answer.is_none());
-        behind += usize::from(map.is_none_or(|map| incarnations(map) < incarnations(newest)));
-    }
-    let voters = newest.meta.seats.len();
-    (voters == 1 || unheard * 2 <= voters) && behind * 2 <= voters
 }
 
 /// Whether the key is on, and `node` has run under it.
@@ -165,32 +157,4 @@ fn set_aside(folder: &FoundFolder<'_>) -> anyhow::Result<bool> {
         folder = %aside.display()
     );
     Ok(false)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
-
-    #[test]
-    fn a_folder_votes_only_if_no_majority_can_have_missed_a_restart() {
-        let (old, mut new) = (sample_map(), sample_map());
-        new.epoch += 1;
-        new.groups[0].incarnation += 1;
-        let [own, second, third] = &old.meta.seats[..] else { panic!("three voters") };
-        for (stored, others, expected) in [
-            (&old, vec![], false),
-            (&old, vec![&old], false),
-            (&old, vec![&old, &old], true),
-            (&old, vec![&old, &new], false),
-            (&old, vec![&new, &new], true),
-            (&new, vec![&old, &new], true),
-        ] {
-            let others =
-                others.into_iter().map(|map| Answer { map: Box::new(map.clone()), is_running: false });
-            let answers: Answers =
-                [second.node.clone(), third.node.clone()].into_iter().zip(others).collect();
-            assert_eq!(may_vote(&own.node, stored, &answers), expected);
-        }
-    }
 }

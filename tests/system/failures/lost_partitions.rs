@@ -206,11 +206,11 @@ fn after_a_power_cut_the_nodes_wait_for_each_other_and_a_folder_from_before_the_
     (0..3).for_each(|n| cluster.kill(n));
     fs::remove_dir_all(&folder).unwrap();
     copy_in_place(&copy, &folder);
-    for n in [2, 1, 0] {
+    for n in [2, 0, 1] {
         // A later run voids the note, as a restart of the machine does.
         fs::write(cluster.node_folder(n).join("run"), (1_u64 << 60).to_string()).unwrap();
         cluster.start_node(n);
-        if n != 0 {
+        if n == 2 {
             cluster.node(n).wait_until_it_says("waits for more nodes");
         }
     }
