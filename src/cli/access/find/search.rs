@@ -233,7 +233,11 @@ fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
         listening.map(|(process, error)| format!(" ({}: {error:#})", process.address)).unwrap_or_default();
     // A proxy, or another cluster, may well listen while this cluster is stopped.
     let node = listening.filter(|(process, error)| !process.is_proxy && !error.is::<OtherCluster>());
-    let advice = node.map_or_else(|| installed::how_to_start(file), |(process, _)| advice(&process.address));
+    let advice = match node {
+        None => installed::how_to_start(file),
+        Some(_) if why.contains("LOADING") => "the node is starting: try again shortly",
+        Some((process, _)) => advice(&process.address),
+    };
     anyhow::anyhow!("no node of {file} answers{why}; {advice}")
 }
 
