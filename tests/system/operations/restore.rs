@@ -357,7 +357,7 @@ fn a_key_that_exists_at_a_second_attempt_is_kept_and_counted_apart() {
     let log = cluster.folder.0.join("restore.log");
     let mut restore = Process::spawn(command(&cluster, "--missing --json").arg(path), &log);
     // The node's port counts only the errors of its own clients.
-    eventually("a refused attempt", START, || contains(node.call("INFO errorstats"), "MISCONF"));
+    eventually("a refused attempt", START, || contains(node.call("INFO errorstats"), "TRYAGAIN"));
     assert!(node.call("RINGFORT FAULT HEAL").starts_with('$'));
     assert!(restore.exit_status(START).success(), "{}", restore.output());
     let done = last_json(&restore.output());
