@@ -348,16 +348,17 @@ fn a_restore_goes_on_across_splits() {
 
 #[test]
 fn a_key_that_exists_at_a_second_attempt_is_kept_and_counted_apart() {
-    let cluster = prepared(Options::one_node());
+    let mut cluster = prepared(Options::one_node());
     let (mut client, mut node) = (cluster.client(), cluster.node_client(0));
     assert_eq!(client.call("SET {a}taken new"), "+OK\r\n");
     assert!(node.call("RINGFORT FAULT DISK-FULL 60000").starts_with('$'));
-    eventually("a full disk", START, || contains(client.call("SET {a}taken new"), "MISCONF"));
+    // A write before this would wait for the disk, and the restore's DBSIZE behind it.
+    cluster.node(0).wait_until_it_says("the disk is almost full");
     let path = saved(&cluster, &File::new().string("{a}taken", "old").string("{a}absent", "old").end());
     let log = cluster.folder.0.join("restore.log");
     let mut restore = Process::spawn(command(&cluster, "--missing --json").arg(path), &log);
     // The node's port counts only the errors of its own clients.
-    eventually("a refused attempt", START, || contains(node.call("INFO errorstats"), "TRYAGAIN"));
+    eventually("a refused attempt", START, || contains(node.call("INFO errorstats"), "MISCONF"));
     assert!(node.call("RINGFORT FAULT HEAL").starts_with('$'));
     assert!(restore.exit_status(START).success(), "{}", restore.output());
     let done = last_json(&restore.output());
