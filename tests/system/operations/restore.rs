@@ -351,8 +351,11 @@ fn a_key_that_exists_at_a_second_attempt_is_kept_and_counted_apart() {
     let mut cluster = prepared(Options::one_node());
     let (mut client, mut node) = (cluster.client(), cluster.node_client(0));
     assert_eq!(client.call("SET {a}taken new"), "+OK\r\n");
+    // No entry may wait for the disk, or the restore's DBSIZE would wait behind it. New leaders log their settings, and
+    // CONFIG SET returns once they have.
+    assert_eq!(client.call("CONFIG SET maxmemory 0 script-units 1000000"), "+OK\r\n");
+    assert_eq!(node.call("DBSIZE"), ":1\r\n");
     assert!(node.call("RINGFORT FAULT DISK-FULL 60000").starts_with('$'));
-    // A write before this would wait for the disk, and the restore's DBSIZE behind it.
     cluster.node(0).wait_until_it_says("the disk is almost full");
     let path = saved(&cluster, &File::new().string("{a}taken", "old").string("{a}absent", "old").end());
     let log = cluster.folder.0.join("restore.log");
