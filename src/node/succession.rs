@@ -97,8 +97,8 @@ impl Control {
 
     /// The JSON of the map for the answer to a probe; empty if the node has none.
     pub(super) fn map_for_probe(&self) -> Vec<u8> {
-        // A lost node that starts at the same moment as this one must learn of the recovery too, and the nodes of a cache
-        // wait for each other's maps after a power cut.
+        // A lost node that starts at the same moment as this one must learn of the recovery too, and a node whose folder
+        // may be from before `lost_partitions` waits for the others' maps.
         let file_has_key = self.config.keys().empties_lost_partitions;
         let is_needed =
             |map: &ClusterMap| has_predecessor(map) || map.empties_lost_partitions() || file_has_key;

@@ -69,7 +69,7 @@ pub(super) async fn check_folder(
     }
     let newest = newest_map(&stored, &answers);
     if !has_followed_key(&node.id, &stored, newest) {
-        // A silent node may know that the key was set.
+        // A silent node may know that `lost_partitions` was set.
         return Ok(file_has_key);
     }
     // The cluster accepts an empty folder only at the address that it knows.
@@ -97,13 +97,13 @@ pub(super) async fn check_folder(
     Ok(true)
 }
 
-/// If the stored map lacks the key, waits for the maps of a majority of the meta group. Returns the map with which the node
-/// starts, and whether its replicas of partitions must be quarantined.
+/// If the stored map lacks `lost_partitions`, waits for the maps of a majority of the meta group. Returns the map with
+/// which the node starts, and whether its replicas of partitions must be quarantined.
 pub(super) async fn wait_for_voters(
     control: &Control,
     mut stored: ClusterMap,
 ) -> anyhow::Result<(ClusterMap, bool)> {
-    // Such a node serves nothing without a lease, and `recover` needs it running if it is the only survivor.
+    // A node of a cache serves nothing without a lease, and `recover` needs it running if it is the only survivor.
     if stored.empties_lost_partitions() {
         return Ok((stored, true));
     }
@@ -126,7 +126,7 @@ pub(super) async fn wait_for_voters(
     }
 }
 
-/// Whether the key is on, and `node` has run under it.
+/// Whether `lost_partitions = "empty"` is in force, and `node` has run under it.
 fn has_followed_key(node: &NodeId, stored: &ClusterMap, newest: &ClusterMap) -> bool {
     let leases = newest.node_leases().filter(|leases| leases.is_on);
     leases.is_some_and(|leases| stored.empties_lost_partitions() || !leases.unconfirmed.contains(node))

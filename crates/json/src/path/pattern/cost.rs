@@ -51,9 +51,9 @@ struct Cost<'a> {
 /// Upper bounds for a part of a pattern, if all its characters and classes became one class.
 #[derive(Clone, Copy, Default)]
 struct Size {
-    /// The operands of its unions.
+    /// The number of operands in all unions of that part of the pattern.
     operands: usize,
-    /// Its ranges beyond ASCII.
+    /// The number of character ranges that reach beyond ASCII.
     ranges: usize,
     folding_steps: usize,
 }
