@@ -48,6 +48,19 @@ fn wait_for(cluster: &Cluster, keys: &[String], line: &str, reply: &str) {
     }
 }
 
+#[track_caller]
+fn assert_first_answers_miss(cluster: &Cluster, keys: &[String]) {
+    // Unlike a read, GETEX waits for the partition.
+    let mut client = cluster.client();
+    for key in keys {
+        let reply = eventually("an answer", HAND_OVER, || {
+            let reply = client.call(&format!("GETEX {key}"));
+            if reply.starts_with('$') { Ok(reply) } else { Err(reply) }
+        });
+        assert_eq!(reply, NIL);
+    }
+}
+
 /// Waits until n3 has so many partitions, and none restarts or moves.
 #[track_caller]
 fn wait_for_share(cluster: &Cluster, partitions: usize) {
@@ -67,6 +80,11 @@ fn copy_in_place(from: &Path, to: &Path) {
             Err(_) => {} // a temporary file of a running node
         }
     }
+}
+
+/// Makes a stopped node's folder look as after a restart of its machine: a later run voids the note.
+fn void_note(cluster: &Cluster, n: usize) {
+    fs::write(cluster.node_folder(n).join("run"), (1_u64 << 60).to_string()).expect("the file is written");
 }
 
 #[test]
@@ -162,15 +180,7 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
         cluster.start_node(2);
         cluster.node(2).wait_until_it_says(warning);
         (0..2).filter(|_| warning != SET_ASIDE).for_each(|n| cluster.start_node(n));
-        // Unlike a read, this waits for the partition.
-        let mut client = cluster.client();
-        for key in &keys {
-            let reply = eventually("an answer", HAND_OVER, || {
-                let reply = client.call(&format!("GETEX {key}"));
-                if reply.starts_with('$') { Ok(reply) } else { Err(reply) }
-            });
-            assert_eq!(reply, NIL);
-        }
+        assert_first_answers_miss(cluster, &keys);
         wait_for(cluster, &keys, "SET @ new", "+OK\r\n");
     };
     cluster.kill(2);
@@ -179,7 +189,7 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
 
     // The folder has run on another machine, and the meta group may need its vote.
     (0..3).for_each(|n| cluster.kill(n));
-    fs::write(folder.join("run"), (1_u64 << 60).to_string()).unwrap();
+    void_note(&cluster, 2);
     is_empty_after_start(&mut cluster, "its partitions restart empty");
     wait_for(&cluster, &kept, "GET @", "$3\r\nold\r\n");
     let at = cluster.proxy_address.to_string();
@@ -187,8 +197,8 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     exits_with(&mut subcommand(check), 0, "stale 0").unwrap();
 }
 
-#[test]
-fn after_a_power_cut_the_nodes_wait_for_each_other_and_a_folder_from_before_the_key_starts_empty() {
+/// Returns a stopped cache in which n3 has a folder from before `lost_partitions`, and the keys that are old there.
+fn put_back_folder_from_before_the_key() -> (Cluster, Vec<String>) {
     let mut cluster = prepare();
     cluster.start_all();
     let keys = keys(&cluster, true);
@@ -196,25 +206,59 @@ fn after_a_power_cut_the_nodes_wait_for_each_other_and_a_folder_from_before_the_
     let (folder, copy) = (cluster.node_folder(2), cluster.folder.0.join("copy"));
     copy_in_place(&folder, &copy);
     add_key(&cluster, "5m");
-    stdout_of(&mut subcommand(["apply", cluster.config_path().to_str().unwrap()]));
+    stdout_of(&mut subcommand(["apply", cluster.config_path().to_str().expect("a UTF-8 path")]));
     eventually("n1 stores that all nodes have confirmed", START, || {
-        let json = fs::read(cluster.node_folder(0).join("cluster.json")).unwrap();
-        let map: serde_json::Value = serde_json::from_slice(&json).unwrap();
+        let json = fs::read(cluster.node_folder(0).join("cluster.json")).expect("a stored map");
+        let map: serde_json::Value = serde_json::from_slice(&json).expect("JSON");
         equals(map["meta"]["node_leases"]["unconfirmed"].to_string(), "[]")
     });
     wait_for(&cluster, &keys, "SET @ new", "+OK\r\n");
     (0..3).for_each(|n| cluster.kill(n));
-    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(&folder).expect("the folder is removed");
     copy_in_place(&copy, &folder);
+    (cluster, keys)
+}
+
+#[test]
+fn after_a_power_cut_the_nodes_wait_for_each_other_and_a_folder_from_before_the_key_starts_empty() {
+    let (mut cluster, keys) = put_back_folder_from_before_the_key();
     for n in [2, 0, 1] {
-        // A later run voids the note, as a restart of the machine does.
-        fs::write(cluster.node_folder(n).join("run"), (1_u64 << 60).to_string()).unwrap();
+        void_note(&cluster, n);
         cluster.start_node(n);
         if n == 2 {
             cluster.node(n).wait_until_it_says("waits for more nodes");
         }
     }
     wait_for(&cluster, &keys, "GETEX @", NIL);
+}
+
+#[test]
+fn a_node_that_has_forgotten_the_key_loses_its_old_values_when_it_meets_the_others() {
+    let (mut cluster, keys) = put_back_folder_from_before_the_key();
+    cluster.write_config(cluster.config_text());
+    void_note(&cluster, 2);
+    cluster.start_node(2);
+    eventually("n3 runs alone", START, || equals(cluster.leads(2)?, keys.len()));
+    (0..2).for_each(|n| cluster.start_node(n));
+    wait_for(&cluster, &keys, "GETEX @", NIL);
+}
+
+/// Neither n2 nor n3 can know whether n1 and a later state of n2 have replaced the partitions of n3.
+#[test]
+fn a_majority_that_needs_a_rebooted_voter_serves_again_but_none_of_its_values() {
+    let mut cluster = prepare();
+    add_key(&cluster, "5m");
+    cluster.start_all();
+    let keys = keys(&cluster, true);
+    wait_for(&cluster, &keys, "SET @ old", "+OK\r\n");
+    cluster.kill_all();
+    void_note(&cluster, 1);
+    cluster.start_node(1);
+    // A restart of the process must not make the folder look proven.
+    cluster.node(1).wait_until_it_says("replaying=");
+    cluster.kill(1);
+    (1..3).for_each(|n| cluster.start_node(n));
+    assert_first_answers_miss(&cluster, &keys);
 }
 
 #[test]
