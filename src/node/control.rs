@@ -651,7 +651,7 @@ impl Control {
                 SplitPoint::Decided.pass();
             }
             if map.empties_lost_partitions() && !kept.empties_lost_partitions() {
-                self.folder.begin_note(&self.shared);
+                self.follow_key(&kept, &map);
             }
             match self.folder.keep_map_in_background(&map).await {
                 Ok(()) => {

@@ -11,6 +11,7 @@ pub use crate::worker::core::disk_space::RESERVE_END_DIVISOR;
 pub use crate::worker::core::flushes::FlushKeeper;
 pub use crate::worker::core::replay::ReplayFailed;
 pub use crate::worker::leaders::Leaders;
+pub use crate::worker::meta_vote::MetaVote;
 pub use crate::worker::node_health::{NodeHealth, SlowReason, UNSYNCED_MS_MAX, WorkerHealth};
 pub use crate::worker::recording::SharedFeeds;
 pub use crate::worker::shell::links::AcceptedLink;

@@ -6,6 +6,7 @@ use super::{ClientPorts, Node, stale};
 use crate::failpoint::{self, Point};
 use crate::log::LastStop;
 use crate::node::{leaders, random, waiting};
+use ringfort_engine::internal::MetaVote;
 use ringfort_wire::level::internal::TLS_ONLY;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
@@ -73,10 +74,12 @@ pub(super) async fn join(
     // erase the evidence that the machine had stopped.
     control.folder.record_boot()?;
     control.folder.record_run()?;
-    if kept.empties_lost_partitions() {
-        control.folder.begin_note(shared);
-    } else {
+    if !kept.empties_lost_partitions() {
         control.folder.end_note();
+    } else if may_be_stale {
+        control.limit_vote(MetaVote::Withheld { since_us: None });
+    } else {
+        control.folder.begin_note(shared);
     }
     may_work.get_or_init(|| ());
     *control.inboxes.borrow_mut() = workers.inboxes.clone();

@@ -8,15 +8,17 @@ use crate::node::control::{Control, control_hello};
 use crate::node::folder::progress::{FolderAge, FoundFolder};
 use crate::node::folder::read_map;
 use crate::node::presence::{PeerAddress, Presence, Prober};
+use ringfort_engine::internal::MetaVote;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Timeout of each step of a probe. A silent node delays the start by twice this time.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pause between two rounds of probes.
+/// Pause between two rounds of probes, or two checks of the node's vote.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 const WAITING: &str = "the data folder may be from before `lost_partitions` was set, so this node waits for more nodes of \
@@ -123,6 +125,37 @@ pub(super) async fn wait_for_voters(
         }
         tokio::time::sleep(PROBE_INTERVAL).await;
         stored = control.stored_or_successor(stored).await?;
+    }
+}
+
+impl Control {
+    /// Handles the first map with `lost_partitions = "empty"`, before it is stored.
+    pub(in crate::node) fn follow_key(self: &Rc<Self>, stored: &ClusterMap, map: &ClusterMap) {
+        let is_member = map.node(&self.node).is_some_and(|node| node.store_id == self.store_id);
+        // A node confirms only a map that it has stored, so this folder has gone back.
+        if is_member && has_followed_key(&self.node, stored, map) {
+            self.limit_vote(MetaVote::restart_after(map.epoch));
+        } else {
+            self.folder.begin_note(&self.shared);
+        }
+    }
+
+    /// Limits the node's vote. The note begins only when that has ended, or the next process would trust the folder.
+    pub(super) fn limit_vote(self: &Rc<Self>, vote: MetaVote) {
+        *self.shared.meta_vote.lock() = vote;
+        self.folder.end_note();
+        let control = Rc::clone(self);
+        tokio::task::spawn_local(async move {
+            let shared = &control.shared;
+            while shared.map().is_some_and(|map| map.empties_lost_partitions()) {
+                if *shared.meta_vote.lock() == MetaVote::Full {
+                    return control.folder.begin_note(shared);
+                }
+                tokio::time::sleep(PROBE_INTERVAL).await;
+            }
+            // Without the key, neither a grant nor a restart would come.
+            *shared.meta_vote.lock() = MetaVote::Full;
+        });
     }
 }
 

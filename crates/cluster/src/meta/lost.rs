@@ -7,12 +7,15 @@
 //! - No partition restarts from a log, because a log that lacks its end holds values that were overwritten or deleted.
 //! - No partition restarts by itself while one of its nodes may serve without a lease.
 
-use super::{moves, recover, successor};
+use super::{Change, moves, recover, successor};
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::{LeaseStep, NodeLeases, is_stopped};
+use ringfort_wire::internal::{LeaseStep, NodeLeases, is_stopped, stop};
 use ringfort_wire::map::{MapChange, MapGroup};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
+
+/// More epochs than a meta group is likely to have forgotten, and well below the [jump of a recovery](successor::JUMP).
+pub const FORGOTTEN_EPOCHS: u64 = 100_000;
 
 /// Applies a step, and raises the epoch if it has an effect.
 ///
@@ -137,6 +140,23 @@ pub(super) fn restart_partitions(map: &mut ClusterMap, at_ms: u64) {
             map.epoch = epoch;
         }
     }
+}
+
+/// The change that restarts all partitions, because the meta group may have forgotten maps up to `epoch_min`. It is
+/// refused if `map` is merely outdated. Returns `None` if the key is off, or `epoch_min` is reached or could overflow.
+pub fn restart_all(map: &ClusterMap, epoch_min: u64, now_ms: u64) -> Option<Change> {
+    if !map.empties_lost_partitions() || epoch_min <= map.epoch || epoch_min > u64::MAX / 2 {
+        return None;
+    }
+    // A node that returns with a forgotten map must find this one newer, and none of its replica ids in it. The time
+    // keeps a forgotten jump from being repeated exactly.
+    let jump = epoch_min - map.epoch + FORGOTTEN_EPOCHS + now_ms % FORGOTTEN_EPOCHS;
+    let mut next = map.clone();
+    next.epoch += jump;
+    next.next_replica += jump;
+    // A stopped partition counts as lost.
+    next.groups.iter_mut().filter(|group| can_restart(map, group)).for_each(stop);
+    Some(Change { expected_epoch: map.epoch, map: next })
 }
 
 /// A moving partition is lost with either of its nodes, because the map does not show which of them vote.

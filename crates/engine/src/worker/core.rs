@@ -109,6 +109,7 @@ use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 
 use super::hubs::HubService;
+use super::meta_vote::MetaVote;
 use super::node_lease::{LeaseRequests, NodeLease};
 use super::ports::PortTable;
 use super::shared::{Shared, View};
@@ -127,7 +128,7 @@ use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::leads::Leads;
-use ringfort_wire::{ClusterMap, settings};
+use ringfort_wire::{ClusterMap, GroupId, settings};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -307,7 +308,7 @@ impl Core {
         // supports its leader, on which the leader's lease relies.
         self.pass_time(now);
         match kind {
-            FrameKind::Raft => self.raft_frame(body),
+            FrameKind::Raft => self.raft_frame(body, now),
             FrameKind::ReadIndex => self.read_index_request(body, now),
             FrameKind::ReadIndexReply => {
                 self.local_reads.read_index_reply(body, &mut self.groups, &mut self.run_queue)
@@ -320,14 +321,25 @@ impl Core {
         }
     }
 
-    fn raft_frame(&mut self, body: &[u8]) -> Result<(), WireError> {
+    fn raft_frame(&mut self, body: &[u8], now: Now) -> Result<(), WireError> {
         let mut r = Reader::new(body, "Raft frame");
         let (id, incarnation) = (r.u16()?, r.u32()?);
         let bytes = r.rest();
+        let vote = if id == GroupId::META.0 {
+            self.shared.meta_vote.lock().handle_message(now.boot_us)
+        } else {
+            MetaVote::Full
+        };
+        if matches!(vote, MetaVote::Withheld { .. }) {
+            return Ok(());
+        }
         if FastMessage::decode(bytes).is_some_and(|message| self.step_fast(id, incarnation, &message)) {
             return Ok(());
         }
-        let message = Message::decode(bytes)?;
+        let mut message = Message::decode(bytes)?;
+        if vote != MetaVote::Full {
+            message.remove_round();
+        }
         if message.snapshot_index().is_some() {
             return Err(r.malformed()); // a snapshot must come on its own connection, with its bytes
         }

@@ -13,6 +13,7 @@ mod hubs;
 pub(crate) mod import_reports;
 mod largest_keys;
 pub(crate) mod leaders;
+pub(crate) mod meta_vote;
 pub(crate) mod node_health;
 mod node_lease;
 mod out_of_memory;

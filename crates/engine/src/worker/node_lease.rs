@@ -42,6 +42,11 @@ impl SharedLease {
         }
     }
 
+    /// The epoch of the latest grant; 0 before the first.
+    pub(super) fn granted_epoch(&self) -> u64 {
+        self.latest.lock().epoch
+    }
+
     /// Records that `worker` follows the change of the key at `epoch`, and returns how many workers do.
     pub(super) fn follow(&self, worker: u16, epoch: u64) -> usize {
         let mut followed = self.followed.lock();
@@ -116,11 +121,11 @@ impl NodeLease {
     }
 
     /// Returns the next request of the process `run`, if one is due.
-    pub(super) fn poll_request(&mut self, run: u64, now_us: u64) -> Option<LeaseRequest> {
+    pub(super) fn poll_request(&mut self, run: u64, epoch_min: u64, now_us: u64) -> Option<LeaseRequest> {
         let pause_us = if now_us + NODE_LEASE_US / 2 < self.until_us? { RENEW_US } else { RETRY_US };
         (now_us >= self.requested_us + pause_us).then(|| {
             self.requested_us = now_us;
-            LeaseRequest { run, sent_us: now_us }
+            LeaseRequest { run, sent_us: now_us, epoch_min }
         })
     }
 
@@ -159,10 +164,16 @@ impl LeaseRequests {
         self.0.is_empty()
     }
 
+    /// The highest epoch that a request demands.
+    pub(super) fn epoch_min(&self) -> u64 {
+        self.0.values().map(|(request, _)| request.epoch_min).max().unwrap_or(0)
+    }
+
     /// Adds a request that waits for the ReadIndex round `round`, or a later one. An earlier request of the node stays
-    /// instead, or slow rounds would never catch up.
+    /// instead, or slow rounds would never catch up. It takes the new demand, because its round may never be confirmed.
     pub(super) fn add(&mut self, node: NodeId, request: LeaseRequest, round: u64) {
-        self.0.entry(node).or_insert((request, round));
+        let (kept, _) = self.0.entry(node).or_insert((request, round));
+        kept.epoch_min = kept.epoch_min.max(request.epoch_min);
     }
 
     /// Takes the grants that the round `settled` allows. `epoch` is that of the applied map.
@@ -178,7 +189,7 @@ mod tests {
     use ringfort_cluster::internal::samples::sample_map;
     use ringfort_wire::internal::NodeLeases;
 
-    const REQUEST: LeaseRequest = LeaseRequest { run: 7, sent_us: 100 };
+    const REQUEST: LeaseRequest = LeaseRequest { run: 7, sent_us: 100, epoch_min: 1 };
 
     #[test]
     fn a_grant_counts_from_its_request_in_its_process_and_with_its_map() {
@@ -213,5 +224,13 @@ mod tests {
         requests.add(node.clone(), REQUEST, 9);
         assert_eq!(requests.take_grants(8, 3), []);
         assert_eq!(requests.take_grants(9, 4), [(node, LeaseStep::Grant(REQUEST, 4))]);
+    }
+
+    #[test]
+    fn a_waiting_request_does_not_hide_the_demand_of_a_later_one() {
+        let (mut requests, node) = (LeaseRequests::default(), NodeId("n1".into()));
+        requests.add(node.clone(), REQUEST, 9);
+        requests.add(node, LeaseRequest { epoch_min: 5, ..REQUEST }, 10);
+        assert_eq!(requests.epoch_min(), 5);
     }
 }

@@ -3,6 +3,7 @@
 
 use super::largest_keys::Searches;
 use super::leaders::Leaders;
+use super::meta_vote::MetaVote;
 use super::node_health::NodeHealth;
 use super::node_lease::SharedLease;
 use super::splits::NodeSplits;
@@ -139,6 +140,8 @@ pub struct Shared {
     pub(super) memory: Arc<NodeMemory>,
     pub(super) splits: NodeSplits,
     pub(super) lease: SharedLease,
+    #[doc(hidden)]
+    pub meta_vote: Mutex<MetaVote>,
     /// For each worker, a word outside the data folder in which it notes the number of its log's last write.
     #[doc(hidden)]
     pub noted_writes: OnceLock<Vec<&'static AtomicU64>>,
@@ -251,6 +254,7 @@ impl Shared {
             memory: Arc::default(),
             splits: NodeSplits::new(workers),
             lease: SharedLease::default(),
+            meta_vote: Mutex::new(MetaVote::Full),
             noted_writes: OnceLock::new(),
             unreached: UnreachedPeers::default(),
             totals: (0..workers).map(|_| Mutex::default()).collect(),

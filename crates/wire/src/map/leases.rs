@@ -64,6 +64,9 @@ pub struct LeaseRequest {
     pub run: u64,
     /// When the request was made, in µs on the node's clock.
     pub sent_us: u64,
+    /// The epoch that the meta group must have reached. If it has not, all partitions restart.
+    #[serde(default)]
+    pub epoch_min: u64,
 }
 
 /// A message about leases. Requests and grants are never written to the log.

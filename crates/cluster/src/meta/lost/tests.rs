@@ -16,8 +16,11 @@ fn cache() -> ClusterMap {
 }
 
 fn commit(map: &mut ClusterMap, change: MetaChange) {
+    commit_json(map, &change.to_json());
+}
+
+fn commit_json(map: &mut ClusterMap, body: &[u8]) {
     let (mut machine, mut entry) = (MetaMachine::of(map.clone()), EntryBuilder::default());
-    let body = &change.to_json();
     entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
     machine.apply(&entry.finish_at(1, 0, 0), |_, _| ()).unwrap();
     *map = ClusterMap::from_json(&machine.map().unwrap().to_json()).unwrap();
@@ -173,4 +176,18 @@ fn an_abort_restores_the_key_once_the_added_copies_are_gone() {
             (is_aborted, !is_aborted, None)
         );
     }
+}
+
+#[test]
+fn all_partitions_restart_above_a_forgotten_map_but_not_from_an_outdated_one() {
+    let (mut map, mut later) = (cache(), cache());
+    lose_node(&mut later);
+    let change = restart_all(&map, later.epoch, 0).unwrap().encode();
+    commit_json(&mut map, &change);
+    assert!(map.epoch > later.epoch && map.groups.iter().all(has_restarted_empty));
+    assert!(map.groups.iter().all(|group| group.seats[0].replica >= later.next_replica));
+    let before = restarts(&later);
+    commit_json(&mut later, &change);
+    assert_eq!(restarts(&later), before);
+    assert_eq!(restart_all(&map, u64::MAX, 0), None);
 }

@@ -96,6 +96,13 @@ impl Message {
         self.is_heartbeat_response() && self.0.context.is_empty()
     }
 
+    /// Removes the ReadIndex round from a heartbeat or its response, which then confirms nothing.
+    pub(crate) fn remove_round(&mut self) {
+        if self.is_heartbeat() {
+            self.0.context = Bytes::new();
+        }
+    }
+
     /// Takes the sender's fitness out of a heartbeat response; `None` for other messages.
     pub(super) fn take_fitness(&mut self) -> Option<Fitness> {
         self.is_heartbeat_response()

@@ -3,7 +3,9 @@
 use super::{Core, REPORT_TICKS};
 use crate::clock::Now;
 use crate::shard::Machine;
+use crate::worker::meta_vote::MetaVote;
 use crate::worker::node_lease::LeaseRequests;
+use ringfort_cluster::internal::restart_all;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use ringfort_wire::internal::{LeaseStep, MetaChange};
@@ -43,7 +45,9 @@ impl Core {
         }
         if worker == 0 {
             self.lease.log_change(now.boot_us);
-            if let Some(request) = self.lease.poll_request(self.shared.run_id as u64, now.boot_us) {
+            let epoch_min = self.tick_meta_vote();
+            if let Some(request) = self.lease.poll_request(self.shared.run_id as u64, epoch_min, now.boot_us)
+            {
                 for member in map.meta.nodes() {
                     self.send_lease_step(member, LeaseStep::Request(node.clone(), request));
                 }
@@ -55,6 +59,15 @@ impl Core {
             self.start_missing(&map)?;
         }
         Ok(())
+    }
+
+    /// Returns the epoch that this node's next request demands.
+    fn tick_meta_vote(&self) -> u64 {
+        let meta = self.groups.get(GroupId::META.0);
+        let is_caught_up =
+            meta.is_some_and(|meta| !meta.raft().is_leaderless() && meta.raft().is_own_term_applied());
+        let granted = self.shared.lease.granted_epoch();
+        self.shared.meta_vote.lock().tick(self.shared.epoch().max(granted), granted != 0, is_caught_up)
     }
 
     /// Notes a write of the log before anything in it is acknowledged, so that the next process can tell a folder that lacks it.
@@ -97,6 +110,21 @@ impl Core {
         };
         let Machine::Meta(machine) = meta.machine() else { return };
         let Some(map) = machine.map() else { return };
+        let epoch_min = self.lease_requests.epoch_min();
+        if epoch_min > map.epoch || *self.shared.meta_vote.lock() != MetaVote::Full {
+            // Nothing is granted on a map that may be old. The nodes repeat their requests.
+            self.lease_requests = LeaseRequests::default();
+            let is_idle = meta.raft().is_own_term_applied() && !meta.has_inflight() && !meta.has_proposable();
+            if is_idle && let Some(change) = restart_all(map, epoch_min, now.wall_ms) {
+                ringfort_net::cluster_event!(
+                    WARN,
+                    Node,
+                    "the meta group may have forgotten changes, so its leader proposes to restart all partitions empty"
+                );
+                self.queue_meta_write(&change.encode());
+            }
+            return;
+        }
         let grants = self.lease_requests.take_grants(meta.settled_round(), map.epoch);
         if !self.lease_requests.is_empty() {
             meta.ask_quorum(now);

@@ -53,7 +53,7 @@ impl Trio {
                 let (node, mut rest) =
                     (self.nodes.iter_mut().find(|n| n.inner.options.node == to).unwrap(), &bytes[..]);
                 while let Some(frame) = frame::next(rest).unwrap() {
-                    node.inner.raft_frame(frame.body).unwrap_or_default();
+                    node.inner.raft_frame(frame.body, self.clock.now()).unwrap_or_default();
                     rest = &rest[frame.consumed..];
                 }
             }
