@@ -141,7 +141,7 @@ fn a_second_signal_ends_a_shutdown_save_as_a_failure() {
 }
 
 #[test]
-fn a_failed_shutdown_save_stops_the_server_only_with_force() {
+fn a_failed_shutdown_save_stops_a_server_without_a_folder_only_with_force() {
     let place = Place::new();
     let (mut server, mut client) = place.serve("--save");
     place.write("dump.rdb", b"of another server");
@@ -150,6 +150,41 @@ fn a_failed_shutdown_save_stops_the_server_only_with_force() {
     assert_eq!(client.rest(), "");
     assert!(server.exit_status(START).success(), "{}", server.output());
     assert_eq!(fs::read(place.path("dump.rdb")).unwrap(), b"of another server");
+}
+
+#[test]
+fn shutdown_save_stops_a_server_with_a_folder_even_without_a_file() {
+    for obstacle in ["dump.rdb", "dump.rdb/inside"] {
+        let place = Place::new();
+        let (mut server, mut client) = place.serve("--dir .");
+        place.write(obstacle, b"of another server");
+        client.send(b"SET k 1\r\nSHUTDOWN SAVE\r\n").unwrap();
+        assert_eq!(client.rest(), OK);
+        assert!(server.exit_status(START).success(), "{}", server.output());
+        assert!(server.output().contains("the data folder has every write"), "{}", server.output());
+        assert_eq!(fs::read(place.path(obstacle)).unwrap(), b"of another server");
+        assert_eq!(place.serve("--dir .").1.call("INCR k"), ":2\r\n");
+    }
+}
+
+#[test]
+fn force_also_holds_for_a_shutdown_save_in_progress() {
+    let place = Place::new();
+    let (mut server, mut client) = place.serve("--save");
+    let mut earlier = place.connect();
+    assert_eq!(earlier.call("SET k 1"), OK);
+    // The save cannot end without this lock.
+    let folder = fs::File::open(place.path("")).unwrap();
+    folder.lock().unwrap();
+    client.send(b"SHUTDOWN SAVE\r\n").unwrap();
+    assert_eq!(earlier.rest(), "");
+    let mut later = place.connect();
+    later.send(b"PING\r\nSHUTDOWN SAVE FORCE\r\n").unwrap();
+    assert_eq!(later.reply(), "+PONG\r\n");
+    place.write("dump.rdb", b"of another server");
+    folder.unlock().unwrap();
+    assert_eq!(later.rest(), "");
+    assert!(server.exit_status(START).success(), "{}", server.output());
 }
 
 #[test]
