@@ -14,7 +14,8 @@ const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ShutdownRequest {
     save_number: u64,
-    is_forced: bool,
+    /// Whether the server goes on if the save fails.
+    needs_file: bool,
 }
 
 /// The state of the save that SHUTDOWN SAVE asks for.
@@ -24,7 +25,7 @@ pub enum FinalSave {
     NotRequested,
     /// The file is being written.
     Running,
-    /// The file is written, or FORCE accepts the failure. Writes stay paused.
+    /// The file is written, or the server may stop without it. Writes stay paused.
     Done,
     /// The server must go on. This is reported once.
     Failed,
@@ -35,10 +36,10 @@ impl FinalSave {
     pub fn poll(clients: &Clients) -> Self {
         let Some(Standalone { saves, .. }) = clients.standalone.get() else { return Self::NotRequested };
         let mut request = saves.shutdown.lock();
-        let Some(ShutdownRequest { save_number, is_forced }) = *request else { return Self::NotRequested };
+        let Some(ShutdownRequest { save_number, needs_file }) = *request else { return Self::NotRequested };
         match saves.state().outcome(save_number) {
             None => Self::Running,
-            Some(Err(_)) if !is_forced => {
+            Some(Err(_)) if needs_file => {
                 *request = None;
                 clients.pause().set_for_shutdown(false);
                 clients.wake_workers();
@@ -72,22 +73,28 @@ impl Session {
             return self.refuse(None, FAILED);
         }
         let clients = Arc::clone(self.connection.clients.all());
-        let Some(Standalone { request_stop: Some(request_stop), saves, .. }) = clients.standalone.get()
+        let Some(Standalone { request_stop: Some(request_stop), saves, keeps_data, .. }) =
+            clients.standalone.get()
         else {
             return;
         };
+        // A data folder has every write, so its server loses nothing by stopping without the file.
+        let needs_file = !is_forced && !keeps_data;
         let mut request = saves.shutdown.lock();
-        if request.is_some() {
-            return self.refuse(None, "ERR another SHUTDOWN SAVE is in progress");
-        }
-        clients.pause().set_for_shutdown(true);
-        // A write that is already in flight may miss the file, so its client must get no reply.
-        for record in clients.records() {
-            if !Arc::ptr_eq(&record, &self.connection.record) {
-                clients.kill(&record);
+        match request.as_mut() {
+            Some(_) if needs_file => return self.refuse(None, "ERR another SHUTDOWN SAVE is in progress"),
+            Some(earlier) => earlier.needs_file = false,
+            None => {
+                clients.pause().set_for_shutdown(true);
+                // A write that is already in flight may miss the file, so its client must get no reply.
+                for record in clients.records() {
+                    if !Arc::ptr_eq(&record, &self.connection.record) {
+                        clients.kill(&record);
+                    }
+                }
+                *request = Some(ShutdownRequest { save_number: saves.request(), needs_file });
             }
         }
-        *request = Some(ShutdownRequest { save_number: saves.request(), is_forced });
         self.start = start;
         self.is_paused = true;
         self.awaits_final_save = true;

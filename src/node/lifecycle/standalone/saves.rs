@@ -53,7 +53,11 @@ pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>>
             .context("the node has no cluster map")
             .and_then(|map| server.check_memory().and_then(|()| save(&server, &map, saves)));
         saved.map(|()| SystemClock.now().wall_ms / 1000).map_err(|error| {
-            tracing::warn!("the data is not saved: {error:#}");
+            if server.shared.has_disk {
+                tracing::warn!("the RDB file is not saved, but the data folder has every write: {error:#}");
+            } else {
+                tracing::warn!("the data is not saved: {error:#}");
+            }
             format!("ERR the data is not saved: {error:#}")
         })
     };
