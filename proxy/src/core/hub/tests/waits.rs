@@ -2,6 +2,7 @@
 
 use super::*;
 use ringfort_resp::Command;
+use ringfort_session::internal::Standalone;
 use ringfort_wire::request::CommandBody;
 
 /// The id of the first wait entry of a hub's first blocked client.
@@ -131,6 +132,24 @@ fn an_unsharded_database_is_waited_for_and_put_back_to_in_its_own_partition() {
     let Request { partition, command, .. } = Request::decode(&body).unwrap();
     let put_back = CommandBody::decode(command).unwrap();
     assert_eq!((partition.0, put_back.command, put_back.database()), (LAST, Command::PutBack as u16, 31));
+}
+
+#[test]
+fn shutdown_save_lets_a_pop_in_flight_reach_its_client() {
+    let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
+    bench.clients.set_standalone(Standalone {
+        request_stop: Some(Box::new(|| {})),
+        keeps_data: false,
+        shown: Default::default(),
+        disabled: Vec::new().into(),
+        saves: Arc::default(),
+    });
+    bench.send_events(0, &[OFFER]);
+    let stopping = bench.open("SHUTDOWN SAVE");
+    bench.turn();
+    bench.execute(POPPED);
+    assert_eq!(bench.read(client), "c x");
+    assert_eq!(bench.read(stopping), "");
 }
 
 #[test]
