@@ -4,6 +4,7 @@ use super::{Client, ClientId, Proxy};
 use crate::upstream::Origin;
 use core::mem::replace;
 use ringfort_session::hub::{HUB_CLIENT, Hub, HubClients};
+use ringfort_session::internal::FinalSave;
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, Session, Ticket};
@@ -109,6 +110,14 @@ impl Proxy {
 
     pub(crate) fn has_pops(&self) -> bool {
         self.hub.has_pops()
+    }
+
+    /// Starts the save of a SHUTDOWN SAVE once no blocking pop is in flight, or the file could miss the put-back of an
+    /// element. A single server has only this worker.
+    pub(crate) fn start_final_save(&self) {
+        if FinalSave::is_requested(self.shared.all()) && !self.has_pops() {
+            FinalSave::start(self.shared.all());
+        }
     }
 
     /// Whether the client is in a blocking command.

@@ -34,8 +34,13 @@ impl Pause {
         self.is_for_shutdown.store(is_paused, Relaxed);
     }
 
+    #[inline]
+    pub(crate) fn is_for_shutdown(&self) -> bool {
+        self.is_for_shutdown.load(Relaxed)
+    }
+
     pub(crate) fn until_us(&self) -> Option<u64> {
-        if self.is_for_shutdown.load(Relaxed) {
+        if self.is_for_shutdown() {
             return Some(u64::MAX);
         }
         Some(self.until_us.load(Relaxed)).filter(|&until_us| until_us > 0)
@@ -44,6 +49,6 @@ impl Pause {
     /// Whether the pause holds back a command of this kind at `now_us`.
     pub(crate) fn holds(&self, is_write: bool, now_us: u64) -> bool {
         now_us < self.until_us.load(Relaxed) && (is_write || self.is_all.load(Relaxed))
-            || is_write && self.is_for_shutdown.load(Relaxed)
+            || is_write && self.is_for_shutdown()
     }
 }

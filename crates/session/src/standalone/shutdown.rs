@@ -13,7 +13,10 @@ const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 /// A SHUTDOWN SAVE that has not failed.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ShutdownRequest {
-    save_number: u64,
+    /// The CLIENT ID of the connection that has sent the command.
+    client_id: u64,
+    /// `None` until [`FinalSave::start`].
+    save_number: Option<u64>,
     /// Whether the server goes on if the save fails.
     needs_file: bool,
 }
@@ -23,7 +26,7 @@ pub(super) struct ShutdownRequest {
 pub enum FinalSave {
     /// No client has sent the command.
     NotRequested,
-    /// The file is being written.
+    /// The file is being written, or is about to be.
     Running,
     /// The file is written, or the server may stop without it. Writes stay paused.
     Done,
@@ -32,12 +35,35 @@ pub enum FinalSave {
 }
 
 impl FinalSave {
+    /// Whether a SHUTDOWN SAVE has paused the writes of `clients`.
+    #[inline]
+    pub fn is_requested(clients: &Clients) -> bool {
+        clients.pause().is_for_shutdown()
+    }
+
+    /// Disconnects the other clients and starts the requested save, unless it has started already.
+    #[cold]
+    pub fn start(clients: &Clients) {
+        let Some(Standalone { saves, .. }) = clients.standalone.get() else { return };
+        let mut shutdown = saves.shutdown.lock();
+        let Some(request) = shutdown.as_mut().filter(|request| request.save_number.is_none()) else { return };
+        // A write that is still in flight may miss the file, so its client must get no reply.
+        for record in clients.records() {
+            if record.id != request.client_id {
+                clients.kill(&record);
+            }
+        }
+        request.save_number = Some(saves.request());
+    }
+
     /// Returns the state on the port of `clients`, and resumes them if the save has failed.
     pub fn poll(clients: &Clients) -> Self {
         let Some(Standalone { saves, .. }) = clients.standalone.get() else { return Self::NotRequested };
         let mut request = saves.shutdown.lock();
-        let Some(ShutdownRequest { save_number, needs_file }) = *request else { return Self::NotRequested };
-        match saves.state().outcome(save_number) {
+        let Some(ShutdownRequest { save_number, needs_file, .. }) = *request else {
+            return Self::NotRequested;
+        };
+        match save_number.and_then(|number| saves.state().outcome(number)) {
             None => Self::Running,
             Some(Err(_)) if needs_file => {
                 *request = None;
@@ -86,13 +112,8 @@ impl Session {
             Some(earlier) => earlier.needs_file = false,
             None => {
                 clients.pause().set_for_shutdown(true);
-                // A write that is already in flight may miss the file, so its client must get no reply.
-                for record in clients.records() {
-                    if !Arc::ptr_eq(&record, &self.connection.record) {
-                        clients.kill(&record);
-                    }
-                }
-                *request = Some(ShutdownRequest { save_number: saves.request(), needs_file });
+                let client_id = self.connection.record.id;
+                *request = Some(ShutdownRequest { client_id, save_number: None, needs_file });
             }
         }
         self.start = start;

@@ -146,9 +146,13 @@ fn shutdown_save_lets_a_pop_in_flight_reach_its_client() {
     });
     bench.send_events(0, &[OFFER]);
     let stopping = bench.open("SHUTDOWN SAVE");
+    bench.proxy.start_final_save();
     bench.turn();
     bench.execute(POPPED);
     assert_eq!(bench.read(client), "c x");
+    bench.proxy.start_final_save();
+    bench.turn();
+    assert_eq!(bench.read(client), "cut");
     assert_eq!(bench.read(stopping), "");
 }
 
