@@ -10,13 +10,14 @@ use super::serve::{self, Services};
 use super::stop::{self, StopSignals};
 use super::workers::Workers;
 use super::{ClientPorts, Node, join, open};
+use crate::clock::{Clock as _, SystemClock};
 use crate::node::control::Control;
 use crate::node::{ACCEPT_PAUSE, NodeOptions};
 use crate::worker::shell::Inbox;
 use anyhow::Context as _;
 pub(crate) use first_load::FirstLoad;
 use ringfort_net::stream::ClientSocket;
-use ringfort_proxy::server::internal::{Handover, ProxyBuilder};
+use ringfort_proxy::server::internal::{Handover, POPS_GRACE, ProxyBuilder};
 use ringfort_proxy::server::{ProxyOptions, Running};
 use ringfort_resp::internal::ErrorClass;
 use ringfort_session::clients::Clients;
@@ -159,8 +160,10 @@ pub(crate) fn run_standalone(
 }
 
 async fn wait_for_final_save(clients: &Clients) -> FinalSave {
+    // The save starts after the blocking pops in flight, which have no deadline of their own.
+    let start_by_us = SystemClock.now().boot_us + POPS_GRACE.as_micros() as u64;
     loop {
-        match FinalSave::poll(clients) {
+        match FinalSave::poll(clients, SystemClock.now().boot_us >= start_by_us) {
             FinalSave::Running => tokio::time::sleep(POLL).await,
             outcome => return outcome,
         }

@@ -19,6 +19,14 @@ pub(super) struct ShutdownRequest {
     save_number: Option<u64>,
     /// Whether the server goes on if the save fails.
     needs_file: bool,
+    /// Whether the save has not started in time, and so never will.
+    is_given_up: bool,
+}
+
+impl ShutdownRequest {
+    fn awaits_start(&self) -> bool {
+        self.save_number.is_none() && !self.is_given_up
+    }
 }
 
 /// The state of the save that SHUTDOWN SAVE asks for.
@@ -46,7 +54,7 @@ impl FinalSave {
     pub fn start(clients: &Clients) {
         let Some(Standalone { saves, .. }) = clients.standalone.get() else { return };
         let mut shutdown = saves.shutdown.lock();
-        let Some(request) = shutdown.as_mut().filter(|request| request.save_number.is_none()) else { return };
+        let Some(request) = shutdown.as_mut().filter(|request| request.awaits_start()) else { return };
         // A write that is still in flight may miss the file, so its client must get no reply.
         for record in clients.records() {
             if record.id != request.client_id {
@@ -56,17 +64,24 @@ impl FinalSave {
         request.save_number = Some(saves.request());
     }
 
-    /// Returns the state on the port of `clients`, and resumes them if the save has failed.
-    pub fn poll(clients: &Clients) -> Self {
+    /// Returns the state on the port of `clients`, and resumes them if the save has failed. If `is_start_overdue`, a save
+    /// that has not started counts as failed.
+    pub fn poll(clients: &Clients, is_start_overdue: bool) -> Self {
         let Some(Standalone { saves, .. }) = clients.standalone.get() else { return Self::NotRequested };
-        let mut request = saves.shutdown.lock();
-        let Some(ShutdownRequest { save_number, needs_file, .. }) = *request else {
-            return Self::NotRequested;
+        let mut shutdown = saves.shutdown.lock();
+        let Some(request) = shutdown.as_mut() else { return Self::NotRequested };
+        if is_start_overdue && request.awaits_start() {
+            tracing::warn!("the RDB file is not saved, because a blocking pop is still in flight");
+            request.is_given_up = true;
+        }
+        let is_saved = match request.save_number {
+            Some(number) => saves.state().outcome(number).map(|outcome| outcome.is_ok()),
+            None => request.is_given_up.then_some(false),
         };
-        match save_number.and_then(|number| saves.state().outcome(number)) {
+        match is_saved {
             None => Self::Running,
-            Some(Err(_)) if needs_file => {
-                *request = None;
+            Some(false) if request.needs_file => {
+                *shutdown = None;
                 clients.pause().set_for_shutdown(false);
                 clients.wake_workers();
                 Self::Failed
@@ -113,7 +128,8 @@ impl Session {
             None => {
                 clients.pause().set_for_shutdown(true);
                 let client_id = self.connection.record.id;
-                *request = Some(ShutdownRequest { client_id, save_number: None, needs_file });
+                *request =
+                    Some(ShutdownRequest { client_id, save_number: None, needs_file, is_given_up: false });
             }
         }
         self.start = start;

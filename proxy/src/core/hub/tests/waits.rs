@@ -2,7 +2,7 @@
 
 use super::*;
 use ringfort_resp::Command;
-use ringfort_session::internal::Standalone;
+use ringfort_session::internal::{FinalSave, Standalone};
 use ringfort_wire::request::CommandBody;
 
 /// The id of the first wait entry of a hub's first blocked client.
@@ -134,8 +134,8 @@ fn an_unsharded_database_is_waited_for_and_put_back_to_in_its_own_partition() {
     assert_eq!((partition.0, put_back.command, put_back.database()), (LAST, Command::PutBack as u16, 31));
 }
 
-#[test]
-fn shutdown_save_lets_a_pop_in_flight_reach_its_client() {
+/// Returns a single server, a client whose pop is in flight, and one that has then sent `shutdown`.
+fn shut_down_during_pop(shutdown: &str) -> (Bench, ClientId, ClientId) {
     let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
     bench.clients.set_standalone(Standalone {
         request_stop: Some(Box::new(|| {})),
@@ -145,9 +145,27 @@ fn shutdown_save_lets_a_pop_in_flight_reach_its_client() {
         saves: Arc::default(),
     });
     bench.send_events(0, &[OFFER]);
-    let stopping = bench.open("SHUTDOWN SAVE");
+    let stopping = bench.open(shutdown);
     bench.proxy.start_final_save();
     bench.turn();
+    (bench, client, stopping)
+}
+
+#[test]
+fn shutdown_save_does_not_wait_for_a_pop_forever() {
+    for (shutdown, overdue, later) in [
+        ("SHUTDOWN SAVE", FinalSave::Failed, FinalSave::NotRequested),
+        ("SHUTDOWN SAVE FORCE", FinalSave::Done, FinalSave::Done),
+    ] {
+        let (bench, ..) = shut_down_during_pop(shutdown);
+        let states = [false, true, false].map(|is_overdue| FinalSave::poll(&bench.clients, is_overdue));
+        assert_eq!(states, [FinalSave::Running, overdue, later]);
+    }
+}
+
+#[test]
+fn shutdown_save_lets_a_pop_in_flight_reach_its_client() {
+    let (mut bench, client, stopping) = shut_down_during_pop("SHUTDOWN SAVE");
     bench.execute(POPPED);
     assert_eq!(bench.read(client), "c x");
     bench.proxy.start_final_save();
