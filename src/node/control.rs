@@ -641,6 +641,7 @@ impl Control {
     /// It publishes the stored epoch, because workers remove a replica only once the map on disk no longer lists it.
     pub(super) async fn keep_maps(self: Rc<Self>, mut kept: Arc<ClusterMap>) {
         self.shared.set_kept(kept.epoch);
+        let mut had_key = false;
         loop {
             self.shared.newer_than(kept.epoch).await;
             let Some(map) = self.shared.map() else { return };
@@ -650,9 +651,11 @@ impl Control {
             if map.splits() != kept.splits() {
                 SplitPoint::Decided.pass();
             }
-            if map.empties_lost_partitions() && !kept.empties_lost_partitions() {
+            // Follow the key only once, or each failure to store the map could restart all partitions again.
+            if map.empties_lost_partitions() && !kept.empties_lost_partitions() && !had_key {
                 self.follow_key(&kept, &map);
             }
+            had_key = map.empties_lost_partitions();
             match self.folder.keep_map_in_background(&map).await {
                 Ok(()) => {
                     if kept.empties_lost_partitions() && !map.empties_lost_partitions() {

@@ -77,7 +77,7 @@ pub(super) async fn join(
     if !kept.empties_lost_partitions() {
         control.folder.end_note();
     } else if may_be_stale {
-        control.limit_vote(MetaVote::Withheld { since_us: None });
+        control.limit_vote(MetaVote::WITHHELD);
     } else {
         control.folder.begin_note(shared);
     }

@@ -131,9 +131,10 @@ pub(super) async fn wait_for_voters(
 impl Control {
     /// Handles the first map with `lost_partitions = "empty"`, before it is stored.
     pub(in crate::node) fn follow_key(self: &Rc<Self>, stored: &ClusterMap, map: &ClusterMap) {
-        let is_member = map.node(&self.node).is_some_and(|node| node.store_id == self.store_id);
-        // A node confirms only a map that it has stored, so this folder has gone back.
-        if is_member && has_followed_key(&self.node, stored, map) {
+        let is_member =
+            |map: &ClusterMap| map.node(&self.node).is_some_and(|node| node.store_id == self.store_id);
+        // A node confirms only a map that it has stored, so this folder has gone back. One that joins later never confirms.
+        if is_member(stored) && is_member(map) && has_followed_key(&self.node, stored, map) {
             self.limit_vote(MetaVote::restart_after(map.epoch));
         } else {
             self.folder.begin_note(&self.shared);
@@ -147,14 +148,12 @@ impl Control {
         let control = Rc::clone(self);
         tokio::task::spawn_local(async move {
             let shared = &control.shared;
-            while shared.map().is_some_and(|map| map.empties_lost_partitions()) {
-                if *shared.meta_vote.lock() == MetaVote::Full {
-                    return control.folder.begin_note(shared);
-                }
+            while *shared.meta_vote.lock() != MetaVote::Full {
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
-            // Without the key, neither a grant nor a restart would come.
-            *shared.meta_vote.lock() = MetaVote::Full;
+            if shared.map().is_some_and(|map| map.empties_lost_partitions()) {
+                control.folder.begin_note(shared);
+            }
         });
     }
 }

@@ -325,19 +325,18 @@ impl Core {
         let mut r = Reader::new(body, "Raft frame");
         let (id, incarnation) = (r.u16()?, r.u32()?);
         let bytes = r.rest();
-        let vote = if id == GroupId::META.0 {
-            self.shared.meta_vote.lock().handle_message(now.boot_us)
-        } else {
-            MetaVote::Full
-        };
-        if matches!(vote, MetaVote::Withheld { .. }) {
-            return Ok(());
-        }
-        if FastMessage::decode(bytes).is_some_and(|message| self.step_fast(id, incarnation, &message)) {
+        let is_vote_limited = id == GroupId::META.0 && *self.shared.meta_vote.lock() != MetaVote::Full;
+        if !is_vote_limited
+            && FastMessage::decode(bytes).is_some_and(|message| self.step_fast(id, incarnation, &message))
+        {
             return Ok(());
         }
         let mut message = Message::decode(bytes)?;
-        if vote != MetaVote::Full {
+        if is_vote_limited {
+            let vote = self.shared.meta_vote.lock().handle_message(message.is_heartbeat(), now.boot_us);
+            if matches!(vote, MetaVote::Withheld { .. }) {
+                return Ok(());
+            }
             message.remove_round();
         }
         if message.snapshot_index().is_some() {

@@ -67,7 +67,12 @@ impl Core {
         let is_caught_up =
             meta.is_some_and(|meta| !meta.raft().is_leaderless() && meta.raft().is_own_term_applied());
         let granted = self.shared.lease.granted_epoch();
-        self.shared.meta_vote.lock().tick(self.shared.epoch().max(granted), granted != 0, is_caught_up)
+        let mut vote = self.shared.meta_vote.lock();
+        // Without the key, neither a grant nor a restart would come. The worker's own map may be older than the limit.
+        if *vote != MetaVote::Full && self.shared.map().is_some_and(|map| !map.empties_lost_partitions()) {
+            *vote = MetaVote::Full;
+        }
+        vote.tick(self.shared.epoch().max(granted), granted != 0, is_caught_up)
     }
 
     /// Notes a write of the log before anything in it is acknowledged, so that the next process can tell a folder that lacks it.
