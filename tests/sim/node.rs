@@ -3,6 +3,7 @@
 use crate::options::Options;
 use crate::world::{Appends, Step};
 use ringfort_engine::clock::{Clock, Now};
+use ringfort_engine::internal::MetaVote;
 use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::limits::Limits;
@@ -115,6 +116,8 @@ pub(crate) struct Node {
     pub(crate) is_up: bool,
     pub(crate) has_lived: bool,
     pub(crate) last_stop: LastStop,
+    /// Whether the last process has ended before it had its full vote in the meta group.
+    had_limited_vote: bool,
     /// The process is paused until this virtual time.
     pub(crate) paused_until: u64,
     /// Whether the node never starts again.
@@ -159,6 +162,7 @@ impl Node {
             is_up: false,
             has_lived: false,
             last_stop: LastStop::Machine,
+            had_limited_vote: false,
             paused_until: 0,
             is_gone: false,
             has_vanished: false,
@@ -184,6 +188,11 @@ impl Node {
         ));
         shared.set_map(map);
         shared.set_kept(map.epoch);
+        // A real node of a cache has no note of its progress in these cases.
+        let lacks_note = self.last_stop == LastStop::Machine || self.had_limited_vote;
+        if map.empties_lost_partitions() && self.has_lived && lacks_note {
+            *shared.meta_vote.lock() = MetaVote::WITHHELD;
+        }
         // As on a real node: without fsync, a machine crash may have lost acknowledged entries.
         let is_suspect = !map.fsync && self.has_lived && self.last_stop == LastStop::Machine;
         for (number, worker) in self.workers.iter_mut().enumerate() {
@@ -246,6 +255,9 @@ impl Node {
 
     /// Ends the node's process.
     pub(crate) fn stop(&mut self, death: Death, at: u64, seed: u64) {
+        if let Some(core) = &self.workers[0].core {
+            self.had_limited_vote = *core.shared().meta_vote.lock() != MetaVote::Full;
+        }
         self.life += 1;
         self.is_up = false;
         self.doom = None;
