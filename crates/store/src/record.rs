@@ -119,8 +119,8 @@ impl Kind {
             Self::Json,
             Self::Bloom,
         ]
-        .into_iter()
-        .find(|kind| *kind as u8 == bits)
+        .get(usize::from(bits))
+        .copied()
     }
 
     /// Whether a value of this kind is one byte string in its record, however long it gets.

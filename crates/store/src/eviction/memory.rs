@@ -238,6 +238,7 @@ impl Usage {
     }
 
     /// Returns the mark `old` updated for one more use.
+    #[inline]
     pub(crate) fn used_mark(&self, old: u32, now_ms: u64) -> u32 {
         let uses = if self.counts_use(old) { (uses(old) + 1).min(USES_MAX) } else { uses(old) };
         (uses * USE) | self.used_time(old, now_ms)

@@ -211,7 +211,7 @@ impl SlotTables {
     }
 
     /// The record at a position.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record(&self, at: RecordPosition) -> Record<'_> {
         self.item(at.item)
     }
@@ -522,7 +522,7 @@ impl SlotTables {
         None
     }
 
-    #[inline]
+    #[inline(always)]
     fn item(&self, item: u32) -> Record<'_> {
         if item & BOXED == 0 {
             let (mark, body) = self.arena.record(Ref::from_number(item));
