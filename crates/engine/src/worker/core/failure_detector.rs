@@ -23,8 +23,8 @@ const BACK_TICKS: u64 = 5 * HOUSEKEEPING_TICKS;
 pub(super) struct FailureDetector {
     /// The leader term in which the detector runs; 0 while this worker does not lead.
     term: u64,
-    /// Tick at which the detector started in this term.
-    since: u64,
+    /// For each node, the tick of this term at which the detector first expected its heartbeats.
+    expected_since: BTreeMap<NodeId, u64>,
     /// For each node, the ticks of the first and last heartbeat of its current unbroken series.
     last_seen: BTreeMap<NodeId, (u64, u64)>,
     /// The last epoch and set of down nodes that needed no change to the map.
@@ -43,11 +43,13 @@ impl FailureDetector {
 
     /// Whether a node is down: it has been silent for `down_after` ticks or, if it `was_down`, has not been back for
     /// long enough.
-    fn is_down(&self, node: &NodeId, was_down: bool, ticks: u64, down_after: u64) -> bool {
+    fn is_down(&mut self, node: &NodeId, was_down: bool, ticks: u64, down_after: u64) -> bool {
+        // The time before a node has joined is no silence. A cache would give up the partitions that move to that node.
+        let since = *self.expected_since.entry(node.clone()).or_insert(ticks);
         match self.last_seen.get(node) {
             Some((first, last)) if was_down => last + PAUSE_TICKS < ticks || ticks < first + BACK_TICKS,
             None if was_down => true,
-            last_seen => last_seen.map_or(self.since, |(_, last)| *last) + down_after <= ticks,
+            last_seen => last_seen.map_or(since, |(_, last)| since.max(*last)) + down_after <= ticks,
         }
     }
 
@@ -88,9 +90,10 @@ impl FailureDetector {
         let term = group.raft().term();
         // A new leader starts afresh, so that it counts only silence that it has observed itself.
         if self.term != term {
-            *self = Self { term, since: ticks, ..Self::default() };
+            *self = Self { term, ..Self::default() };
         }
         self.last_seen.retain(|id, _| map.node(id).is_some());
+        self.expected_since.retain(|id, _| map.node(id).is_some_and(|node| node.store_id != 0));
         let down_after = u64::from(map.moving.down_after_s) * 1000 / TICK_MS;
         // Skip nodes that have never joined: they hold nothing that could move elsewhere.
         let members = map.nodes.iter().filter(|node| node.id != own && node.store_id != 0);
@@ -128,7 +131,8 @@ mod tests {
     #[test]
     fn silence_marks_a_node_down_and_steady_heartbeats_bring_it_back() {
         let node = NodeId("n2".into());
-        let mut detector = FailureDetector { since: 1000, ..FailureDetector::default() };
+        let mut detector = FailureDetector::default();
+        assert!(!detector.is_down(&node, false, 1000, 1000));
         assert!(!detector.is_down(&node, false, 1999, 1000) && detector.is_down(&node, false, 2000, 1000));
         detector.record_heartbeat(node.clone(), 1500);
         assert!(!detector.is_down(&node, false, 2499, 1000) && detector.is_down(&node, false, 2500, 1000));
@@ -140,5 +144,13 @@ mod tests {
         assert!(detector.is_down(&node, true, 5000 + BACK_TICKS - 1, 1000));
         assert!(!detector.is_down(&node, true, 5000 + BACK_TICKS, 1000));
         assert!(detector.is_down(&NodeId("n3".into()), true, 9999, 1000), "nothing was heard of it yet");
+    }
+
+    #[test]
+    fn a_node_that_joins_late_has_the_whole_time_for_its_first_heartbeat() {
+        let (node, mut detector) = (NodeId("n4".into()), FailureDetector::default());
+        for (ticks, is_down) in [(5000, false), (5999, false), (6000, true)] {
+            assert_eq!(detector.is_down(&node, false, ticks, 1000), is_down, "at {ticks}");
+        }
     }
 }
