@@ -75,9 +75,12 @@ pub(super) async fn check_folder(
         return Ok(file_has_key);
     }
     // The cluster accepts an empty folder only at the address that it knows.
-    let is_known = newest
-        .node(&node.id)
-        .is_some_and(|it| it.store_id == folder.store_id && it.peer == node.advertised_peer());
+    let member = newest.node(&node.id).filter(|it| it.store_id != 0 && it.peer == node.advertised_peer());
+    // A reboot gives a node's folder a new id, so any copy from before the last one has been replaced.
+    if member.is_some_and(|it| it.store_id != folder.store_id) && newest.epoch > stored.epoch {
+        return set_aside(&folder);
+    }
+    let is_known = member.is_some_and(|it| it.store_id == folder.store_id);
     let voters = &newest.meta.seats;
     let is_running = |node: &NodeId| answers.get(node).is_some_and(|it| it.is_running);
     let has_majority = voters.iter().filter(|seat| is_running(&seat.node)).count() * 2 > voters.len();

@@ -187,6 +187,13 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     copy_in_place(&copy, &folder);
     is_empty_after_start(&mut cluster, SET_ASIDE);
 
+    // The same copy returns after a reboot, when the cluster knows n3 by the id of a later folder.
+    cluster.kill(2);
+    fs::remove_dir_all(&folder).unwrap();
+    copy_in_place(&copy, &folder);
+    void_note(&cluster, 2);
+    is_empty_after_start(&mut cluster, SET_ASIDE);
+
     // The folder has run on another machine, and the meta group may need its vote.
     (0..3).for_each(|n| cluster.kill(n));
     void_note(&cluster, 2);
