@@ -107,6 +107,7 @@ pub(crate) enum Kind {
 impl Kind {
     /// The kind with this number; `None` if there is none.
     pub(crate) fn from_bits(bits: u8) -> Option<Self> {
+        // The position of each kind in this array must be its number.
         [
             Self::String,
             Self::List,

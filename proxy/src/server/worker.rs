@@ -166,7 +166,7 @@ impl ProxyWorker {
     /// stopped, and the worker should be dropped.
     pub fn send(&mut self, now_us: u64, cx: &mut Context<'_>) -> Poll<()> {
         self.worker.send();
-        // This disconnects clients, so it comes after their popped elements are sent.
+        // The save of SHUTDOWN SAVE disconnects clients, so it starts after their popped elements are sent.
         self.worker.core.borrow().start_final_save();
         // This comes before the timer, because it may postpone the stop.
         if self.worker.has_stopped(now_us) {

@@ -187,7 +187,7 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     copy_in_place(&copy, &folder);
     is_empty_after_start(&mut cluster, SET_ASIDE);
 
-    // The same copy returns after a reboot, when the cluster knows n3 by the id of a later folder.
+    // Node n3 reboots with a copy of its first data folder, whose id the cluster map no longer has.
     cluster.kill(2);
     fs::remove_dir_all(&folder).unwrap();
     copy_in_place(&copy, &folder);
