@@ -95,6 +95,24 @@ fn each_kind_of_flush_is_found_by_its_time() {
 }
 
 #[test]
+fn the_scripts_in_the_millisecond_before_a_scripts_flush_are_kept() {
+    let mut cluster = Cluster::start(Options::one_node());
+    let (mut client, folder) = (cluster.client(), cluster.node_folder(0));
+    assert_eq!(client.call("SELECT 16"), OK);
+    let write = |n| format!("EVAL redis.call('set',KEYS[1],1) 1 key{n}");
+    let writes: Vec<_> = (0..20).map(write).collect();
+    pipeline(&mut client, &format!("{};EVAL redis.call('flushdb') 0;{}", writes.join(";"), write(20)));
+    let time = eventually("the event of the flush", START, || {
+        let events = stdout_of(&mut cluster.tool("events"));
+        let line = events.lines().find(|line| line.contains("in a script"));
+        line.and_then(|line| line.split(' ').next()).map(str::to_owned).ok_or_else(|| events.clone())
+    });
+    cluster.stop_node(0);
+    let (content, said) = back_up_folder(&folder, &["--until", &time]).expect("a backup");
+    assert_eq!(content.keys.len(), writes.len(), "{said}");
+}
+
+#[test]
 fn flushed_keys_come_back_after_a_split_and_a_restart_and_newer_ones_stay() {
     let mut cluster = Cluster::start(Options { workers: 2, ..Options::one_node() });
     let (mut client, folder) = (cluster.client(), cluster.node_folder(0));

@@ -344,7 +344,8 @@ impl<'r, 'a> Search<'r, 'a> {
         let time_ms = self.log_time_ms();
         // A leader's slow clock must not let a flush in that `ringfort events` shows at a later time.
         let flush = source.flushes.iter().find(|flush| flush.time.sent_ms > self.until_ms);
-        let stop = replica.first_after(time_ms).ok()?.into_iter().chain(flush.map(|flush| flush.place)).min();
+        let by_time = replica.end_at(time_ms, &reader.map, source.partition).ok()?;
+        let stop = by_time.into_iter().chain(flush.map(|flush| flush.place)).min();
         let is_complete = reader.has_all_until(time_ms)
             && reader.is_member(GroupId::of(source.partition), replica.identity);
         let end = is_complete.then_some(LogPlace { index: replica.last_index + 1, position: 0 });

@@ -1,14 +1,16 @@
 //! Finds the place in a stored log at which a backup of an earlier time ends.
 
 use super::StoredReplica;
-use crate::shard::machine::parse;
+use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
+use crate::shard::machine::{Turns, parse};
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 use ringfort_wire::ClusterMap;
+use ringfort_wire::carried::{self, reports};
 use ringfort_wire::distributed::{Step, WriteSource, step_of};
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::internal::FlushTime;
-use ringfort_wire::request::CommandBody;
+use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::transaction::Commands;
 
 /// An operation in a log.
@@ -41,11 +43,6 @@ impl StoredReplica<'_> {
     /// The first operation after a log time. Within that millisecond, it is the first that could flush: the flush of a
     /// logged script carries no time, and is known by that of its entry.
     pub fn first_after(&self, time_ms: u64) -> Result<Option<LogPlace>, String> {
-        let could_flush = |op: &Op<'_>| {
-            parse(op.body).is_none_or(|(body, command, _)| {
-                command.is_script() || command == Command::Exec || FlushTime::is_carried_by(body.command)
-            })
-        };
         let mut first = None;
         self.for_each_op(|place, log_time_ms, op| {
             if log_time_ms > time_ms || log_time_ms == time_ms && could_flush(op) {
@@ -53,6 +50,34 @@ impl StoredReplica<'_> {
             }
         })?;
         Ok(first)
+    }
+
+    /// Like [`Self::first_after`], but if a script has flushed in that millisecond, returns the place of that script.
+    /// This replays the log if several operations of the millisecond could flush.
+    pub fn end_at(
+        &self,
+        time_ms: u64,
+        map: &ClusterMap,
+        partition: PartitionId,
+    ) -> Result<Option<LogPlace>, String> {
+        let (mut candidates, mut flush) = (Vec::new(), None);
+        self.for_each_op(|place, log_time_ms, op| {
+            candidates.extend((log_time_ms == time_ms && could_flush(op)).then_some(place));
+        })?;
+        if let [_, .., last] = candidates[..] {
+            let mut machine = self.restore(map.implied_tags(), map.partitions, partition)?;
+            let mut turns = Turns::new(usize::MAX);
+            self.for_each_entry(self.snapshot_index + 1..=last.index, |index, data| {
+                machine.reclaim(RECLAIM_STEPS);
+                apply(&mut machine, &mut turns, index, data, |position, status| {
+                    let place = LogPlace { index, position };
+                    if reports_flush(status) && candidates.binary_search(&place).is_ok() {
+                        flush.get_or_insert(place);
+                    }
+                })
+            })?;
+        }
+        if flush.is_some() { Ok(flush) } else { self.first_after(time_ms) }
     }
 
     /// The first log time that is certainly after the snapshot. This restores the snapshot.
@@ -106,6 +131,19 @@ impl StoredReplica<'_> {
             Ok(())
         })
     }
+}
+
+fn could_flush(op: &Op<'_>) -> bool {
+    op.kind == OpKind::Command
+        && parse(op.body).is_none_or(|(body, command, _)| {
+            command.is_script() || command == Command::Exec || FlushTime::is_carried_by(body.command)
+        })
+}
+
+/// Whether the reply of an operation says that one of its scripts has flushed or swapped a database.
+fn reports_flush(status: Status<'_>) -> bool {
+    let Status::Done(reply) = status else { return false };
+    carried::split(reply).is_some_and(|(list, _)| reports::flushes(list).next().is_some())
 }
 
 /// Passes on the time of a flush, or those of the flushes in an EXEC or among the writes of a step.
