@@ -9,6 +9,8 @@ const GUESSED_BYTES_MAX: usize = 16 << 10;
 /// Size from which a buffer of replies grows no more. The commands of many clients advance in step, so their buffers would
 /// all be copied in the same turn.
 const BUFFER_BYTES: usize = 32 << 10;
+/// The end of the errors that promise that a command has changed nothing.
+const NOT_EXECUTED: &[u8] = b"the command was not executed\r\n";
 
 /// How the parts' replies become one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -143,6 +145,14 @@ impl Gather {
         };
         let replies = || self.replies.iter().flatten().map(reply_at);
         if let Some(error) = replies().find(|reply| reply.starts_with(b"-")) {
+            // One part's promise does not hold for the other parts of a write.
+            let may_write = matches!(self.join, Join::Sum | Join::AllOk);
+            if may_write
+                && error.ends_with(NOT_EXECUTED)
+                && !replies().all(|reply| reply.ends_with(NOT_EXECUTED))
+            {
+                return [error.trim_ascii_end(), b" in that partition, but perhaps in others\r\n"].concat();
+            }
             return error.to_vec();
         }
         let is_whole = match &self.join {
@@ -344,6 +354,20 @@ mod tests {
     fn first_error_is_the_answer() {
         assert_eq!(join(Join::Sum, &[":1\r\n", "-A x\r\n", "-B\r\n"]), "-A x\r\n");
         assert_eq!(join(Join::AllOk, &["+OK\r\n", "-OOM\r\n"]), "-OOM\r\n");
+    }
+
+    #[test]
+    fn a_write_counts_as_not_executed_only_if_all_its_parts_do() {
+        let down = "-CLUSTERDOWN the command was not executed\r\n";
+        assert_eq!(join(Join::AllOk, &[down, down]), down);
+        for (how, other) in
+            [(Join::AllOk, "+OK\r\n"), (Join::Sum, ":1\r\n"), (Join::Sum, "-ERR outcome unknown\r\n")]
+        {
+            assert_eq!(
+                join(how, &[down, other]),
+                "-CLUSTERDOWN the command was not executed in that partition, but perhaps in others\r\n"
+            );
+        }
     }
 
     #[test]
