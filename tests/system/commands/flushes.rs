@@ -1,8 +1,9 @@
-//! What other clients see of a flush or a swap in a transaction. These steps share the cluster of `distributed`.
+//! What other clients see of a flush or a swap in a transaction. The steps that take a cluster share that of `distributed`.
 
 use super::distributed::keys;
 use crate::support::client::{encode_line, wait_for_part};
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::{equals, eventually};
 
 pub(super) fn others_learn_of_a_flush(cluster: &Cluster) {
     let [a, list, lock] = keys(cluster, "flushed");
@@ -44,4 +45,17 @@ pub(super) fn an_unsharded_database_can_flush_all(cluster: &Cluster) {
     assert_eq!([sharded.call(script), unsharded.call("DBSIZE")], [":1\r\n", ":0\r\n"]);
     assert_eq!([unsharded.call(script), sharded.call("DBSIZE")], [":1\r\n", ":0\r\n"]);
     assert_eq!(unsharded.exec(&format!("INCR b; {script}")), "*2\r\n:2\r\n:1\r\n");
+}
+
+#[test]
+fn a_swap_that_fails_has_swapped_nothing() {
+    let mut cluster = Cluster::start(Options { replicas: 1, leaders: None, ..Options::default() });
+    let keys: Vec<_> = (0..16).map(|partition| cluster.key_in(partition, "key")).collect();
+    let mut client = cluster.client();
+    assert_eq!(client.call(&format!("MSET {} 1", keys.join(" 1 "))), "+OK\r\n");
+    cluster.kill(2);
+    assert!(client.call("SWAPDB 0 1").starts_with('-'));
+    cluster.start_node(2);
+    cluster.wait_until_serving();
+    eventually("all keys in database 0", START, || equals(client.call("DBSIZE"), ":16\r\n"));
 }

@@ -208,7 +208,7 @@ const PARTLY: &[(&str, &str)] = &[
         "srandmember",
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
-    ("swapdb", "through a proxy only; not atomic across partitions without a feed"),
+    ("swapdb", "through a proxy only"),
     ("touch", "not atomic across partitions"),
     ("unlink", "not atomic across partitions"),
     (

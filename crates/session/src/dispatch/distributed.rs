@@ -19,12 +19,17 @@ pub(crate) fn can_distribute_flushes(host: &dyn Host) -> bool {
     is_proxy_at(host, level::internal::FLUSHES_IN_TRANSACTIONS)
 }
 
-/// Whether a command without keys is a flush or a swap that must take effect in all partitions at once, because a feed sends
-/// it as one command. That stops all other clients for a few round trips, which a cluster without a feed is spared.
+/// Whether a command without keys is a flush or a swap that must take effect in all partitions at once. That stops all
+/// other clients for a few round trips.
 pub(crate) fn flushes_at_once(spec: &CommandSpec, host: &dyn Host) -> bool {
-    matches!(spec.command, Command::FlushDb | Command::FlushAll | Command::SwapDb)
-        && can_distribute_flushes(host)
-        && host.map().is_some_and(|map| map.has_feed())
+    let is_needed = match spec.command {
+        // A repetition would not complete half a swap, but leave the two databases mixed.
+        Command::SwapDb => true,
+        // A feed sends a flush as one command.
+        Command::FlushDb | Command::FlushAll => host.map().is_some_and(|map| map.has_feed()),
+        _ => false,
+    };
+    is_needed && can_distribute_flushes(host)
 }
 
 /// Whether a command is a SORT whose patterns the host must follow into other slots.
