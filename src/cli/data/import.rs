@@ -47,7 +47,7 @@ use super::load::{self, Expired, Loader, Scope};
 use crate::cli::access::find::Target;
 use crate::cli::terminal::progress::{self, Progress, Stdout, Total};
 pub(in crate::cli) use crate::replication::internal::Info;
-pub(in crate::cli) use inspect::{databases, refusal, text_of, try_info};
+pub(in crate::cli) use inspect::{Unavailable, databases, refusal, text_of, try_info};
 pub(in crate::cli) use live::uptime;
 pub(in crate::cli) use registry::{Registry, has_claims};
 pub(in crate::cli) use scan::is_ringfort;

@@ -109,3 +109,12 @@ fn clusters_of_other_shapes_are_compared_while_a_node_is_down() {
         compare(&format!("{} --sample 30 --json", line(other)), DIFFERENT, r#""result":"different""#);
     }
 }
+
+#[test]
+fn a_database_that_a_proxy_cannot_reach_does_not_count_as_empty() {
+    let [mut source, empty] = [(); 2].map(|()| Cluster::start(Options::one_node()));
+    write(source.proxy_address, "SELECT 16; SET a 1");
+    source.kill(0);
+    let line = format!("redis://{} --at {}", source.proxy_address, empty.proxy_address);
+    compare(&line, NOT_CHECKED, "cannot list the keys now: CLUSTERDOWN");
+}

@@ -262,7 +262,8 @@ impl<'a> Comparison<'a> {
             self.pace(keys.len());
         }
         let (side, lacks) = (&mut self.sides[side], &mut self.lacks[side]);
-        let mut readers: Vec<_> = keys.iter().map(|key| Reader::new(&key.name, detail)).collect();
+        let may_miss = side.may_be_proxy();
+        let mut readers: Vec<_> = keys.iter().map(|key| Reader::new(&key.name, detail, may_miss)).collect();
         let mut unfinished: Vec<usize> = (0..keys.len()).collect();
         let mut reads = 0..self.options.reads_max.unwrap_or(usize::MAX);
         while !unfinished.is_empty() && reads.next().is_some() {

@@ -20,7 +20,7 @@ use ringfort_wire::ClusterMap;
 use crate::cli::access::client::{AccessDenied, Client, Limits};
 use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find::{self, Target};
-use crate::cli::data::import::{Info, databases, refusal, text_of, try_info, uptime};
+use crate::cli::data::import::{Info, Unavailable, databases, refusal, text_of, try_info, uptime};
 use crate::cli::data::load::Slots;
 
 /// A node that is silent for this long has lost its partitions to others.
@@ -152,7 +152,13 @@ impl<'a> Side<'a> {
             }
         } else {
             for address in &self.routes.addresses {
-                all.extend((self.connect)(address).and_then(databases).with_context(|| address.clone())?);
+                let mut retry = Retry::new(RETRY_TIMEOUT).start();
+                all.extend(loop {
+                    match (self.connect)(address).and_then(databases).with_context(|| address.clone()) {
+                        Err(error) if error.is::<Unavailable>() => retry.wait_after(error)?,
+                        found => break found?,
+                    }
+                });
             }
         }
         Ok(all)
@@ -222,6 +228,12 @@ impl<'a> Side<'a> {
     pub(super) fn is_ringfort(&self) -> bool {
         self.is_nodes()
             || self.servers[0].info.as_ref().is_some_and(|info| info.get("ringfort_role").is_some())
+    }
+
+    /// Whether this may be a proxy of Ringfort. That of a cache answers plain reads with misses while a node is silent.
+    pub(super) fn may_be_proxy(&self) -> bool {
+        let is_unknown = self.servers[0].info.as_ref().is_none_or(|info| info.0.is_empty());
+        !self.is_nodes() && (is_unknown || self.is_ringfort())
     }
 
     /// Whether this is known to be a Ringfort with `sharded = false`.

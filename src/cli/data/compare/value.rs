@@ -60,7 +60,8 @@ pub(super) struct Reader<'a> {
 }
 
 enum Read {
-    Type,
+    Type { may_miss: bool },
+    Absence,
     Expiry,
     TimeToLive,
     String { offset: usize },
@@ -77,9 +78,11 @@ enum Read {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(key: &'a [u8], detail: Detail) -> Self {
+    /// `may_miss` says that the server may answer TYPE with `none` for a key that it cannot reach.
+    pub(super) fn new(key: &'a [u8], detail: Detail, may_miss: bool) -> Self {
         let summary = Summary { is_unsupported: key.len() > KEY_BYTES_MAX, ..Summary::default() };
-        Self { key, detail, reads: vec![Read::Type], page_len: FIRST_PAGE_LEN, sequence: 0, summary }
+        let reads = vec![Read::Type { may_miss }];
+        Self { key, detail, reads, page_len: FIRST_PAGE_LEN, sequence: 0, summary }
     }
 
     /// Passes the next command to `encode`. Returns `None` once the key is read.
@@ -87,7 +90,9 @@ impl<'a> Reader<'a> {
         let number = |number: usize| number.to_string().into_bytes();
         let (key, count) = (self.key, self.page_len);
         Some(match self.reads.last()? {
-            Read::Type => encode(&[b"TYPE", key]),
+            Read::Type { .. } => encode(&[b"TYPE", key]),
+            // Unlike TYPE, a scan waits for the partition of its key.
+            Read::Absence => encode(&[b"SSCAN", key, b"0", b"COUNT", b"1"]),
             Read::Expiry => encode(&[b"PEXPIRETIME", key]),
             Read::TimeToLive => encode(&[b"PTTL", key]),
             Read::String { offset } => {
@@ -134,6 +139,7 @@ impl<'a> Reader<'a> {
             (Read::FieldExpiries { .. }, ErrorClass::Rejected(Rejection::UnknownCommand)) => {
                 lacks.hpexpiretime = true
             }
+            (Read::Absence, ErrorClass::WrongType) => self.reads.push(Read::Type { may_miss: false }),
             // The page may have exceeded the limit of a reply.
             (read @ (Read::List { .. } | Read::Entries { .. }), _) if self.page_len > 1 => {
                 self.page_len = 1;
@@ -151,7 +157,13 @@ impl<'a> Reader<'a> {
     /// Adds a reply to the summary, and plans the reads that follow from it. Returns `None` if it is malformed.
     fn take(&mut self, read: Read, reply: &Value, lacks: Lacks, now_ms: i64) -> Option<()> {
         match read {
-            Read::Type => self.take_type(str::from_utf8(reply.as_bytes()?).ok()?, lacks),
+            Read::Type { may_miss: true } if reply.as_bytes()? == b"none" => self.reads.push(Read::Absence),
+            Read::Absence => {
+                let [cursor, members] = reply.elements()? else { return None };
+                let exists = cursor.as_bytes()? != b"0" || !members.elements()?.is_empty();
+                self.reads.extend(exists.then_some(Read::Type { may_miss: false }));
+            }
+            Read::Type { .. } => self.take_type(str::from_utf8(reply.as_bytes()?).ok()?, lacks),
             Read::Expiry => self.summary.expires_ms = Some(reply.as_integer()?).filter(|at_ms| *at_ms >= 0),
             Read::TimeToLive => {
                 let left_ms = reply.as_integer()?;
@@ -375,7 +387,7 @@ mod tests {
     #[test]
     fn rounding_hides_only_the_last_digits_of_a_fraction() {
         let read = |score: &str| {
-            let mut reader = Reader::new(b"key", Detail::RoundedScores);
+            let mut reader = Reader::new(b"key", Detail::RoundedScores, false);
             let [kind, cursor, member, score] =
                 ["zset", "0", "a", score].map(|text| Value::Bulk(text.into()));
             for reply in
@@ -391,8 +403,24 @@ mod tests {
     }
 
     #[test]
+    fn a_miss_of_a_cache_counts_only_if_a_scan_confirms_it() {
+        let bulk = |text: &str| Value::Bulk(text.into());
+        let page = |members| Value::Array(vec![bulk("0"), Value::Array(members)]);
+        let wrong_type = Value::Error("WRONGTYPE".to_owned());
+        for (scanned, exists) in
+            [(page(Vec::new()), false), (page(vec![bulk("a")]), true), (wrong_type, true)]
+        {
+            let mut reader = Reader::new(b"key", Detail::Type, true);
+            for reply in [bulk("none"), scanned, bulk("set")] {
+                reader.handle_reply(&reply, &mut Lacks::default(), 0);
+            }
+            assert_eq!(reader.summary.kind.is_some(), exists);
+        }
+    }
+
+    #[test]
     fn a_hash_whose_fields_are_all_due_is_missing() {
-        let mut reader = Reader::new(b"key", Detail::All);
+        let mut reader = Reader::new(b"key", Detail::All, false);
         let page = Value::Array(vec![Value::Bulk(b"0".to_vec()), Value::Array(Vec::new())]);
         for reply in [Value::Bulk(b"hash".to_vec()), Value::Integer(-1), page] {
             reader.handle_reply(&reply, &mut Lacks::default(), 0);

@@ -14,10 +14,16 @@ use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 
 use crate::cli::access::client::Client;
+use crate::cli::access::cluster::is_retryable;
 use crate::replication::internal::{Info, SourceModules};
 
 /// Most databases that are tried one by one. A server has 16 by default.
 const TRIED_DATABASES_MAX: u64 = 1 << 16;
+
+/// A refusal that may end by itself, such as that of a partition without a leader.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(in crate::cli) struct Unavailable(String);
 
 /// Asks for one section of INFO.
 ///
@@ -105,7 +111,15 @@ pub(super) fn cluster_slots(connection: &mut Client) -> anyhow::Result<Option<Va
 pub(in crate::cli) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>> {
     if let Ok(Info(fields)) = try_info(&mut connection, "keyspace")? {
         let filled = fields.iter().filter(|(_, counts)| !counts.starts_with("keys=0,"));
-        return Ok(filled.filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()).collect());
+        let listed = filled.filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
+        if info_field(&mut connection, "server", "ringfort_role")?.is_none() {
+            return Ok(listed.collect());
+        }
+        // Ringfort's INFO leaves out what it cannot count, whereas SCAN fails. A user who may not select can scan only
+        // database 0, but that scan needs every partition.
+        if connection.try_call(&["SELECT", "0"])?.is_err() {
+            return Ok(listed.chain([0]).collect());
+        }
     }
     let mut filled = BTreeSet::new();
     for database in 0..TRIED_DATABASES_MAX {
@@ -181,6 +195,9 @@ pub(super) fn scan(connection: &mut Client, cursor: &[u8]) -> anyhow::Result<(Ve
 
 /// The error for a `task` that needs `rights`, and whose command the server has answered with `error`.
 pub(in crate::cli) fn refusal(task: &str, rights: &str, error: &str) -> anyhow::Error {
+    if is_retryable(error) {
+        return Unavailable(format!("cannot {task} now: {}", escape(error))).into();
+    }
     anyhow::anyhow!("cannot {task}, which needs {rights}: {}", escape(error))
 }
 

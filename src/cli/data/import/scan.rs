@@ -54,6 +54,10 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
         source.ask(&primary.address, |mut connection| {
             // A node of Ringfort lists only keys that it serves. Those with an implied tag would seem to be another's.
             let serves_all = source.primaries.len() > 1 && is_ringfort(&mut connection)?;
+            if serves_all && primary.address == source.primaries[0].address {
+                progress
+                    .warn("a cluster port of Ringfort has only database 0; to copy the others, name a proxy");
+            }
             let slots = if serves_all { Slots(None) } else { primary.slots.clone() };
             let primary = Primary { address: primary.address.clone(), slots };
             copy_server(&mut connection, source, &primary, progress).map(|file| primary.input(file))
@@ -137,17 +141,19 @@ fn copy_database(
             // The time before the request keeps the delay of the replies from prolonging a key's life.
             let now_ms = SystemClock.now().wall_ms;
             connection.send(&requests)?;
-            let mut refused = Vec::new();
+            let mut to_repeat = Vec::new();
             for key in asked {
                 match (connection.read_reply()?, connection.read_reply()?) {
-                    (Value::Integer(-2), _) | (_, Value::Null) => {}
+                    (_, Value::Null) => {}
+                    // In a Ringfort cache, PTTL misses while a partition is silent, but DUMP waits for the partition.
+                    (Value::Integer(-2), Value::Bulk(_)) => to_repeat.push(key),
                     (Value::Integer(ttl_ms), Value::Bulk(payload)) => {
                         let expires_ms = u64::try_from(ttl_ms).ok().map(|ttl_ms| now_ms + ttl_ms);
                         copy.add_key(&std::mem::take(&mut select), key, expires_ms, &payload)?;
                         progress.add(1, payload.len() as u64);
                     }
                     (Value::Error(error), _) | (_, Value::Error(error)) if Busy::matches(&error) => {
-                        refused.push(key)
+                        to_repeat.push(key)
                     }
                     (Value::Error(error), _) | (_, Value::Error(error)) => {
                         return Err(refusal("read all keys", "+pttl +dump %R~*", &error));
@@ -155,11 +161,11 @@ fn copy_database(
                     _ => anyhow::bail!("its reply to PTTL or DUMP is malformed"),
                 }
             }
-            if let Some(key) = refused.first() {
+            if let Some(key) = to_repeat.first() {
                 // This call waits until the server is busy no longer.
                 connection.call(&[&b"PTTL"[..], key])?;
             }
-            keys.extend(refused);
+            keys.extend(to_repeat);
         }
         if next == b"0" {
             return Ok(());
