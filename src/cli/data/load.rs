@@ -45,6 +45,7 @@ use super::promote::{databases_named, set_of};
 use crate::cli::access::find::Target;
 use crate::cli::settings::values_of;
 use crate::cli::status::fetch_status;
+use crate::cli::status::recovery::Recovery;
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::bytes;
 pub(in crate::cli) use crate::cli::terminal::output::counted;
@@ -182,6 +183,8 @@ pub(in crate::cli) struct Plan {
     pub(in crate::cli) survey: Survey,
     scope: Scope,
     setup: SetupChanges,
+    /// The recoveries that the partitions had before the load.
+    recoveries: Vec<Recovery>,
 }
 
 /// Loads the file at `path`, which may be `-` for stdin, and prints the result.
@@ -300,6 +303,7 @@ impl<'a> Loader<'a> {
             "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
         )
     })?;
+        self.check_no_loss(&plan, "--replace or --merge")?;
         self.record_event("LOADED", keys);
         self.finish_setup(&plan)?;
         let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
@@ -314,6 +318,13 @@ impl<'a> Loader<'a> {
         (fields["keys"], fields["seconds"]) = (json!(keys), json!(seconds));
         progress.finish(&text, fields);
         Ok(())
+    }
+
+    /// Fails if loaded keys may be lost. The error advises another run with `flags`.
+    fn check_no_loss(&self, plan: &Plan, flags: &str) -> anyhow::Result<()> {
+        self.leaders
+            .check_no_recovery(&plan.recoveries)
+            .map_err(|error| anyhow::anyhow!("{error:#}; keys may be lost, so load them again with {flags}"))
     }
 
     /// Reads `files`, which hold different keys, and decides whether they can be loaded. Changes nothing, and leaves
@@ -360,7 +371,7 @@ impl<'a> Loader<'a> {
         if !deleted.is_empty() {
             self.check_rights(&status, &survey.commands, files)?;
         }
-        Ok(Plan { survey, scope, setup })
+        Ok(Plan { survey, scope, setup, recoveries: status.recoveries })
     }
 
     fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {

@@ -4,6 +4,7 @@ use super::faults::require_cuts;
 use super::recovery::lose_folder;
 use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START, free_ports};
+use crate::support::process::Process;
 use crate::support::tool::{exits_with, stdout_of, subcommand};
 use crate::support::wait::{contains, equals, eventually};
 use ringfort_testing::client::encode_line;
@@ -202,6 +203,24 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     let at = cluster.proxy_address.to_string();
     let check = ["check", "--cache", "--at", &at, "--duration", "1s", "--rate", "300", "--keys", "20"];
     exits_with(&mut subcommand(check), 0, "stale 0").unwrap();
+}
+
+#[test]
+fn a_restore_fails_if_a_partition_restarts_empty_meanwhile() {
+    let mut cluster = prepare();
+    add_key(&cluster, "5m");
+    cluster.start_all();
+    wait_for(&cluster, &keys(&cluster, true), "SET @ 1", "+OK\r\n");
+    let [file, log] = ["cache.rdb", "restore.log"].map(|name| cluster.folder.0.join(name));
+    stdout_of(cluster.tool("backup").arg(&file));
+    assert_eq!(cluster.node_client(2).call("CLIENT PAUSE 60000 WRITE"), "+OK\r\n");
+    let mut restore = Process::spawn(cluster.tool("restore --merge --json").arg(&file), &log);
+    restore.wait_until_it_says("loading");
+    lose_folder(&mut cluster, 2);
+    cluster.start_node(2);
+    assert_eq!(restore.exit_status(HAND_OVER).code(), Some(1), "{}", restore.output());
+    contains(restore.output(), "restarted during the load").unwrap();
+    stdout_of(cluster.tool("restore --merge").arg(&file));
 }
 
 /// Returns a stopped cache in which n3 has a folder from before `lost_partitions`, and the keys that are old there.

@@ -18,13 +18,16 @@ use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
+use ringfort_wire::ClusterMap;
 
 use super::commands::Batch;
 use crate::cli::access::client::{AccessDenied, Client};
 use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find;
 use crate::cli::process;
+use crate::cli::status::recovery::{Recovery, recoveries};
 use crate::cli::status::{NodeState, Status};
+use crate::meta::partitions_named;
 
 /// How long one batch may keep failing. That outlasts an election, and the restart of a majority.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -149,6 +152,29 @@ impl Leaders {
         let MapProbe { partitions } = find::query_json(&mut connection.client, "MAP")?;
         connection.partitions = partitions.get();
         self.learn(partitions);
+        Ok(())
+    }
+
+    /// Checks that no partition has had a recovery beyond the `earlier` ones. A recovery can lose acknowledged batches.
+    ///
+    /// # Errors
+    /// A partition has, or no node tells.
+    pub(super) fn check_no_recovery(&self, earlier: &[Recovery]) -> anyhow::Result<()> {
+        // The address of the command line may be that of a node that has died during the load.
+        let addresses = self.routes.lock().addresses.clone();
+        let maps = find::in_parallel(&addresses, |address| {
+            find::query_json::<ClusterMap>(&mut find::connect(address)?, "MAP")
+        });
+        let map = maps.into_iter().flatten().max_by_key(|map| map.epoch);
+        let map = map.context("the cluster no longer answers, or was recovered during the load")?;
+        let is_new = |recovery: &Recovery| {
+            !earlier
+                .iter()
+                .any(|it| (it.partition, it.incarnation) == (recovery.partition, recovery.incarnation))
+        };
+        let restarted: Vec<_> =
+            recoveries(&map.groups).into_iter().filter(is_new).map(|it| it.partition).collect();
+        anyhow::ensure!(restarted.is_empty(), "{} restarted during the load", partitions_named(&restarted));
         Ok(())
     }
 

@@ -177,6 +177,7 @@ impl Loader<'_> {
             })?;
         }
         report_new();
+        self.check_no_loss(plan, "--missing")?;
         keys -= resent;
         self.record_event("LOADED", keys - skipped);
         self.finish_setup(plan)?;
