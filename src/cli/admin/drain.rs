@@ -58,11 +58,11 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     }
     let is_terminal = std::io::stdout().is_terminal();
     let (mut poller, mut last_shown) = (Poller::default(), usize::MAX);
-    loop {
+    let status = loop {
         let Some(status) = poller.record(fetch_status(&target))? else { continue };
         let left = leads(&status, &node);
         if left == 0 {
-            break;
+            break status;
         }
         if left != last_shown {
             let line = progress(first.max(left), left);
@@ -75,12 +75,23 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
         }
         name_wait(format!("other nodes to take over from {node}; `ringfort status` shows whether they can"));
         Poller::pause();
-    }
+    };
     if is_terminal && last_shown != usize::MAX {
         out_in_place("");
     }
-    out(&format!("{node} leads nothing: it can be stopped"));
+    out(&advice(&status.nodes, &node));
     Ok(())
+}
+
+/// Says whether a node that leads nothing can be stopped.
+fn advice(nodes: &[NodeStatus], node: &str) -> String {
+    match nodes.iter().find(|other| other.id.0 != node && other.state != NodeState::Up) {
+        Some(NodeStatus { id, state, .. }) => format!(
+            "{node} leads nothing, but {id} is {}: without {node}, partitions may lose their majority",
+            state.as_str()
+        ),
+        None => format!("{node} leads nothing: it can be stopped"),
+    }
 }
 
 pub(in crate::cli) fn undrain(args: UndrainArgs) -> anyhow::Result<()> {

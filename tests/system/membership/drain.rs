@@ -4,6 +4,7 @@ use crate::membership::moves::{apply, command, healthy_cluster, shares};
 use crate::support::checker::Checker;
 use crate::support::cluster::{Addresses, Cluster, HAND_OVER, START, assert_clean};
 use crate::support::process::Process;
+use crate::support::tool::exits_with;
 use crate::support::wait::{equals, eventually};
 use ringfort_loadgen::check::Report;
 use std::net::TcpListener;
@@ -63,6 +64,8 @@ fn a_drained_node_leads_nothing_until_it_is_undrained() {
     wait_until_healthy(&cluster);
     cluster.kill(0);
     wait_for_leads(&cluster, &[0, 0, 16]);
+    // The meta group may still be without a leader.
+    eventually("a warning", HAND_OVER, || exits_with(&mut cluster.tool("drain n2"), 0, "but n1 is down"));
     cluster.start_node(0);
     wait_until_healthy(&cluster);
     wait_for_leads(&cluster, &[8, 0, 8]);
