@@ -229,7 +229,7 @@ pub struct Report {
     pub errors: BTreeMap<String, u64>,
     /// Descriptions of the first violations.
     pub violations: Vec<String>,
-    /// Types that were skipped because the server does not support their commands, or did not answer the probe in time:
+    /// Types that were skipped because the server does not support their commands:
     /// `sets`, `hashes`, `lists`, `sorted sets`. Also `transactions over several slots`, if the server refuses them.
     pub left_out: Vec<String>,
     /// The faults that the nemesis injected, if there was one.

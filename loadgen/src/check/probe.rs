@@ -46,7 +46,8 @@ pub(super) async fn check_auth(targets: &[String]) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// Returns the optional kinds of keys that the server supports; none if it does not answer in time.
+/// Returns the optional kinds of keys that the server supports. Only a refusal counts against a kind, as in
+/// [`widest_layout`].
 pub(super) async fn supported_kinds(options: &Options, run: &str) -> Vec<Kind> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in options.targets.iter().cycle() {
@@ -56,7 +57,7 @@ pub(super) async fn supported_kinds(options: &Options, run: &str) -> Vec<Kind> {
             Err(_) => sleep(BACK_OFF).await,
         }
     }
-    Vec::new()
+    OPTIONAL_KINDS.map(|(kind, ..)| kind).into()
 }
 
 async fn probe_kinds(options: &Options, target: &str, run: &str, deadline: Instant) -> io::Result<Vec<Kind>> {
@@ -71,10 +72,7 @@ async fn probe_kinds(options: &Options, target: &str, run: &str, deadline: Insta
             refused = error_reply(leader, &command, deadline).await?;
         }
         // `ERR` means that the command is unknown, or disabled until the cluster's upgrade is finished.
-        if !matches!(
-            refused.map(ErrorClass::of_text),
-            Some(ErrorClass::Rejected(_) | ErrorClass::OutcomeUnknown)
-        ) {
+        if !matches!(refused.map(ErrorClass::of_text), Some(ErrorClass::Rejected(_))) {
             kinds.push(kind);
         }
     }
