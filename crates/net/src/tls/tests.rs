@@ -4,6 +4,7 @@ use super::*;
 use crate::stream::{ClientSocket, ClientStream};
 use ringfort_session::random::Random;
 use ringfort_testing::TempFolder;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion, version};
 use std::io::{Read as _, Write as _};
@@ -269,6 +270,9 @@ fn a_client_without_tls_is_told_so() {
 
 #[test]
 fn stalled_and_broken_handshakes_hold_nobody_up() {
+    // This process has both ends of each connection, and a login's usual soft limit is 1,024 files.
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("within the hard limit");
     let authority = Authority::new();
     let address = echo_server(load(&authority, AuthClients::No));
     let mut stalled: Vec<TcpStream> = (0..HANDSHAKES_MAX + 20).map(|_| tcp(address)).collect();
