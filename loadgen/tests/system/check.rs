@@ -165,6 +165,11 @@ fn a_server_without_collections_is_checked_without_them() {
 }
 
 #[test]
+fn an_outage_at_the_start_leaves_no_type_out() {
+    assert!(check(Fault::TimesOutAtProbe).left_out.is_empty());
+}
+
+#[test]
 fn a_compare_and_set_that_compares_nothing_is_flagged() {
     let report = flagged(Fault::ComparesNothing, |report| report.stale);
     assert!(report.violations.iter().any(|text| text.contains("no order explains")), "{report:?}");

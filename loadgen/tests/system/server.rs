@@ -43,6 +43,8 @@ pub(crate) enum Fault {
     LacksElements,
     /// Is at a feature level without lists and sorted sets. This is not a bug.
     LacksOrdered,
+    /// Does not confirm the write by which the checker probes for sets. This is not a bug.
+    TimesOutAtProbe,
     /// Answers every command with NOAUTH. This is not a bug.
     WantsPassword,
     /// Puts markup and control characters into its version and into its errors, which answer all other commands.
@@ -215,6 +217,9 @@ impl Data {
             return Answer::Reply(
                 b"-ERR this command is not supported by the feature level of the cluster\r\n".to_vec(),
             );
+        }
+        if fault == Fault::TimesOutAtProbe && args[0] == b"SREM" && args[2] == b"none" {
+            return Answer::Reply(b"-ERR outcome unknown\r\n".to_vec());
         }
         if fault == Fault::LacksElements && (is_on_elements(&args[0]) || is_on_list || is_on_scores) {
             let text =
