@@ -220,10 +220,13 @@ fn parked_reads_keep_their_order_while_the_lease_is_renewed() {
     leader.set(&["k", &"v".repeat(100_000)]);
     let ids: Vec<_> = (1..=8).map(|connection| id(connection, 1)).collect();
     ids.iter().for_each(|id| leader.read(*id, Command::Get, &["k"]));
-    // The lease runs out while each reply waits for the link.
+    // While the first reply waits for the link, the leader stops renewing its unused lease.
+    leader.run(12_000_000);
+    let now = leader.now();
+    assert!(!leader.node().group(GroupId::of(partition_of("k"))).unwrap().covers_reads(now));
     for _ in 0..2 * ids.len() {
-        leader.run(1_000_000);
         leader.drain();
+        leader.run(100_000);
     }
     assert_eq!(leader.replies.iter().map(|(id, _)| *id).collect::<Vec<_>>(), ids);
 }
