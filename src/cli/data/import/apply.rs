@@ -481,7 +481,7 @@ impl<'a> Applier<'a> {
 
     fn swap(&self, one: u64, other: u64) -> anyhow::Result<()> {
         let [one, other] = self.swapped(one, other)?;
-        // After an error some partitions may have swapped, so the command cannot be sent again.
+        // After an error the databases may be swapped, so the command cannot be sent again.
         let swap =
             |connection: &mut Client| connection.call(&["SWAPDB", &one.to_string(), &other.to_string()]);
         self.live
