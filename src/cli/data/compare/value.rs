@@ -51,6 +51,8 @@ pub(super) struct Lacks {
 pub(super) struct Reader<'a> {
     key: &'a [u8],
     detail: Detail,
+    /// Whether the server may call the key absent because it cannot reach it. One such reply is checked by a scan.
+    may_miss: bool,
     /// The reads that are left, the next one last.
     reads: Vec<Read>,
     page_len: usize,
@@ -60,7 +62,7 @@ pub(super) struct Reader<'a> {
 }
 
 enum Read {
-    Type { may_miss: bool },
+    Type,
     Absence,
     Expiry,
     TimeToLive,
@@ -78,11 +80,10 @@ enum Read {
 }
 
 impl<'a> Reader<'a> {
-    /// `may_miss` says that the server may answer TYPE with `none` for a key that it cannot reach.
     pub(super) fn new(key: &'a [u8], detail: Detail, may_miss: bool) -> Self {
         let summary = Summary { is_unsupported: key.len() > KEY_BYTES_MAX, ..Summary::default() };
-        let reads = vec![Read::Type { may_miss }];
-        Self { key, detail, reads, page_len: FIRST_PAGE_LEN, sequence: 0, summary }
+        let reads = vec![Read::Type];
+        Self { key, detail, may_miss, reads, page_len: FIRST_PAGE_LEN, sequence: 0, summary }
     }
 
     /// Passes the next command to `encode`. Returns `None` once the key is read.
@@ -90,7 +91,7 @@ impl<'a> Reader<'a> {
         let number = |number: usize| number.to_string().into_bytes();
         let (key, count) = (self.key, self.page_len);
         Some(match self.reads.last()? {
-            Read::Type { .. } => encode(&[b"TYPE", key]),
+            Read::Type => encode(&[b"TYPE", key]),
             // Unlike TYPE, a scan waits for the partition of its key.
             Read::Absence => encode(&[b"SSCAN", key, b"0", b"COUNT", b"1"]),
             Read::Expiry => encode(&[b"PEXPIRETIME", key]),
@@ -139,7 +140,7 @@ impl<'a> Reader<'a> {
             (Read::FieldExpiries { .. }, ErrorClass::Rejected(Rejection::UnknownCommand)) => {
                 lacks.hpexpiretime = true
             }
-            (Read::Absence, ErrorClass::WrongType) => self.reads.push(Read::Type { may_miss: false }),
+            (Read::Absence, ErrorClass::WrongType) => self.reads.push(Read::Type),
             // The page may have exceeded the limit of a reply.
             (read @ (Read::List { .. } | Read::Entries { .. }), _) if self.page_len > 1 => {
                 self.page_len = 1;
@@ -157,13 +158,14 @@ impl<'a> Reader<'a> {
     /// Adds a reply to the summary, and plans the reads that follow from it. Returns `None` if it is malformed.
     fn take(&mut self, read: Read, reply: &Value, lacks: Lacks, now_ms: i64) -> Option<()> {
         match read {
-            Read::Type { may_miss: true } if reply.as_bytes()? == b"none" => self.reads.push(Read::Absence),
+            Read::Type if self.may_miss && reply.as_bytes()? == b"none" => self.check_absence(),
+            Read::Expiry if self.may_miss && reply.as_integer()? == -2 => self.check_absence(),
             Read::Absence => {
                 let [cursor, members] = reply.elements()? else { return None };
                 let exists = cursor.as_bytes()? != b"0" || !members.elements()?.is_empty();
-                self.reads.extend(exists.then_some(Read::Type { may_miss: false }));
+                self.reads.extend(exists.then_some(Read::Type));
             }
-            Read::Type { .. } => self.take_type(str::from_utf8(reply.as_bytes()?).ok()?, lacks),
+            Read::Type => self.take_type(str::from_utf8(reply.as_bytes()?).ok()?, lacks),
             Read::Expiry => self.summary.expires_ms = Some(reply.as_integer()?).filter(|at_ms| *at_ms >= 0),
             Read::TimeToLive => {
                 let left_ms = reply.as_integer()?;
@@ -249,6 +251,11 @@ impl<'a> Reader<'a> {
             }
         }
         Some(())
+    }
+
+    /// Forgets the key's type, and reads the key from its start if a scan finds it.
+    fn check_absence(&mut self) {
+        (self.may_miss, self.summary.kind, self.reads) = (false, None, vec![Read::Absence]);
     }
 
     fn take_type(&mut self, kind: &str, lacks: Lacks) {
@@ -416,6 +423,17 @@ mod tests {
             }
             assert_eq!(reader.summary.kind.is_some(), exists);
         }
+    }
+
+    #[test]
+    fn an_expiry_that_a_cache_has_missed_is_read_again() {
+        let mut reader = Reader::new(b"key", Detail::All, true);
+        let string = || Value::Bulk(b"string".to_vec());
+        let wrong_type = Value::Error("WRONGTYPE".to_owned());
+        for reply in [string(), Value::Integer(-2), wrong_type, string(), Value::Integer(7)] {
+            reader.handle_reply(&reply, &mut Lacks::default(), 0);
+        }
+        assert_eq!(reader.summary.expires_ms, Some(7));
     }
 
     #[test]
