@@ -18,6 +18,7 @@ mod functions;
 mod input;
 mod key;
 mod leaders;
+mod loss;
 mod missing;
 mod records;
 mod released;
@@ -45,7 +46,6 @@ use super::promote::{databases_named, set_of};
 use crate::cli::access::find::Target;
 use crate::cli::settings::values_of;
 use crate::cli::status::fetch_status;
-use crate::cli::status::recovery::Recovery;
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::bytes;
 pub(in crate::cli) use crate::cli::terminal::output::counted;
@@ -183,8 +183,8 @@ pub(in crate::cli) struct Plan {
     pub(in crate::cli) survey: Survey,
     scope: Scope,
     setup: SetupChanges,
-    /// The recoveries that the partitions had before the load.
-    recoveries: Vec<Recovery>,
+    /// The partitions' incarnations before the load.
+    incarnations: loss::Incarnations,
 }
 
 /// Loads the file at `path`, which may be `-` for stdin, and prints the result.
@@ -323,7 +323,8 @@ impl<'a> Loader<'a> {
     /// Fails if loaded keys may be lost. The error advises another run with `flags`.
     fn check_no_loss(&self, plan: &Plan, flags: &str) -> anyhow::Result<()> {
         self.leaders
-            .check_no_recovery(&plan.recoveries)
+            .incarnations()
+            .and_then(|now| now.check_no_recovery_since(&plan.incarnations))
             .map_err(|error| anyhow::anyhow!("{error:#}; keys may be lost, so load them again with {flags}"))
     }
 
@@ -371,7 +372,7 @@ impl<'a> Loader<'a> {
         if !deleted.is_empty() {
             self.check_rights(&status, &survey.commands, files)?;
         }
-        Ok(Plan { survey, scope, setup, recoveries: status.recoveries })
+        Ok(Plan { survey, scope, setup, incarnations: self.leaders.incarnations()? })
     }
 
     fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {

@@ -2,12 +2,14 @@
 
 use super::faults::require_cuts;
 use super::recovery::lose_folder;
+use crate::membership::split::split;
 use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START, free_ports};
 use crate::support::process::Process;
 use crate::support::tool::{exits_with, stdout_of, subcommand};
 use crate::support::wait::{contains, equals, eventually};
 use ringfort_testing::client::encode_line;
+use rustix::process::Signal;
 use std::fs;
 use std::io::Read as _;
 use std::path::Path;
@@ -205,8 +207,8 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     exits_with(&mut subcommand(check), 0, "stale 0").unwrap();
 }
 
-#[test]
-fn a_restore_fails_if_a_partition_restarts_empty_meanwhile() {
+/// Returns a cache and a restore of its `cache.rdb`, which waits for n3.
+fn start_paused_restore() -> (Cluster, Process) {
     let mut cluster = prepare();
     add_key(&cluster, "5m");
     cluster.start_all();
@@ -214,13 +216,34 @@ fn a_restore_fails_if_a_partition_restarts_empty_meanwhile() {
     let [file, log] = ["cache.rdb", "restore.log"].map(|name| cluster.folder.0.join(name));
     stdout_of(cluster.tool("backup").arg(&file));
     assert_eq!(cluster.node_client(2).call("CLIENT PAUSE 60000 WRITE"), "+OK\r\n");
-    let mut restore = Process::spawn(cluster.tool("restore --merge --json").arg(&file), &log);
+    let restore = Process::spawn(cluster.tool("restore --merge --json").arg(&file), &log);
     restore.wait_until_it_says("loading");
+    (cluster, restore)
+}
+
+#[test]
+fn a_restore_fails_if_a_partition_restarts_empty_meanwhile() {
+    let (mut cluster, mut restore) = start_paused_restore();
     lose_folder(&mut cluster, 2);
     cluster.start_node(2);
     assert_eq!(restore.exit_status(HAND_OVER).code(), Some(1), "{}", restore.output());
     contains(restore.output(), "restarted during the load").unwrap();
-    stdout_of(cluster.tool("restore --merge").arg(&file));
+    stdout_of(cluster.tool("restore --merge").arg(cluster.folder.0.join("cache.rdb")));
+}
+
+#[test]
+fn a_split_does_not_hide_from_a_restore_that_a_partition_has_restarted_empty() {
+    let (mut cluster, mut restore) = start_paused_restore();
+    let keys = keys(&cluster, true);
+    restore.signal(Signal::STOP);
+    lose_folder(&mut cluster, 2);
+    cluster.start_node(2);
+    wait_for(&cluster, &keys, "GETEX @", NIL);
+    split(&mut cluster, 32);
+    restore.signal(Signal::CONT);
+    assert_eq!(restore.exit_status(HAND_OVER).code(), Some(1), "{}", restore.output());
+    contains(restore.output(), "may have restarted").unwrap();
+    stdout_of(cluster.tool("restore --merge").arg(cluster.folder.0.join("cache.rdb")));
 }
 
 /// Returns a stopped cache in which n3 has a folder from before `lost_partitions`, and the keys that are old there.

@@ -21,13 +21,12 @@ use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 use ringfort_wire::ClusterMap;
 
 use super::commands::Batch;
+use super::loss::Incarnations;
 use crate::cli::access::client::{AccessDenied, Client};
 use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find;
 use crate::cli::process;
-use crate::cli::status::recovery::{Recovery, recoveries};
 use crate::cli::status::{NodeState, Status};
-use crate::meta::partitions_named;
 
 /// How long one batch may keep failing. That outlasts an election, and the restart of a majority.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -155,27 +154,20 @@ impl Leaders {
         Ok(())
     }
 
-    /// Checks that no partition has had a recovery beyond the `earlier` ones. A recovery can lose acknowledged batches.
+    /// Returns the incarnations in the newest map that a node has.
     ///
     /// # Errors
-    /// A partition has, or no node tells.
-    pub(super) fn check_no_recovery(&self, earlier: &[Recovery]) -> anyhow::Result<()> {
+    /// No node answers.
+    pub(super) fn incarnations(&self) -> anyhow::Result<Incarnations> {
         // The address of the command line may be that of a node that has died during the load.
         let addresses = self.routes.lock().addresses.clone();
         let maps = find::in_parallel(&addresses, |address| {
             find::query_json::<ClusterMap>(&mut find::connect(address)?, "MAP")
         });
         let map = maps.into_iter().flatten().max_by_key(|map| map.epoch);
-        let map = map.context("the cluster no longer answers, or was recovered during the load")?;
-        let is_new = |recovery: &Recovery| {
-            !earlier
-                .iter()
-                .any(|it| (it.partition, it.incarnation) == (recovery.partition, recovery.incarnation))
-        };
-        let restarted: Vec<_> =
-            recoveries(&map.groups).into_iter().filter(is_new).map(|it| it.partition).collect();
-        anyhow::ensure!(restarted.is_empty(), "{} restarted during the load", partitions_named(&restarted));
-        Ok(())
+        map.as_ref()
+            .map(Incarnations::of)
+            .context("the cluster no longer answers, or was recovered during the load")
     }
 
     /// Makes every batch fail at its next attempt.
