@@ -6,6 +6,7 @@ pub(super) mod compare;
 pub(super) mod feed;
 pub(super) mod fence;
 pub(super) mod import;
+mod incarnations;
 pub(super) mod load;
 pub(super) mod promote;
 pub(super) mod restore;

@@ -20,8 +20,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::Url;
+use ringfort_wire::ClusterMap;
 
 use super::import::{Source, TlsFlags, is_ringfort};
+use super::incarnations::Incarnations;
 use super::load::Mapping;
 use crate::cli::access::find::{self, Target};
 use crate::cli::terminal::progress::{self, Progress, Stdout};
@@ -90,8 +92,9 @@ fn compare(args: &Args) -> anyhow::Result<ExitCode> {
     let mut cluster = Side::of_cluster(&args.target)?;
     let source = Source::discover(url, &args.source_tls, &progress)?;
     let mut other = side_of(&source, &name, is_tls)?;
-    if let Some(theirs) = other.fetch_map()?
-        && cluster.fetch_map()?.is_some_and(|ours| ours.cluster_id == theirs.cluster_id)
+    let first_maps = [other.fetch_map()?, cluster.fetch_map()?];
+    if let [Some(theirs), Some(ours)] = &first_maps
+        && ours.cluster_id == theirs.cluster_id
     {
         progress.warn(&format!("{name} belongs to this very cluster"));
     }
@@ -123,7 +126,22 @@ fn compare(args: &Args) -> anyhow::Result<ExitCode> {
     let mut comparison = Comparison::new(other, cluster, options);
     let mut report = Report::new(&progress, name);
     let outcome = comparison.run(&databases, Some(&progress), &mut |key, verdict| report.add(&key, &verdict));
-    report.finish(&comparison, outcome.and_then(|()| check_slots()))
+    let outcome = outcome
+        .and_then(|()| check_slots())
+        .and_then(|()| check_no_recovery(&mut comparison.sides, &first_maps));
+    report.finish(&comparison, outcome)
+}
+
+/// Fails if a side may have lost keys after they were compared. Only a side that shows its map can tell.
+fn check_no_recovery(sides: &mut [Side<'_>], first_maps: &[Option<ClusterMap>]) -> anyhow::Result<()> {
+    for (side, first) in sides.iter_mut().zip(first_maps) {
+        let Some(first) = first else { continue };
+        let last = side.fetch_map()?.with_context(|| format!("{} no longer shows its map", side.name))?;
+        Incarnations::of(&last)
+            .check_no_recovery_since(&Incarnations::of(first), "the comparison")
+            .with_context(|| side.name.clone())?;
+    }
+    Ok(())
 }
 
 /// The side that was discovered at `address`.

@@ -18,7 +18,6 @@ mod functions;
 mod input;
 mod key;
 mod leaders;
-mod loss;
 mod missing;
 mod records;
 mod released;
@@ -42,6 +41,7 @@ use ringfort_store::DATABASES;
 use ringfort_wire::level;
 use serde_json::json;
 
+use super::incarnations::Incarnations;
 use super::promote::{databases_named, set_of};
 use crate::cli::access::find::Target;
 use crate::cli::settings::values_of;
@@ -184,7 +184,7 @@ pub(in crate::cli) struct Plan {
     scope: Scope,
     setup: SetupChanges,
     /// The partitions' incarnations before the load.
-    incarnations: loss::Incarnations,
+    incarnations: Incarnations,
 }
 
 /// Loads the file at `path`, which may be `-` for stdin, and prints the result.
@@ -324,7 +324,7 @@ impl<'a> Loader<'a> {
     fn check_no_loss(&self, plan: &Plan, flags: &str) -> anyhow::Result<()> {
         self.leaders
             .incarnations()
-            .and_then(|now| now.check_no_recovery_since(&plan.incarnations))
+            .and_then(|now| now.check_no_recovery_since(&plan.incarnations, "the load"))
             .map_err(|error| anyhow::anyhow!("{error:#}; keys may be lost, so load them again with {flags}"))
     }
 

@@ -246,6 +246,31 @@ fn a_split_does_not_hide_from_a_restore_that_a_partition_has_restarted_empty() {
     stdout_of(cluster.tool("restore --merge").arg(cluster.folder.0.join("cache.rdb")));
 }
 
+#[test]
+fn a_comparison_is_not_checked_if_a_partition_of_either_side_restarts_empty_meanwhile() {
+    let mut cluster = prepare();
+    add_key(&cluster, "5m");
+    cluster.start_all();
+    wait_for(&cluster, &keys(&cluster, true), "SET @ 1", "+OK\r\n");
+    let other = Cluster::one_node();
+    let [cache, empty] = [cluster.proxy_address, other.proxy_address];
+    // Each comparison waits until the loss has made the two sides equal.
+    let comparisons =
+        [(cache, empty), (empty, cache), (empty, cluster.addresses[0].client)].map(|(url, at)| {
+            let line = format!("compare redis://{url} --at {at} --wait 600 --json");
+            let comparison =
+                Process::spawn(&mut subcommand(line.split(' ')), &cluster.folder.0.join(at.to_string()));
+            comparison.wait_until_it_says("looking again");
+            comparison
+        });
+    lose_folder(&mut cluster, 2);
+    cluster.start_node(2);
+    for mut comparison in comparisons {
+        assert_eq!(comparison.exit_status(HAND_OVER).code(), Some(1), "{}", comparison.output());
+        contains(comparison.output(), "restarted during the comparison").unwrap();
+    }
+}
+
 /// Returns a stopped cache in which n3 has a folder from before `lost_partitions`, and the keys that are old there.
 fn put_back_folder_from_before_the_key() -> (Cluster, Vec<String>) {
     let mut cluster = prepare();

@@ -21,10 +21,10 @@ use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 use ringfort_wire::ClusterMap;
 
 use super::commands::Batch;
-use super::loss::Incarnations;
 use crate::cli::access::client::{AccessDenied, Client};
 use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find;
+use crate::cli::data::incarnations::Incarnations;
 use crate::cli::process;
 use crate::cli::status::{NodeState, Status};
 

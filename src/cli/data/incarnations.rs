@@ -1,4 +1,4 @@
-//! Decides from two cluster maps whether a recovery may have lost the keys that were loaded in between. Does no I/O.
+//! Decides from two cluster maps whether a recovery may have lost keys in between. Does no I/O.
 
 use ringfort_wire::ClusterMap;
 
@@ -18,9 +18,11 @@ impl Incarnations {
         }
     }
 
+    /// Checks the time of `work`, which began with the `earlier` incarnations.
+    ///
     /// # Errors
-    /// A partition has had a recovery since `earlier`, or a split hides whether one has.
-    pub(super) fn check_no_recovery_since(&self, earlier: &Self) -> anyhow::Result<()> {
+    /// A partition has had a recovery, or a split hides whether one has.
+    pub(super) fn check_no_recovery_since(&self, earlier: &Self, work: &str) -> anyhow::Result<()> {
         if self.splits != earlier.splits {
             // Count from the lowest incarnation: a recovery that only catches up with the highest leaves no trace in the children.
             let lowest = earlier.of_partitions.iter().copied().min().unwrap_or(0);
@@ -28,14 +30,14 @@ impl Incarnations {
                 self.splits.checked_sub(earlier.splits).and_then(|splits| lowest.checked_add(splits.into()));
             anyhow::ensure!(
                 self.of_partitions.iter().all(|&incarnation| Some(incarnation) == expected),
-                "the partitions have split during the load, and one may have restarted"
+                "the partitions have split during {work}, and one may have restarted"
             );
             return Ok(());
         }
         let pairs = (0..).zip(self.of_partitions.iter().zip(&earlier.of_partitions));
         let restarted: Vec<u16> =
             pairs.filter(|(_, (new, old))| new != old).map(|(partition, _)| partition).collect();
-        anyhow::ensure!(restarted.is_empty(), "{} restarted during the load", partitions_named(&restarted));
+        anyhow::ensure!(restarted.is_empty(), "{} restarted during {work}", partitions_named(&restarted));
         Ok(())
     }
 }
@@ -48,7 +50,9 @@ mod tests {
     fn only_splits_may_raise_the_incarnations() {
         let passes = |earlier: [u32; 2], splits, later: &[u32]| {
             let earlier = Incarnations { of_partitions: earlier.into(), splits: 1 };
-            Incarnations { of_partitions: later.into(), splits }.check_no_recovery_since(&earlier).is_ok()
+            Incarnations { of_partitions: later.into(), splits }
+                .check_no_recovery_since(&earlier, "a load")
+                .is_ok()
         };
         assert!(passes([2, 3], 1, &[2, 3]));
         assert!(passes([2, 2], 2, &[3; 4]));
