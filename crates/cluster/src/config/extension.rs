@@ -25,7 +25,7 @@ pub struct ClusterKeys {
     pub password_file: Option<PathBuf>,
     /// See [`Config::leaders`].
     pub(super) leaders: String,
-    /// See [`Config::implied_tags`]. `None` if the file lacks the key.
+    /// The key `implied_tags`. `None` if the file lacks it.
     pub implied_tags: Option<ImpliedTags>,
     /// The key `sharded`. `None` if the file lacks it.
     pub is_sharded: Option<bool>,

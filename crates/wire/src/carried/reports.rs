@@ -3,7 +3,7 @@
 //! | kind | first field | second field |
 //! | --- | --- | --- |
 //! | 5 | the [`Sequence`] in which the partition must stamp the run once it has ended (2) | empty |
-//! | 6 | the run's [stamps](crate::stamps) | empty |
+//! | 6 | the run's stamps | empty |
 //! | 7 | the slot (2) of an undeclared key that a script has read; empty if there were too many to list | the key |
 //! | 8 | the command (2) and the database (1) of a flush or a swap that a script has called | the time of the run, ms (8) |
 
