@@ -18,7 +18,7 @@ impl Incarnations {
         }
     }
 
-    /// Checks the time of `work`, which began with the `earlier` incarnations.
+    /// Compares these incarnations with the `earlier` ones. `work` names for the error what was done in between.
     ///
     /// # Errors
     /// A partition has had a recovery, or a split hides whether one has.
