@@ -98,6 +98,14 @@ fn compare(args: &Args) -> anyhow::Result<ExitCode> {
     {
         progress.warn(&format!("{name} belongs to this very cluster"));
     }
+    for (side, map) in [&other, &cluster].into_iter().zip(&first_maps) {
+        if map.is_none() && side.is_ringfort() {
+            progress.warn(&format!(
+                "without +ringfort|map, the comparison does not notice if {} loses keys in a recovery",
+                side.name
+            ));
+        }
+    }
     let databases = match only {
         Some(only) => pairs([only].into(), &BTreeSet::new(), &args.databases),
         None => {

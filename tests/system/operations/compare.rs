@@ -118,3 +118,11 @@ fn a_database_that_a_proxy_cannot_reach_does_not_count_as_empty() {
     let line = format!("redis://{} --at {}", source.proxy_address, empty.proxy_address);
     compare(&line, NOT_CHECKED, "cannot list the keys now: CLUSTERDOWN");
 }
+
+#[test]
+fn a_user_who_may_not_see_the_map_is_warned() {
+    let cluster = Cluster::one_node();
+    write(cluster.proxy_address, "ACL SETUSER reader on >secret +@read +select +info %R~*");
+    let line = format!("redis://reader:secret@{0} --at {0}", cluster.proxy_address);
+    compare(&line, EQUAL, "without +ringfort|map");
+}
