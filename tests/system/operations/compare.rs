@@ -68,7 +68,7 @@ fn a_redis_is_compared_whatever_its_encodings() {
     compare(&line, EQUAL, "equal: compared 212 keys");
     compare(&format!("{line} --sample 50 --rate 9000"), EQUAL, "a sample of 51 keys");
 
-    write(ours, "ACL SETUSER reader on >secret +@read +select %R~key:*");
+    write(ours, "ACL SETUSER reader on >secret +@read +select +ringfort|map %R~key:*");
     compare(
         &format!("redis://{theirs} --at redis://reader:secret@{ours}"),
         NOT_CHECKED,
@@ -120,9 +120,13 @@ fn a_database_that_a_proxy_cannot_reach_does_not_count_as_empty() {
 }
 
 #[test]
-fn a_user_who_may_not_see_the_map_is_warned() {
+fn a_user_who_may_not_see_the_map_is_refused() {
     let cluster = Cluster::one_node();
     write(cluster.proxy_address, "ACL SETUSER reader on >secret +@read +select +info %R~*");
-    let line = format!("redis://reader:secret@{0} --at {0}", cluster.proxy_address);
-    compare(&line, EQUAL, "without +ringfort|map");
+    let [admin, reader] =
+        ["", "reader:secret@"].map(|user| format!("redis://{user}{}", cluster.proxy_address));
+    compare(&format!("{reader} --at {admin}"), NOT_CHECKED, "needs +ringfort|map");
+    compare(&format!("{admin} --at {reader}"), NOT_CHECKED, "needs +ringfort|map");
+    write(cluster.proxy_address, "ACL SETUSER reader +ringfort|map");
+    compare(&format!("{reader} --at {reader}"), EQUAL, "");
 }

@@ -125,7 +125,7 @@ impl<'a> Side<'a> {
         const NAME: &str = "the cluster";
         let open = |address: &str| Client::open_host(address, tls::installed(), LIMITS)?.log_in();
         if let Some(at) = target.address()? {
-            // HELLO needs no right, so a user of a proxy needs only those to read.
+            // HELLO needs no right.
             let hello = open(&at).and_then(|mut client| client.call(&["HELLO", "2"]));
             if hello.is_ok_and(|hello| text_of(&hello, "mode") == Some(b"standalone")) {
                 return Ok(Self::of_servers(NAME, vec![(at, Slots(None))], Box::new(open)));
@@ -197,9 +197,13 @@ impl<'a> Side<'a> {
         })
     }
 
-    /// Asks for the cluster map. `None` if this is no Ringfort, or the user may not see the map.
+    /// Asks for the cluster map. `None` if this is no Ringfort.
     pub(super) fn fetch_map(&mut self) -> anyhow::Result<Option<ClusterMap>> {
         let reply = self.call(0, Request::new(Slot(0), &["RINGFORT", "MAP"]))?;
+        // Only a server that knows the command denies it.
+        if reply.as_error().is_some_and(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm) {
+            return Err(self.refusal("notice a recovery that loses keys", "+ringfort|map", &reply));
+        }
         Ok(reply.as_bytes().and_then(|json| serde_json::from_slice(json).ok()))
     }
 
