@@ -5,6 +5,7 @@ use super::recovery::lose_folder;
 use crate::membership::split::split;
 use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START, free_ports};
+use crate::support::pausing_relay::PausingRelay;
 use crate::support::process::Process;
 use crate::support::tool::{exits_with, stdout_of, subcommand};
 use crate::support::wait::{contains, equals, eventually};
@@ -269,6 +270,32 @@ fn a_comparison_is_not_checked_if_a_partition_of_either_side_restarts_empty_mean
         assert_eq!(comparison.exit_status(HAND_OVER).code(), Some(1), "{}", comparison.output());
         contains(comparison.output(), "restarted during the comparison").unwrap();
     }
+}
+
+#[test]
+fn an_import_by_scan_warns_if_a_partition_of_its_source_restarts_empty_meanwhile() {
+    let mut source = prepare();
+    add_key(&source, "5m");
+    source.start_all();
+    let (lost, kept) = (keys(&source, true), keys(&source, false));
+    wait_for(&source, &[&lost[..], &kept].concat(), "SET @ 1", "+OK\r\n");
+    let target = Cluster::one_node();
+    let relay = PausingRelay::start(source.proxy_address, "PTTL");
+    let line = format!("import redis://{} --scan", relay.address);
+    let mut import = Process::spawn(&mut target.tool(&line), &target.folder.0.join("import.log"));
+    relay.while_paused(|| {
+        lose_folder(&mut source, 2);
+        source.start_node(2);
+        wait_for(&source, &lost, "GETEX @", NIL);
+    });
+    assert!(import.exit_status(HAND_OVER).success(), "{}", import.output());
+    contains(import.output(), "restarted during the scan").unwrap();
+    contains(import.output(), "writes to a Ringfort").unwrap();
+    wait_for(&target, &kept, "GET @", "$1\r\n1\r\n");
+
+    assert_eq!(source.client().call("ACL SETUSER few on >secret +@all -ringfort ~*"), "+OK\r\n");
+    let line = format!("import redis://few:secret@{} --scan --replace", source.proxy_address);
+    exits_with(&mut target.tool(&line), 0, "without +ringfort|map").unwrap();
 }
 
 /// Returns a stopped cache in which n3 has a folder from before `lost_partitions`, and the keys that are old there.

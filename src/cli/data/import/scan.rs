@@ -13,11 +13,13 @@ use ringfort_rdb::write;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
+use ringfort_wire::ClusterMap;
 
 use super::inspect::{self, refusal};
 use super::source::{Primary, Source};
 use crate::cli::access::client::{Busy, Client};
 use crate::cli::access::find::in_parallel;
+use crate::cli::data::incarnations::Incarnations;
 use crate::cli::data::load::{Input, Slots, no_room, spool_file};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
@@ -35,6 +37,9 @@ const EXPIRY_MS: u8 = 252;
 const SELECT: u8 = 254;
 const END: u8 = 255;
 
+/// Copies the server of a connection into a file.
+type Scan<'a> = &'a dyn Fn(&mut Client) -> anyhow::Result<File>;
+
 /// An RDB file that is being written.
 struct Copy {
     file: BufWriter<File>,
@@ -49,18 +54,27 @@ struct Copy {
 /// A primary refuses or fails, or there is no room for the files.
 pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<Input>> {
     source.check_unchanged()?;
+    let is_ringfort =
+        source.ask(&source.primaries[0].address, |mut connection| is_ringfort(&mut connection))?;
+    // A node of Ringfort lists only keys that it serves. Those with an implied tag would seem to be another's.
+    let serves_all = is_ringfort && source.primaries.len() > 1;
+    if serves_all {
+        progress.warn("a cluster port of Ringfort has only database 0; to copy the others, name a proxy");
+    }
+    if is_ringfort {
+        progress
+            .warn("writes to a Ringfort during the scan cannot be noticed: make sure that there are none");
+    }
     progress.phase("scanning", Total::Unknown);
     let copies = in_parallel(&source.primaries, |primary| {
         source.ask(&primary.address, |mut connection| {
-            // A node of Ringfort lists only keys that it serves. Those with an implied tag would seem to be another's.
-            let serves_all = source.primaries.len() > 1 && is_ringfort(&mut connection)?;
-            if serves_all && primary.address == source.primaries[0].address {
-                progress
-                    .warn("a cluster port of Ringfort has only database 0; to copy the others, name a proxy");
-            }
             let slots = if serves_all { Slots(None) } else { primary.slots.clone() };
             let primary = Primary { address: primary.address.clone(), slots };
-            copy_server(&mut connection, source, &primary, progress).map(|file| primary.input(file))
+            let watch = if is_ringfort { watch_recoveries } else { watch_writes };
+            watch(&mut connection, progress, &|connection| {
+                copy_server(connection, source, &primary, progress)
+            })
+            .map(|file| primary.input(file))
         })
     });
     let files = copies.into_iter().collect::<anyhow::Result<_>>()?;
@@ -79,6 +93,47 @@ pub(in crate::cli) fn is_ringfort(connection: &mut Client) -> anyhow::Result<boo
         .is_none_or(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm))
 }
 
+/// Runs `scan`, and warns if a Redis was written meanwhile.
+fn watch_writes(connection: &mut Client, progress: &Progress, scan: Scan<'_>) -> anyhow::Result<File> {
+    let changes = |connection: &mut Client| {
+        inspect::info_field(connection, "persistence", "rdb_changes_since_last_save")
+    };
+    let before = changes(connection)?;
+    let file = scan(connection)?;
+    if before.is_none() {
+        progress.warn("without +info, writes to the source during the scan cannot be noticed: make sure that there were none");
+    } else if changes(connection)? != before {
+        progress
+            .warn("the source was written or saved during the scan, so the copy may lack its latest writes");
+    }
+    Ok(file)
+}
+
+/// Runs `scan`, and warns if a Ringfort had a recovery meanwhile.
+fn watch_recoveries(connection: &mut Client, progress: &Progress, scan: Scan<'_>) -> anyhow::Result<File> {
+    let incarnations = |connection: &mut Client| {
+        let reply = connection.try_call(&["RINGFORT", "MAP"])?.ok();
+        let map: Option<ClusterMap> = reply.and_then(|reply| serde_json::from_slice(reply.as_bytes()?).ok());
+        anyhow::Ok(map.as_ref().map(Incarnations::of))
+    };
+    let before = incarnations(connection)?;
+    let file = scan(connection)?;
+    // A recovery is no error: the copy has all keys that the source has kept, and a second scan would find fewer.
+    match before
+        .zip(incarnations(connection)?)
+        .map(|(before, now)| now.check_no_recovery_since(&before, "the scan"))
+    {
+        Some(Ok(())) => {}
+        Some(Err(recovery)) => {
+            progress.warn(&format!("the source and its copy may have lost keys: {recovery}"))
+        }
+        None => {
+            progress.warn("without +ringfort|map, a recovery of the source during the scan cannot be noticed")
+        }
+    }
+    Ok(file)
+}
+
 fn copy_server(
     connection: &mut Client,
     source: &Source,
@@ -87,10 +142,6 @@ fn copy_server(
 ) -> anyhow::Result<File> {
     let mut copy =
         Copy { file: BufWriter::new(spool_file()?), checksum: Checksum::default(), has_header: false };
-    let changes = |connection: &mut Client| {
-        inspect::info_field(connection, "persistence", "rdb_changes_since_last_save")
-    };
-    let changes_before = changes(connection)?;
     // Ask for the functions first, so that a missing right shows before a long scan.
     let functions = inspect::functions(connection)?;
     let mut databases = match source.only_database() {
@@ -110,12 +161,6 @@ fn copy_server(
     if let Some(payload) = functions {
         let (records, version) = split_payload(&payload)?;
         copy.append(version, &[records])?;
-    }
-    if changes_before.is_none() {
-        progress.warn("without +info, writes to the source during the scan cannot be noticed: make sure that there were none");
-    } else if changes(connection)? != changes_before {
-        progress
-            .warn("the source was written or saved during the scan, so the copy may lack its latest writes");
     }
     copy.finish()
 }
