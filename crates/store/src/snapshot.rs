@@ -65,6 +65,9 @@ pub(crate) const IN_PARTS: u8 = 0x40;
 pub(crate) const IN_DATABASE: u8 = 0x20;
 /// A large collection with fewer bytes than this is serialised with its block, instead of part by part later.
 const LARGE_BYTES_MIN: u64 = 4096;
+/// The capacities with which a block starts. They suffice for a range of short keys.
+const BLOCK_RECORDS: usize = 24;
+const BLOCK_BYTES: usize = 2048;
 /// Marks the end of the snapshot, in place of a slot number.
 pub(crate) const END: u16 = u16::MAX;
 /// Size of a serialised record's fixed header.
@@ -210,7 +213,7 @@ impl Snapshot {
         }
         let Some(range) = self.progress_of(i, databases).take_range_of(hash) else { return 0 };
         let (keys_before, bytes_before) = (self.keys, self.ahead.bytes());
-        let mut block = Vec::new();
+        let mut block = Vec::with_capacity(BLOCK_BYTES);
         let rest = self.write(i, range, databases, &mut block);
         self.ahead.push(Part::Bytes(block));
         for part in rest {
@@ -284,7 +287,7 @@ impl Snapshot {
     /// Appends the block of a range of slot `i`, if it has keys, up to the first value that is shared instead of copied.
     /// Returns the remainder.
     fn write(&mut self, i: usize, range: HashRange, databases: &Databases, out: &mut Vec<u8>) -> Vec<Part> {
-        let mut records = Vec::new();
+        let mut records = Vec::with_capacity(BLOCK_RECORDS);
         for (database, (tables, table)) in sources(&self.origins, &self.frozen, databases, i) {
             let named = tables.records_in(table, range).map(|record| NamedRecord { database, record });
             records.extend(named.map(|named| (named.name().hash(), named)));

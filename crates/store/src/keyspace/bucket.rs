@@ -53,6 +53,20 @@ impl Bucket {
         (0..CELLS).filter_map(|i| Some((i, self.cell(i)?)))
     }
 
+    /// The references in `buckets` whose position is wanted.
+    pub(crate) fn items_at(buckets: &[Self], is_wanted: impl Fn(u8) -> bool) -> Vec<u32> {
+        let (mut items, mut len) = (vec![0; buckets.len() * CELLS], 0);
+        for bucket in buckets {
+            for i in 0..CELLS {
+                // Positions are random, so a branch would often be mispredicted. The next cell overwrites an unwanted one.
+                items[len] = bucket.refs[i];
+                len += usize::from((bucket.tags[i] != 0) & is_wanted(bucket.positions[i]));
+            }
+        }
+        items.truncate(len);
+        items
+    }
+
     /// The content of cell `i`; `None` if it is vacant.
     pub(crate) fn cell(&self, i: usize) -> Option<Cell> {
         let cell = Cell { tag: self.tags[i], position: self.positions[i], item: self.refs[i] };

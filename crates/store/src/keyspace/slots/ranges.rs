@@ -5,7 +5,7 @@
 
 use super::{BOXED, SlotTables, directory::prefix, position};
 use crate::{
-    keyspace::bucket::{Bucket, Cell},
+    keyspace::bucket::Bucket,
     record::{Record, arena::Ref},
 };
 
@@ -63,9 +63,9 @@ impl HashRange {
     }
 
     /// Whether a cell may belong to the range, judging by its position. Its segment has `depth` and overlaps the range.
-    fn may_contain(self, cell: Cell, depth: u8) -> bool {
+    fn may_contain(self, cell_position: u8, depth: u8) -> bool {
         let compared_bits = self.bits.saturating_sub(depth).min(POSITION_BITS);
-        u32::from(cell.position ^ position(self.start, depth)) >> (POSITION_BITS - compared_bits) == 0
+        u32::from(cell_position ^ position(self.start, depth)) >> (POSITION_BITS - compared_bits) == 0
     }
 }
 
@@ -82,16 +82,14 @@ impl SlotTables {
             overlaps
         });
         segments.flat_map(move |segment| {
-            let cells = move || {
-                let all = self.run(segment).iter().flat_map(Bucket::cells).map(|(_, cell)| cell);
-                all.filter(move |cell| range.may_contain(*cell, segment.depth))
-            };
-            for cell in cells().filter(|cell| cell.item & BOXED == 0) {
-                self.arena.prefetch_record(Ref::from_number(cell.item));
+            let items =
+                Bucket::items_at(self.run(segment), |position| range.may_contain(position, segment.depth));
+            for &item in items.iter().filter(|&item| item & BOXED == 0) {
+                self.arena.prefetch_record(Ref::from_number(item));
             }
             // Usually the positions decide, and the records of other ranges are never read.
             let is_decided = range.bits <= segment.depth + POSITION_BITS;
-            let records = cells().map(|cell| self.item(cell.item));
+            let records = items.into_iter().map(|item| self.item(item));
             records.filter(move |record| is_decided || range.contains(self.hash_of(*record)))
         })
     }
