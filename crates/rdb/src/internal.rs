@@ -72,3 +72,14 @@ pub fn derive_entries_read(pieces: &mut StreamPieces<'_>, derives: bool) {
 pub fn stream_blocks(entries: &StreamEntries, width: Backlen, out: &mut Vec<u8>) -> u64 {
     write::stream::blocks_of_width(entries, width, out)
 }
+
+/// The total length of a value's strings. Of a stream it counts only the entries.
+pub fn text_bytes(value: &Value) -> usize {
+    match value {
+        Value::String(string) => string.len(),
+        Value::List(texts) | Value::Set(texts) => texts.text_bytes(),
+        Value::Hash(hash) => hash.texts.text_bytes(),
+        Value::SortedSet(set) => set.members.text_bytes(),
+        Value::Stream(stream) => stream.entries.iter().flat_map(|(_, texts)| texts).map(<[u8]>::len).sum(),
+    }
+}

@@ -14,6 +14,8 @@ const INT_BYTES_MAX: usize = 20;
 pub struct Texts {
     bytes: Vec<u8>,
     len: usize,
+    /// The sum of the strings' lengths.
+    text_bytes: usize,
 }
 
 /// A decoded RDB string: borrowed from the input, decompressed, or an integer that stands for its decimal digits.
@@ -70,6 +72,11 @@ impl Texts {
         self.bytes.push(len as u8);
         self.bytes.extend_from_slice(text);
         self.len += 1;
+        self.text_bytes += text.len();
+    }
+
+    pub(crate) fn text_bytes(&self) -> usize {
+        self.text_bytes
     }
 
     pub(crate) fn push_text(&mut self, text: &Text<'_>) {
@@ -166,5 +173,6 @@ mod tests {
         let packed: Texts = texts.iter().collect();
         assert_eq!((packed.len(), packed.iter().len()), (7, 7));
         assert!(packed.iter().eq(texts.iter()));
+        assert_eq!(packed.text_bytes(), texts.concat().len());
     }
 }

@@ -25,7 +25,7 @@ pub enum Value {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hash {
     /// Fields and values, alternating.
-    texts: Texts,
+    pub(crate) texts: Texts,
     /// Each field's expiry as Unix time in milliseconds, or 0 for none. Empty as long as no field expires.
     expiries: Vec<u64>,
 }
@@ -82,7 +82,7 @@ impl Hash {
 /// A sorted set. A decoded one has no duplicate members and no NaN scores.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SortedSet {
-    members: Texts,
+    pub(crate) members: Texts,
     scores: Vec<f64>,
 }
 

@@ -96,20 +96,18 @@ impl Sink for Batch {
 /// Returns a value's number of elements, and the bytes of their texts. A stream's groups, consumers and pending entries
 /// count as elements.
 pub(super) fn extent(value: &Value) -> (usize, usize) {
-    fn total(sizes: impl Iterator<Item = (usize, usize)>) -> (usize, usize) {
-        sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
-    }
+    let bytes = ringfort_rdb::internal::text_bytes(value);
     match value {
-        Value::String(string) => (1, string.len()),
-        Value::List(texts) | Value::Set(texts) => total(texts.iter().map(|text| (1, text.len()))),
-        Value::Hash(hash) => total(hash.iter().map(|(field, value, _)| (1, field.len() + value.len()))),
-        Value::SortedSet(set) => total(set.iter().map(|(member, _)| (1, member.len()))),
+        Value::String(_) => (1, bytes),
+        Value::List(texts) | Value::Set(texts) => (texts.len(), bytes),
+        Value::Hash(hash) => (hash.len(), bytes),
+        Value::SortedSet(set) => (set.len(), bytes),
         Value::Stream(stream) => {
-            let entries = stream.entries.iter().map(|(_, texts)| (texts.len(), texts.map(<[u8]>::len).sum()));
+            let texts = stream.entries.iter().map(|(_, texts)| texts.len()).sum();
             let groups = stream.groups.iter().map(|group| (3 + 3 * group.pending.len(), group.name.len()));
             let consumers =
                 stream.groups.iter().flat_map(|group| &group.consumers).map(|it| (3, it.name.len()));
-            total(entries.chain(groups).chain(consumers))
+            groups.chain(consumers).fold((texts, bytes), |sum, size| (sum.0 + size.0, sum.1 + size.1))
         }
     }
 }

@@ -169,6 +169,12 @@ pub(in crate::cli) fn excess(key: &[u8], content: &Content) -> Option<String> {
     let element = |text: &[u8]| over("an element", text.len(), VALUE_BYTES_MAX);
     let of_plain = |value: &Value| match value {
         Value::String(string) => over("a string", string.len(), VALUE_BYTES_MAX),
+        // No element can exceed a limit that the whole collection keeps.
+        Value::List(_) | Value::Set(_) | Value::SortedSet(_) | Value::Hash(_)
+            if ringfort_rdb::internal::text_bytes(value) <= VALUE_BYTES_MAX.min(ENTRY_BYTES_MAX) =>
+        {
+            None
+        }
         Value::List(texts) | Value::Set(texts) => texts.iter().find_map(element),
         Value::SortedSet(set) => set.iter().find_map(|(member, _)| element(member)),
         Value::Hash(hash) => hash.iter().find_map(|(field, value, _)| {
