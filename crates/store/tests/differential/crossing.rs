@@ -188,6 +188,17 @@ impl Run {
         setup
     }
 
+    /// A stream holds the times of its deliveries, so a copy of an old template would differ from a stream that is built now.
+    fn rebuild_stream_templates(&mut self, keys: &[Key]) {
+        let streams = keys.iter().map(|key| &key.fixture).filter(|fixture| fixture.kind == Kind::Stream);
+        for words in streams.flat_map(|fixture| &fixture.template) {
+            self.ours.apply(words);
+            if let Some(redis) = &mut self.redis {
+                redis.call(words);
+            }
+        }
+    }
+
     /// Runs all variants of a command on all of its fixtures.
     fn command(&mut self, spec: &'static CommandSpec, keys: &[Key]) {
         let docs = Docs::of(spec);
@@ -202,6 +213,9 @@ impl Run {
         // The first encoding of each content, and its results for each variant.
         let mut first = BTreeMap::new();
         self.ours.now_ms = wall_clock_ms();
+        if kinds.contains(&Kind::Stream) {
+            self.rebuild_stream_templates(keys);
+        }
         for (pair, extent) in pairs::of(spec, kinds, keys) {
             let fixtures = pair.map(|key| &key.fixture);
             let (mut is_built, mut for_reference) = (false, Vec::new());

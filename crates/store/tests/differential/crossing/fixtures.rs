@@ -34,7 +34,7 @@ pub(super) struct Fixture {
     pub(super) encoding: &'static str,
     /// The commands that build the fixture, with `KEY` for its name.
     recipe: Vec<Words>,
-    /// The commands that build a template in database 2, once. The recipe copies it, which is quicker for many elements
+    /// The commands that build a template in database 2. The recipe copies it, which is quicker for many elements
     /// and makes the key share its value.
     pub(super) template: Vec<Words>,
     /// Whether the key, or one of its fields, has already expired.
@@ -59,7 +59,8 @@ impl Fixture {
     /// Turns the recipe into a template.
     fn copied(mut self) -> Self {
         let name = format!("{{06S}}{}/{}", self.content, self.encoding).replace(' ', "-");
-        self.template = [lines("SELECT 2"), self.recipe(name.as_bytes()), lines("SELECT 0")].concat();
+        let clear = lines(&format!("SELECT 2; DEL {name}"));
+        self.template = [clear, self.recipe(name.as_bytes()), lines("SELECT 0")].concat();
         self.recipe = lines(&format!("SELECT 2; COPY {name} KEY DB 0; SELECT 0"));
         self
     }
