@@ -12,7 +12,7 @@ use crate::clock::{Clock as _, SystemClock};
 use file::EventFile;
 use leaders::LeaderChanges;
 use peers::Peers;
-use ringfort_net::internal::{EVENTS_PAUSE, EventPublisher};
+use ringfort_net::internal::{EVENTS_PAUSE, EventPublisher, until_next_look};
 use ringfort_session::internal::{Episode, Event, EventKind, journal};
 use ringfort_wire::hello::Hello;
 use ringfort_wire::internal::MetaChange;
@@ -103,7 +103,7 @@ async fn observe(control: Rc<Control>) {
     peers.follow(&map, &control);
     loop {
         let slept = Instant::now();
-        sleep(EVENTS_PAUSE).await;
+        sleep(until_next_look()).await;
         if slept.elapsed() > PAUSE_MAX || control.metrics.contact.is_cut_off() && peers.are_all_lost() {
             current_from = Instant::now() + CATCH_UP;
         }

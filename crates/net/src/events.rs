@@ -24,6 +24,11 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The nodes that get an event, so that it can be read while some are down.
 const COPIES: usize = 3;
 
+/// The time until the next multiple of [`EVENTS_PAUSE`], so that all tasks that look for events wake their thread together.
+pub fn until_next_look() -> Duration {
+    EVENTS_PAUSE.saturating_sub(Duration::from_micros(wall_us() % EVENTS_PAUSE.as_micros() as u64))
+}
+
 /// Logs a line at once, like [`event!`](crate::event), and records it as an event: `cluster_event!(WARN, Unfit, text, fields)`.
 #[doc(hidden)]
 #[macro_export]
@@ -85,7 +90,7 @@ impl EventPublisher {
 
     async fn keep_sending(&mut self) -> Infallible {
         loop {
-            sleep(if self.send_new().await { EVENTS_PAUSE } else { RETRY_PAUSE }).await;
+            sleep(if self.send_new().await { until_next_look() } else { RETRY_PAUSE }).await;
         }
     }
 
@@ -136,7 +141,7 @@ impl EventPublisher {
 
 async fn keep_logging(deferral: &mut LogDeferral) -> Infallible {
     loop {
-        sleep(EVENTS_PAUSE).await;
+        sleep(until_next_look()).await;
         log_new(deferral);
     }
 }

@@ -58,7 +58,7 @@ pub mod internal {
     pub use crate::cluster_queries::registry::ProxyRegistry;
     pub use crate::cluster_queries::{ask_cluster, control_hello, serve_cluster_queries};
     pub use crate::events::{
-        EVENTS_PAUSE, EventPublisher, decode_events, encode_events, host_name, record_logged,
+        EVENTS_PAUSE, EventPublisher, decode_events, encode_events, host_name, record_logged, until_next_look,
     };
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};

@@ -2,7 +2,7 @@
 
 use crate::node::folder::layout::EVENTS_FILE;
 use ringfort_engine::internal::files::{self, Readers, ReplaceOptions};
-use ringfort_net::internal::{EVENTS_PAUSE, decode_events, encode_events};
+use ringfort_net::internal::{decode_events, encode_events, until_next_look};
 use ringfort_session::internal::journal;
 use std::fs::File;
 use std::io::Read as _;
@@ -35,7 +35,7 @@ impl EventFile {
         loop {
             let is_last = timeout(pause, is_finished.changed()).await.is_ok();
             let version = journal().version();
-            pause = EVENTS_PAUSE;
+            pause = until_next_look();
             if version != stored_version {
                 let outcome = self.store().await;
                 match &outcome {
