@@ -42,7 +42,7 @@ const TURN_US_MAX: u64 = 5_000;
 /// number of all bytes that it has taken and not yet sent.
 pub(super) type SendBulk<'a> = dyn FnMut(&NodeId, u16, &mut Vec<u8>) -> usize + 'a;
 
-/// The links that have bulk followers, by node and worker.
+/// The links that have bulk followers or unsent frames, by node and worker.
 #[derive(Debug, Default)]
 pub(super) struct BulkLinks(BTreeMap<(NodeId, u16), Link>);
 
@@ -149,7 +149,8 @@ impl BulkLinks {
         let now_us = clock.now().boot_us;
         self.0.retain(|_, link| {
             link.update(groups, run_queue, limits, now_us);
-            !link.followers.is_empty()
+            // A link that is forgotten too early would start again with a free window, behind its own unsent frames.
+            !link.followers.is_empty() || link.sent_bytes < link.built_bytes
         });
         let end_us = now_us + now_us.saturating_sub(started.boot_us).clamp(TURN_US_MIN, TURN_US_MAX);
         while self.wants_turn() {
@@ -192,6 +193,10 @@ impl Link {
             }
             false
         });
+        if self.followers.is_empty() {
+            self.built_bytes -= std::mem::take(&mut self.output).len();
+            self.is_broken = false;
+        }
         let factor = 1 + (self.round_trip_us.unwrap_or(0) / WINDOW_GROWTH_US) as usize;
         let window = smallest_window(limits).saturating_mul(factor).min(largest_window(limits));
         let in_flight: usize =

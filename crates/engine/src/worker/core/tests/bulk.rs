@@ -146,11 +146,17 @@ fn followers_that_store_nothing_do_not_keep_the_proxies_waiting() {
 }
 
 #[test]
-fn a_new_term_frees_the_window() {
+fn a_new_term_frees_the_window_once_the_old_frames_have_left() {
     let mut bench = Bench { is_link_slow: true, ..Bench::new() };
     bench.write(0, 100_000);
     bench.run(5, &[1]);
     assert!(bench.cluster.nodes[0].inner.groups.get_mut(bench.led[0].0).unwrap().transfer(None));
     bench.run(20, &[1]);
+    // The new leader sends the first value too, so the second is known by its size.
+    bench.write(1, 200_000);
+    bench.run(5, &[1]);
+    assert!(bench.sizes_for(2).iter().all(|bytes| *bytes < 200_000), "the window is still full");
+    bench.run(20, &[1, 2]);
+    assert!(bench.has_all(2));
     assert!(bench.cluster.nodes[0].inner.partitions.bulk.is_empty());
 }
