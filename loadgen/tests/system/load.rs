@@ -151,6 +151,10 @@ fn fill_and_run(letter: Letter, form: Form, rate: Option<f64>) {
         // A scan reads many records, and a busy machine would not answer as many of them before the run ends.
         options.rate = rate.map(|rate| rate / 25.0);
         options.duration *= 25;
+    } else if letter == Letter::E {
+        // The scans that are in flight at the end have only two seconds for their replies.
+        options.pipeline = 2;
+        options.duration *= 10;
     }
     options.workload.commands = Commands::Ycsb(Ycsb { letter, form });
     options.workload.distribution = None;
