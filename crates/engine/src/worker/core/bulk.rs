@@ -194,6 +194,8 @@ impl Link {
             false
         });
         if self.followers.is_empty() {
+            // The link may stay for the frames that the connection has taken. Nobody needs the other frames,
+            // and a later follower must not count as lost because of an earlier break.
             self.built_bytes -= std::mem::take(&mut self.output).len();
             self.is_broken = false;
         }
