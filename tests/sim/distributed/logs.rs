@@ -85,8 +85,6 @@ struct Attempt {
     /// For each hold, by partition and number, the lowest partition in which another hold of the attempt has waited
     /// meanwhile.
     waited: BTreeMap<(PartitionId, u8), PartitionId>,
-    /// The growth that each hold has announced, by partition and number.
-    announced: BTreeMap<(PartitionId, u8), u64>,
 }
 
 /// A copy of every partition, and what has become of each attempt.
@@ -143,15 +141,6 @@ impl Logs {
     /// The index of a partition's last committed entry.
     pub(crate) fn index(&self, p: PartitionId) -> u64 {
         self.partitions[usize::from(p.0)].index
-    }
-
-    /// The growth that the granted holds of a partition have announced.
-    pub(crate) fn claimed_bytes(&self, p: PartitionId) -> u64 {
-        let holds = self.partitions.get(usize::from(p.0)).into_iter().flat_map(|partition| &partition.holds);
-        holds
-            .filter(|hold| hold.granted_ms.is_some())
-            .filter_map(|hold| self.attempts.get(&hold.attempt)?.announced.get(&(p, hold.number)))
-            .sum()
     }
 
     /// Whether a partition had holds after the entry at `index`.
@@ -271,9 +260,6 @@ impl Logs {
             return Ok(None);
         };
         let attempt = self.attempts.entry(id).or_default();
-        if let Step::Hold { number, growth, .. } | Step::HoldKeys { number, growth, .. } = *step {
-            attempt.announced.insert((p, number), growth);
-        }
         let mut end_holds = |last| -> Vec<_> {
             granted.extract_if(.., |hold| hold.attempt == id && hold.number <= last).collect()
         };

@@ -51,7 +51,7 @@ pub(super) struct Budgets {
     splits: u8,
     /// The most bytes that any partition has held.
     largest_bytes: u64,
-    /// The most bytes that the partitions of any node have held and claimed together.
+    /// The most bytes that the partitions of any node have held together.
     fullest_bytes: u64,
 }
 
@@ -106,12 +106,8 @@ impl World {
             self.report.budget_checks += u64::from(!is_suspended);
             self.report.budget_checks_suspended += u64::from(is_suspended);
         }
-        // A committed transaction cannot be refused, so its holds take room before anything is stored.
-        let claimed: u64 = self.invariants.logs.as_ref().map_or(0, |logs| {
-            budget.groups.iter().filter_map(|id| id.partition()).map(|p| logs.claimed_bytes(p)).sum()
-        });
         self.budgets.nodes[node].tolerated_bytes = tolerated_bytes;
-        self.budgets.fullest_bytes = self.budgets.fullest_bytes.max(bytes + claimed);
+        self.budgets.fullest_bytes = self.budgets.fullest_bytes.max(bytes);
         Ok(())
     }
 
