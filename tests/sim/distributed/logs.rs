@@ -56,6 +56,8 @@ struct Partition {
     machine: PartitionMachine,
     index: u64,
     holds: Vec<HoldView>,
+    /// The growth that the present holds have announced, by attempt and number. A hold that found no room claims nothing.
+    claims: BTreeMap<(AttemptId, u8), u64>,
     /// The indexes after which the partition had holds.
     held_at: BTreeSet<u64>,
     /// Every entry so far, with its index.
@@ -95,6 +97,8 @@ pub(crate) struct Logs {
     /// The unanswered `Try` steps that need a draft.
     tries: BTreeMap<RequestId, (PartitionId, AttemptId)>,
     pub(crate) counts: Counts,
+    /// Whether an entry has found no room, or has evicted a key, since this was last cleared.
+    pub(crate) has_run_out: bool,
     /// The number of splits from which these partitions have come.
     splits: u8,
     /// The partitions before the last of those splits.
@@ -118,6 +122,7 @@ impl Logs {
             machine,
             index,
             holds: Vec::new(),
+            claims: BTreeMap::new(),
             held_at: BTreeSet::new(),
             entries: Vec::new(),
             seal_index: 0,
@@ -130,6 +135,7 @@ impl Logs {
             attempts: BTreeMap::new(),
             tries: BTreeMap::new(),
             counts: Counts::default(),
+            has_run_out: false,
         }
     }
 
@@ -141,6 +147,11 @@ impl Logs {
     /// The index of a partition's last committed entry.
     pub(crate) fn index(&self, p: PartitionId) -> u64 {
         self.partitions[usize::from(p.0)].index
+    }
+
+    /// The bytes for which a partition's leader has admitted its present holds.
+    pub(crate) fn claimed_bytes(&self, p: PartitionId) -> u64 {
+        self.partitions.get(usize::from(p.0)).map_or(0, |partition| partition.claims.values().sum())
     }
 
     /// Whether a partition had holds after the entry at `index`.
@@ -214,6 +225,9 @@ impl Logs {
         let before = partition.holds.clone();
         let seal = partition.seal();
         let answers = partition.apply(index, data, &ops)?;
+        let has_room = partition.has_room(&ops);
+        partition.follow_claims(if has_room { &ops } else { &[] }, &before);
+        self.has_run_out |= !has_room || ops.iter().any(|op| op.kind == OpKind::Evict);
         if seal != partition.seal() {
             partition.seal_index = index;
         }
@@ -420,6 +434,30 @@ impl Partition {
         }
         laws::run_as_tried(self.machine.differing_writes())?;
         Ok(answers)
+    }
+
+    /// Whether there was room for the holds of the last entry, which had `ops`.
+    fn has_room(&self, ops: &[Op<'_>]) -> bool {
+        let store = self.machine.store();
+        // In a `Limit`, `seq` is the length of a full node's name, and `acked` is what the leader has reserved.
+        let refuses = |op: &Op<'_>| {
+            op.kind == OpKind::Limit && op.seq != 0 && (op.acked == 0 || store.limit().policy.evicts())
+        };
+        !store.is_full() && !ops.iter().any(refuses)
+    }
+
+    /// Updates the claims after an entry. `before` has the holds from before that entry.
+    fn follow_claims(&mut self, admitted: &[Op<'_>], before: &[HoldView]) {
+        let has = |holds: &[HoldView], name| holds.iter().any(|hold| (hold.attempt, hold.number) == name);
+        for op in admitted.iter().filter(|op| op.kind == OpKind::Command) {
+            if let Ok(Step::Hold { id, number, growth, .. } | Step::HoldKeys { id, number, growth, .. }) =
+                Step::decode(op.body)
+                && !has(before, (id, number))
+            {
+                self.claims.insert((id, number), growth);
+            }
+        }
+        self.claims.retain(|name, _| has(&self.holds, *name));
     }
 
     fn has_shared_slot(&self) -> bool {

@@ -51,7 +51,7 @@ pub(super) struct Budgets {
     splits: u8,
     /// The most bytes that any partition has held.
     largest_bytes: u64,
-    /// The most bytes that the partitions of any node have held together.
+    /// The most bytes that the partitions of any node have held together. At a refusal or an eviction, their claims count too.
     fullest_bytes: u64,
 }
 
@@ -82,6 +82,7 @@ impl World {
                 self.budgets.largest_bytes = self.budgets.largest_bytes.max(now.bytes);
             }
         }
+        self.count_claims();
         (0..self.nodes.len()).filter(|_| has_changed).try_for_each(|node| self.check_budget(node))
     }
 
@@ -109,6 +110,19 @@ impl World {
         self.budgets.nodes[node].tolerated_bytes = tolerated_bytes;
         self.budgets.fullest_bytes = self.budgets.fullest_bytes.max(bytes);
         Ok(())
+    }
+
+    /// Records what the nodes have stored and claimed, if memory has run out in this turn. A committed transaction cannot be
+    /// refused, so its holds take room before anything is stored.
+    fn count_claims(&mut self) {
+        let Some(logs) = self.invariants.logs.as_mut().filter(|logs| logs.has_run_out) else { return };
+        logs.has_run_out = false;
+        let Budgets { sizes, nodes, fullest_bytes, .. } = &mut self.budgets;
+        let taken = |id: &GroupId| {
+            sizes.get(id).map_or(0, |size| size.bytes) + id.partition().map_or(0, |p| logs.claimed_bytes(p))
+        };
+        *fullest_bytes =
+            nodes.iter().map(|node| node.groups.iter().map(taken).sum()).fold(*fullest_bytes, u64::max);
     }
 
     /// Reads the budgets from the newest map, and suspends the law for the nodes that are out of contact.
