@@ -30,13 +30,15 @@
 //! - No copy of a write in `waiting` is in doubt.
 //! - A read is sent only when each write that it must see is answered or was sent in this round.
 //! - A read overtakes only earlier reads that wait for a write which it need not see, so each client's reads keep their
-//!   order. The exception is [`URGENT`] requests, which belong to no client's order.
+//!   order. A [lone] read may overtake any, because none of them is its client's. [`URGENT`] requests belong to no client's
+//!   order.
 
 mod accepted;
 mod backpressure;
 mod bundled;
 mod detached;
 mod last_writes;
+mod lone;
 mod overtaking;
 mod split;
 mod urgent;
@@ -105,6 +107,8 @@ pub(crate) struct ReadOrder {
     pub(crate) after: WriteNumber,
     /// The client's [connection number on a link](ringfort_wire::request::connection_of); 0 for none.
     pub(crate) connection: u16,
+    /// Whether the read is a whole command, and its client has no earlier read that is unanswered.
+    pub(crate) is_lone: bool,
 }
 
 /// A write that has been assigned a seq.
@@ -149,6 +153,7 @@ struct Read<O> {
     /// The latest write of the same client, which this read must see; 0 for none.
     after: WriteNumber,
     connection: u16,
+    is_lone: bool,
 }
 
 /// Identifies the request of a lane that a reply belongs to. `Read` holds a key of `Lane::reads_sent`.
@@ -198,6 +203,8 @@ pub(crate) struct Lane<O> {
     waiting: VecDeque<(WriteNumber, Call<O>)>,
     /// Reads that may be sent at any time.
     reads: VecDeque<Read<O>>,
+    /// The search for a [lone] read in `reads` continues after this number.
+    searched: ReadNumber,
     /// Reads that are held back until the write that they must see has been sent in this round.
     reads_after: VecDeque<Read<O>>,
     /// A lower bound of `after` over `reads_after`, which lets `free_reads` skip its scan.
@@ -225,6 +232,8 @@ pub(crate) struct Lane<O> {
     is_leader_busy: bool,
     /// Number of unanswered requests of this round.
     in_flight: usize,
+    /// How many of those are [lone] requests.
+    lone_in_flight: usize,
     /// When the last reply or progress report arrived, or when a request was sent while none was in flight.
     received_us: u64,
 }
@@ -245,6 +254,7 @@ impl<O> Default for Lane<O> {
             cursor: 0,
             waiting: VecDeque::new(),
             reads: VecDeque::new(),
+            searched: 0,
             reads_after: VecDeque::new(),
             least_after: WriteNumber::MAX,
             reads_sent: Slab::default(),
@@ -260,6 +270,7 @@ impl<O> Default for Lane<O> {
             failures: 0,
             is_leader_busy: false,
             in_flight: 0,
+            lone_in_flight: 0,
             received_us: 0,
         }
     }
@@ -288,10 +299,10 @@ impl<O> Lane<O> {
 
     /// Queues a read.
     #[inline(always)]
-    pub(crate) fn push_read(&mut self, call: Call<O>, ReadOrder { after, connection }: ReadOrder) {
+    pub(crate) fn push_read(&mut self, call: Call<O>, ReadOrder { after, connection, is_lone }: ReadOrder) {
         self.queued_bytes += call.body.len();
         self.last_read += 1;
-        let read = Read { call, number: self.last_read, after, connection };
+        let read = Read { call, number: self.last_read, after, connection, is_lone };
         // Read-your-writes: the read must not reach the leader before an unanswered write of its client.
         if self.last_open(after).is_some() {
             self.least_after = self.least_after.min(after);
@@ -307,7 +318,8 @@ impl<O> Lane<O> {
     /// write that has to be resent.
     #[inline]
     pub(crate) fn must_send(&self) -> bool {
-        self.in_flight == 0
+        // Lone requests do not count, or a steady stream of them would keep all others waiting.
+        self.in_flight <= self.lone_in_flight
             || self.cursor == 0 && !self.sent.is_empty() && self.write_resume_us <= self.received_us
     }
 
@@ -398,7 +410,7 @@ impl<O> Lane<O> {
         if self.is_probing() {
             return None;
         }
-        let what = self.choose(now_us, has_room)?;
+        let what = self.choose(now_us, &has_room, &has_room)?;
         self.count_sent(now_us);
         Some(self.outgoing(what))
     }
@@ -420,7 +432,12 @@ impl<O> Lane<O> {
 
     /// Picks the next request and moves it from its queue to `sent` or `reads_sent`.
     #[inline(always)]
-    fn choose(&mut self, now_us: u64, has_room: impl Fn(usize) -> bool) -> Option<What> {
+    fn choose(
+        &mut self,
+        now_us: u64,
+        has_room: &impl Fn(usize) -> bool,
+        has_room_for_read: &impl Fn(usize) -> bool,
+    ) -> Option<What> {
         let has_writes =
             (self.cursor < self.sent.len() || !self.waiting.is_empty() || self.detached.has_unsent())
                 && self.write_resume_us <= now_us;
@@ -452,18 +469,18 @@ impl<O> Lane<O> {
                 // Alternate between reads and writes. When credit is scarce, a steady stream of writes would otherwise
                 // starve the reads.
                 if !core::mem::replace(&mut self.is_write_next, true)
-                    && let Some(number) = self.choose_read(&has_room)
+                    && let Some(number) = self.choose_read(has_room_for_read)
                 {
                     return Some(What::Read(number));
                 }
-                if let Some(what) = self.choose_write(session, &has_room) {
+                if let Some(what) = self.choose_write(session, has_room) {
                     self.is_write_next = false;
                     return Some(what);
                 }
             }
             _ => {}
         }
-        self.choose_read(&has_room).map(What::Read)
+        self.choose_read(has_room_for_read).map(What::Read)
     }
 
     fn choose_write(&mut self, session: u64, has_room: &impl Fn(usize) -> bool) -> Option<What> {
@@ -532,13 +549,19 @@ impl<O> Lane<O> {
             return None;
         }
         let read = queue.pop_front()?;
+        Some(self.send_read(read))
+    }
+
+    /// Moves a read that has left its queue to `reads_sent`, and returns its key there.
+    #[inline(always)]
+    fn send_read(&mut self, read: Read<O>) -> u64 {
         self.queued_bytes -= read.call.body.len();
         // A bit may stand for several reads, so the bits can be cleared only when no read is in flight.
         if self.reads_sent.len() == 0 {
             self.connections_sent = 0;
         }
         self.connections_sent |= 1 << (read.connection % 64);
-        Some(self.reads_sent.insert(read))
+        self.reads_sent.insert(read)
     }
 
     /// Moves the reads whose writes have finished from `reads_after` to `reads`, keeping `reads` in order.
@@ -758,6 +781,7 @@ impl<O> Lane<O> {
         self.round += 1;
         self.failures = self.failures.saturating_add(u32::from(is_failure));
         self.in_flight = 0;
+        self.lone_in_flight = 0;
         self.is_opening = false;
         self.cursor = 0;
         self.backpressure.awaited_seq = 0;

@@ -76,6 +76,14 @@ impl Limits {
             && self.has_credit(by_lane, bytes, Holder::Lane)
     }
 
+    /// Whether a link has credit for a [lone request](crate::lane::Lane::next_lone) of `bytes` bytes. All of them together use
+    /// `by_lone`, and count as one more lane, so that those of a stalled partition cannot take all that is free.
+    pub(crate) fn has_lone_credit(&self, in_flight: Used, by_lone: Used, bytes: usize) -> bool {
+        bytes <= SMALL_REQUEST_BYTES
+            && self.has_credit(in_flight, bytes, Holder::Link)
+            && self.is_within_share(in_flight, by_lone, bytes)
+    }
+
     /// Whether a link has credit for an urgent request of `bytes` bytes. Of the credit in use, `urgent` is held by urgent
     /// requests. The others may be waiting for this one, so their bytes do not count.
     pub(crate) fn has_urgent_credit(&self, in_flight: Used, urgent: Used, bytes: usize) -> bool {

@@ -113,6 +113,8 @@ struct Link {
     used_by_lane: Vec<Used>,
     /// Credit held by bundles.
     used_by_bundles: Used,
+    /// Credit held by lone requests, instead of by their lanes.
+    used_by_lone: Used,
     /// Credit held by urgent requests.
     used_by_urgent: Used,
     /// The number of flights that [wait for a slot](Flight::is_waiting).
@@ -140,19 +142,47 @@ impl Link {
         self.used.add(bytes);
     }
 
-    fn sent(&mut self, lane: u16, bytes: usize, now_us: u64) {
-        self.use_credit(bytes, now_us);
-        let lane = usize::from(lane);
+    #[inline]
+    fn sent(&mut self, flight: &Flight) {
+        self.use_credit(flight.bytes, flight.sent_us);
+        let lane = usize::from(flight.lane);
         if self.used_by_lane.len() <= lane {
             self.used_by_lane.resize(lane + 1, Used::default());
         }
-        self.used_by_lane[lane].add(bytes);
+        self.share_of(flight).add(flight.bytes);
+        if flight.credit == Credit::Urgent {
+            self.used_by_urgent.add(flight.bytes);
+        }
     }
 
-    fn answered(&mut self, lane: u16, bytes: usize) {
-        self.used.release(bytes);
-        self.used_by_lane[usize::from(lane)].release(bytes);
+    #[inline]
+    fn answered(&mut self, flight: &Flight) {
+        self.used.release(flight.bytes);
+        self.share_of(flight).release(flight.bytes);
+        if flight.credit == Credit::Urgent {
+            self.used_by_urgent.release(flight.bytes);
+        }
     }
+
+    /// The share in which a request counts.
+    #[inline]
+    fn share_of(&mut self, flight: &Flight) -> &mut Used {
+        match flight.credit {
+            Credit::Lane | Credit::Urgent => &mut self.used_by_lane[usize::from(flight.lane)],
+            Credit::Lone => &mut self.used_by_lone,
+        }
+    }
+}
+
+/// The part of a link's credit on which a request was sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Credit {
+    /// The share of its lane.
+    Lane,
+    /// The share of all [lone requests](Lane::next_lone).
+    Lone,
+    /// The reserve for urgent requests.
+    Urgent,
 }
 
 /// A request in flight on a link.
@@ -166,7 +196,7 @@ struct Flight {
     what: What,
     /// Bytes of credit that the request holds.
     bytes: usize,
-    is_urgent: bool,
+    credit: Credit,
     /// Whether the request waits for a long hold, and counts only with its bytes towards the credit.
     is_waiting: bool,
     sent_us: u64,
@@ -490,20 +520,25 @@ impl Upstream {
             for (worker, link) in node.links.iter().enumerate() {
                 let id = LinkId { node: n, worker: worker as u16 };
                 let mut used_by_lane = vec![Used::default(); link.used_by_lane.len()];
-                let mut used = Used::default();
+                let (mut used, mut used_by_lone) = (Used::default(), Used::default());
                 self.bundles
                     .values()
                     .filter(|bundle| bundle.link == id)
                     .for_each(|bundle| used.add(bundle.bytes));
                 assert_eq!(used, link.used_by_bundles, "credit is miscounted on {id:?}");
                 for flight in self.flights.values().filter(|flight| flight.link == id) {
-                    used.add(flight.bytes);
-                    used_by_lane[usize::from(flight.lane)].add(flight.bytes);
-                    used.requests -= usize::from(flight.is_waiting);
-                    used_by_lane[usize::from(flight.lane)].requests -= usize::from(flight.is_waiting);
+                    let share = match flight.credit {
+                        Credit::Lone => &mut used_by_lone,
+                        _ => &mut used_by_lane[usize::from(flight.lane)],
+                    };
+                    for used in [&mut used, share] {
+                        used.add(flight.bytes);
+                        used.requests -= usize::from(flight.is_waiting);
+                    }
                 }
                 assert_eq!(used, link.used, "credit is miscounted on {id:?}");
                 assert_eq!(used_by_lane, link.used_by_lane, "credit is miscounted on {id:?}");
+                assert_eq!(used_by_lone, link.used_by_lone, "credit is miscounted on {id:?}");
                 let ordinary = used.requests - link.used_by_urgent.requests;
                 assert!(ordinary <= self.limits.credit_requests, "too many requests are on {id:?}");
             }

@@ -275,7 +275,7 @@ impl Client {
         if !fast.spec.is_write {
             self.reads.add(&command);
         }
-        if let Some(p) = upstream.submit(id, &mut self.last_writes, &command, gatherings) {
+        if let Some(p) = upstream.submit(id, &mut self.last_writes, &self.reads, &command, gatherings) {
             self.is_blocked = true;
             upstream.block(p, id);
         }

@@ -232,7 +232,13 @@ impl Proxy {
                 client.is_held = true;
                 break;
             }
-            let full = self.upstream.submit(id, &mut client.last_writes, &command, &mut self.gatherings);
+            let full = self.upstream.submit(
+                id,
+                &mut client.last_writes,
+                &client.reads,
+                &command,
+                &mut self.gatherings,
+            );
             // Backpressure: the command is queued, but nothing more is decoded until the lane has room.
             if let Some(p) = full {
                 client.is_blocked = true;

@@ -14,7 +14,7 @@ impl<O> Lane<O> {
     }
 
     /// Whether a read may bypass the lane in a bundle: the lane is healthy, and the read has no write to wait for.
-    pub(crate) fn can_bundle(&self, ReadOrder { after, connection }: ReadOrder) -> bool {
+    pub(crate) fn can_bundle(&self, ReadOrder { after, connection, .. }: ReadOrder) -> bool {
         let is_well =
             self.failures == 0 && !self.is_recalling && !self.awaits_parent && !self.has_queued_reads();
         // A node answers bundles first, so the read would overtake any that its client has in flight in the lane.
@@ -45,7 +45,7 @@ impl<O> Lane<O> {
     pub(crate) fn take_back(&mut self, number: ReadNumber, connection: u16, call: Call<O>) {
         self.bundled -= 1;
         self.recall_reads(number);
-        self.queue_again(Read { call, number, after: 0, connection });
+        self.queue_again(Read { call, number, after: 0, connection, is_lone: false });
     }
 
     /// Recalls the reads in flight from `number` on, and all bundled reads, so that they are sent again.
@@ -61,6 +61,7 @@ impl<O> Lane<O> {
     pub(super) fn queue_again(&mut self, read: Read<O>) {
         self.queued_bytes += read.call.body.len();
         self.least_after = self.least_after.min(read.after);
+        self.searched = self.searched.min(read.number.saturating_sub(1));
         let queue =
             if self.last_open(read.after).is_some() { &mut self.reads_after } else { &mut self.reads };
         queue.insert(queue.partition_point(|other| other.number < read.number), read);

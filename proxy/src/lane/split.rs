@@ -91,8 +91,8 @@ impl<O> Lane<O> {
                 self.queued_bytes += read.call.body.len();
                 self.reads.push_back(read);
             } else {
-                let Read { call, number, after, connection } = read;
-                calls.push((Position::Read(number, ReadOrder { after, connection }), call));
+                let Read { call, number, after, connection, is_lone } = read;
+                calls.push((Position::Read(number, ReadOrder { after, connection, is_lone }), call));
             }
         }
         calls
@@ -107,8 +107,8 @@ impl<O> Lane<O> {
                 self.waiting
                     .insert(self.waiting.partition_point(|(other, _)| *other < number), (number, call));
             }
-            Position::Read(number, ReadOrder { after, connection }) => {
-                self.queue_again(Read { call, number, after, connection });
+            Position::Read(number, ReadOrder { after, connection, is_lone }) => {
+                self.queue_again(Read { call, number, after, connection, is_lone });
             }
         }
     }

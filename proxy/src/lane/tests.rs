@@ -8,7 +8,7 @@ fn call(origin: u64) -> Call<u64> {
 
 /// The order of a read that must see the lane's first `writes`.
 fn after(writes: u64) -> ReadOrder {
-    ReadOrder { after: writes * NUMBER_STEP, connection: 1 }
+    ReadOrder { after: writes * NUMBER_STEP, connection: 1, is_lone: false }
 }
 
 /// Sends all that may be sent, and returns each request's kind, seq and acked seq.
@@ -29,6 +29,22 @@ fn open_lane(writes: u64) -> Lane<u64> {
     assert_eq!(send(&mut lane), [(RequestKind::OpenSession, 0, 0)]);
     lane.opened(SESSION);
     lane
+}
+
+#[test]
+fn a_lone_read_in_flight_does_not_keep_the_oldest_read_waiting() {
+    let mut lane = Lane::default();
+    lane.push_read(call(1), after(0));
+    lane.push_read(call(2), ReadOrder { after: 0, connection: 2, is_lone: true });
+    for _ in 0..2 {
+        let Some(What::Read(key)) = lane.next_lone(0, |_| true).map(|request| request.what) else {
+            panic!("the lone read is not sent");
+        };
+        assert_eq!(lane.reader(key), Some(&2));
+        assert!(lane.next_lone(0, |_| true).is_none() && lane.must_send());
+        assert!(lane.next_request(0, |_| true).is_some() && !lane.must_send());
+        lane.restart_round(false);
+    }
 }
 
 #[test]
@@ -165,7 +181,10 @@ fn held_up_lane(kinds: &str, in_doubt: u64) -> Lane<u64> {
         let after =
             if kind == 'f' { lane.push_write(write) } else { lane.push_client_write(write, kind == 'l') };
         if origin == 3 {
-            lane.push_read(Call { deadline_us: 200, ..call(99) }, ReadOrder { after, connection: 1 });
+            lane.push_read(
+                Call { deadline_us: 200, ..call(99) },
+                ReadOrder { after, connection: 1, is_lone: false },
+            );
         }
     }
     send(&mut lane);
@@ -256,7 +275,9 @@ fn a_read_in_flight_keeps_only_its_own_client_out_of_bundles() {
     let mut lane = open_lane(1);
     lane.push_read(call(10), after(0));
     send(&mut lane);
-    assert!(!lane.can_bundle(after(0)) && lane.can_bundle(ReadOrder { after: 0, connection: 2 }));
+    assert!(
+        !lane.can_bundle(after(0)) && lane.can_bundle(ReadOrder { after: 0, connection: 2, is_lone: false })
+    );
 }
 
 #[test]

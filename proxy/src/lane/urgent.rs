@@ -15,7 +15,7 @@ impl<O> Lane<O> {
         }
         self.queued_bytes += call.body.len();
         let position = self.reads.partition_point(|read| read.number == URGENT);
-        self.reads.insert(position, Read { call, number: URGENT, after: 0, connection: 0 });
+        self.reads.insert(position, Read { call, number: URGENT, after: 0, connection: 0, is_lone: false });
     }
 
     /// Whether an urgent request is queued. It must then be sent with [`Self::next_urgent`] before any other.

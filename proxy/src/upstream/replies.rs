@@ -1,7 +1,7 @@
 //! Handles what a node answers to a lane's request: a result, a part of a large one, or a refusal.
 
 use super::sending::RETRY_BACKOFF_MAX_US;
-use super::{Flight, Next, Origin, Outcome, Partition, Upstream, flight_key};
+use super::{Credit, Flight, Next, Origin, Outcome, Partition, Upstream, flight_key};
 use crate::lane::{Call, What};
 use crate::large_reply::LargeReply;
 use bytes::Bytes;
@@ -30,18 +30,18 @@ impl Upstream {
         // Any reply returns its credit, even one from an earlier round.
         if let Some(link) = self.link_mut(link) {
             if flight.is_waiting {
-                link.end_waiting(flight.lane);
+                link.end_waiting(&flight);
             }
-            link.answered(flight.lane, flight.bytes);
-            if flight.is_urgent {
-                link.used_by_urgent.release(flight.bytes);
-            }
+            link.answered(&flight);
             if !link.starved.is_empty() {
                 core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
             }
         }
         let Partition { lane, owners, .. } = &mut self.partitions[usize::from(flight.lane)];
         let is_current = lane.heard(flight.round, self.now_us);
+        if is_current && flight.credit == Credit::Lone {
+            lane.count_lone_reply();
+        }
         // Do this for every round, and before `refuse` below, which checks whether any copy is still in doubt.
         if let What::Write { session, seq } = flight.what
             && is_disowned(reply.status)

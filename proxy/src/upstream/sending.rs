@@ -1,6 +1,6 @@
 //! Moves requests from the lanes to the links, and decides where and when a lane tries again after a failed round.
 
-use super::{Flight, Link, Next, Partition, REQUEST_BYTES, Upstream};
+use super::{Credit, Flight, Link, Next, Partition, REQUEST_BYTES, Upstream};
 use crate::lane::{Outgoing, What};
 use crate::limits::Holder;
 use core::cell::Cell;
@@ -95,28 +95,34 @@ impl Upstream {
                 if is_starved.get() {
                     link.wake_for_credit(p);
                 }
+                if !lane.is_drained() {
+                    self.send_lone(p, id);
+                }
                 return;
             };
-            let (what, bytes) = (request.what, REQUEST_BYTES + request.command.len());
-            // The round and the rewind count let `handle_reply` recognise a stale rejection.
-            let flight = Flight {
-                link: id,
-                lane: p,
-                round,
-                rewinds,
-                what,
-                bytes,
-                is_urgent: is_urgent.get(),
-                is_waiting: false,
-                sent_us: self.now_us,
-            };
-            link.send(*number, flight, &request, &mut self.flights, self.now_us);
+            let credit = if is_urgent.get() { Credit::Urgent } else { Credit::Lane };
+            let flight = Flight::new(id, p, (round, rewinds), &request, credit, self.now_us);
+            link.send(*number, flight, &request, &mut self.flights);
             if lane.is_drained() {
                 return;
             }
         }
         // The quantum is used up. Continue after the other lanes.
         self.make_ready(p);
+    }
+
+    /// Sends the [lone requests](crate::lane::Lane::next_lone) of lane `p` on link `id`.
+    #[inline(never)]
+    fn send_lone(&mut self, p: u16, id: LinkId) {
+        let Partition { lane, number, .. } = &mut self.partitions[usize::from(p)];
+        let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
+        let (round, rewinds) = (lane.round(), lane.rewinds());
+        while let Some(request) = lane.next_lone(self.now_us, |bytes| {
+            self.limits.has_lone_credit(link.used, link.used_by_lone, REQUEST_BYTES + bytes)
+        }) {
+            let flight = Flight::new(id, p, (round, rewinds), &request, Credit::Lone, self.now_us);
+            link.send(*number, flight, &request, &mut self.flights);
+        }
     }
 
     /// Sends the urgent requests of lane `p` on link `id`. Returns whether all have left, so that others may follow.
@@ -134,19 +140,8 @@ impl Upstream {
                 }
                 return false;
             };
-            let (what, bytes) = (request.what, REQUEST_BYTES + request.command.len());
-            let flight = Flight {
-                link: id,
-                lane: p,
-                round,
-                rewinds,
-                what,
-                bytes,
-                is_urgent: true,
-                is_waiting: false,
-                sent_us: self.now_us,
-            };
-            link.send(*number, flight, &request, &mut self.flights, self.now_us);
+            let flight = Flight::new(id, p, (round, rewinds), &request, Credit::Urgent, self.now_us);
+            link.send(*number, flight, &request, &mut self.flights);
         }
         true
     }
@@ -243,6 +238,22 @@ impl Upstream {
     }
 }
 
+impl Flight {
+    /// The lane's round and rewind count let `handle_reply` recognise a stale rejection.
+    #[inline(always)]
+    fn new(
+        link: LinkId,
+        lane: u16,
+        (round, rewinds): (u64, u32),
+        request: &Outgoing<'_>,
+        credit: Credit,
+        sent_us: u64,
+    ) -> Self {
+        let bytes = REQUEST_BYTES + request.command.len();
+        Self { link, lane, round, rewinds, what: request.what, bytes, credit, is_waiting: false, sent_us }
+    }
+}
+
 impl Link {
     /// Lets any reply on this link wake lane `p`, because other lanes may hold all the credit.
     fn wake_for_credit(&mut self, p: u16) {
@@ -253,18 +264,8 @@ impl Link {
 
     /// Takes the credit for a request, records its flight and appends its frame.
     #[inline(always)]
-    fn send(
-        &mut self,
-        number: u16,
-        flight: Flight,
-        request: &Outgoing<'_>,
-        flights: &mut Slab<Flight>,
-        now_us: u64,
-    ) {
-        self.sent(flight.lane, flight.bytes, now_us);
-        if flight.is_urgent {
-            self.used_by_urgent.add(flight.bytes);
-        }
+    fn send(&mut self, number: u16, flight: Flight, request: &Outgoing<'_>, flights: &mut Slab<Flight>) {
+        self.sent(&flight);
         let Outgoing { kind, session, seq, acked, connection, command, .. } = *request;
         let partition = PartitionId(number);
         let id = flights.insert_short(flight) | u64::from(connection) << CONNECTION_SHIFT;

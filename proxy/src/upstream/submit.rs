@@ -8,8 +8,9 @@ use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, p
 use ringfort_resp::Command;
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
+use ringfort_session::internal::oldest_read;
 use ringfort_session::slab::Slab;
-use ringfort_session::{ClientCommand, Slots};
+use ringfort_session::{ClientCommand, PendingReads, Slots};
 use ringfort_wire::request::CREDIT_REQUESTS;
 use ringfort_wire::request::CommandBody;
 
@@ -17,11 +18,13 @@ use ringfort_wire::request::CommandBody;
 struct Sender<'a> {
     connection: u16,
     last_writes: &'a mut LastWrites,
+    /// See [`ReadOrder::is_lone`].
+    is_lone: bool,
 }
 
 impl Sender<'_> {
     fn order(&self, p: u16) -> ReadOrder {
-        ReadOrder { after: self.last_writes.get(p), connection: self.connection }
+        ReadOrder { after: self.last_writes.get(p), connection: self.connection, is_lone: self.is_lone }
     }
 }
 
@@ -32,21 +35,23 @@ impl Upstream {
     }
 
     /// Routes a client's command and queues it. Returns a partition whose lane is now full, if any; the caller should
-    /// then [block](Self::block) the client.
+    /// then [block](Self::block) the client. A read must already be among the client's `reads`.
     #[inline]
     pub(crate) fn submit(
         &mut self,
         client: u64,
         last_writes: &mut LastWrites,
+        reads: &PendingReads,
         command: &ClientCommand<'_>,
         gathers: &mut Slab<Gathering>,
     ) -> Option<u16> {
         if command.spec.is_write {
             last_writes.add_slots(command);
         }
-        let sender = &mut Sender { connection: self.connections.of(client), last_writes };
+        let sender = &mut Sender { connection: self.connections.of(client), last_writes, is_lone: false };
         match route(command, self.map.as_ref()?.partitions) {
             Route::One(partition) => {
+                sender.is_lone = oldest_read(reads) == Some(command.ticket);
                 let body = encode_whole(command, self.spares.pop().unwrap_or_default());
                 let origin = Origin::Whole { client, ticket: command.ticket, slots: command.slots };
                 self.push(partition.0, origin, body, command, sender)
@@ -122,7 +127,7 @@ impl Upstream {
     pub(crate) fn submit_read(&mut self, client: u64, last_writes: &mut LastWrites, read: WithdrawnRead) {
         let WithdrawnRead { partition: p, origin, body } = read;
         let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
-        let sender = Sender { connection: self.connections.of(client), last_writes };
+        let sender = Sender { connection: self.connections.of(client), last_writes, is_lone: false };
         self.partitions[usize::from(p)].lane.push_read(call, sender.order(p));
         self.calls += 1;
         self.make_ready(p);

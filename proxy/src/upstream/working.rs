@@ -2,7 +2,7 @@
 //!
 //! A dead or paused leader reports nothing, so an outage still shows after one deadline.
 
-use super::{Link, Origin, Upstream, flight_key};
+use super::{Credit, Flight, Link, Origin, Upstream, flight_key};
 use crate::lane::What;
 use ringfort_session::link::LinkId;
 use ringfort_wire::internal::{HoldReport, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX};
@@ -50,9 +50,12 @@ impl Upstream {
             {
                 partition.lane.detach(session, seq);
             }
-            if !flight.is_waiting && !flight.is_urgent && link.waiting_requests < WAITING_REQUESTS_MAX {
+            if !flight.is_waiting
+                && flight.credit != Credit::Urgent
+                && link.waiting_requests < WAITING_REQUESTS_MAX
+            {
                 flight.is_waiting = true;
-                link.begin_waiting(p);
+                link.begin_waiting(flight);
             }
         }
         core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
@@ -94,17 +97,17 @@ impl Upstream {
 }
 
 impl Link {
-    fn begin_waiting(&mut self, lane: u16) {
+    fn begin_waiting(&mut self, flight: &Flight) {
         self.waiting_requests += 1;
         self.used.requests -= 1;
-        self.used_by_lane[usize::from(lane)].requests -= 1;
+        self.share_of(flight).requests -= 1;
     }
 
     /// Counts a request again whose reply is about to return its credit.
     #[cold]
-    pub(super) fn end_waiting(&mut self, lane: u16) {
+    pub(super) fn end_waiting(&mut self, flight: &Flight) {
         self.waiting_requests -= 1;
         self.used.requests += 1;
-        self.used_by_lane[usize::from(lane)].requests += 1;
+        self.share_of(flight).requests += 1;
     }
 }

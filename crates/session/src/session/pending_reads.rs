@@ -117,6 +117,7 @@ impl PendingReads {
 }
 
 /// The ticket of a client's oldest unanswered read.
+#[inline]
 pub fn oldest_read(pending: &PendingReads) -> Option<Ticket> {
     pending.reads.front().map(|(ticket, _)| *ticket)
 }

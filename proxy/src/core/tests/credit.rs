@@ -167,3 +167,40 @@ fn pipelines_of_split_reads_do_not_fill_the_lanes() {
         assert_eq!(quiet.replies(client, 100_000).len(), depth);
     }
 }
+
+/// A proxy whose lane for [`KEY`] has used up its share of credit, for reads that its leader never answers. The leader answers
+/// all further requests. Clients 0 and 1 have sent nothing.
+fn without_share() -> Quiet {
+    use ringfort_session::PIPELINE_MAX;
+    let crowd = 2..2 + CREDIT_REQUESTS / PIPELINE_MAX / 2;
+    let (mut quiet, pipeline) = (Quiet::new(crowd.end), "GET k1\r\n".repeat(PIPELINE_MAX));
+    // The first pipeline shows each session that its replies are short, so that it submits the second one at once.
+    for is_stuck in [false, true] {
+        quiet.group().is_stuck = is_stuck;
+        crowd.clone().for_each(|client| quiet.say(client, &pipeline));
+        quiet.0.run_until(quiet.0.now_us + 100_000);
+    }
+    quiet.group().is_stuck = false;
+    quiet
+}
+
+#[test]
+fn a_lone_command_does_not_wait_behind_the_reads_of_others() {
+    let mut quiet = without_share();
+    for (command, reply) in [("GET k1", "$-1"), ("APPEND k1 a", ":4"), ("GET k1", "$4\r\nk1=a")] {
+        quiet.say(0, &format!("{command}\r\n"));
+        assert_eq!(quiet.replies(0, 10_000), [format!("{reply}\r\n")]);
+    }
+}
+
+#[test]
+fn a_read_does_not_overtake_a_queued_one_of_its_client() {
+    let mut quiet = without_share();
+    quiet.say(0, "MGET k1 k2\r\nGET k1\r\n");
+    assert_eq!(quiet.replies(0, 10_000), [""; 0]);
+    quiet.say(1, "APPEND k1 a\r\n");
+    assert_eq!(quiet.replies(1, 10_000), [":4\r\n"]);
+    // A lost link returns the credit.
+    quiet.0.links.keys().copied().collect::<Vec<_>>().into_iter().for_each(|link| quiet.0.cut(link));
+    assert_eq!(quiet.replies(0, 1_000_000), ["*2\r\n$4\r\nk1=a\r\n$-1\r\n", "$4\r\nk1=a\r\n"]);
+}
