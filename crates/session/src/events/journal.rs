@@ -13,7 +13,7 @@ const SEPARATE_REPEATS: u64 = 3;
 const SEPARATE_FLUSHES: u64 = 10;
 /// Other repeats that follow each other as closely are always counted, such as the reports of a node's workers.
 const BURST_MS: u64 = 1000;
-/// Least time between two log lines with the count of one event.
+/// Time between two log lines with the count of one event, unless a later event of its kind has to be logged.
 const LOG_AGAIN_MS: u64 = 10_000;
 /// The time without a refusal after which an episode has ended.
 const EPISODE_END_MS: u64 = 5000;
@@ -141,19 +141,27 @@ impl Journal {
             let (kind, start, _) = Episode::TooManyClients.describe();
             self.record(Event::trouble(kind, start, now_ms), false);
         }
-        let mut due = Vec::new();
-        if core::mem::take(&mut self.has_unlogged) {
-            for entry in self.kinds.values_mut().flatten().filter(|entry| !entry.is_logged) {
-                if now_ms.abs_diff(entry.logged_ms) >= LOG_AGAIN_MS {
+        if core::mem::take(&mut self.has_unlogged) { self.take_due(now_ms) } else { Vec::new() }
+    }
+
+    /// Takes the events that are due for the log, in the order of their last changes.
+    fn take_due(&mut self, now_ms: u64) -> Vec<Arc<Event>> {
+        let mut due = BTreeMap::new();
+        for entries in self.kinds.values_mut() {
+            let mut is_later_due = false;
+            for entry in entries.iter_mut().rev().filter(|entry| !entry.is_logged) {
+                // A state must not be logged after a later one, or "n1 is back" could be the last line about a dead node.
+                let is_outdated = is_later_due && entry.event.client.is_none();
+                if is_outdated || now_ms.abs_diff(entry.logged_ms) >= LOG_AGAIN_MS {
+                    is_later_due = true;
                     entry.is_logged = true;
                     entry.logged_ms = now_ms;
-                    due.push(Arc::clone(&entry.event));
+                    due.insert(entry.version, Arc::clone(&entry.event));
                 }
                 self.has_unlogged |= !entry.is_logged;
             }
         }
-        due.sort_by_key(|event| event.number);
-        due
+        due.into_values().collect()
     }
 
     pub fn version(&self) -> u64 {
@@ -259,6 +267,21 @@ mod tests {
         assert_eq!(counts(&journal.tick(NOW_MS + 100)), [1]);
         assert_eq!(counts(&journal.tick(NOW_MS + LOG_AGAIN_MS)), [4]);
         assert!(journal.tick(2 * NOW_MS).is_empty());
+    }
+
+    #[test]
+    fn the_last_line_about_a_node_is_its_latest_event() {
+        let (mut journal, mut last_line) = (Journal::new(), None);
+        let mut tick = |journal: &mut Journal, now_ms| {
+            last_line = journal.tick(now_ms).pop().or(last_line.take());
+            last_line.as_ref().map(|event| event.text.clone())
+        };
+        for (s, text) in (0..11).zip(["n1 is lost", "n1 is back"].into_iter().cycle()) {
+            journal.record(Event::new(EventKind::Node, text, NOW_MS + 2000 * s), false);
+            tick(&mut journal, NOW_MS + 2000 * s);
+        }
+        let lines = (21..40).map(|s| tick(&mut journal, NOW_MS + 1000 * s));
+        assert_eq!(lines.last().flatten().unwrap(), "n1 is lost");
     }
 
     #[test]
