@@ -128,20 +128,30 @@ enum WriteState<O> {
         in_doubt: u32,
     },
     /// Timed out or refused. The client has its error, but the partition still needs a skip for this seq.
-    Skipped,
+    Skipped {
+        /// Number of copies, of the write or of its skip, that no node has rejected.
+        in_doubt: u32,
+    },
     /// Answered or [detached], and kept only until all earlier writes are answered too.
     Answered,
 }
 
 impl<O> WriteState<O> {
+    fn in_doubt(&self) -> u32 {
+        match self {
+            Self::Open { in_doubt, .. } | Self::Skipped { in_doubt } => *in_doubt,
+            Self::Answered => 0,
+        }
+    }
+
     /// Turns the write into a skip and returns its call. Returns `None` if it is not open, is accepted, or has a copy in doubt.
     fn refuse(&mut self) -> Option<Call<O>> {
         if !matches!(self, Self::Open { call, in_doubt: 0 } if !call.is_accepted()) {
             return None;
         }
-        match core::mem::replace(self, Self::Skipped) {
+        match core::mem::replace(self, Self::Skipped { in_doubt: 0 }) {
             Self::Open { call, .. } => Some(call),
-            Self::Skipped | Self::Answered => None,
+            Self::Skipped { .. } | Self::Answered => None,
         }
     }
 }
@@ -449,9 +459,7 @@ impl<O> Lane<O> {
             {
                 // The partition may have expired this session, which would leave any write sent under it in doubt.
                 // Nothing is unanswered, so it is safe to start a new one.
-                self.session = None;
-                self.next_seq = 1;
-                self.cursor = 0;
+                self.forget_session();
                 self.backpressure.awaited_seq = 0;
             }
             self.session_used_us = now_us;
@@ -499,14 +507,17 @@ impl<O> Lane<O> {
             let seq = self.first_seq() + self.cursor as u64;
             let what = match &mut self.sent[self.cursor].state {
                 WriteState::Answered => None,
-                WriteState::Skipped if has_room(0) => Some(What::Skip { session, seq }),
+                WriteState::Skipped { in_doubt } if has_room(0) => {
+                    *in_doubt += 1;
+                    Some(What::Skip { session, seq })
+                }
                 WriteState::Open { call, in_doubt } if has_room(call.body.len()) => {
                     // From now on this copy may be executed, until a node rejects it.
                     *in_doubt += 1;
                     Some(What::Write { session, seq })
                 }
                 // Out of credit. Sending a later, smaller write instead would leave a gap.
-                WriteState::Skipped | WriteState::Open { .. } => return None,
+                WriteState::Skipped { .. } | WriteState::Open { .. } => return None,
             };
             self.cursor += 1;
             if what.is_some() {
@@ -681,7 +692,7 @@ impl<O> Lane<O> {
         self.follow_answer();
         match state {
             WriteState::Open { call, .. } => Some(call),
-            WriteState::Skipped | WriteState::Answered => None,
+            WriteState::Skipped { .. } | WriteState::Answered => None,
         }
     }
 
@@ -693,14 +704,15 @@ impl<O> Lane<O> {
         }
     }
 
-    /// Records that a node has not executed its copy of a write and never will, so that copy is no longer in doubt.
+    /// Records that a node has not executed its copy of a write or skip and never will, so that copy is no longer in doubt.
     pub(crate) fn disown(&mut self, session: u64, seq: u64) {
         if self.session == Some(session) {
             self.detached.resend(seq);
         }
         if self.session == Some(session)
             && let Some(position) = self.position(seq)
-            && let WriteState::Open { in_doubt, .. } = &mut self.sent[position].state
+            && let WriteState::Open { in_doubt, .. } | WriteState::Skipped { in_doubt } =
+                &mut self.sent[position].state
         {
             *in_doubt = in_doubt.saturating_sub(1);
         }
@@ -767,7 +779,7 @@ impl<O> Lane<O> {
         }
         match &self.write(seq).filter(|_| self.session == Some(session))?.state {
             WriteState::Open { call, .. } => Some(&call.origin),
-            WriteState::Skipped | WriteState::Answered => None,
+            WriteState::Skipped { .. } | WriteState::Answered => None,
         }
     }
 
@@ -785,16 +797,23 @@ impl<O> Lane<O> {
         self.is_opening = false;
         self.cursor = 0;
         self.backpressure.awaited_seq = 0;
+        // `sent` may now begin with seqs that the partition has used, and those must not go to other writes.
+        self.backpressure.was_full = false;
         self.detached.resend_all();
         self.is_leader_busy = false;
         self.recall_reads(first_read);
     }
 
-    /// Abandons the session. Returns the writes whose outcome is unknown, and requeues the others for the next session.
-    pub(crate) fn lose_session(&mut self) -> Vec<Call<O>> {
+    fn forget_session(&mut self) {
         self.session = None;
         self.next_seq = 1;
         self.cursor = 0;
+        self.backpressure.sent_seq_end = 0;
+    }
+
+    /// Abandons the session. Returns the writes whose outcome is unknown, and requeues the others for the next session.
+    pub(crate) fn lose_session(&mut self) -> Vec<Call<O>> {
+        self.forget_session();
         let mut unknown = self.detached.take_due(NO_DEADLINE);
         // Go from newest to oldest, so that pushing to the front of `waiting` preserves the order.
         while let Some(Write { number, state }) = self.sent.pop_back() {
@@ -805,7 +824,7 @@ impl<O> Lane<O> {
                 }
                 // A new session cannot detect a duplicate from the old one, so resending could execute it twice.
                 WriteState::Open { call, .. } => unknown.push(call),
-                WriteState::Skipped | WriteState::Answered => {}
+                WriteState::Skipped { .. } | WriteState::Answered => {}
             }
         }
         unknown
@@ -834,12 +853,13 @@ impl<O> Lane<O> {
                 }
                 WriteState::Open { call, .. } if now_us < call.deadline_us => break,
                 WriteState::Open { .. } => {}
-                WriteState::Skipped | WriteState::Answered => continue,
+                WriteState::Skipped { .. } | WriteState::Answered => continue,
             }
-            match core::mem::replace(&mut write.state, WriteState::Skipped) {
+            let skipped = WriteState::Skipped { in_doubt: write.state.in_doubt() };
+            match core::mem::replace(&mut write.state, skipped) {
                 WriteState::Open { call, in_doubt: 0 } => expired.not_executed.push(call),
                 WriteState::Open { call, .. } => expired.unknown.push(call),
-                WriteState::Skipped | WriteState::Answered => {}
+                WriteState::Skipped { .. } | WriteState::Answered => {}
             }
             expired.has_skips = true;
         }

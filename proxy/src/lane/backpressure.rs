@@ -24,8 +24,10 @@ pub(super) struct Backpressure {
     answered: u64,
     /// No write is sent until the replies up to this seq have arrived.
     pub(super) awaited_seq: u64,
-    /// Whether no write has been sent since the session was full.
+    /// Whether the session was full in this round, and no write has been sent since.
     pub(super) was_full: bool,
+    /// The seqs below this one were sent once, and may have been taken back since.
+    pub(super) sent_seq_end: u64,
     /// Number of rewinds. A write sent before the latest rewind is expected to be rejected with a gap.
     rewinds: u32,
     /// Whether a large reply has arrived that the partition still stores, because it has not been acknowledged.
@@ -41,6 +43,7 @@ impl Default for Backpressure {
             answered: 0,
             awaited_seq: 0,
             was_full: false,
+            sent_seq_end: 0,
             rewinds: 0,
             owes_acknowledgement: false,
             postponed_until_us: 0,
@@ -101,8 +104,20 @@ impl<O> Lane<O> {
                 (state.window, state.answered) = (2 * state.window, 0);
             }
         }
-        if state.owes_acknowledgement && self.sent.is_empty() {
+        if self.next_seq < state.sent_seq_end {
+            self.skip_spare_seqs();
+        }
+        if self.backpressure.owes_acknowledgement && self.sent.is_empty() {
             self.acknowledge();
+        }
+    }
+
+    /// Uses up the seqs that were taken back, once no write is left for them. The old copy of a read may wait at the leader
+    /// for any of them, and its missing reply would look like a silent node.
+    #[cold]
+    pub(super) fn skip_spare_seqs(&mut self) {
+        while self.waiting.is_empty() && self.next_seq < self.backpressure.sent_seq_end {
+            self.push_skip();
         }
     }
 
@@ -112,10 +127,14 @@ impl<O> Lane<O> {
     fn acknowledge(&mut self) {
         self.backpressure.owes_acknowledgement = false;
         if self.waiting.is_empty() {
-            self.sent.push_back(Write { number: self.next_number, state: WriteState::Skipped });
-            self.next_number += NUMBER_STEP;
-            self.next_seq += 1;
+            self.push_skip();
         }
+    }
+
+    fn push_skip(&mut self) {
+        self.sent.push_back(Write { number: self.next_number, state: WriteState::Skipped { in_doubt: 0 } });
+        self.next_number += NUMBER_STEP;
+        self.next_seq += 1;
     }
 
     /// Records that the leader is alive and working, and postpones all timeouts to `until_us`.

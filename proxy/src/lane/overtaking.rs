@@ -12,7 +12,7 @@ use super::{Call, Lane, Write, WriteNumber, WriteState};
 /// Each new write has a block of so many numbers. A number's offset in its block says how the write may move. With the
 /// offset 0 it keeps its place.
 pub(super) const NUMBER_STEP: WriteNumber = 256;
-/// A client's write that may be overtaken.
+/// A client's write, or a `Hold`, that may be overtaken.
 const PIPELINED: WriteNumber = 1;
 /// A write that may also overtake, because its client has no earlier one in this lane.
 const LONE: WriteNumber = 2;
@@ -44,38 +44,45 @@ impl<O> Lane<O> {
         if !rejected.chain(self.waiting.iter().map(|(number, _)| number)).skip(1).any(is_lone) {
             return;
         }
-        let last_fixed = self.waiting.iter().rposition(|(number, call)| !may_move(*number, call));
-        if last_fixed.is_none() && !self.take_back_seqs() {
+        if !self.take_back_seqs() {
             return;
         }
-        let movable = &mut self.waiting.make_contiguous()[last_fixed.map_or(0, |at| at + 1)..];
-        let Some(((first, _), rest)) = movable.split_first_mut() else { return };
-        let block = *first - *first % NUMBER_STEP;
-        let lone = rest.iter_mut().map(|(number, _)| number).filter(|number| is_lone(number));
-        lone.zip(FIRST_OVERTAKING..NUMBER_STEP).for_each(|(number, offset)| *number = block + offset);
-        rest.sort_by_key(|(number, _)| *number);
+        for movable in self.waiting.make_contiguous().split_mut(|(number, call)| !may_move(*number, call)) {
+            let Some(((first, _), rest)) = movable.split_first_mut() else { continue };
+            let block = *first - *first % NUMBER_STEP;
+            let lone = rest.iter_mut().map(|(number, _)| number).filter(|number| is_lone(number));
+            lone.zip(FIRST_OVERTAKING..NUMBER_STEP).for_each(|(number, offset)| *number = block + offset);
+            rest.sort_by_key(|(number, _)| *number);
+        }
     }
 
-    /// Moves the last writes of `sent` back to `waiting`. Returns `false`, and moves none, unless the partition has rejected
-    /// all their copies.
+    /// Moves the last writes of `sent` back to `waiting`, and removes the skips among them. Returns `false`, and changes nothing,
+    /// unless the partition has rejected all their copies.
     fn take_back_seqs(&mut self) -> bool {
-        let is_in_doubt = |write: &Write<O>| matches!(write.state, WriteState::Open { in_doubt: 1.., .. });
-        if self.sent.iter().skip(self.cursor).any(is_in_doubt) {
+        if self.sent.iter().skip(self.cursor).any(|write| write.state.in_doubt() > 0) {
             return false;
         }
-        let is_movable = |write: &mut Write<O>| matches!(&write.state, WriteState::Open { call, .. } if may_move(write.number, call));
+        let may_yield = |write: &mut Write<O>| match &write.state {
+            WriteState::Open { call, .. } => may_move(write.number, call),
+            // A long script leaves many skips behind. They only fill gaps, and the later writes now get these seqs.
+            WriteState::Skipped { .. } => true,
+            WriteState::Answered => false,
+        };
+        self.backpressure.sent_seq_end = self.backpressure.sent_seq_end.max(self.next_seq);
         let mut first = None;
         while self.cursor < self.sent.len()
-            && let Some(Write { number, state: WriteState::Open { call, .. } }) =
-                self.sent.pop_back_if(is_movable)
+            && let Some(Write { number, state }) = self.sent.pop_back_if(may_yield)
         {
             self.next_seq -= 1;
-            self.queued_bytes += call.body.len();
-            self.waiting.push_front((number, call));
-            first = Some(number);
+            if let WriteState::Open { call, .. } = state {
+                self.queued_bytes += call.body.len();
+                self.waiting.push_front((number, call));
+                first = Some(number);
+            }
         }
         // A read in flight names the seq of the write that it must see, and that seq may now go to another write.
         first.into_iter().for_each(|number| self.recall_reads_after(number));
+        self.skip_spare_seqs();
         true
     }
 }

@@ -73,7 +73,7 @@ impl<O> Lane<O> {
                     writes.push((write.number, call));
                 }
                 open @ WriteState::Open { .. } => write.state = open,
-                WriteState::Skipped | WriteState::Answered => {}
+                WriteState::Skipped { .. } | WriteState::Answered => {}
             }
         }
         self.drop_answered();

@@ -171,8 +171,8 @@ fn a_full_session_waits_for_its_replies_and_then_widens_its_window() {
     assert_eq!(send(&mut lane).len(), 8);
 }
 
-/// A lane with pipelined (`p`), lone (`l`) and fixed (`f`) writes, each due later than the last, and a read behind the third.
-/// The first one's large reply has arrived. The others were rejected, except the one `in_doubt`.
+/// A lane with pipelined (`p`), lone (`l`), fixed (`f`) and skipped (`s`) writes, each due later than the last, and a read
+/// behind the third. The first one's large reply has arrived. The others were rejected, except the one `in_doubt`.
 fn held_up_lane(kinds: &str, in_doubt: u64) -> Lane<u64> {
     let mut lane = Lane::default();
     lane.opened(SESSION);
@@ -188,6 +188,13 @@ fn held_up_lane(kinds: &str, in_doubt: u64) -> Lane<u64> {
         }
     }
     send(&mut lane);
+    for (seq, _) in (1..).zip(kinds.chars()).filter(|(_, kind)| *kind == 's') {
+        lane.disown(SESSION, seq);
+        lane.refuse(SESSION, seq).unwrap();
+        lane.rewind(seq);
+        send(&mut lane);
+        (seq + 1..=kinds.len() as u64).for_each(|later| lane.disown(SESSION, later));
+    }
     (2..=kinds.len() as u64).filter(|seq| *seq != in_doubt).for_each(|seq| lane.disown(SESSION, seq));
     lane.session_full(2);
     lane.settle(SESSION, 1);
@@ -199,13 +206,40 @@ fn a_lone_write_overtakes_only_rejected_writes_that_may_yield() {
     for (kinds, in_doubt, order) in
         [("lpplpl", 0, [2, 4, 6, 3, 5]), ("lpplpl", 3, [2, 3, 4, 5, 6]), ("lpfppl", 0, [2, 3, 4, 6, 5])]
     {
-        let mut lane = held_up_lane(kinds, in_doubt);
-        let executed = [2, 3, 4, 5, 6].map(|seq| {
-            send(&mut lane);
-            lane.settle(SESSION, seq).unwrap().origin
-        });
-        assert_eq!(executed, order);
+        assert_eq!(executed(held_up_lane(kinds, in_doubt)), order);
     }
+}
+
+/// The origins of a lane's writes from seq 2 on, in the order of their execution. A skip counts as 0.
+fn executed(mut lane: Lane<u64>) -> Vec<u64> {
+    let settle = |seq| {
+        send(&mut lane);
+        lane.has_sent_writes().then(|| lane.settle(SESSION, seq).map_or(0, |call| call.origin))
+    };
+    (2..).map_while(settle).collect()
+}
+
+#[test]
+fn a_skip_gives_up_its_seq_only_if_that_is_certainly_unused() {
+    assert_eq!(executed(held_up_lane("lpplsl", 0)), [2, 4, 6, 3, 0]);
+    assert_eq!(executed(held_up_lane("lpplsl", 5)), [2, 3, 4, 0, 6]);
+    let mut lane = held_up_lane("lpplsl", 0);
+    lane.restart_round(true);
+    assert_eq!(executed(lane), [2, 3, 4, 0, 6]);
+}
+
+#[test]
+fn skips_alone_still_acknowledge_a_large_reply() {
+    let mut lane = held_up_lane("lpl", 0);
+    assert_eq!(lane.refuse_unsent(0).len(), 2);
+    assert_eq!(executed(lane), [0, 0]);
+}
+
+#[test]
+fn a_later_fixed_write_keeps_no_lone_one_from_overtaking() {
+    let mut lane = held_up_lane("lppl", 0);
+    lane.push_write(call(5));
+    assert_eq!(executed(lane), [2, 4, 3, 5]);
 }
 
 #[test]

@@ -43,7 +43,7 @@ impl Upstream {
             lane.count_lone_reply();
         }
         // Do this for every round, and before `refuse` below, which checks whether any copy is still in doubt.
-        if let What::Write { session, seq } = flight.what
+        if let What::Write { session, seq } | What::Skip { session, seq } = flight.what
             && is_disowned(reply.status)
         {
             lane.disown(session, seq);

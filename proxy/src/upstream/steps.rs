@@ -19,7 +19,8 @@ impl Upstream {
         let call = Call { origin: Origin::Step(origin), deadline_us, body };
         if origin.step == Command::Hold {
             partition.holds_until_us = deadline_us;
-            partition.lane.push_write(call);
+            // The transaction's client sends nothing that must follow the `Hold`, so any write may overtake it.
+            partition.lane.push_client_write(call, false);
         } else {
             partition.lane.push_urgent_read(call, ReadOrder::default());
         }
