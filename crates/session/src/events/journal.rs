@@ -271,17 +271,13 @@ mod tests {
 
     #[test]
     fn the_last_line_about_a_node_is_its_latest_event() {
-        let (mut journal, mut last_line) = (Journal::new(), None);
-        let mut tick = |journal: &mut Journal, now_ms| {
-            last_line = journal.tick(now_ms).pop().or(last_line.take());
-            last_line.as_ref().map(|event| event.text.clone())
-        };
+        let (mut journal, mut lines) = (Journal::new(), Vec::new());
         for (s, text) in (0..11).zip(["n1 is lost", "n1 is back"].into_iter().cycle()) {
             journal.record(Event::new(EventKind::Node, text, NOW_MS + 2000 * s), false);
-            tick(&mut journal, NOW_MS + 2000 * s);
+            lines.extend(journal.tick(NOW_MS + 2000 * s));
         }
-        let lines = (21..40).map(|s| tick(&mut journal, NOW_MS + 1000 * s));
-        assert_eq!(lines.last().flatten().unwrap(), "n1 is lost");
+        lines.extend((21..40).flat_map(|s| journal.tick(NOW_MS + 1000 * s)));
+        assert_eq!(lines.last().unwrap().text, "n1 is lost");
     }
 
     #[test]
