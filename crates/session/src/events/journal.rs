@@ -272,11 +272,11 @@ mod tests {
     #[test]
     fn the_last_line_about_a_node_is_its_latest_event() {
         let (mut journal, mut lines) = (Journal::new(), Vec::new());
-        for (s, text) in (0..11).zip(["n1 is lost", "n1 is back"].into_iter().cycle()) {
+        for (s, text) in (0..9).zip(["n1 is lost", "n1 is back"].into_iter().cycle()) {
             journal.record(Event::new(EventKind::Node, text, NOW_MS + 2000 * s), false);
             lines.extend(journal.tick(NOW_MS + 2000 * s));
         }
-        lines.extend((21..40).flat_map(|s| journal.tick(NOW_MS + 1000 * s)));
+        lines.extend((17..40).flat_map(|s| journal.tick(NOW_MS + 1000 * s)));
         assert_eq!(lines.last().unwrap().text, "n1 is lost");
     }
 
