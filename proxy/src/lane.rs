@@ -40,7 +40,9 @@ mod detached;
 mod last_writes;
 mod lone;
 mod overtaking;
+mod refusals;
 mod split;
+mod timeouts;
 mod urgent;
 mod withdrawn;
 
@@ -48,7 +50,7 @@ pub(crate) use last_writes::LastWrites;
 
 use crate::limits::Limits;
 use backpressure::Backpressure;
-use overtaking::{NUMBER_STEP, has_overtaken};
+use overtaking::NUMBER_STEP;
 use ringfort_session::slab::Slab;
 use ringfort_wire::RequestKind;
 use ringfort_wire::request::SESSION_WINDOW;
@@ -141,17 +143,6 @@ impl<O> WriteState<O> {
         match self {
             Self::Open { in_doubt, .. } | Self::Skipped { in_doubt } => *in_doubt,
             Self::Answered => 0,
-        }
-    }
-
-    /// Turns the write into a skip and returns its call. Returns `None` if it is not open, is accepted, or has a copy in doubt.
-    fn refuse(&mut self) -> Option<Call<O>> {
-        if !matches!(self, Self::Open { call, in_doubt: 0 } if !call.is_accepted()) {
-            return None;
-        }
-        match core::mem::replace(self, Self::Skipped { in_doubt: 0 }) {
-            Self::Open { call, .. } => Some(call),
-            Self::Skipped { .. } | Self::Answered => None,
         }
     }
 }
@@ -500,7 +491,7 @@ impl<O> Lane<O> {
         }
         if self.backpressure.was_full {
             self.backpressure.was_full = false;
-            self.advance_lone_writes();
+            self.advance_unpipelined_writes();
         }
         // First resend the writes that already have a seq: the partition executes seqs only in order.
         while self.cursor < self.sent.len() {
@@ -718,50 +709,6 @@ impl<O> Lane<O> {
         }
     }
 
-    /// Handles the refusal of a write by replacing it with a skip. Returns its call, which should get the error.
-    ///
-    /// Returns `None` and keeps the write if another copy is in doubt, because that copy may still be executed.
-    pub(crate) fn refuse(&mut self, session: u64, seq: u64) -> Option<Call<O>> {
-        if self.session != Some(session) {
-            return None;
-        }
-        let position = self.position(seq)?;
-        let call = self.sent[position].state.refuse()?;
-        self.recall_reads_after(self.sent[position].number);
-        Some(call)
-    }
-
-    /// Handles a partition that refuses all writes, even skips, by pausing writes until `resume_us`.
-    ///
-    /// Returns the calls of all writes of which no copy is in doubt. They should get the error.
-    pub(crate) fn refuse_all(&mut self, resume_us: u64) -> Vec<Call<O>> {
-        self.refuse_where(resume_us, |call| !call.is_accepted())
-    }
-
-    fn refuse_where(&mut self, resume_us: u64, is_refused: impl Fn(&Call<O>) -> bool) -> Vec<Call<O>> {
-        self.write_resume_us = resume_us;
-        let (mut calls, mut first_refused) = (Vec::new(), None);
-        // Writes that have a seq become skips. A write in doubt stays open: an error would tell its client that it was
-        // not executed, which may be false.
-        for write in &mut self.sent {
-            if matches!(&write.state, WriteState::Open { call, in_doubt: 0 } if is_refused(call)) {
-                first_refused.get_or_insert(write.number);
-                calls.extend(write.state.refuse());
-            }
-        }
-        first_refused.into_iter().for_each(|number| self.recall_reads_after(number));
-        // Writes without a seq leave no gap, and can simply be removed.
-        for (number, call) in core::mem::take(&mut self.waiting) {
-            if is_refused(&call) {
-                self.queued_bytes -= call.body.len();
-                calls.push(call);
-            } else {
-                self.waiting.push_back((number, call));
-            }
-        }
-        calls
-    }
-
     /// Removes a read whose reply has arrived. Returns its call, or `None` if it was answered, timed out or requeued.
     pub(crate) fn settle_read(&mut self, number: u64) -> Option<Call<O>> {
         self.reads_sent.remove(number).map(|read| read.call)
@@ -836,58 +783,6 @@ impl<O> Lane<O> {
         last < self.acked()
     }
 
-    /// Removes and returns the calls that are past their deadline.
-    pub(crate) fn expire(&mut self, now_us: u64) -> Expired<O> {
-        let mut expired = Expired { not_executed: Vec::new(), unknown: Vec::new(), has_skips: false };
-        // The leader has reported that it is alive and working, so nothing times out yet.
-        if now_us < self.backpressure.postponed_until_us {
-            return expired;
-        }
-        // Writes that have a seq become skips, because removing one would leave a gap. Deadlines ascend, so the scan
-        // stops at the first one that is not due, unless that write has overtaken others.
-        for write in &mut self.sent {
-            match &write.state {
-                WriteState::Open { call, .. } if !call.has_deadline() => continue,
-                WriteState::Open { call, .. } if now_us < call.deadline_us && has_overtaken(write.number) => {
-                    continue;
-                }
-                WriteState::Open { call, .. } if now_us < call.deadline_us => break,
-                WriteState::Open { .. } => {}
-                WriteState::Skipped { .. } | WriteState::Answered => continue,
-            }
-            let skipped = WriteState::Skipped { in_doubt: write.state.in_doubt() };
-            match core::mem::replace(&mut write.state, skipped) {
-                WriteState::Open { call, in_doubt: 0 } => expired.not_executed.push(call),
-                WriteState::Open { call, .. } => expired.unknown.push(call),
-                WriteState::Skipped { .. } | WriteState::Answered => {}
-            }
-            expired.has_skips = true;
-        }
-        expired.unknown.extend(self.detached.take_due(now_us));
-        // Writes without a seq are certainly not executed. Step over those that have no deadline.
-        let mut patient = 0;
-        while let Some((number, call)) = self.waiting.get(patient) {
-            if !call.has_deadline() || now_us < call.deadline_us && has_overtaken(*number) {
-                patient += 1;
-            } else if call.deadline_us <= now_us {
-                self.queued_bytes -= call.body.len();
-                expired.not_executed.extend(self.waiting.remove(patient).map(|(_, call)| call));
-            } else {
-                break;
-            }
-        }
-        // Reads have no effect, so they count as not executed even if they were sent.
-        for queue in [&mut self.reads, &mut self.reads_after] {
-            while let Some(read) = take_due(queue, now_us) {
-                self.queued_bytes -= read.call.body.len();
-                expired.not_executed.push(read.call);
-            }
-        }
-        let late = self.reads_sent.take_if(|read| read.call.deadline_us <= now_us);
-        expired.not_executed.extend(late.into_iter().map(|read| read.call));
-        expired
-    }
-
     /// Checks the invariants.
     #[cfg(test)]
     pub(crate) fn check_invariants(&self) {
@@ -903,26 +798,6 @@ impl<O> Lane<O> {
         let reads = self.reads.iter().chain(&self.reads_after).map(|read| read.call.body.len());
         assert_eq!(waiting.chain(reads).sum::<usize>(), self.queued_bytes, "bytes are miscounted");
     }
-}
-
-/// Removes one read that is past its deadline. The urgent reads and the ordinary ones are each sorted by deadline, so
-/// only the first of each kind is checked.
-fn take_due<O>(queue: &mut VecDeque<Read<O>>, now_us: u64) -> Option<Read<O>> {
-    let firsts = [0, queue.partition_point(|read| read.number == URGENT)];
-    let due =
-        firsts.into_iter().find(|&i| queue.get(i).is_some_and(|read| read.call.deadline_us <= now_us))?;
-    queue.remove(due)
-}
-
-/// The calls of a lane that have timed out.
-#[derive(Debug)]
-pub(crate) struct Expired<O> {
-    /// Reads, and writes of which no copy is in doubt.
-    pub(crate) not_executed: Vec<Call<O>>,
-    /// Writes that may or may not have been executed.
-    pub(crate) unknown: Vec<Call<O>>,
-    /// Whether any expired write had a seq. If so, the round must end, so that skips are sent for those seqs.
-    pub(crate) has_skips: bool,
 }
 
 #[cfg(test)]

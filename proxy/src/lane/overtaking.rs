@@ -15,7 +15,7 @@ pub(super) const NUMBER_STEP: WriteNumber = 256;
 /// A client's write, or a `Hold`, that may be overtaken.
 const PIPELINED: WriteNumber = 1;
 /// A write that may also overtake, because its client has no earlier one in this lane.
-const LONE: WriteNumber = 2;
+const UNPIPELINED: WriteNumber = 2;
 /// The offsets from here on are for writes that have overtaken.
 const FIRST_OVERTAKING: WriteNumber = 3;
 
@@ -26,22 +26,22 @@ pub(super) fn has_overtaken(number: WriteNumber) -> bool {
 
 fn may_move<O>(number: WriteNumber, call: &Call<O>) -> bool {
     // A write without a deadline may have been acknowledged to its client already.
-    matches!(number % NUMBER_STEP, PIPELINED | LONE) && call.has_deadline()
+    matches!(number % NUMBER_STEP, PIPELINED | UNPIPELINED) && call.has_deadline()
 }
 
 impl<O> Lane<O> {
     /// Like [`Self::push_write`], for a write that need only keep its order with those of its own client.
     #[inline]
-    pub(crate) fn push_client_write(&mut self, call: Call<O>, is_lone: bool) -> WriteNumber {
-        self.push_write_at(if is_lone { LONE } else { PIPELINED }, call)
+    pub(crate) fn push_client_write(&mut self, call: Call<O>, is_unpipelined: bool) -> WriteNumber {
+        self.push_write_at(if is_unpipelined { UNPIPELINED } else { PIPELINED }, call)
     }
 
-    /// Moves the lone writes right behind the first write that could be overtaken, so that the pipelines advance too.
+    /// Moves the unpipelined writes right behind the first write that could be overtaken, so that the pipelines advance too.
     #[cold]
-    pub(super) fn advance_lone_writes(&mut self) {
-        let is_lone = |number: &WriteNumber| number % NUMBER_STEP == LONE;
+    pub(super) fn advance_unpipelined_writes(&mut self) {
+        let may_overtake = |number: &WriteNumber| number % NUMBER_STEP == UNPIPELINED;
         let rejected = self.sent.iter().skip(self.cursor).map(|write| &write.number);
-        if !rejected.chain(self.waiting.iter().map(|(number, _)| number)).skip(1).any(is_lone) {
+        if !rejected.chain(self.waiting.iter().map(|(number, _)| number)).skip(1).any(may_overtake) {
             return;
         }
         if !self.take_back_seqs() {
@@ -50,8 +50,10 @@ impl<O> Lane<O> {
         for movable in self.waiting.make_contiguous().split_mut(|(number, call)| !may_move(*number, call)) {
             let Some(((first, _), rest)) = movable.split_first_mut() else { continue };
             let block = *first - *first % NUMBER_STEP;
-            let lone = rest.iter_mut().map(|(number, _)| number).filter(|number| is_lone(number));
-            lone.zip(FIRST_OVERTAKING..NUMBER_STEP).for_each(|(number, offset)| *number = block + offset);
+            let overtaking = rest.iter_mut().map(|(number, _)| number).filter(|number| may_overtake(number));
+            overtaking
+                .zip(FIRST_OVERTAKING..NUMBER_STEP)
+                .for_each(|(number, offset)| *number = block + offset);
             rest.sort_by_key(|(number, _)| *number);
         }
     }

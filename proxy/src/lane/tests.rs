@@ -171,7 +171,7 @@ fn a_full_session_waits_for_its_replies_and_then_widens_its_window() {
     assert_eq!(send(&mut lane).len(), 8);
 }
 
-/// A lane with pipelined (`p`), lone (`l`), fixed (`f`) and skipped (`s`) writes, each due later than the last, and a read
+/// A lane with pipelined (`p`), unpipelined (`u`), fixed (`f`) and skipped (`s`) writes, each due later than the last, and a read
 /// behind the third. The first one's large reply has arrived. The others were rejected, except the one `in_doubt`.
 fn held_up_lane(kinds: &str, in_doubt: u64) -> Lane<u64> {
     let mut lane = Lane::default();
@@ -179,7 +179,7 @@ fn held_up_lane(kinds: &str, in_doubt: u64) -> Lane<u64> {
     for (origin, kind) in (1..).zip(kinds.chars()) {
         let write = Call { deadline_us: 100 + origin, ..call(origin) };
         let after =
-            if kind == 'f' { lane.push_write(write) } else { lane.push_client_write(write, kind == 'l') };
+            if kind == 'f' { lane.push_write(write) } else { lane.push_client_write(write, kind == 'u') };
         if origin == 3 {
             lane.push_read(
                 Call { deadline_us: 200, ..call(99) },
@@ -202,9 +202,9 @@ fn held_up_lane(kinds: &str, in_doubt: u64) -> Lane<u64> {
 }
 
 #[test]
-fn a_lone_write_overtakes_only_rejected_writes_that_may_yield() {
+fn an_unpipelined_write_overtakes_only_rejected_writes_that_may_yield() {
     for (kinds, in_doubt, order) in
-        [("lpplpl", 0, [2, 4, 6, 3, 5]), ("lpplpl", 3, [2, 3, 4, 5, 6]), ("lpfppl", 0, [2, 3, 4, 6, 5])]
+        [("uppupu", 0, [2, 4, 6, 3, 5]), ("uppupu", 3, [2, 3, 4, 5, 6]), ("upfppu", 0, [2, 3, 4, 6, 5])]
     {
         assert_eq!(executed(held_up_lane(kinds, in_doubt)), order);
     }
@@ -221,37 +221,37 @@ fn executed(mut lane: Lane<u64>) -> Vec<u64> {
 
 #[test]
 fn a_skip_gives_up_its_seq_only_if_that_is_certainly_unused() {
-    assert_eq!(executed(held_up_lane("lpplsl", 0)), [2, 4, 6, 3, 0]);
-    assert_eq!(executed(held_up_lane("lpplsl", 5)), [2, 3, 4, 0, 6]);
-    let mut lane = held_up_lane("lpplsl", 0);
+    assert_eq!(executed(held_up_lane("uppusu", 0)), [2, 4, 6, 3, 0]);
+    assert_eq!(executed(held_up_lane("uppusu", 5)), [2, 3, 4, 0, 6]);
+    let mut lane = held_up_lane("uppusu", 0);
     lane.restart_round(true);
     assert_eq!(executed(lane), [2, 3, 4, 0, 6]);
 }
 
 #[test]
 fn skips_alone_still_acknowledge_a_large_reply() {
-    let mut lane = held_up_lane("lpl", 0);
+    let mut lane = held_up_lane("upu", 0);
     assert_eq!(lane.refuse_unsent(0).len(), 2);
     assert_eq!(executed(lane), [0, 0]);
 }
 
 #[test]
-fn a_later_fixed_write_keeps_no_lone_one_from_overtaking() {
-    let mut lane = held_up_lane("lppl", 0);
+fn a_later_fixed_write_keeps_no_unpipelined_one_from_overtaking() {
+    let mut lane = held_up_lane("uppu", 0);
     lane.push_write(call(5));
     assert_eq!(executed(lane), [2, 4, 3, 5]);
 }
 
 #[test]
 fn overtaken_writes_keep_their_deadlines() {
-    let mut lane = held_up_lane("lppll", 0);
+    let mut lane = held_up_lane("uppuu", 0);
     send(&mut lane);
     assert_eq!(Vec::from_iter(lane.expire(103).not_executed.iter().map(|call| call.origin)), [3]);
 }
 
 #[test]
 fn a_read_names_the_new_seq_of_its_overtaken_write() {
-    let mut lane = held_up_lane("lppl", 0);
+    let mut lane = held_up_lane("uppu", 0);
     send(&mut lane);
     lane.settle(SESSION, 2);
     assert_eq!(send(&mut lane).last(), Some(&(RequestKind::Read, 4, 0)));
