@@ -10,7 +10,6 @@ use ringfort_store::{DATABASES, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::commands::{ENTRY_BYTES_MAX, skeleton_bytes};
 use super::{Content, KeyRecord, Options, quoted};
-use crate::cli::terminal::output::bytes;
 use crate::clock::{Clock as _, SystemClock};
 
 /// Most fields of a stream's entry that fit into the arguments of one XADD.
@@ -163,8 +162,8 @@ pub(in crate::cli) fn describe(database: u64, key: &[u8], why: &str) -> String {
 /// Says which limit of the store a key or its value exceeds.
 pub(in crate::cli) fn excess(key: &[u8], content: &Content) -> Option<String> {
     let over = |what: &str, len: usize, max: usize| {
-        // The exact size, because a rounded one may equal the limit.
-        (len > max).then(|| format!("has {what} of {len} bytes, and the limit is {}", bytes(max as u64)))
+        // Exact sizes, because rounded ones may be equal.
+        (len > max).then(|| format!("has {what} of {len} bytes, and the limit is {max}"))
     };
     let element = |text: &[u8]| over("an element", text.len(), VALUE_BYTES_MAX);
     let of_plain = |value: &Value| match value {
@@ -242,7 +241,7 @@ mod tests {
         assert_eq!(route(Expired::Write, record(0, 1, Some(5))), Destination::Database(0));
         assert_eq!(route(Expired::Write, record(0, 1, Some(u64::MAX))), Destination::Expired);
         assert_eq!(route(Expired::Skip, record(0, VALUE_BYTES_MAX, None)), Destination::Database(0));
-        let why = "key 'k' of database 0 has a string of 33554433 bytes, and the limit is 32.0 MiB";
+        let why = "key 'k' of database 0 has a string of 33554433 bytes, and the limit is 33554432";
         assert_eq!(
             route(Expired::Skip, record(0, VALUE_BYTES_MAX + 1, None)),
             Destination::Unsupported(why.to_owned())

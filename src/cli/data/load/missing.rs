@@ -172,7 +172,7 @@ impl Loader<'_> {
             let writer = Writer::start(&self.leaders, Some(names.clone()))?;
             keys += self.load_with(file, writer, &mut report_new).map_err(|error| {
                 anyhow::anyhow!(
-                    "{error:#}; the cluster has only a part of the file: load it again with --missing"
+                    "{error:#}; the cluster may lack a part of the file: mend that cause, and load it again with --missing"
                 )
             })?;
         }
