@@ -160,8 +160,8 @@ impl Command {
     }
 }
 
-/// The exit code of a node that a recovery has left out. A service manager must not restart it: at a moment when no
-/// survivor answers, it would serve again.
+/// The exit code of a node that a recovery has left out, or that has diverged. A service manager must not restart it: at a
+/// moment when no other node answers, it could serve again.
 const EXIT_GIVEN_UP: u8 = 3;
 
 /// Exit code for wrong arguments, as in clap.
@@ -214,7 +214,7 @@ pub fn run(cli: Cli) -> ExitCode {
                     output::err(&output::labelled("error: ", line, std::io::stderr()));
                 }
             }
-            if error.is::<crate::node::GivenUp>() {
+            if error.is::<crate::node::GivenUp>() || error.is::<ringfort_engine::internal::Diverged>() {
                 ExitCode::from(EXIT_GIVEN_UP)
             } else if error.is::<up::single::WrongUsage>() {
                 ExitCode::from(EXIT_WRONG_USAGE)

@@ -113,7 +113,8 @@ impl Invariants {
     /// Checks one replica, and returns whether it changed since the last check. `splits` is that of its worker.
     pub(crate) fn check(&mut self, node: usize, group: &Group, splits: u8) -> Result<bool, String> {
         let now = View::of(group);
-        // A read leaves the view as it was, so it must be checked before the early return.
+        // A read or a heartbeat leaves the view as it was, so it must be checked before the early return.
+        laws::internal::no_false_divergence(group).map_err(|v| format!("n{}: {v}", node + 1))?;
         let reads = laws::leader_reads(group);
         if reads > std::mem::replace(at(at(&mut self.leader_reads, node), usize::from(now.group.0)), reads)
             && let Some(known) = self.groups.get(&(now.group, now.incarnation))

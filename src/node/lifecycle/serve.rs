@@ -8,7 +8,7 @@ use crate::node::{listeners, memory};
 use crate::worker::shared::NodeState;
 use crate::worker::shell::Inbox;
 use anyhow::Context as _;
-use ringfort_engine::internal::ReplayFailed;
+use ringfort_engine::internal::{Diverged, ReplayFailed};
 use ringfort_net::current_map::survey;
 use ringfort_net::system::{random, wall_us};
 use ringfort_proxy::server::internal::{MapSource, ProxyBuilder, give_map};
@@ -61,9 +61,9 @@ pub(super) async fn serve(
 
 /// Records that a worker has ended unasked, and returns the error with which the node stops.
 pub(super) fn worker_failure(control: &Control, end: Option<Ended>) -> anyhow::Error {
-    // A worker failure may be a failed sync, so forget the boot. A failed replay is the exception: the disk has
+    // A worker failure may be a failed sync, so forget the boot. After a failed replay or a divergence the disk has
     // lost nothing, and the next start would needlessly quarantine every replica.
-    if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>()) {
+    if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>() || error.is::<Diverged>()) {
         control.folder.forget_boot();
     }
     end_error(end)

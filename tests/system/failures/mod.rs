@@ -12,6 +12,7 @@ mod last_node;
 mod lost_partitions;
 #[cfg(debug_assertions)]
 mod power;
+mod put_back;
 mod reads;
 mod recovery;
 #[cfg(debug_assertions)]

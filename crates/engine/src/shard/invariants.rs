@@ -34,7 +34,7 @@
 //! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
 //! | `complete_import`, `one_side_writes`, `whole_batches`, `source_resumes` | our own: `docs/internals/following.md` |
 //! | `steady_terms`, `within_window` | our own: `docs/internals/bulk.md` |
-//! | `known_history` | our own: `docs/internals/histories.md` |
+//! | `known_history`, `no_false_divergence` | our own: `docs/internals/histories.md` |
 //! | [`growing_map`], [`minted_once`], `separate_successor` | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
@@ -110,6 +110,7 @@ pub mod internal {
     pub use super::leaders::{lowest_tier_leads, transfers_end};
     pub use super::lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
     pub use super::messages::commit_order;
+    pub use super::replica::no_false_divergence;
     pub use super::splits::{durable_child, one_owner, split_ends, whole_children};
 }
 

@@ -20,6 +20,7 @@
 mod acceptance;
 pub(crate) mod backpressure;
 pub mod backup;
+pub(crate) mod divergence;
 mod expiry;
 pub mod fast_path;
 pub(crate) mod fitness;
@@ -347,6 +348,7 @@ pub struct Group {
     inflight: VecDeque<Inflight>,
     reads: Reads,
     lease: Lease,
+    divergence: divergence::Divergence,
     unpersisted: Unpersisted,
     taken: Taken,
     long: long::Long,
@@ -406,6 +408,7 @@ impl Group {
             inflight: VecDeque::new(),
             reads: Reads::default(),
             lease: Lease::default(),
+            divergence: Default::default(),
             unpersisted: Unpersisted::default(),
             taken: Taken::default(),
             long: long::Long::new(limits.turn_steps),
@@ -609,6 +612,7 @@ impl Group {
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set. Returns whether the group has work
     /// to do.
     pub fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
+        self.tick_divergence(ticks, is_beat);
         // An election cannot end before this replica's vote, or its request for votes, has left.
         self.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
         self.age_long_read(ticks, ports);
@@ -640,6 +644,9 @@ impl Group {
 
     /// Handles a message from a peer. Returns whether the group has work to do.
     pub fn step(&mut self, message: Message, ports: &mut impl Ports) -> bool {
+        if self.ignores(&message) {
+            return self.has_work();
+        }
         let is_heartbeat = message.is_heartbeat();
         if let Some((replica, round)) = message.as_read_index_request() {
             self.reads.add_follower_request(replica, round);

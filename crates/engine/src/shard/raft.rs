@@ -15,6 +15,7 @@
 
 mod bulk;
 mod convert;
+mod divergence;
 mod fast_path;
 mod fitness;
 mod members;
@@ -38,6 +39,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 pub(crate) use bulk::BulkProgress;
+pub(super) use divergence::Fingerprint;
 pub use fast_path::FastMessage;
 pub use message::Message;
 pub use rounds::Ready;
@@ -160,6 +162,8 @@ pub struct Raft {
     fitness: Fitness,
     /// See [`Raft::set_memory_figures`].
     memory_figures: (u64, u64),
+    /// See [`Raft::fingerprint`].
+    fingerprint: Fingerprint,
     /// For each replica, the term of its last heartbeat response, and the fitness that it reported.
     reported_fitness: BTreeMap<u64, (u64, Fitness)>,
     /// Index of a snapshot that was accepted and is not durable yet. Until then nothing is applied after it, and the
@@ -267,6 +271,7 @@ impl Raft {
             is_waiting: false,
             fitness: Fitness::Fit,
             memory_figures: (0, 0),
+            fingerprint: Fingerprint::default(),
             reported_fitness: BTreeMap::new(),
             installing: None,
             is_replaying: false,
@@ -283,9 +288,7 @@ impl Raft {
     pub fn step(&mut self, mut message: Message) {
         let kind = message.0.get_msg_type();
         // A leader's lease may still rely on what this voter acknowledged before it restarted.
-        if self.silent_ticks > 0
-            && matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
-        {
+        if self.silent_ticks > 0 && message.is_vote_request() {
             return;
         }
         // Followers' ReadIndex messages are handled by the group, not by the crate.
@@ -354,12 +357,13 @@ impl Raft {
     ///
     /// They could also go through a [`Ready`], at several times the cost.
     pub fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
-        let (fitness, figures) = (self.fitness_to_report(), self.memory_figures);
+        let (fitness, figures, fingerprint) =
+            (self.fitness_to_report(), self.memory_figures, self.fingerprint);
         let raft = &mut self.engine;
         let is_held = (raft.term, raft.vote) == (self.hard_state.term, self.hard_state.vote);
         let count = if is_held && raft.msgs.iter().all(message::is_heartbeat) { raft.msgs.len() } else { 0 };
         raft.msgs.drain(..count).map(move |mut message| {
-            message::set_reports(&mut message, fitness, figures);
+            message::set_reports(&mut message, fitness, figures, fingerprint);
             Message(message)
         })
     }
@@ -391,9 +395,7 @@ impl Raft {
         let is_ready = !self.is_singleton() || self.engine.raft_log.persisted == self.last_index();
         self.may_lead = is_allowed && (self.may_lead || is_ready);
         if !is_allowed && self.engine.state != StateRole::Follower {
-            self.engine.become_follower(self.term(), raft::INVALID_ID);
-            self.is_waiting = false;
-            self.set_timeout();
+            self.forget_leader(self.term());
         }
     }
 

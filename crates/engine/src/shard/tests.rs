@@ -2,6 +2,7 @@
 //! Time advances only when a test moves it.
 
 mod acceptance;
+mod divergence;
 mod eviction;
 mod expiry;
 mod fields;
@@ -140,13 +141,21 @@ struct Trio {
 
 impl Trio {
     fn new() -> Self {
+        let mut trio = Self::without_leader();
+        trio.groups[0].campaign();
+        trio.settle();
+        assert!(trio.groups[0].raft().is_leader());
+        trio
+    }
+
+    fn without_leader() -> Self {
         let logs = <[Rc<Written>; 3]>::default();
         let start = |(replica, log): (u64, &Rc<Written>)| {
             replica_with(replica, seats(1, &[1, 2, 3]), Rc::<Written>::clone(log))
         };
         let groups = (1..).zip(&logs).map(start).collect();
         let ports = (0..3).map(|_| Captured::default()).collect();
-        let mut trio = Self {
+        Self {
             groups,
             logs,
             ports,
@@ -159,11 +168,7 @@ impl Trio {
             holds_writes: false,
             has_slow_disk: false,
             unpersisted: Vec::new(),
-        };
-        trio.groups[0].campaign();
-        trio.settle();
-        assert!(trio.groups[0].raft().is_leader());
-        trio
+        }
     }
 
     /// A group in which replica 3 needs entries that the leader has compacted, and the leader has no snapshot.

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// Most spans of a history. A rolling restart adds about three.
 const SPANS_MAX: usize = 128;
+/// The spans in a digest. They are fewer than all, so that a replica that is ahead still knows them.
+const DIGEST_SPANS: usize = 64;
 
 /// The spans of a partition's log. The children of a split and a recovered group continue it at their higher indexes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -81,6 +83,17 @@ impl History {
     fn entry_at(&self, index: u64) -> Option<u64> {
         let span = self.spans.iter().rfind(|span| span.first <= index);
         (index >= self.from).then(|| span.map_or(0, |span| span.seed.wrapping_add(span.last.min(index))))
+    }
+
+    /// Stands for the last spans up to `index`. Returns `None` if some of those are forgotten.
+    ///
+    /// A state id would not do for replicas: one that has diverged goes on to append the later spans of the others.
+    pub fn digest_at(&self, index: u64) -> Option<u64> {
+        let end = self.spans.partition_point(|span| span.first <= index);
+        let start =
+            if self.from == 0 { end.saturating_sub(DIGEST_SPANS) } else { end.checked_sub(DIGEST_SPANS)? };
+        let entries = self.spans[start..end].iter().map(|span| span.seed.wrapping_add(span.last.min(index)));
+        Some(entries.fold(0, |digest, entry| digest.rotate_left(7) ^ entry))
     }
 
     /// Adds what `other` knows of later entries. Returns false, and adds nothing, unless it shows the same log as far as both
@@ -174,6 +187,18 @@ mod tests {
         let is_lost = |log| StateId::first_lost(&[of(".aa.bb.").state_id()], &[of(log), of(log)]).is_some();
         assert_eq!([".aa.bb.", ".aa.bb.cc.d"].map(is_lost), [false; 2]);
         assert_eq!([".aa.b", ".aa.cc.", ".aa.b....", ".aa.bbb", "........"].map(is_lost), [true; 5]);
+    }
+
+    #[test]
+    fn a_digest_shows_a_difference_in_an_earlier_span() {
+        let digest = |log: &str| of(log).digest_at(9);
+        assert_eq!(digest(".aa.bb.cc"), digest(".aa.bb.ccc.d"));
+        for other in [".aa.xx.cc", ".a..bb.cc", ".aa.bb.c."] {
+            assert_ne!(digest(other), digest(".aa.bb.cc"), "{other}");
+        }
+        let (short, long) = (of(&".a".repeat(SPANS_MAX)), of(&".a".repeat(SPANS_MAX + 9)));
+        assert_eq!(long.digest_at(2 * SPANS_MAX as u64), short.digest_at(2 * SPANS_MAX as u64));
+        assert_eq!(long.digest_at(40), None);
     }
 
     #[test]

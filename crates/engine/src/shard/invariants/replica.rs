@@ -1,6 +1,7 @@
 //! The invariants of one replica: its state only advances, by whole entries, and stays within its memory.
 
 use super::{CheckResult, View, require};
+use crate::shard::Group;
 
 /// `applied <= commit <= last`.
 ///
@@ -74,6 +75,16 @@ pub fn whole_entries(before: &View, now: &View) -> CheckResult {
 /// The replica leads during its replay.
 pub fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
     require("a replica leads only after its replay", !(is_replaying && v.is_leader), || format!("{v:?}"))
+}
+
+/// No replica finds that another contradicts it, as long as none forgets its votes or acknowledgements.
+///
+/// # Errors
+/// The replica has dropped a message for that reason.
+pub fn no_false_divergence(group: &Group) -> CheckResult {
+    require("replicas diverge only if one forgets", !group.was_contradicted(), || {
+        format!("{:?}", View::of(group))
+    })
 }
 
 /// A partition that has been without writes for a while holds no key or field that is past its expiry at the log time.

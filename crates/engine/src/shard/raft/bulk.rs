@@ -117,7 +117,7 @@ impl Raft {
         self.engine.mut_prs().get_mut(replica)?.ins.reset();
         let is_sent = self.send_entries(replica);
         let mut append = self.engine.msgs.pop_if(|m| is_sent && m.msg_type == MessageType::MsgAppend)?;
-        message::set_reports(&mut append, self.fitness_to_report(), self.memory_figures);
+        message::set_reports(&mut append, self.fitness_to_report(), self.memory_figures, self.fingerprint);
         let last_index = append.index + append.entries.len() as u64;
         Some((Message(append), last_index))
     }

@@ -1,6 +1,7 @@
 //! Messages between the replicas of a group, and their codec.
 
 use super::convert::{conf_state, entry_kind, to_raft};
+use super::divergence::{Fingerprint, has_fingerprint};
 use super::{Fitness, Membership};
 use crate::log::LogEntry;
 use crate::shard::invariants::Promise;
@@ -17,7 +18,7 @@ pub struct Message(pub(super) eraftpb::Message);
 /// | offset | size | field |
 /// | --- | --- | --- |
 /// | 0 | 1 | message type |
-/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term; the answer to a heartbeat has an index only if its sender has lost that entry |
+/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term; heartbeats, vote requests and votes have a fingerprint in the last two; the answer to a heartbeat has an index only if its sender has lost that entry |
 /// | 73 | 1 | bit 0: reject (of the answer to a heartbeat: the sender is not fit, and the reject hint has its grade), bit 1: a snapshot's metadata follows the context |
 /// | 74 | 4 + n | context |
 /// | .. | 16 + 4 + n | snapshot: index, term, its [`Membership`] |
@@ -241,13 +242,17 @@ pub(super) fn is_heartbeat(message: &eraftpb::Message) -> bool {
     matches!(message.get_msg_type(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
 }
 
-/// Stores the sender's fitness and memory figures in fields that the engine does not use in these messages.
+/// Stores the sender's fitness, memory figures and fingerprint in fields that the engine does not use in these messages.
 #[inline]
 pub(super) fn set_reports(
     message: &mut eraftpb::Message,
     fitness: Fitness,
     (as_leader, as_follower): (u64, u64),
+    fingerprint: Fingerprint,
 ) {
+    if has_fingerprint(message.get_msg_type()) {
+        (message.reject_hint, message.request_snapshot) = (fingerprint.index, fingerprint.digest);
+    }
     match message.get_msg_type() {
         MessageType::MsgAppend | MessageType::MsgHeartbeat => message.commit_term = as_leader,
         MessageType::MsgAppendResponse => message.commit_term = as_follower,

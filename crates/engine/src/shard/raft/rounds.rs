@@ -268,7 +268,7 @@ impl Raft {
         self.drop_overtaking_appends();
         let fitness = self.fitness_to_report();
         for message in &mut self.engine.msgs {
-            message::set_reports(message, fitness, self.memory_figures);
+            message::set_reports(message, fitness, self.memory_figures, self.fingerprint);
         }
         self.engine.msgs.drain(..).map(Message)
     }

@@ -50,6 +50,8 @@ pub(super) struct Quarantine {
     recover_again_at: u64,
     /// For each running replica whose group cannot elect a leader: the tick since which it has had none.
     leaderless: BTreeMap<u16, u64>,
+    /// The founders whose logs are gone, by group id; see [`Core::quarantine_founders_without_log`].
+    pub(super) founders_without_log: BTreeMap<u16, u64>,
     /// On the meta group's leader, for each group with quarantined replicas: the tick since which it has waited for the others.
     unreported: BTreeMap<u16, u64>,
 }
@@ -193,6 +195,32 @@ impl Core {
         Ok(())
     }
 
+    /// Has the founders without a log replaced, such as the children of a split that a put-back folder has missed.
+    ///
+    /// Their quarantine waits for a leader or an operator. Otherwise the group might restart empty, while the right folders
+    /// can still be put back.
+    fn quarantine_founders_without_log(&mut self, map: &ClusterMap) {
+        if self.partitions.quarantine.founders_without_log.is_empty()
+            || self.shared.leaders.splits() != self.splits()
+        {
+            return;
+        }
+        let leaders = self.shared.leaders.announced();
+        for (id, replica) in std::mem::take(&mut self.partitions.quarantine.founders_without_log) {
+            let id = GroupId(id);
+            let Some((partition, spec)) = id.partition().zip(map.group(id)) else { continue };
+            if spec.replica_on(&self.options.node) != Some(replica) || self.logged(id.0).is_some() {
+                continue;
+            }
+            let has_leader = leaders.get(usize::from(partition.0)).is_some_and(Option::is_some);
+            if has_leader || spec.loss_accepted_ms.is_some() || is_stopped(spec) {
+                self.quarantine_without_log(id, spec, replica);
+            } else {
+                self.partitions.quarantine.founders_without_log.insert(id.0, replica);
+            }
+        }
+    }
+
     /// Adopts a newer map: removes the quarantined replicas that have been replaced, and queues the recovery sources.
     pub(super) fn follow_quarantined(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         let replicas = self.partitions.quarantine.replicas.iter();
@@ -226,6 +254,7 @@ impl Core {
     /// quarantined seats.
     pub(super) fn process_quarantined(&mut self) -> anyhow::Result<()> {
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
+        self.quarantine_founders_without_log(&map);
         let ticks = self.time.ticks();
         let mut withdrawn = Vec::new();
         let mut reseats = Vec::new();

@@ -211,13 +211,15 @@ impl Core {
             return self.start_empty_incarnation(map, id, replica);
         }
         // A founder without a log has run before. Its log was removed when a map newer than the stored one gave its
-        // seat away. The founder of a child has had its log since the split, and must never start empty.
+        // seat away, or the folder has gone back. The founder of a child has had its log since the split, and must never
+        // start empty.
         let has_had_log = self.options.has_run || map.splits() != 0 && id != GroupId::META;
         if spec.is_some_and(|spec| has_had_log && spec.founders().contains(&replica)) {
             ringfort_net::event!(WARN,
                 group = %id, replica,
-                "this replica has no log any more, and does not run: a newer cluster map has another in its place"
+                "this replica has no log any more, and does not run until another one takes its seat"
             );
+            self.partitions.quarantine.founders_without_log.insert(id.0, replica);
             return Ok(());
         }
         // A later replica's log was removed in the same way, or never became durable. Either way it has forgotten its
@@ -256,7 +258,7 @@ impl Core {
         }
     }
 
-    fn quarantine_without_log(&mut self, id: GroupId, spec: &MapGroup, replica: u64) {
+    pub(super) fn quarantine_without_log(&mut self, id: GroupId, spec: &MapGroup, replica: u64) {
         let identity = Identity { replica, incarnation: spec.incarnation, standing: Standing::Suspect };
         ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
         self.partitions.quarantine.insert(id.0, identity, (0, 0), Some(0));

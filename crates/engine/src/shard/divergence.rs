@@ -1,0 +1,149 @@
+//! Notices that two replicas have committed different entries (`docs/internals/histories.md`).
+//!
+//! Raft rules that out, unless a replica forgets what it has written, as in a folder that is put back from a copy. Two
+//! majorities can then continue the same log, even under the same terms.
+//!
+//! Replicas that contradict each other exchange no votes, and a follower ignores such a leader for the rest of its term.
+//! The follower does not give up at once, because the leader may be the only one that differs, and then soon steps down for
+//! lack of a majority. If the leader stays, the follower is in the minority, and its node stops.
+
+use super::raft::{Fingerprint, Message};
+use super::{Group, Machine};
+use ringfort_wire::{ClusterMap, GroupId};
+use std::hash::Hasher as _;
+
+/// Ticks for which a replica that knows a leader repeats one fingerprint (1 s).
+const FINGERPRINT_TICKS: u64 = 100;
+/// Heartbeat periods in which an ignored leader must be heard to prove that it has a majority (2 s or more). Without a
+/// majority it would step down within two election timeouts.
+const MINORITY_BEATS: u32 = 40;
+/// Ticks for which an ignored leader gets no vote after its last message (10 s, more than the longest election timeout).
+/// Its log has the newest term, so it could otherwise win every election.
+const NO_VOTE_TICKS: u64 = 1000;
+
+/// Ends a worker that has a replica in the minority. Its folder may hold the only copy of some writes.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this node has diverged in group {0}: the majority has committed other entries, probably because a data folder was put \
+     back from a copy. `ringfort backup --data-dir` can save the keys of this node. To rejoin, start it once with --rebuild"
+)]
+pub struct Diverged(pub(crate) GroupId);
+
+#[derive(Debug, Default)]
+pub(super) struct Divergence {
+    /// Ticks until this replica's fingerprint is computed again.
+    fingerprint_ticks: u64,
+    was_contradicted: bool,
+    ignored: Option<IgnoredLeader>,
+}
+
+#[derive(Debug)]
+struct IgnoredLeader {
+    /// Its replica id and term.
+    leader: (u64, u64),
+    /// Whether it has sent a message in the current heartbeat period.
+    is_heard: bool,
+    /// The number of such periods.
+    beats: u32,
+    silent_ticks: u64,
+}
+
+impl Group {
+    /// Whether another replica has ever contradicted this one.
+    pub(crate) fn was_contradicted(&self) -> bool {
+        self.divergence.was_contradicted
+    }
+
+    /// Whether a majority follows a leader that contradicts this replica, which therefore can never catch up.
+    pub(crate) fn is_in_minority(&self) -> bool {
+        self.divergence.ignored.as_ref().is_some_and(|ignored| ignored.beats >= MINORITY_BEATS)
+    }
+
+    /// Whether a message must be dropped, because its sender contradicts what this replica has committed.
+    pub(super) fn ignores(&mut self, message: &Message) -> bool {
+        // Raft disregards a deposed leader, which may well have entries that were replaced since.
+        let leader = message.leader().filter(|(_, term)| *term >= self.raft.term());
+        if let Some(ignored) = &mut self.divergence.ignored {
+            if leader == Some(ignored.leader) {
+                (ignored.is_heard, ignored.silent_ticks) = (true, 0);
+                return true;
+            }
+            if message.is_vote_request() && message.from() == ignored.leader.0 {
+                return true;
+            }
+        }
+        let is_contradicted = message.fingerprint().is_some_and(|other| self.differs_from(other))
+            || leader.is_some() && self.raft.contradicts_committed(message);
+        if is_contradicted {
+            self.record_contradiction(message.from(), leader);
+        }
+        is_contradicted
+    }
+
+    #[cold]
+    fn record_contradiction(&mut self, from: u64, leader: Option<(u64, u64)>) {
+        if !std::mem::replace(&mut self.divergence.was_contradicted, true) {
+            let other = self.node_of(from).map_or("", |node| &node.0);
+            ringfort_net::event!(WARN,
+                group = %self.id, other,
+                "another node has committed other entries than this one; they cannot form a majority together"
+            );
+        }
+        if let Some(leader @ (_, term)) = leader {
+            self.divergence.ignored =
+                Some(IgnoredLeader { leader, is_heard: false, beats: 0, silent_ticks: 0 });
+            // Without a leader, this replica serves no read, and the fast path takes no entry.
+            self.raft.forget_leader(term);
+            // The leader's lease may still rely on an earlier answer.
+            self.raft.withhold_vote();
+        }
+    }
+
+    fn differs_from(&self, other: Fingerprint) -> bool {
+        other != self.raft.fingerprint() && self.fingerprint_at(other.index).is_some_and(|own| own != other)
+    }
+
+    /// Returns `None` if this replica has not applied the entry at `index`, or no longer knows its state there.
+    fn fingerprint_at(&self, index: u64) -> Option<Fingerprint> {
+        let applied = self.raft.applied_index();
+        // While a snapshot is being installed, the state is ahead of the applied index.
+        if applied < index || self.unpersisted.has_snapshot() {
+            return None;
+        }
+        let digest = match &self.machine {
+            Machine::Partition(machine) => machine.history().digest_at(index),
+            Machine::Meta(machine) => machine.map().filter(|_| index == applied).map(digest_of_map),
+        }?;
+        Some(Fingerprint { index, digest })
+    }
+
+    pub(super) fn tick_divergence(&mut self, ticks: u64, is_beat: bool) {
+        let divergence = &mut self.divergence;
+        if let Some(ignored) = &mut divergence.ignored {
+            // Heartbeats that were queued somewhere and arrive together count once.
+            ignored.beats += u32::from(is_beat && std::mem::take(&mut ignored.is_heard));
+            ignored.silent_ticks += ticks;
+            divergence.ignored.take_if(|ignored| ignored.silent_ticks > NO_VOTE_TICKS);
+        }
+        divergence.fingerprint_ticks = divergence.fingerprint_ticks.saturating_sub(ticks);
+        let applied = self.raft.applied_index();
+        // An election needs a current fingerprint, above all after the replay at a start.
+        if applied != self.raft.fingerprint().index
+            && (divergence.fingerprint_ticks == 0 || self.raft.leader().is_none())
+        {
+            divergence.fingerprint_ticks = FINGERPRINT_TICKS;
+            self.raft.set_fingerprint(self.fingerprint_at(applied).unwrap_or_default());
+        }
+    }
+}
+
+/// Every version must compute the same digest, so it does not use the map's JSON.
+fn digest_of_map(map: &ClusterMap) -> u64 {
+    let mut hasher = twox_hash::XxHash3_64::new();
+    [map.epoch, map.next_replica].iter().for_each(|number| hasher.write(&number.to_le_bytes()));
+    map.settings
+        .iter()
+        .flat_map(|(name, value)| [name, value])
+        .for_each(|text| hasher.write(text.as_bytes()));
+    hasher.finish()
+}

@@ -1,0 +1,89 @@
+//! The data folder of one node is put back from an older copy.
+
+use crate::compatibility::data::copy;
+use crate::membership::split::split;
+use crate::support::client::call_at;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::tool::{stdout_of, subcommand};
+use crate::support::wait::{contains, equals, eventually};
+use std::fs;
+
+fn copy_folder_of_n3(cluster: &mut Cluster) {
+    cluster.wait_until_equal();
+    cluster.stop_all();
+    copy(&cluster.node_folder(2), &cluster.folder.0.join("copy"));
+}
+
+fn put_back_folder_of_n3(cluster: &mut Cluster) {
+    cluster.stop_all();
+    fs::remove_dir_all(cluster.node_folder(2)).expect("the folder is removed");
+    copy(&cluster.folder.0.join("copy"), &cluster.node_folder(2));
+}
+
+/// Starts n3 and one other node, and has them execute `lines`.
+fn run_with_n3(cluster: &mut Cluster, other: usize, lines: &[&str]) {
+    cluster.start_node(other);
+    cluster.start_node(2);
+    let proxy = cluster.addresses[2].proxy;
+    cluster.wait_until_proxy_serves(proxy);
+    for line in lines {
+        eventually("an executed command", START, || equals(call_at(proxy, line)?, "+OK\r\n"));
+    }
+}
+
+fn start() -> Cluster {
+    let mut cluster = Cluster::start(Options::default());
+    // A leader without a majority must step down in time.
+    cluster.use_real_timers();
+    cluster
+}
+
+#[test]
+fn a_folder_from_before_a_split_catches_up() {
+    let mut cluster = start();
+    copy_folder_of_n3(&mut cluster);
+    cluster.start_all();
+    split(&mut cluster, 32);
+    assert_eq!(cluster.client().call("MSET a 1 b 2 c 3"), "+OK\r\n");
+    put_back_folder_of_n3(&mut cluster);
+    cluster.start_all();
+    cluster.wait_until_whole();
+    cluster.wait_until_digests_are_equal();
+    assert_eq!(cluster.keys_on(2), Ok(3));
+}
+
+/// Starts n1, and rebuilds it once it has stopped. Its keys are saved in between, and the backup's output is returned.
+fn save_and_rebuild_n1(cluster: &mut Cluster) -> String {
+    cluster.start_node(0);
+    cluster.node(0).fails_with("this node has diverged");
+    assert_eq!(cluster.node(0).exit_status(START).code(), Some(3));
+    let mut backup = subcommand(["backup"]);
+    let saved =
+        stdout_of(backup.arg(cluster.folder.0.join("n1.rdb")).arg("--data-dir").arg(cluster.node_folder(0)));
+    cluster.start_node_with(0, &["--rebuild"]);
+    cluster.wait_until_whole();
+    cluster.wait_until_digests_are_equal();
+    saved
+}
+
+#[test]
+fn a_node_with_writes_that_the_majority_has_lost_stops_and_keeps_them() {
+    let mut cluster = start();
+    copy_folder_of_n3(&mut cluster);
+    run_with_n3(&mut cluster, 0, &["SET {k}a 1", "SET {k}b 1", "SET {k}b 2", "SET {k}b 3"]);
+    put_back_folder_of_n3(&mut cluster);
+    run_with_n3(&mut cluster, 1, &["SET {k}c 3"]);
+    contains(save_and_rebuild_n1(&mut cluster), "wrote 2 keys").unwrap();
+    let values = call_at(cluster.addresses[0].proxy, "MGET {k}a {k}b {k}c");
+    assert_eq!(values.as_deref(), Ok("*3\r\n$-1\r\n$-1\r\n$1\r\n3\r\n"));
+}
+
+#[test]
+fn a_node_with_settings_that_the_majority_has_lost_stops() {
+    let mut cluster = start();
+    copy_folder_of_n3(&mut cluster);
+    run_with_n3(&mut cluster, 0, &["CONFIG SET maxmemory 100mb"]);
+    put_back_folder_of_n3(&mut cluster);
+    run_with_n3(&mut cluster, 1, &["CONFIG SET maxmemory 200mb"]);
+    save_and_rebuild_n1(&mut cluster);
+}
