@@ -5,6 +5,7 @@
 
 mod access;
 mod cluster_state;
+mod divergence;
 mod durability;
 mod functions;
 pub(crate) mod leaders;

@@ -49,7 +49,7 @@ fn a_folder_from_before_a_split_catches_up() {
     cluster.start_all();
     cluster.wait_until_whole();
     cluster.wait_until_digests_are_equal();
-    assert_eq!(cluster.keys_on(2), Ok(3));
+    eventually("all keys on n3", START, || equals(cluster.keys_on(2)?, 3));
 }
 
 /// Starts n1, and rebuilds it once it has stopped. Its keys are saved in between, and the backup's output is returned.
@@ -79,11 +79,19 @@ fn a_node_with_writes_that_the_majority_has_lost_stops_and_keeps_them() {
 }
 
 #[test]
-fn a_node_with_settings_that_the_majority_has_lost_stops() {
+fn the_users_of_a_diverged_node_do_not_stay_with_the_majority() {
     let mut cluster = start();
     copy_folder_of_n3(&mut cluster);
-    run_with_n3(&mut cluster, 0, &["CONFIG SET maxmemory 100mb"]);
+    run_with_n3(&mut cluster, 0, &["CONFIG SET timeout 71", "CONFIG SET timeout 72", "ACL SETUSER alice on"]);
     put_back_folder_of_n3(&mut cluster);
-    run_with_n3(&mut cluster, 1, &["CONFIG SET maxmemory 200mb"]);
+    run_with_n3(&mut cluster, 1, &["ACL SETUSER bob on"]);
+    // Otherwise n2 takes the map of n1 only if it happens to ask before n1 stops.
+    cluster.stop_node(1);
+    copy(&cluster.node_folder(0).join("cluster.json"), &cluster.node_folder(1).join("cluster.json"));
+    cluster.start_node(1);
     save_and_rebuild_n1(&mut cluster);
+    for proxy in cluster.addresses.iter().map(|node| node.proxy) {
+        let users = "*2\r\n$3\r\nbob\r\n$7\r\ndefault\r\n";
+        eventually("the majority's users", START, || equals(call_at(proxy, "ACL USERS")?, users));
+    }
 }

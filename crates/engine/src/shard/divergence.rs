@@ -9,7 +9,9 @@
 
 use super::raft::{Fingerprint, Message};
 use super::{Group, Machine};
+use ringfort_wire::acl::DEFAULT_USER;
 use ringfort_wire::{ClusterMap, GroupId};
+use std::collections::VecDeque;
 use std::hash::Hasher as _;
 
 /// Ticks for which a replica that knows a leader repeats one fingerprint (1 s).
@@ -20,6 +22,8 @@ const MINORITY_BEATS: u32 = 40;
 /// Ticks for which an ignored leader gets no vote after its last message (10 s, more than the longest election timeout).
 /// Its log has the newest term, so it could otherwise win every election.
 const NO_VOTE_TICKS: u64 = 1000;
+/// Most entries of the meta group whose fingerprints a replica keeps.
+const MAPS_MAX: usize = 1024;
 
 /// Ends a worker that has a replica in the minority. Its folder may hold the only copy of some writes.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +39,8 @@ pub(super) struct Divergence {
     fingerprint_ticks: u64,
     was_contradicted: bool,
     ignored: Option<IgnoredLeader>,
+    /// The meta group has no history in its state, so it keeps the fingerprints of its last entries here.
+    maps: VecDeque<Fingerprint>,
 }
 
 #[derive(Debug)]
@@ -61,8 +67,12 @@ impl Group {
 
     /// Whether a message must be dropped, because its sender contradicts what this replica has committed.
     pub(super) fn ignores(&mut self, message: &Message) -> bool {
-        // Raft disregards a deposed leader, which may well have entries that were replaced since.
-        let leader = message.leader().filter(|(_, term)| *term >= self.raft.term());
+        let leader = message.leader();
+        // A deposed leader may well have entries that were replaced since. Raft only tells it the newer term, and a diverged
+        // replica needs that too: its majority then elects a leader that it can judge.
+        if leader.is_some_and(|(_, term)| term < self.raft.term()) {
+            return false;
+        }
         if let Some(ignored) = &mut self.divergence.ignored {
             if leader == Some(ignored.leader) {
                 (ignored.is_heard, ignored.silent_ticks) = (true, 0);
@@ -112,9 +122,24 @@ impl Group {
         }
         let digest = match &self.machine {
             Machine::Partition(machine) => machine.history().digest_at(index),
-            Machine::Meta(machine) => machine.map().filter(|_| index == applied).map(digest_of_map),
+            Machine::Meta(machine) if index == applied => machine.map().map(digest_of_map),
+            Machine::Meta(_) => return self.divergence.maps.iter().rfind(|map| map.index == index).copied(),
         }?;
         Some(Fingerprint { index, digest })
+    }
+
+    /// In the meta group, remembers the state after the entry at `index`, which has just been applied.
+    #[inline]
+    pub(super) fn remember_map(&mut self, index: u64) {
+        if let Machine::Meta(machine) = &self.machine
+            && let Some(map) = machine.map()
+        {
+            let maps = &mut self.divergence.maps;
+            if maps.len() == MAPS_MAX {
+                maps.pop_front();
+            }
+            maps.push_back(Fingerprint { index, digest: digest_of_map(map) });
+        }
     }
 
     pub(super) fn tick_divergence(&mut self, ticks: u64, is_beat: bool) {
@@ -145,5 +170,10 @@ fn digest_of_map(map: &ClusterMap) -> u64 {
         .iter()
         .flat_map(|(name, value)| [name, value])
         .for_each(|text| hasher.write(text.as_bytes()));
+    // The line of `default` may be derived rather than stored.
+    for name in map.user_names().into_iter().filter(|name| *name != DEFAULT_USER) {
+        hasher.write(name.as_bytes());
+        hasher.write(map.user_line(name).unwrap_or_default().as_bytes());
+    }
     hasher.finish()
 }

@@ -369,6 +369,7 @@ impl Group {
         .map_err(|e| cannot(&e))?;
         // Check again: an operation in the entry can raise the meta group's level.
         check_level(self.machine.level())?;
+        self.remember_map(entry.index);
         let commits = if let Machine::Partition(m) = &mut self.machine { m.take_new_commits() } else { 0 };
         // Only the proposer counts commits, evictions, expiries and lookups, so that each is counted once per cluster.
         if is_own {

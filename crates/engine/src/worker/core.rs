@@ -694,6 +694,7 @@ impl Core {
         }
         if self.time.is_every(PUBLISH_TICKS) {
             self.process_quarantined()?;
+            self.supersede_diverged_map();
             self.record_commits()?;
             self.advance_durability();
             self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);

@@ -55,6 +55,16 @@ fn a_replica_acknowledges_no_entry_in_place_of_one_that_it_has_committed() {
     assert_eq!(minority(&trio), [true, false, false]);
 }
 
+#[test]
+fn a_diverged_replica_with_a_higher_term_finds_itself_in_the_minority() {
+    let mut second = branch(2, 1, &[b"b"]);
+    // The leader's fingerprint now covers its write.
+    second.tick(200);
+    let mut trio = join(branch(1, 3, &[b"a", b"a"]), second);
+    trio.tick(600);
+    assert_eq!(minority(&trio), [true, false, false]);
+}
+
 /// Lets replica 1 campaign first, and returns whether it has won.
 fn replica_1_wins(trio: &mut Trio) -> bool {
     trio.groups[1..].iter_mut().for_each(|group| group.raft.forget_leader(group.raft.term()));

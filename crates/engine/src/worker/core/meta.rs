@@ -110,6 +110,31 @@ impl Core {
         }
     }
 
+    /// On the meta group's leader, replaces a map that has spread from a [diverged](crate::shard::divergence) node. Nodes and
+    /// proxies would otherwise ignore every change until the group had passed that map's epoch.
+    pub(super) fn supersede_diverged_map(&mut self) {
+        let (Some(group), Some(known)) = (self.groups.get(GroupId::META.0), self.shared.map()) else {
+            return;
+        };
+        let Machine::Meta(machine) = group.machine() else { return };
+        let Some(own) =
+            machine.map().filter(|own| own.epoch < known.epoch && own.cluster_id == known.cluster_id)
+        else {
+            return;
+        };
+        // No node is ahead of a leader that has applied its whole log. A deposed leader cannot commit what it proposes here.
+        let raft = group.raft();
+        if !raft.is_leader() || raft.applied_index() < raft.last_index() || group.has_proposable() {
+            return;
+        }
+        // A cache raises its epoch by restarting all partitions, and its nodes take a higher epoch as the proof of that.
+        if own.node_leases().is_some() || known.node_leases().is_some() {
+            return;
+        }
+        let change = Change { expected_epoch: own.epoch, map: own.superseding(&known) };
+        self.queue_meta_write(&change.encode());
+    }
+
     /// Takes a report to the meta group if it is one of those that are not logged, and returns whether it is.
     pub(super) fn collect_split_report(&mut self, body: &[u8]) -> bool {
         let Ok(MetaChange::Split(step @ (SplitStep::Sealed { .. } | SplitStep::Waiting { .. }))) =

@@ -4,6 +4,7 @@ mod bounds;
 mod bulk;
 mod clients;
 mod disk_space;
+mod divergence;
 mod durability;
 mod feeds;
 mod hubs;
