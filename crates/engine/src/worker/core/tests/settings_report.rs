@@ -1,6 +1,7 @@
 //! Tests of the report for which CONFIG SET waits.
 
 use super::*;
+use ringfort_cluster::meta::Change;
 
 #[test]
 fn a_leader_confirms_settings_only_once_it_has_applied_them() {
@@ -9,8 +10,11 @@ fn a_leader_confirms_settings_only_once_it_has_applied_them() {
     cluster.run(500_000, |_| false);
     for (name, value) in [("maxmemory-policy", "allkeys-lfu"), ("script-units", "1000"), ("maxmemory", "0")] {
         map.settings.insert(name.to_owned(), value.to_owned());
+        let expected_epoch = map.epoch;
         map.epoch += 100;
         for node in &mut cluster.nodes {
+            // The meta group would supersede a map that it does not commit.
+            node.propose_meta_write(&Change { expected_epoch, map: map.clone() }.encode());
             let without_map = node.report_settings(map.epoch);
             node.inner.shared.set_map(&map);
             node.turn(&At(at(cluster.now_us))).unwrap();

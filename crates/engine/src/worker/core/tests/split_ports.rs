@@ -29,7 +29,8 @@ impl Node {
         map.groups.truncate(16);
         map.settings.insert("notify-keyspace-events".to_owned(), "E$".to_owned());
         let (id, store_id) = (map.nodes[0].id.clone(), map.nodes[0].store_id);
-        for group in map.groups.iter_mut().chain([&mut map.meta]) {
+        // The meta group keeps its other seats, and so never has a leader that would supersede the maps of the tests.
+        for group in &mut map.groups {
             *group =
                 MapGroup::new(group.peers().filter(|seat| seat.node == id).cloned().collect(), id.clone());
         }
@@ -41,8 +42,6 @@ impl Node {
             WorkerCore::new(options, shared.clone(), &map, MemDisk::new()).unwrap()
         };
         let workers = (0..WORKERS).map(start).collect();
-        // Stay ahead of the maps that the meta group publishes.
-        map.epoch += 100;
         let mut node = Self { workers, map, now_us: 1_000_000, delayed: None };
         node.run(100);
         node
