@@ -20,7 +20,7 @@ const FINGERPRINT_TICKS: u64 = 100;
 /// majority it would step down within two election timeouts.
 const MINORITY_BEATS: u32 = 40;
 /// Ticks for which an ignored leader gets no vote after its last message (10 s, more than the longest election timeout).
-/// Its log has the newest term, so it could otherwise win every election.
+/// That leader's log has the newest term, so it could otherwise win every election.
 const NO_VOTE_TICKS: u64 = 1000;
 /// Most entries of the meta group whose fingerprints a replica keeps.
 const MAPS_MAX: usize = 1024;
@@ -33,6 +33,7 @@ const MAPS_MAX: usize = 1024;
 )]
 pub struct Diverged(pub(crate) GroupId);
 
+/// What a replica keeps to compare itself with the others of its group.
 #[derive(Debug, Default)]
 pub(super) struct Divergence {
     /// Ticks until this replica's fingerprint is computed again.
@@ -43,14 +44,16 @@ pub(super) struct Divergence {
     maps: VecDeque<Fingerprint>,
 }
 
+/// A leader that contradicts what this replica has committed.
 #[derive(Debug)]
 struct IgnoredLeader {
-    /// Its replica id and term.
+    /// The leader's replica id and term.
     leader: (u64, u64),
-    /// Whether it has sent a message in the current heartbeat period.
+    /// Whether the leader has sent a message in the current heartbeat period.
     is_heard: bool,
-    /// The number of such periods.
+    /// The number of heartbeat periods in which the leader has sent a message.
     beats: u32,
+    /// Ticks since the leader's last message.
     silent_ticks: u64,
 }
 
@@ -68,8 +71,9 @@ impl Group {
     /// Whether a message must be dropped, because its sender contradicts what this replica has committed.
     pub(super) fn ignores(&mut self, message: &Message) -> bool {
         let leader = message.leader();
-        // A deposed leader may well have entries that were replaced since. Raft only tells it the newer term, and a diverged
-        // replica needs that too: its majority then elects a leader that it can judge.
+        // A leader of an older term proves nothing, because its entries may have been replaced since. Its message must still
+        // reach Raft, which answers with the newer term. Otherwise a diverged replica with the highest term would never get a
+        // leader to compare itself with.
         if leader.is_some_and(|(_, term)| term < self.raft.term()) {
             return false;
         }
@@ -162,7 +166,7 @@ impl Group {
     }
 }
 
-/// Every version must compute the same digest, so it does not use the map's JSON.
+/// Digests the parts of a map that every version stores alike. The map's JSON may differ between versions.
 fn digest_of_map(map: &ClusterMap) -> u64 {
     let mut hasher = twox_hash::XxHash3_64::new();
     [map.epoch, map.next_replica].iter().for_each(|number| hasher.write(&number.to_le_bytes()));
