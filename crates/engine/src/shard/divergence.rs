@@ -6,15 +6,16 @@
 //! Replicas that contradict each other exchange no votes, and a follower ignores such a leader for the rest of its term.
 //! The follower does not give up at once, because the leader may be the only one that differs, and then soon steps down for
 //! lack of a majority. If the leader stays, the follower is in the minority, and its node stops.
+//!
+//! A follower that gets a new leader answers no read until it has compared its earlier entries with that leader's.
 
 use super::raft::{Fingerprint, Message};
 use super::{Group, Machine};
-use ringfort_wire::acl::DEFAULT_USER;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::VecDeque;
 use std::hash::Hasher as _;
 
-/// Ticks for which a replica that knows a leader repeats one fingerprint (1 s).
+/// Ticks for which a follower that knows a leader repeats one fingerprint (1 s).
 const FINGERPRINT_TICKS: u64 = 100;
 /// Heartbeat periods in which an ignored leader must be heard to prove that it has a majority (2 s or more). Without a
 /// majority it would step down within two election timeouts.
@@ -40,8 +41,20 @@ pub(super) struct Divergence {
     fingerprint_ticks: u64,
     was_contradicted: bool,
     ignored: Option<IgnoredLeader>,
+    comparison: Comparison,
     /// The meta group has no history in its state, so it keeps the fingerprints of its last entries here.
     maps: VecDeque<Fingerprint>,
+}
+
+/// How far a follower has compared itself with its present leader.
+#[derive(Debug, Default)]
+struct Comparison {
+    /// The follower's last index before the leader's first message. All later entries are from that leader.
+    earlier_index: u64,
+    /// The index up to which the follower has compared its entries, and found no difference.
+    compared_index: u64,
+    /// A fingerprint of the leader whose index the follower has yet to apply.
+    pending: Option<Fingerprint>,
 }
 
 /// A leader that contradicts what this replica has committed.
@@ -68,6 +81,13 @@ impl Group {
         self.divergence.ignored.as_ref().is_some_and(|ignored| ignored.beats >= MINORITY_BEATS)
     }
 
+    /// Whether this follower's state includes entries that may differ from its leader's, so that it must not be read.
+    #[inline]
+    pub(super) fn has_uncompared_entries(&self) -> bool {
+        let Comparison { earlier_index, compared_index, .. } = self.divergence.comparison;
+        compared_index < earlier_index.min(self.raft.applied_index())
+    }
+
     /// Whether a message must be dropped, because its sender contradicts what this replica has committed.
     pub(super) fn ignores(&mut self, message: &Message) -> bool {
         let leader = message.leader();
@@ -90,8 +110,54 @@ impl Group {
             || leader.is_some() && self.raft.contradicts_committed(message);
         if is_contradicted {
             self.record_contradiction(message.from(), leader);
+        } else if leader.is_some() {
+            self.record_comparison(message);
         }
         is_contradicted
+    }
+
+    /// The replica id and the term of the leader that this replica follows.
+    fn followed_leader(&self) -> Option<(u64, u64)> {
+        self.raft.leader().filter(|_| !self.raft.is_leader()).map(|leader| (leader, self.raft.term()))
+    }
+
+    fn restart_comparison(&mut self) {
+        self.divergence.comparison =
+            Comparison { earlier_index: self.raft.last_index(), ..Comparison::default() };
+    }
+
+    /// Records how much is proved by a leader's message that has not contradicted this replica.
+    fn record_comparison(&mut self, message: &Message) {
+        if message.leader() != self.followed_leader() {
+            self.restart_comparison();
+        }
+        if !message.is_heartbeat() {
+            return;
+        }
+        let applied = self.raft.applied_index();
+        let comparison = &mut self.divergence.comparison;
+        match message.fingerprint() {
+            // The oldest fingerprint is kept, because a follower under load may never reach the newest one.
+            Some(other) if other.index > applied => comparison.pending = comparison.pending.or(Some(other)),
+            Some(other) => comparison.compared_index = comparison.compared_index.max(other.index),
+            // A leader before 0.5.0 sends no fingerprint, and its followers must still answer reads.
+            None => comparison.compared_index = applied,
+        }
+    }
+
+    /// Compares the leader's fingerprint that was ahead of this follower, once the follower has applied as far.
+    fn compare_pending(&mut self) {
+        let applied = self.raft.applied_index();
+        let Some(other) = self.divergence.comparison.pending.take_if(|other| other.index <= applied) else {
+            return;
+        };
+        let Some(leader) = self.followed_leader() else { return };
+        if self.differs_from(other) {
+            self.record_contradiction(leader.0, Some(leader));
+        } else {
+            let comparison = &mut self.divergence.comparison;
+            comparison.compared_index = comparison.compared_index.max(other.index);
+        }
     }
 
     #[cold]
@@ -106,7 +172,9 @@ impl Group {
         if let Some(leader @ (_, term)) = leader {
             self.divergence.ignored =
                 Some(IgnoredLeader { leader, is_heard: false, beats: 0, silent_ticks: 0 });
-            // Without a leader, this replica serves no read, and the fast path takes no entry.
+            // A read may still wait for an index that this leader has confirmed.
+            self.restart_comparison();
+            // Without a leader, this replica asks for no further read index, and the fast path takes no entry.
             self.raft.forget_leader(term);
             // The leader's lease may still rely on an earlier answer.
             self.raft.withhold_vote();
@@ -147,6 +215,7 @@ impl Group {
     }
 
     pub(super) fn tick_divergence(&mut self, ticks: u64, is_beat: bool) {
+        self.compare_pending();
         let divergence = &mut self.divergence;
         if let Some(ignored) = &mut divergence.ignored {
             // Heartbeats that were queued somewhere and arrive together count once.
@@ -156,10 +225,10 @@ impl Group {
         }
         divergence.fingerprint_ticks = divergence.fingerprint_ticks.saturating_sub(ticks);
         let applied = self.raft.applied_index();
-        // An election needs a current fingerprint, above all after the replay at a start.
-        if applied != self.raft.fingerprint().index
-            && (divergence.fingerprint_ticks == 0 || self.raft.leader().is_none())
-        {
+        // An election needs a current fingerprint, above all after the replay at a start. So does a heartbeat, for which the
+        // reads of a new follower wait.
+        let is_needed = self.raft.leader().is_none() || is_beat && self.raft.is_leader();
+        if applied != self.raft.fingerprint().index && (is_needed || divergence.fingerprint_ticks == 0) {
             divergence.fingerprint_ticks = FINGERPRINT_TICKS;
             self.raft.set_fingerprint(self.fingerprint_at(applied).unwrap_or_default());
         }
@@ -174,10 +243,41 @@ fn digest_of_map(map: &ClusterMap) -> u64 {
         .iter()
         .flat_map(|(name, value)| [name, value])
         .for_each(|text| hasher.write(text.as_bytes()));
-    // The line of `default` may be derived rather than stored.
-    for name in map.user_names().into_iter().filter(|name| *name != DEFAULT_USER) {
+    for name in map.user_names() {
         hasher.write(name.as_bytes());
         hasher.write(map.user_line(name).unwrap_or_default().as_bytes());
     }
+    map.functions().libraries.iter().for_each(|library| hasher.write(&library.code));
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_wire::acl::Request;
+    use ringfort_wire::functions::Library;
+
+    #[test]
+    fn the_digest_of_a_map_covers_its_functions() {
+        let digest = |code: &[u8]| {
+            let mut map = sample_map();
+            let library =
+                Library { name: b"a"[..].into(), code: code.into(), functions: Vec::new(), version: 1 };
+            map.functions_mut().libraries.push(library);
+            digest_of_map(&map)
+        };
+        assert_ne!(digest(b"return 1"), digest(b"return 2"));
+    }
+
+    #[test]
+    fn the_digest_of_a_map_covers_the_default_user() {
+        let digest = |rule: &[u8]| {
+            let mut map = sample_map();
+            let change = Request::set(b"default", [rule].into_iter()).unwrap().to_change(&map).unwrap();
+            map.change_users(&change, 0).unwrap();
+            digest_of_map(&map)
+        };
+        assert_ne!(digest(b">one"), digest(b">other"));
+    }
 }

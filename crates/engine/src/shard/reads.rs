@@ -572,7 +572,9 @@ impl Group {
             self.read(ask, now, ports, executed);
         }
         self.refuse_if_sealed(ports);
-        self.reads.settle(self.raft.applied_index());
+        if self.raft.is_leader() || !self.has_uncompared_entries() {
+            self.reads.settle(self.raft.applied_index());
+        }
         self.serve_waiting(now, ports, executed);
         if self.raft.is_leader() {
             self.start_quorum_round(now);

@@ -46,6 +46,10 @@ impl Group {
         reply: &mut ReplyWriter<'_>,
         executed: &mut ExecutedReads,
     ) -> bool {
+        // A comparison counts only for the leader that this replica follows.
+        if self.raft.leader().is_none() || self.has_uncompared_entries() {
+            return false;
+        }
         let Machine::Partition(machine) = &self.machine else { return false };
         // The follower's own clock plays no part: if it were behind, the read would show a key that has expired.
         let now_ms = answer.time_ms.max(machine.log_time_ms());

@@ -1,5 +1,6 @@
 //! Replica 3 forgets what it has done with replica 1, and continues the log with replica 2 instead.
 
+use super::read_paths::Path;
 use super::*;
 use crate::shard::invariants::internal::no_false_divergence;
 
@@ -63,6 +64,44 @@ fn a_diverged_replica_with_a_higher_term_finds_itself_in_the_minority() {
     let mut trio = join(branch(1, 3, &[b"a", b"a"]), second);
     trio.tick(600);
     assert_eq!(minority(&trio), [true, false, false]);
+}
+
+#[test]
+fn a_diverged_replica_answers_no_read() {
+    for (own, others) in [(1, 3), (3, 1), (2, 2), (2, 0)] {
+        let mut trio = join(branch(1, 1, &vec![&b"a"[..]; own]), branch(2, 1, &vec![&b"b"[..]; others]));
+        trio.set_read_age_max(0);
+        for _ in 0..4 * HEARTBEAT_TICKS {
+            trio.read(2, 8, b"k");
+            trio.read_as_replica(1, 9, b"k");
+            trio.tick(1);
+            let path = Path::Follower { leader: 1, follower: 0 };
+            assert!(!trio.answers_at_once(path, "k"), "{own} entries beside {others}");
+        }
+        let answers = trio.answers(9);
+        assert!(answers.iter().all(|answer| answer.starts_with("NotLeader")), "{answers:?}");
+    }
+}
+
+#[test]
+fn a_follower_reads_again_once_it_has_compared_itself_with_its_leader() {
+    let mut trio = branch(1, 1, &[b"a", b"a"]);
+    trio.groups[2].raft.forget_leader(1);
+    trio.tick(HEARTBEAT_TICKS);
+    trio.read_as_replica(3, 9, b"k");
+    trio.settle();
+    assert_eq!(trio.answers(9), ["$1\r\na"]);
+    assert!(trio.answers_at_once(Path::Follower { leader: 0, follower: 2 }, "k"));
+}
+
+#[test]
+fn a_fingerprint_that_is_ahead_of_a_follower_is_compared_later() {
+    let mut trio = join(branch(1, 1, &[b"a"]), branch(2, 1, &[b"b", b"b", b"b"]));
+    trio.tick(HEARTBEAT_TICKS);
+    assert_eq!(trio.groups[0].raft().applied_index(), 4);
+    trio.cut = vec![1];
+    trio.tick(1);
+    assert!(trio.groups[0].was_contradicted());
 }
 
 /// Lets replica 1 campaign first, and returns whether it has won.

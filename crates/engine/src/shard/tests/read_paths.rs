@@ -9,11 +9,15 @@ use ringfort_resp::ReplyWriter;
 use ringfort_wire::distributed::ALL_HOLDS;
 
 #[derive(Debug, Clone, Copy)]
-enum Path {
+pub(super) enum Path {
     General,
     Fast,
     Bundled,
-    Follower,
+    /// The fields are positions in [`Trio::groups`].
+    Follower {
+        leader: usize,
+        follower: usize,
+    },
 }
 
 /// Why a read of the key `b` must wait.
@@ -57,7 +61,7 @@ impl Trio {
     }
 
     /// Whether `path` answers a GET of `key` without waiting.
-    fn answers_at_once(&mut self, path: Path, key: &str) -> bool {
+    pub(super) fn answers_at_once(&mut self, path: Path, key: &str) -> bool {
         let (text, mut out) = (format!("GET {key}"), Vec::new());
         let spot = self.groups[0].store().unwrap().key_location(key.as_bytes()).unwrap();
         let args = [key.as_bytes()].into_iter();
@@ -74,11 +78,11 @@ impl Trio {
                 let part = self.groups[0].read_part(&command(&text), 100, self.now, &mut out);
                 matches!(part, PartRead::Executed { .. })
             }
-            Path::Follower => {
-                let answer = self.groups[0].read_index(self.now).unwrap();
-                self.groups[1].follow_read_index(&answer);
+            Path::Follower { leader, follower } => {
+                let answer = self.groups[leader].read_index(self.now).unwrap();
+                self.groups[follower].follow_read_index(&answer);
                 self.settle();
-                self.groups[1].read_as_follower(read, &answer, reply, &mut self.executed[1])
+                self.groups[follower].read_as_follower(read, &answer, reply, &mut self.executed[follower])
             }
         }
     }
@@ -86,7 +90,7 @@ impl Trio {
 
 #[test]
 fn every_path_waits_for_every_reason_and_only_in_its_slot() {
-    for path in [Path::General, Path::Fast, Path::Bundled, Path::Follower] {
+    for path in [Path::General, Path::Fast, Path::Bundled, Path::Follower { leader: 0, follower: 1 }] {
         for reason in [Reason::Held, Reason::WaitingWrite, Reason::WaitingHold, Reason::Accepted] {
             let mut trio = Trio::new().with_distant_followers();
             trio.begin_wait(reason);
