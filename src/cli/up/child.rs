@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::cli::EXIT_GIVEN_UP;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
@@ -132,7 +133,7 @@ impl StopCondition {
     }
 }
 
-/// Returns `false` if the stop of the child failed.
+/// Returns `false` if the stop of the child failed, or the child has ended and must stay stopped.
 async fn supervise(spec: ChildSpec, mut end: StopCondition, pid: watch::Sender<Option<u32>>) -> bool {
     let mut backoff = BACKOFF_MIN;
     let mut deaths: u64 = 0;
@@ -153,6 +154,14 @@ async fn supervise(spec: ChildSpec, mut end: StopCondition, pid: watch::Sender<O
                     Some(status) => {
                         // Relay the child's last lines first, so that they appear before the report of its death.
                         child.drain().await;
+                        if status.as_ref().is_ok_and(|status| status.code() == Some(EXIT_GIVEN_UP.into())) {
+                            report(&format!(
+                                "{} must not run on its data folder, and stays stopped. To replace its data, stop `up`, \
+                                 move that folder away, and start `up` again",
+                                spec.label
+                            ));
+                            return false;
+                        }
                         format!(
                             "(pid {}) {}",
                             id.unwrap_or(0),
@@ -318,6 +327,14 @@ mod tests {
             phase.send_replace(Phase::StopNodes);
             child.ended().await;
             assert!(!is_there(second));
+        });
+    }
+
+    #[test]
+    fn a_node_that_must_stay_stopped_is_not_started_again() {
+        run(async {
+            let (_phase, phases) = watch::channel(Phase::Run);
+            assert!(!Child::start(shell("exit 3"), Phase::StopNodes, phases).ended_cleanly().await);
         });
     }
 
