@@ -216,6 +216,8 @@ impl Control {
         }
         let map = self.shared.map().filter(|_| !self.inboxes.borrow().is_empty()).ok_or(STARTING)?;
         if hello.cluster_id != map.cluster_id {
+            // This node may be the one with the wrong folder. Its own links go to the nodes of that folder's map, and succeed.
+            self.shared.turned_away.notify_one();
             return Err(format!("this is cluster '{}', not the one that the link is for", map.name));
         }
         if usize::from(hello.to_worker) >= self.inboxes.borrow().len() {

@@ -3,6 +3,8 @@
 //! The founder gets the successor's first map from `ringfort recover`. Any other node of the old cluster looks for such
 //! a map when it starts, and whenever a peer turns it away. If the map lists its data folder, it is a survivor and takes
 //! the map. Otherwise it was given up for lost, and stops without changing its folder.
+//!
+//! The same search shows if the node's peers are an unrelated cluster, so that the node was given the wrong folder.
 
 use super::control::Control;
 use super::presence::{PeerAddress, Prober};
@@ -11,6 +13,8 @@ use ringfort_net::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::{has_predecessor, replaces, succeeds};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
 /// Timeout of each step of a probe.
@@ -65,25 +69,25 @@ impl Control {
     /// Returns the map with which the node starts: the `stored` one, or that of its successor.
     ///
     /// # Errors
-    /// [`GivenUp`], or the successor's map cannot be stored.
+    /// [`GivenUp`], the folder is of another cluster, or the successor's map cannot be stored.
     pub(super) async fn stored_or_successor(&self, stored: ClusterMap) -> anyhow::Result<ClusterMap> {
-        match tokio::time::timeout(START_DELAY_MAX, self.find_successor(&stored)).await {
-            Ok(Some(map)) => self.store_successor(&map).map(|()| map),
-            _ => Ok(stored),
+        match tokio::time::timeout(START_DELAY_MAX, self.find_successor(&stored)).await.unwrap_or(Ok(None))? {
+            Some(map) => self.store_successor(&map).map(|()| map),
+            None => Ok(stored),
         }
     }
 
     /// Follows the successors of the cluster while the node runs. Returns only if the node must stop.
-    pub(super) async fn follow_successors(&self) -> GivenUp {
+    pub(super) async fn follow_successors(&self) -> anyhow::Result<Infallible> {
         loop {
             self.shared.turned_away.notified().await;
             if let Some(own) = self.shared.map()
-                && let Some(map) = self.find_successor(&own).await
+                && let Some(map) = self.find_successor(&own).await?
             {
-                match self.store_successor(&map).map_err(anyhow::Error::downcast) {
+                match self.store_successor(&map) {
                     Ok(()) => self.shared.set_successor(&map),
-                    Err(Ok(given_up)) => return given_up,
-                    Err(Err(error)) => {
+                    Err(error) if error.is::<GivenUp>() => return Err(error),
+                    Err(error) => {
                         tracing::warn!(
                             error = format!("{error:#}"),
                             "the recovered cluster's map is not taken"
@@ -107,20 +111,48 @@ impl Control {
     }
 
     /// Asks all other nodes, and returns the first map that succeeds `own`.
-    async fn find_successor(&self, own: &ClusterMap) -> Option<ClusterMap> {
+    ///
+    /// # Errors
+    /// Most nodes of the config file are of an unrelated cluster, which expects this node at its address.
+    async fn find_successor(&self, own: &ClusterMap) -> anyhow::Result<Option<ClusterMap>> {
         let prober = &self.prober(own);
         let ask = |at: PeerAddress| async move {
             let connected = prober.connect(&at.address).await.ok();
-            let (mut link, _) = connected.filter(|(_, ack)| ack.cluster_id != own.cluster_id)?;
-            prober.map(&mut link).await.ok()?.filter(|map| succeeds(map, own))
+            let (mut link, ack) = connected.filter(|(_, ack)| ack.cluster_id != own.cluster_id)?;
+            Some((NodeId(ack.node), prober.map(&mut link).await.ok()??))
         };
         let others = PeerAddress::all(&self.config, own).into_iter().filter(|at| at.node != self.node);
         let mut running: Vec<_> = others.map(|at| Box::pin(ask(at))).collect();
-        loop {
-            if let Some(map) = next_finished(&mut running).await? {
-                return Some(map);
+        let mut unrelated = BTreeMap::<u128, BTreeSet<NodeId>>::new();
+        while let Some(answer) = next_finished(&mut running).await {
+            let Some((node, map)) = answer else { continue };
+            if succeeds(&map, own) {
+                return Ok(Some(map));
+            }
+            // The lost nodes of a recovered cluster may be a majority, and must not stop the survivor.
+            let is_related = map.cluster_id == own.cluster_id || succeeds(own, &map);
+            if !is_related
+                && self.is_configured_as_in(&map, &node)
+                && self.is_configured_as_in(&map, &self.node)
+            {
+                let nodes = unrelated.entry(map.cluster_id).or_default();
+                nodes.insert(node);
+                // Without a majority, the wrong folders may be those of the other nodes.
+                anyhow::ensure!(
+                    2 * nodes.len() <= self.config.nodes.len(),
+                    "the data folder belongs to another cluster than most nodes of the config file: start node {} with its \
+                     own folder, or with an empty one",
+                    self.node
+                );
             }
         }
+        Ok(None)
+    }
+
+    /// Whether `map` lists a node at the peer address that it has in the config file.
+    fn is_configured_as_in(&self, map: &ClusterMap, node: &NodeId) -> bool {
+        let both = map.node(node).zip(self.config.node(node));
+        both.is_some_and(|(mapped, configured)| mapped.peer == configured.advertised_peer())
     }
 
     /// Stores a successor's map. This comes before any worker sees the map, so that a crash cannot return the node to

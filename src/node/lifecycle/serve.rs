@@ -53,7 +53,7 @@ pub(super) async fn serve(
     };
     tokio::select! {
         never = serve => match never {},
-        given_up = control.follow_successors() => Err(given_up.into()),
+        Err(error) = control.follow_successors() => Err(error),
         end = workers.ended.recv() => Err(worker_failure(control, end)),
         () = signals.requested() => Ok(services),
     }

@@ -52,6 +52,23 @@ fn a_folder_from_before_a_split_catches_up() {
     eventually("all keys on n3", START, || equals(cluster.keys_on(2)?, 3));
 }
 
+#[test]
+fn a_node_refuses_the_folder_of_another_cluster_with_the_same_name() {
+    let (mut cluster, mut other) = (start(), start());
+    other.stop_node(2);
+    copy(&other.node_folder(2), &cluster.folder.0.join("copy"));
+    put_back_folder_of_n3(&mut cluster);
+    // At first n3 has no peer that could show the mistake.
+    cluster.start_node(2);
+    eventually("a running n3", START, || equals(cluster.groups_on(2)?.is_empty(), false));
+    (0..2).for_each(|node| cluster.start_node(node));
+    cluster.node(2).fails_with("belongs to another cluster");
+    cluster.start_node(2);
+    cluster.node(2).fails_with("belongs to another cluster");
+    cluster.kill(2);
+    cluster.wait_until_proxy_serves(cluster.addresses[0].proxy);
+}
+
 /// Starts n1, and rebuilds it once it has stopped. Its keys are saved in between, and the backup's output is returned.
 fn save_and_rebuild_n1(cluster: &mut Cluster) -> String {
     cluster.start_node(0);

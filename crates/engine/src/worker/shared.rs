@@ -110,7 +110,7 @@ pub struct Shared {
     /// `false` for a single server that keeps nothing, and has no data folder.
     #[doc(hidden)]
     pub has_disk: bool,
-    /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered cluster do.
+    /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered or unrelated cluster do.
     #[doc(hidden)]
     pub turned_away: Notify,
     /// The JSON by which `ringfort plan` compares a config file with the one that this node has read.
