@@ -113,7 +113,7 @@ impl Control {
     /// Asks all other nodes, and returns the first map that succeeds `own`.
     ///
     /// # Errors
-    /// Most nodes of the config file are of an unrelated cluster, which expects this node at its address.
+    /// The other nodes of the config file are of an unrelated cluster, which expects this node at its address.
     async fn find_successor(&self, own: &ClusterMap) -> anyhow::Result<Option<ClusterMap>> {
         let prober = &self.prober(own);
         let ask = |at: PeerAddress| async move {
@@ -135,13 +135,14 @@ impl Control {
                 && self.is_configured_as_in(&map, &node)
                 && self.is_configured_as_in(&map, &self.node)
             {
+                // A peer that the folder knows at this address may have the wrong folder itself, so a majority must decide.
+                let is_known = self.is_configured_as_in(own, &node);
                 let nodes = unrelated.entry(map.cluster_id).or_default();
                 nodes.insert(node);
-                // Without a majority, the wrong folders may be those of the other nodes.
                 anyhow::ensure!(
-                    2 * nodes.len() <= self.config.nodes.len(),
-                    "the data folder belongs to another cluster than most nodes of the config file: start node {} with its \
-                     own folder, or with an empty one",
+                    is_known && 2 * nodes.len() <= self.config.nodes.len(),
+                    "the data folder belongs to another cluster than the other nodes of the config file: start node {} with \
+                     its own folder, or with an empty one",
                     self.node
                 );
             }
