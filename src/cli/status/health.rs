@@ -146,6 +146,17 @@ pub(super) fn replay(node: &NodeId, partitions: &[u16]) -> Option<String> {
         .then(|| format!("{node} still replays the log of {}", partitions_named(partitions)))
 }
 
+/// Names the partitions whose replicas on a node have diverged, if there are any.
+pub(super) fn divergence(node: &NodeId, partitions: &[u16]) -> Option<String> {
+    (!partitions.is_empty()).then(|| {
+        format!(
+            "{node} has diverged in {}, and may have writes that the others have lost: save its keys and rebuild it, one node \
+             at a time",
+            partitions_named(partitions)
+        )
+    })
+}
+
 /// Describes a script that has blocked its partition for a second or more. Returns `None` for a shorter run.
 pub(super) fn long_script(partition: PartitionId, script: &LongScript) -> Option<String> {
     let (name, seconds) = (&script.name, script.ms / 1000);

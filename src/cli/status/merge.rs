@@ -167,6 +167,9 @@ pub(super) struct NodeAnswer {
     unreached: BTreeSet<NodeId>,
     #[serde(default)]
     refusing_ports: Vec<String>,
+    /// The partitions whose replicas on this node have diverged.
+    #[serde(default)]
+    diverged: Vec<u16>,
     #[serde(default)]
     feeds: Vec<FeedStatus>,
     #[serde(default)]
@@ -571,6 +574,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems.extend(health::regrowing(&map.groups));
     problems.extend(crate::cli::data::promote::problems(&map.meta.following));
     problems.extend(recovery::problems(&waiting));
+    problems.extend(up.iter().filter_map(|answer| health::divergence(&answer.id, &answer.diverged)));
     problems.extend(up.iter().filter_map(|answer| {
         let replaying = answer.groups.iter().filter(|group| group.is_replaying);
         health::replay(

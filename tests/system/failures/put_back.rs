@@ -6,10 +6,12 @@ use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::{stdout_of, subcommand};
 use crate::support::wait::{contains, equals, eventually};
+use ringfort_wire::ClusterMap;
+use serde_json::json;
 use std::fs;
 
 fn copy_folder_of_n3(cluster: &mut Cluster) {
-    cluster.wait_until_equal();
+    (0..cluster.options.nodes).for_each(|node| cluster.wait_until_joined(node));
     cluster.stop_all();
     copy(&cluster.node_folder(2), &cluster.folder.0.join("copy"));
 }
@@ -61,38 +63,95 @@ fn a_node_refuses_the_folder_of_another_cluster_with_the_same_name() {
     // At first n3 has no peer that could show the mistake.
     cluster.start_node(2);
     eventually("a running n3", START, || equals(cluster.groups_on(2)?.is_empty(), false));
-    (0..2).for_each(|node| cluster.start_node(node));
+    cluster.start_node(0);
     cluster.node(2).fails_with("belongs to another cluster");
     cluster.start_node(2);
+    cluster.node(2).fails_with("belongs to another cluster");
+    cluster.kill(2);
+    cluster.start_node(1);
+    cluster.wait_until_proxy_serves(cluster.addresses[0].proxy);
+}
+
+#[test]
+fn the_folder_of_an_earlier_cluster_at_the_same_addresses_stops_only_its_own_node() {
+    let mut cluster = start();
+    copy_folder_of_n3(&mut cluster);
+    (0..3).for_each(|node| fs::remove_dir_all(cluster.node_folder(node)).expect("the folder is removed"));
+    cluster.start_all();
+    put_back_folder_of_n3(&mut cluster);
+    cluster.start_node(2);
+    eventually("a running n3", START, || equals(cluster.groups_on(2)?.is_empty(), false));
+    (0..2).for_each(|node| cluster.start_node(node));
     cluster.node(2).fails_with("belongs to another cluster");
     cluster.kill(2);
     cluster.wait_until_proxy_serves(cluster.addresses[0].proxy);
 }
 
-/// Starts n1, and rebuilds it once it has stopped. Its keys are saved in between, and the backup's output is returned.
-fn save_and_rebuild_n1(cluster: &mut Cluster) -> String {
-    cluster.start_node(0);
-    cluster.node(0).fails_with("this node has diverged");
-    assert_eq!(cluster.node(0).exit_status(START).code(), Some(3));
-    let mut backup = subcommand(["backup"]);
-    let saved =
-        stdout_of(backup.arg(cluster.folder.0.join("n1.rdb")).arg("--data-dir").arg(cluster.node_folder(0)));
-    cluster.start_node_with(0, &["--rebuild"]);
-    cluster.wait_until_whole();
-    cluster.wait_until_digests_are_equal();
-    saved
+fn stored_map(cluster: &Cluster, node: usize) -> Result<ClusterMap, String> {
+    let json = fs::read(cluster.node_folder(node).join("cluster.json")).map_err(|error| error.to_string())?;
+    ClusterMap::from_json(&json).map_err(|error| error.to_string())
+}
+
+/// Repairs a diverged node as the manual says, and returns the readable text of its backup.
+fn save_and_rebuild(cluster: &mut Cluster, node: usize) -> String {
+    cluster.kill(node);
+    let file = cluster.folder.0.join(format!("{node}.rdb"));
+    stdout_of(
+        subcommand(["backup", "--accept-loss"]).arg(&file).arg("--data-dir").arg(cluster.node_folder(node)),
+    );
+    let old_store = stored_map(cluster, node).expect("a map").nodes[node].store_id;
+    cluster.start_node_with(node, &["--rebuild"]);
+    // The next rebuild is refused until the map in its folder shows that the new replicas vote.
+    for other in 0..cluster.options.nodes {
+        eventually("a stored map with the new replicas", START, || {
+            let map = stored_map(cluster, other)?;
+            let has_joined =
+                map.all_groups().all(|(_, group)| group.joining.is_empty() && group.leaving.is_empty());
+            equals(map.nodes[node].store_id != old_store && has_joined, true)
+        });
+    }
+    String::from_utf8_lossy(&fs::read(file).expect("the backup is written")).into_owned()
+}
+
+/// Returns a hash tag of a partition whose replicas are on all of four nodes but one.
+fn tag_without(cluster: &Cluster, node: usize) -> String {
+    let groups = cluster.groups_on(node).expect("the node answers");
+    let partition = (0..cluster.options.partitions)
+        .find(|partition| groups.iter().all(|group| group["partition"] != json!(partition)));
+    format!("{{{}}}", cluster.key_in(partition.expect("the node lacks a partition"), "k"))
 }
 
 #[test]
-fn a_node_with_writes_that_the_majority_has_lost_stops_and_keeps_them() {
-    let mut cluster = start();
+fn nodes_with_writes_that_the_majority_has_lost_keep_them_and_serve_their_other_partitions() {
+    let mut cluster = Cluster::start(Options { nodes: 4, ..Options::default() });
+    cluster.use_real_timers();
+    let [with_n1, with_n4, with_both] = [3, 0, 1].map(|node| tag_without(&cluster, node));
     copy_folder_of_n3(&mut cluster);
-    run_with_n3(&mut cluster, 0, &["SET {k}a 1", "SET {k}b 1", "SET {k}b 2", "SET {k}b 3"]);
+    let set = |cluster: &Cluster, tag: &str, name: &str| {
+        let line = format!("SET {tag}{name} 1");
+        eventually("a write", START, || equals(call_at(cluster.addresses[2].proxy, &line)?, "+OK\r\n"));
+    };
+    [0, 2, 3].into_iter().for_each(|node| cluster.start_node(node));
+    [&with_n1, &with_n4, &with_both].iter().for_each(|tag| set(&cluster, tag, "first"));
     put_back_folder_of_n3(&mut cluster);
-    run_with_n3(&mut cluster, 1, &["SET {k}c 3"]);
-    contains(save_and_rebuild_n1(&mut cluster), "wrote 2 keys").unwrap();
-    let values = call_at(cluster.addresses[0].proxy, "MGET {k}a {k}b {k}c");
-    assert_eq!(values.as_deref(), Ok("*3\r\n$-1\r\n$-1\r\n$1\r\n3\r\n"));
+    [1, 2].into_iter().for_each(|node| cluster.start_node(node));
+    [&with_n1, &with_n4].iter().for_each(|tag| set(&cluster, tag, "second"));
+    [0, 3].into_iter().for_each(|node| cluster.start_node(node));
+
+    // n1 votes in the meta group, so the whole node may stop.
+    eventually("a diverged n1", START, || contains(cluster.node(0).output(), "has diverged"));
+    eventually("a diverged n4", START, || {
+        let status = cluster.tool("status").output().expect("the tool runs");
+        contains(String::from_utf8_lossy(&status.stdout).into_owned(), "n4 has diverged in partition")
+    });
+    set(&cluster, &with_both, "first");
+    for node in [0, 3] {
+        let key = format!("{}first", if node == 0 { &with_n1 } else { &with_n4 });
+        contains(save_and_rebuild(&mut cluster, node), &key).unwrap();
+    }
+    let line = format!("MGET {with_n1}first {with_n4}first {with_both}first {with_n1}second {with_n4}second");
+    let values = "*5\r\n$-1\r\n$-1\r\n$1\r\n1\r\n$1\r\n1\r\n$1\r\n1\r\n";
+    eventually("the majorities' keys", START, || equals(call_at(cluster.addresses[3].proxy, &line)?, values));
 }
 
 #[test]
@@ -106,7 +165,12 @@ fn the_users_of_a_diverged_node_do_not_stay_with_the_majority() {
     cluster.stop_node(1);
     copy(&cluster.node_folder(0).join("cluster.json"), &cluster.node_folder(1).join("cluster.json"));
     cluster.start_node(1);
-    save_and_rebuild_n1(&mut cluster);
+    cluster.start_node(0);
+    cluster.node(0).fails_with("this node has diverged");
+    assert_eq!(cluster.node(0).exit_status(START).code(), Some(3));
+    save_and_rebuild(&mut cluster, 0);
+    cluster.wait_until_whole();
+    cluster.wait_until_digests_are_equal();
     for proxy in cluster.addresses.iter().map(|node| node.proxy) {
         let users = "*2\r\n$3\r\nbob\r\n$7\r\ndefault\r\n";
         eventually("the majority's users", START, || equals(call_at(proxy, "ACL USERS")?, users));

@@ -5,13 +5,13 @@
 //!
 //! Replicas that contradict each other exchange no votes, and a follower ignores such a leader for the rest of its term.
 //! The follower does not give up at once, because the leader may be the only one that differs, and then soon steps down for
-//! lack of a majority. If the leader stays, the follower is in the minority, and its node stops.
+//! lack of a majority. If the leader stays, the follower is in the minority, and its worker stops it.
 //!
 //! A follower that gets a new leader answers no read until it has compared its earlier entries with that leader's.
 
 use super::raft::{Fingerprint, Message};
 use super::{Group, Machine};
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_wire::ClusterMap;
 use std::collections::VecDeque;
 use std::hash::Hasher as _;
 
@@ -26,13 +26,13 @@ const NO_VOTE_TICKS: u64 = 1000;
 /// Most entries of the meta group whose fingerprints a replica keeps.
 const MAPS_MAX: usize = 1024;
 
-/// Ends a worker that has a replica in the minority. Its folder may hold the only copy of some writes.
+/// Ends the worker whose replica of the meta group is in the minority. Its folder may hold the only copy of some writes.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this node has diverged in group {0}: the majority has committed other entries, probably because a data folder was put \
-     back from a copy. `ringfort backup --data-dir` can save the keys of this node. To rejoin, start it once with --rebuild"
+    "this node has diverged: the majority of the meta group has committed other entries, probably because a data folder was \
+     put back from a copy. `ringfort backup --data-dir` can save the keys of this node. To rejoin, start it once with --rebuild"
 )]
-pub struct Diverged(pub(crate) GroupId);
+pub struct Diverged;
 
 /// What a replica keeps to compare itself with the others of its group.
 #[derive(Debug, Default)]

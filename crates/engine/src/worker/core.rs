@@ -116,7 +116,6 @@ use super::shared::{Shared, View};
 use super::status::{DatabaseSizes, WorkerStatus};
 use crate::clock::{Clock, Now};
 use crate::log::{DynDisk, Log, LogEntry, LogError, LogOptions, SyncJob};
-use crate::shard::divergence::Diverged;
 use crate::shard::fitness::Fitness;
 use crate::shard::limits::Limits;
 use crate::shard::raft::{EntryReader, FastMessage, Message, TICK_MS};
@@ -627,7 +626,6 @@ impl Core {
             group.set_recovering(is_recovering);
             group.refuse_tried_writes(write_refusal);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
-            anyhow::ensure!(!group.is_in_minority(), Diverged(group.id()));
             is_busy |= group.age_acceptance(ticks, now);
             is_busy |= is_beat && group.keep_lease(now);
             if self.time.is_every(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {

@@ -1,6 +1,6 @@
 //! Quarantined replicas, and restarting a group from one of them. [`ringfort_cluster::meta::recover`] describes the protocol.
 //!
-//! A quarantined replica does not run: it has no [`Group`](crate::shard::Group), so it neither votes, acknowledges nor
+//! A quarantined replica does not run: it has no [`Group`], so it neither votes, acknowledges nor
 //! serves. Its log stays, and the identity record in it marks the quarantine, so that a restart does not forget it.
 //!
 //! The map names the *recovery source* from which a group's next incarnation starts. Converting it takes three steps:
@@ -12,6 +12,8 @@
 //! A crash is harmless at any point. Before that write the conversion is repeated from the same log; after it nothing
 //! is left to do.
 
+mod diverged;
+
 use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica};
 use super::start::new_machine;
@@ -19,13 +21,13 @@ use super::{Core, HOUSEKEEPING_TICKS, ignore_disk_full, snapshots::Restore};
 use crate::log::{HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
-use crate::shard::{Machine, skip};
+use crate::shard::{Group, Machine, skip};
 use ringfort_cluster::meta::{MetaMachine, recover};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Ticks without a leader after which a replica of a group that has lost its majority is quarantined (3 s, several
 /// elections).
@@ -42,6 +44,8 @@ const SNAPSHOT_BYTES: usize = 256 << 10;
 pub(super) struct Quarantine {
     /// By group id.
     replicas: BTreeMap<u16, QuarantinedReplica>,
+    /// The groups whose quarantined replicas have [diverged], and are therefore not reported.
+    diverged: BTreeSet<u16>,
     /// Groups whose next incarnation starts from the replica on this worker, in the order in which they are recovered.
     recovery_sources: VecDeque<u16>,
     /// Epoch of a map that names all of these recovery sources.
@@ -64,6 +68,15 @@ struct QuarantinedReplica {
     end: (u64, u64),
     /// Number of the write that must be durable before the quarantine is reported. `None` until its append has started.
     write: Option<u64>,
+}
+
+impl QuarantinedReplica {
+    /// Describes a replica that has just stopped running.
+    fn of(group: &Group, standing: Standing) -> Self {
+        let raft = group.raft();
+        let identity = Identity { replica: raft.replica(), incarnation: group.incarnation(), standing };
+        Self { identity, end: (raft.term_at(raft.last_index()).unwrap_or(0), raft.last_index()), write: None }
+    }
 }
 
 impl Quarantine {
@@ -104,7 +117,7 @@ impl Quarantine {
     }
 
     /// Reports for the meta group about the replicas whose quarantine is durable and is not in the map yet.
-    fn reports(&self, map: &ClusterMap, synced: u64) -> Vec<QuarantineReport> {
+    pub(super) fn reports(&self, map: &ClusterMap, synced: u64) -> Vec<QuarantineReport> {
         let is_unreported = |id: u16, replica: &QuarantinedReplica| {
             let spec = map.group(GroupId(id));
             replica.write.is_some_and(|write| write <= synced)
@@ -112,7 +125,7 @@ impl Quarantine {
         };
         self.replicas
             .iter()
-            .filter(|(id, replica)| is_unreported(**id, replica))
+            .filter(|(id, replica)| is_unreported(**id, replica) && !self.diverged.contains(id))
             .map(|(&group, replica)| QuarantineReport {
                 group,
                 incarnation: replica.identity.incarnation,
@@ -177,17 +190,11 @@ impl Core {
     /// Quarantines a running replica whose log is intact, because its group has lost its majority and must restart.
     fn withdraw(&mut self, id: u16) -> Result<(), LogError> {
         let Some(group) = self.forget_group(id) else { return Ok(()) };
-        let identity = Identity {
-            replica: group.raft().replica(),
-            incarnation: group.incarnation(),
-            standing: Standing::Withdrawn,
-        };
+        let QuarantinedReplica { identity, end, .. } = QuarantinedReplica::of(&group, Standing::Withdrawn);
         ringfort_net::event!(WARN,
             group = %GroupId(id), replica = identity.replica,
             "this replica is quarantined: its group has no majority without the suspect or lost replicas, and must restart"
         );
-        let term = group.raft().term_at(group.raft().last_index()).unwrap_or(0);
-        let end = (term, group.raft().last_index());
         self.log.borrow_mut().stage_identity(self.stored_id(id), &identity)?;
         // The quarantine is reported only once this record is durable. Otherwise a restart could revive a replica that
         // the meta group counts as stopped.
@@ -255,6 +262,7 @@ impl Core {
     pub(super) fn process_quarantined(&mut self) -> anyhow::Result<()> {
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.quarantine_founders_without_log(&map);
+        self.quarantine_diverged(&map)?;
         let ticks = self.time.ticks();
         let mut withdrawn = Vec::new();
         let mut reseats = Vec::new();

@@ -273,6 +273,25 @@ fn a_suspect_replica_does_not_run_until_a_new_one_has_its_seat() {
 }
 
 #[test]
+fn a_diverged_replica_is_reported_only_once_its_group_must_restart() {
+    let (disk, mut map) = (MemDisk::new(), sample_map());
+    let mut core = start(&map, &disk, false);
+    core.inner.stop_diverged(GROUP).unwrap();
+    // Any write of another group would count as that of the quarantine.
+    core.inner.partitions.quarantine.assign_write(1);
+    for (loss_accepted_ms, reports, diverged) in [(None, 0, 1), (Some(1), 1, 0)] {
+        map.epoch += 1;
+        map.groups[4].loss_accepted_ms = loss_accepted_ms;
+        follow(&mut core, &map);
+        core.inner.process_quarantined().unwrap();
+        assert!(is_quarantined(&core));
+        assert_eq!(core.inner.partitions.quarantine.reports(&map, u64::MAX).len(), reports);
+        assert_eq!(core.inner.shared.diverged.lock().len(), diverged);
+    }
+    assert!(is_quarantined(&again(core, &map, &disk, false)), "a reported quarantine is final");
+}
+
+#[test]
 fn a_founder_that_ended_does_not_run_again_under_the_older_map_that_was_kept() {
     let disk = MemDisk::new();
     let map = sample_map();

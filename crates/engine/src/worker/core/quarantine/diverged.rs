@@ -1,0 +1,60 @@
+//! Stops the replicas that have [diverged](crate::shard::divergence) from their majority.
+//!
+//! One put-back folder can make replicas on many nodes diverge, so those nodes must go on serving their other partitions.
+//! The quarantine of a diverged replica is neither logged nor reported: the meta group would replace the replica, which may
+//! have the only copy of some writes. After a restart, the replica finds the difference again.
+
+use super::{Core, QuarantinedReplica};
+use crate::log::{LogError, Standing};
+use crate::shard::divergence::Diverged;
+use ringfort_wire::internal::is_stopped;
+use ringfort_wire::{ClusterMap, GroupId};
+
+impl Core {
+    /// Quarantines the replicas of partitions that are in the minority, and lists them for `ringfort status`.
+    ///
+    /// # Errors
+    /// [`Diverged`] if the meta group's replica is in the minority, because the node would go on spreading a wrong map.
+    pub(super) fn quarantine_diverged(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
+        let ids: Vec<_> =
+            self.groups.iter().filter(|group| group.is_in_minority()).map(|group| group.id()).collect();
+        ids.into_iter().try_for_each(|id| self.stop_diverged(id))?;
+        Ok(self.release_diverged(map)?)
+    }
+
+    pub(in crate::worker::core) fn stop_diverged(&mut self, id: GroupId) -> Result<(), Diverged> {
+        let partition = id.partition().ok_or(Diverged)?;
+        let Some(group) = self.forget_group(id.0) else { return Ok(()) };
+        self.partitions.quarantine.replicas.insert(id.0, QuarantinedReplica::of(&group, Standing::Active));
+        self.partitions.quarantine.diverged.insert(id.0);
+        self.shared.diverged.lock().insert(partition);
+        ringfort_net::event!(
+            ERROR,
+            partition = partition.0,
+            "this replica has diverged, probably because a data folder was put back from a copy; it stops and keeps its data"
+        );
+        Ok(())
+    }
+
+    /// Forgets the diverged replicas that the map has replaced, and has those reported whose groups must restart.
+    fn release_diverged(&mut self, map: &ClusterMap) -> Result<(), LogError> {
+        for id in self.partitions.quarantine.diverged.clone() {
+            let stored = self.stored_id(id);
+            if let Some(replica) = self.partitions.quarantine.replicas.get_mut(&id) {
+                // A group that gets no report restarts empty, although this replica has data.
+                let must_restart = map
+                    .group(GroupId(id))
+                    .is_some_and(|spec| spec.loss_accepted_ms.is_some() || is_stopped(spec));
+                if !must_restart || self.log_writer.is_failing() {
+                    continue;
+                }
+                replica.identity.standing = Standing::Withdrawn;
+                replica.write = None;
+                self.log.borrow_mut().stage_identity(stored, &replica.identity)?;
+            }
+            self.partitions.quarantine.diverged.remove(&id);
+            self.shared.diverged.lock().retain(|partition| Some(*partition) != GroupId(id).partition());
+        }
+        Ok(())
+    }
+}
