@@ -17,7 +17,7 @@ use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
 use super::terminal::output::{ColorChoice, Style, counted, out, width};
 use crate::cli::terminal::waiting::name_wait;
-use crate::config::{Config, ConfigError};
+use crate::config::{Config, ConfigError, Place};
 use crate::meta::plan::{
     ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan, plan_change,
 };
@@ -224,6 +224,13 @@ impl Planned {
             let rooms = status.nodes.iter().filter_map(|node| Some((node.id.clone(), node.split_room?)));
             plan_split(&map, &wanted, &leaders, &facts(&status), &rooms.collect())?
         };
+        if let Some(node) = status.nodes.iter().find(|node| node.has_diverged && !plan.moves.is_empty()) {
+            let text = format!(
+                "{} has diverged, and a move could delete the only copy of some writes: save its keys and rebuild it first",
+                node.id
+            );
+            return Err(vec![Refusal { place: Place::File, text, may_pass: false }]);
+        }
         let empties_lost_partitions = lost_partitions::add_to(&mut plan, &mut notes, &map, wants_empty);
         lost_partitions::check(&map, empties_lost_partitions)?;
         let changes_members = !plan.is_empty();

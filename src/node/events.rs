@@ -2,6 +2,7 @@
 //!
 //! All of this runs on the main thread, and reads only what the workers publish anyway.
 
+mod divergence;
 mod file;
 mod leaders;
 mod moves;
@@ -75,6 +76,10 @@ impl Control {
 
     /// Logs, sends and stores the last events.
     pub(super) async fn finish_events(&self) {
+        // An operator may stop the node as soon as `status` shows a divergence.
+        if self.shared.has_disk {
+            divergence::record(self, &mut self.folder.diverged().unwrap_or_default());
+        }
         self.events.is_finished.send_replace(true);
         if let Some(keeper) = self.events.keeper.take() {
             let _ = timeout(FINISH_TIMEOUT, keeper).await;
@@ -95,6 +100,7 @@ pub(super) fn record_change(hello: &Hello, from: SocketAddr, change: &[u8]) {
 
 async fn observe(control: Rc<Control>) {
     let shared = &control.shared;
+    let mut diverged = shared.diverged.lock().clone();
     shared.newer_than(0).await;
     let Some(mut map) = shared.map() else { return };
     let (mut peers, mut leaders) = (Peers::default(), LeaderChanges::default());
@@ -127,6 +133,7 @@ async fn observe(control: Rc<Control>) {
         }
         if checked.elapsed() >= CHECK_INTERVAL {
             checked = Instant::now();
+            divergence::record(&control, &mut diverged);
             *shared.last_trouble.lock() = journal().last_trouble();
             if shared.is_out_of_memory() {
                 journal().continue_episode(Episode::OutOfMemory, now_ms());

@@ -8,6 +8,7 @@
 //! | `boot` | the machine's boot id at the last start, if it has one; followed by `clean` after a planned stop |
 //! | `events.jsonl` | see [`super::events`] |
 //! | `run` | see [`progress`]; only under `lost_partitions = "empty"` |
+//! | `diverged.json` | see [`diverged`] |
 //! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
 //! | `before-flush-N/` | see [`kept`] |
@@ -15,6 +16,7 @@
 //!
 //! Everything else in the folder is foreign and is left alone: see [`layout`].
 
+mod diverged;
 mod keeper;
 mod kept;
 pub(super) mod layout;

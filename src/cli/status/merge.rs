@@ -382,6 +382,9 @@ pub(in crate::cli) struct NodeStatus {
     /// The peers to which the node cannot open a link.
     #[serde(skip)]
     pub(super) unreached: BTreeSet<NodeId>,
+    /// Whether a replica on the node has diverged from its majority.
+    #[serde(skip)]
+    pub(in crate::cli) has_diverged: bool,
     /// Number of the node's worker threads.
     #[serde(skip)]
     pub(in crate::cli) workers: Option<u16>,
@@ -523,6 +526,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             problem: answer.as_ref().err().cloned(),
             is_replaced: node.is_down,
             unreached: answer.as_ref().map(|answer| answer.unreached.clone()).unwrap_or_default(),
+            has_diverged: answer.as_ref().is_ok_and(|answer| !answer.diverged.is_empty()),
             is_disk_full: answer.as_ref().is_ok_and(|answer| answer.is_disk_full),
             is_disk_slow: answer.as_ref().is_ok_and(|answer| answer.is_disk_slow),
             slow_reason: answer.as_ref().ok().and_then(|answer| answer.slow_reason.clone()),

@@ -18,6 +18,7 @@ pub(super) const MAP_FILE: &str = "cluster.json";
 pub(super) const BOOT_FILE: &str = "boot";
 pub(in crate::node) const SKIPS_FILE: &str = "skips.json";
 pub(in crate::node) const EVENTS_FILE: &str = "events.jsonl";
+pub(super) const DIVERGED_FILE: &str = "diverged.json";
 pub(super) const RUN_FILE: &str = "run";
 pub(super) const LOCK_FILE: &str = "lock";
 
@@ -34,7 +35,7 @@ pub(super) fn is_state_file(name: &str) -> bool {
     let stem = name.strip_suffix(".tmp");
     // `ringfort recover --skip` holds no lock, so its temporary file has the process id in its name.
     let process_id = stem.and_then(|stem| stem.strip_prefix(SKIPS_FILE)?.strip_prefix('.'));
-    [NODE_FILE, MAP_FILE, BOOT_FILE, RUN_FILE, EVENTS_FILE].contains(&stem.unwrap_or(name))
+    [NODE_FILE, MAP_FILE, BOOT_FILE, RUN_FILE, EVENTS_FILE, DIVERGED_FILE].contains(&stem.unwrap_or(name))
         || name == SKIPS_FILE
         || process_id.and_then(parse_number::<u32>).is_some()
 }

@@ -11,9 +11,11 @@ use crate::node::{
 };
 use crate::worker::shared::{Links, Shared};
 use anyhow::Context as _;
+use ringfort_engine::internal::Diverged;
 use ringfort_net::http;
 use ringfort_net::internal::{LeaderContact, ProxyRegistry, serve_cluster_queries};
 use ringfort_net::page::Page;
+use ringfort_wire::GroupId;
 use ringfort_wire::PeerSecret;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -77,6 +79,10 @@ pub(super) async fn open(
     shared.has_disk = has_disk;
     if has_disk {
         shared.skips = skips::read(&data_dir)?;
+        let diverged = folder.diverged()?;
+        // This comes before the node answers a peer, which could take its map.
+        anyhow::ensure!(!diverged.contains_key(&GroupId::META.0), Diverged);
+        shared.diverged = diverged.into();
     }
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
     if has_disk {

@@ -87,6 +87,12 @@ fn the_folder_of_an_earlier_cluster_at_the_same_addresses_stops_only_its_own_nod
     cluster.wait_until_proxy_serves(cluster.addresses[0].proxy);
 }
 
+/// Returns all that a subcommand prints, whatever its exit code.
+fn output_of(cluster: &Cluster, line: &str) -> String {
+    let output = cluster.tool(line).output().expect("the tool runs");
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
+
 fn stored_map(cluster: &Cluster, node: usize) -> Result<ClusterMap, String> {
     let json = fs::read(cluster.node_folder(node).join("cluster.json")).map_err(|error| error.to_string())?;
     ClusterMap::from_json(&json).map_err(|error| error.to_string())
@@ -141,14 +147,28 @@ fn nodes_with_writes_that_the_majority_has_lost_keep_them_and_serve_their_other_
     // n1 votes in the meta group, so the whole node may stop.
     eventually("a diverged n1", START, || contains(cluster.node(0).output(), "has diverged"));
     eventually("a diverged n4", START, || {
-        let status = cluster.tool("status").output().expect("the tool runs");
-        contains(String::from_utf8_lossy(&status.stdout).into_owned(), "n4 has diverged in partition")
+        contains(output_of(&cluster, "status"), "n4 has diverged in partition")
     });
     set(&cluster, &with_both, "first");
-    for node in [0, 3] {
-        let key = format!("{}first", if node == 0 { &with_n1 } else { &with_n4 });
-        contains(save_and_rebuild(&mut cluster, node), &key).unwrap();
-    }
+    contains(save_and_rebuild(&mut cluster, 0), &format!("{with_n1}first")).unwrap();
+
+    let config = cluster.config_text();
+    cluster.write_config(config.replace("id = \"n2\"", "id = \"n2\"\nweight = 3"));
+    eventually("a refused plan", START, || contains(output_of(&cluster, "plan"), "has diverged, and a move"));
+    cluster.write_config(config);
+    eventually("an event", START, || contains(output_of(&cluster, "events"), "node n4 has diverged"));
+
+    // Without a leader to compare with, only its folder can tell n4 that it has diverged.
+    cluster.stop_all();
+    cluster.start_node(3);
+    eventually("an n4 that runs without its diverged replicas", START, || {
+        let (groups, diverged) = (cluster.groups_on(3)?, cluster.node_json(3)?["diverged"][0].clone());
+        let is_running = groups.iter().any(|group| group["partition"] == diverged);
+        equals((groups.is_empty(), diverged.is_u64(), is_running), (false, true, false))
+    });
+    (0..3).for_each(|node| cluster.start_node(node));
+    contains(save_and_rebuild(&mut cluster, 3), &format!("{with_n4}first")).unwrap();
+
     let line = format!("MGET {with_n1}first {with_n4}first {with_both}first {with_n1}second {with_n4}second");
     let values = "*5\r\n$-1\r\n$-1\r\n$1\r\n1\r\n$1\r\n1\r\n$1\r\n1\r\n";
     eventually("the majorities' keys", START, || equals(call_at(cluster.addresses[3].proxy, &line)?, values));
@@ -168,6 +188,9 @@ fn the_users_of_a_diverged_node_do_not_stay_with_the_majority() {
     cluster.start_node(0);
     cluster.node(0).fails_with("this node has diverged");
     assert_eq!(cluster.node(0).exit_status(START).code(), Some(3));
+    cluster.start_node(0);
+    cluster.node(0).fails_with("this node has diverged");
+    assert!(!cluster.node(0).output().contains("has started"), "n1 could spread its map again");
     save_and_rebuild(&mut cluster, 0);
     cluster.wait_until_whole();
     cluster.wait_until_digests_are_equal();

@@ -28,7 +28,7 @@ use ringfort_session::{FollowerReads, Host, Keyspace, ProcessInfo, RingfortQuery
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::map::WorkerPorts;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, GroupId, level};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Notify, watch};
@@ -113,9 +113,9 @@ pub struct Shared {
     /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered or unrelated cluster do.
     #[doc(hidden)]
     pub turned_away: Notify,
-    /// The partitions whose replicas on this node have diverged from their majority, and have stopped.
+    /// The replicas that have diverged from their majority and must not run, by group id. The node stores this list.
     #[doc(hidden)]
-    pub diverged: Mutex<BTreeSet<PartitionId>>,
+    pub diverged: Mutex<BTreeMap<u16, u64>>,
     /// The JSON by which `ringfort plan` compares a config file with the one that this node has read.
     #[doc(hidden)]
     pub started_with: OnceLock<serde_json::Value>,
@@ -859,7 +859,8 @@ impl View {
             json["last_trouble"] = serde_json::json!(trouble);
         }
         json["is_out_of_memory"] = self.shared.is_out_of_memory().into();
-        json["diverged"] = serde_json::json!(*self.shared.diverged.lock());
+        json["diverged"] =
+            self.shared.diverged.lock().keys().filter_map(|id| Some(GroupId(*id).partition()?.0)).collect();
         json["unreached"] = serde_json::json!(self.shared.unreached.all());
         for problem in ringfort_net::resolver().problems() {
             json["lookup_problems"][problem.host] = problem.text.into();

@@ -217,7 +217,7 @@ fn full_node(map: &ClusterMap, config: &Config) -> View {
     ];
     let node = node(map);
     node.publish_digests(0, groups.iter().map(|group| (group.id, 1, 1)).collect());
-    node.diverged.lock().insert(PartitionId(0));
+    node.diverged.lock().insert(1, 1);
     node.unreached.add(&map.nodes[1].id, &std::io::ErrorKind::TimedOut.into());
     let running = Some(LongScript { name: "f".to_owned(), ms: 1, is_killable: true });
     node.publish_scripts(0, [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into());

@@ -173,6 +173,9 @@ impl Core {
         if worker_of(id, self.shared.workers) != self.options.worker {
             return Ok(());
         }
+        if self.keep_diverged(id, recovered) {
+            return Ok(());
+        }
         let is_cache = id != GroupId::META && map.empties_lost_partitions();
         // A folder that has gone back may lack a voter altogether, and its partition has no other replica to notice that.
         if let Some(spec) = map.group(id).filter(|_| is_cache && self.options.has_run && recovered.is_none())

@@ -2,10 +2,10 @@
 //!
 //! One put-back folder can make replicas on many nodes diverge, so those nodes must go on serving their other partitions.
 //! The quarantine of a diverged replica is neither logged nor reported: the meta group would replace the replica, which may
-//! have the only copy of some writes. After a restart, the replica finds the difference again.
+//! have the only copy of some writes. The node stores the list of these replicas in a file of its own instead.
 
 use super::{Core, QuarantinedReplica};
-use crate::log::{LogError, Standing};
+use crate::log::{LogError, Recovered, Standing};
 use crate::shard::divergence::Diverged;
 use ringfort_wire::internal::is_stopped;
 use ringfort_wire::{ClusterMap, GroupId};
@@ -23,17 +23,36 @@ impl Core {
     }
 
     pub(in crate::worker::core) fn stop_diverged(&mut self, id: GroupId) -> Result<(), Diverged> {
-        let partition = id.partition().ok_or(Diverged)?;
         let Some(group) = self.forget_group(id.0) else { return Ok(()) };
+        self.shared.diverged.lock().insert(id.0, group.raft().replica());
+        let partition = id.partition().ok_or(Diverged)?;
         self.partitions.quarantine.replicas.insert(id.0, QuarantinedReplica::of(&group, Standing::Active));
         self.partitions.quarantine.diverged.insert(id.0);
-        self.shared.diverged.lock().insert(partition);
         ringfort_net::event!(
             ERROR,
             partition = partition.0,
             "this replica has diverged, probably because a data folder was put back from a copy; it stops and keeps its data"
         );
         Ok(())
+    }
+
+    /// Quarantines a replica from the log if it had diverged before the restart, and returns whether it had.
+    pub(in crate::worker::core) fn keep_diverged(
+        &mut self,
+        id: GroupId,
+        recovered: Option<&Recovered>,
+    ) -> bool {
+        let Some(replica) = self.shared.diverged.lock().get(&id.0).copied() else { return false };
+        let Some(recovered) = recovered.filter(|recovered| {
+            recovered.identity.replica == replica && recovered.identity.standing != Standing::Withdrawn
+        }) else {
+            // The replica was replaced or reported just before the node stopped.
+            self.shared.diverged.lock().remove(&id.0);
+            return false;
+        };
+        self.keep_quarantined(recovered, Some(0));
+        self.partitions.quarantine.diverged.insert(id.0);
+        true
     }
 
     /// Forgets the diverged replicas that the map has replaced, and has those reported whose groups must restart.
@@ -53,7 +72,7 @@ impl Core {
                 self.log.borrow_mut().stage_identity(stored, &replica.identity)?;
             }
             self.partitions.quarantine.diverged.remove(&id);
-            self.shared.diverged.lock().retain(|partition| Some(*partition) != GroupId(id).partition());
+            self.shared.diverged.lock().remove(&id);
         }
         Ok(())
     }

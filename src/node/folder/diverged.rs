@@ -1,0 +1,31 @@
+//! The file `diverged.json`, which lists the replicas that have diverged from their majority, as replica ids by group id.
+//!
+//! Those replicas must not run after a restart either. A leader that has compacted its log would send them a snapshot before
+//! they could notice the difference again, and they may have the only copy of some writes.
+
+use super::layout::DIVERGED_FILE;
+use super::{Folder, write_durably};
+use anyhow::Context as _;
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+impl Folder {
+    /// Reads the list. A folder without the file has no diverged replica.
+    pub(in crate::node) fn diverged(&self) -> anyhow::Result<BTreeMap<u16, u64>> {
+        let path = self.path.join(DIVERGED_FILE);
+        let replicas = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        replicas.with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Replaces the list. Returns `false`, and logs the reason, if that fails.
+    pub(in crate::node) fn keep_diverged(&self, replicas: &BTreeMap<u16, u64>) -> bool {
+        write_durably(&self.path, DIVERGED_FILE, serde_json::json!(replicas).to_string().as_bytes())
+            .inspect_err(|error| {
+                tracing::warn!(error = format!("{error:#}"), "the diverged replicas are not recorded")
+            })
+            .is_ok()
+    }
+}
