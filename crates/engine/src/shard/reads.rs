@@ -631,7 +631,10 @@ impl Group {
             }
             // While a script is over its time limit, fail the read instead of letting it wait.
             if !is_over && let Some(busy) = self.busy_error() {
-                self.answer_read(read.origin, Status::Refused(busy), ports);
+                // A slow follower may still be in a script that its leader has long finished.
+                let status =
+                    if is_leader { Status::Refused(busy) } else { Status::NotLeader(self.leader_hint()) };
+                self.answer_read(read.origin, status, ports);
                 is_over = true;
             }
             if is_over && read.reply_bytes != 0 {

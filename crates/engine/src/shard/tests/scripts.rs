@@ -74,3 +74,17 @@ fn a_row_of_scripts_reaches_the_busy_threshold_although_none_of_them_does() {
     trio.write(1, 3, &[b"n"], Command::Incr);
     assert!(trio.answers(3)[0].starts_with("Refused"));
 }
+
+#[test]
+fn a_follower_that_is_still_in_a_script_sends_a_read_to_its_leader() {
+    let mut trio = trio();
+    trio.write(1, 1, &[b"for i = 1, 80000 do end return 1", b"1", b"n"], Command::Eval);
+    trio.settle();
+    while trio.answers(1).is_empty() {
+        trio.groups[0].resume(&mut trio.ports[0]).unwrap();
+    }
+    trio.tick(2 * BUSY_TICKS);
+    trio.read_as_replica(2, 2, b"n");
+    trio.settle();
+    assert_eq!(trio.answers(2), ["NotLeader(\"n1\")"]);
+}
