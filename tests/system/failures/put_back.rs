@@ -12,6 +12,10 @@ use std::fs;
 
 fn copy_folder_of_n3(cluster: &mut Cluster) {
     (0..cluster.options.nodes).for_each(|node| cluster.wait_until_joined(node));
+    // Nodes can be equal only if each of them holds all partitions.
+    if cluster.options.nodes == usize::from(cluster.options.replicas) {
+        cluster.wait_until_equal();
+    }
     cluster.stop_all();
     copy(&cluster.node_folder(2), &cluster.folder.0.join("copy"));
 }
@@ -98,11 +102,11 @@ fn stored_map(cluster: &Cluster, node: usize) -> Result<ClusterMap, String> {
     ClusterMap::from_json(&json).map_err(|error| error.to_string())
 }
 
-/// Repairs a diverged node as the manual says, and returns the readable text of its backup.
+/// Repairs a diverged node as the manual says, and returns the output of the backup and the readable text of its file.
 fn save_and_rebuild(cluster: &mut Cluster, node: usize) -> String {
     cluster.kill(node);
     let file = cluster.folder.0.join(format!("{node}.rdb"));
-    stdout_of(
+    let output = stdout_of(
         subcommand(["backup", "--accept-loss"]).arg(&file).arg("--data-dir").arg(cluster.node_folder(node)),
     );
     let old_store = stored_map(cluster, node).expect("a map").nodes[node].store_id;
@@ -116,7 +120,23 @@ fn save_and_rebuild(cluster: &mut Cluster, node: usize) -> String {
             equals(map.nodes[node].store_id != old_store && has_joined, true)
         });
     }
-    String::from_utf8_lossy(&fs::read(file).expect("the backup is written")).into_owned()
+    format!("{output}{}", String::from_utf8_lossy(&fs::read(file).expect("the backup is written")))
+}
+
+#[test]
+fn a_node_with_writes_that_the_majority_has_lost_keeps_them() {
+    let mut cluster = start();
+    copy_folder_of_n3(&mut cluster);
+    run_with_n3(&mut cluster, 0, &["SET {k}a 1", "SET {k}b 1", "SET {k}b 2", "SET {k}b 3"]);
+    put_back_folder_of_n3(&mut cluster);
+    run_with_n3(&mut cluster, 1, &["SET {k}c 3"]);
+    cluster.start_node(0);
+    eventually("a diverged n1", START, || contains(cluster.node(0).output(), "has diverged"));
+    contains(save_and_rebuild(&mut cluster, 0), "wrote 2 keys").unwrap();
+    cluster.wait_until_whole();
+    cluster.wait_until_digests_are_equal();
+    let values = call_at(cluster.addresses[0].proxy, "MGET {k}a {k}b {k}c");
+    assert_eq!(values.as_deref(), Ok("*3\r\n$-1\r\n$-1\r\n$1\r\n3\r\n"));
 }
 
 /// Returns a hash tag of a partition whose replicas are on all of four nodes but one.
