@@ -4,7 +4,8 @@
 //! a map when it starts, and whenever a peer turns it away. If the map lists its data folder, it is a survivor and takes
 //! the map. Otherwise it was given up for lost, and stops without changing its folder.
 //!
-//! The same search shows if the node's peers are an unrelated cluster, so that the node was given the wrong folder.
+//! While it looks for a successor, a node may find that its configured peers belong to an unrelated cluster. The node then
+//! stops, because it was given the wrong data folder.
 
 use super::control::Control;
 use super::presence::{PeerAddress, Prober};

@@ -1,7 +1,7 @@
 //! The file `diverged.json`, which lists the replicas that have diverged from their majority, as replica ids by group id.
 //!
-//! Those replicas must not run after a restart either. A leader that has compacted its log would send them a snapshot before
-//! they could notice the difference again, and they may have the only copy of some writes.
+//! A diverged replica may have the only copy of some writes, so it must stay stopped after a restart. Otherwise a leader that
+//! has compacted its log would replace the replica's data by a snapshot, before the replica noticed the difference again.
 
 use super::layout::DIVERGED_FILE;
 use super::{Folder, write_durably};

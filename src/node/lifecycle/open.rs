@@ -80,7 +80,7 @@ pub(super) async fn open(
     if has_disk {
         shared.skips = skips::read(&data_dir)?;
         let diverged = folder.diverged()?;
-        // This comes before the node answers a peer, which could take its map.
+        // Refuse before the peer port is served, or a peer could take the diverged map.
         anyhow::ensure!(!diverged.contains_key(&GroupId::META.0), Diverged);
         shared.diverged = diverged.into();
     }

@@ -1,8 +1,8 @@
 //! Stops the replicas that have [diverged](crate::shard::divergence) from their majority.
 //!
 //! One put-back folder can make replicas on many nodes diverge, so those nodes must go on serving their other partitions.
-//! The quarantine of a diverged replica is neither logged nor reported: the meta group would replace the replica, which may
-//! have the only copy of some writes. The node stores the list of these replicas in a file of its own instead.
+//! The quarantine of a diverged replica is not reported, because the meta group would replace the replica, which may have the
+//! only copy of some writes. The node records that quarantine in `diverged.json`, and not in the replica's log.
 
 use super::{Core, QuarantinedReplica};
 use crate::log::{LogError, Recovered, Standing};
@@ -22,6 +22,7 @@ impl Core {
         Ok(self.release_diverged(map)?)
     }
 
+    /// Stops the replica of one group, and lists it as diverged. Fails for the meta group, whose whole node must stop.
     pub(in crate::worker::core) fn stop_diverged(&mut self, id: GroupId) -> Result<(), Diverged> {
         let Some(group) = self.forget_group(id.0) else { return Ok(()) };
         self.shared.diverged.lock().insert(id.0, group.raft().replica());
