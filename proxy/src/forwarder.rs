@@ -23,6 +23,9 @@ use ringfort_wire::{ClusterMap, Reply, Status, WireError, level};
 use std::collections::BTreeMap;
 
 /// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.
+///
+/// The time starts again whenever the leader of the step's partition reports that it is working. Otherwise a long script
+/// would look like a broken link, for which the finisher gives up its leadership.
 const STEP_DEADLINE_US: u64 = 10_000_000;
 
 /// Executes the hub's internal commands that [have no deadline](InternalCommand::is_patient), and the steps of finishers.
@@ -36,8 +39,11 @@ pub struct Forwarder {
 impl Forwarder {
     /// Creates a forwarder with no link up.
     pub fn new(seed: u64, map: &ClusterMap) -> Self {
-        let mut forwarder =
-            Self { upstream: Upstream::new(seed, 0), next_sweep_us: 0, step_answers: Vec::new() };
+        let mut forwarder = Self {
+            upstream: Upstream::new(seed, STEP_DEADLINE_US),
+            next_sweep_us: 0,
+            step_answers: Vec::new(),
+        };
         forwarder.follow_map(map);
         forwarder
     }
@@ -97,7 +103,7 @@ impl Forwarder {
         self.upstream.set_now(now_us);
         if let Some(command) = step_of(&step) {
             let origin = StepOrigin { attempt: number, partition, step: command };
-            self.upstream.submit_step(origin, step, Some(STEP_DEADLINE_US));
+            self.upstream.submit_step(origin, step);
         }
     }
 
@@ -200,6 +206,30 @@ impl Forwarder {
         for link in self.upstream.links_with_output().collect::<Vec<_>>() {
             let frames = self.upstream.link_output(link).map(core::mem::take).unwrap_or_default();
             send(self.upstream.node_id(link), link.worker, frames);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringfort_wire::distributed::{AttemptId, Step};
+    use ringfort_wire::working::Overdue;
+
+    #[test]
+    fn a_step_times_out_only_after_its_leader_stops_reporting_work() {
+        let (map, home) = (crate::testing::map(1, 16), PartitionId(0));
+        for report in [Working::Partition(home), Working::Overdue(home, Overdue::Script)] {
+            let mut forwarder = Forwarder::new(1, &map);
+            forwarder.link_up(&map.nodes[0].id, 0, 1);
+            forwarder.submit_step(home, Step::Resolve { id: AttemptId::new(1, 1) }.encode(), 7, 0);
+            for now_us in (0..3 * STEP_DEADLINE_US).step_by(100_000) {
+                forwarder.turn(now_us, |_, _, _| ());
+                assert!(forwarder.upstream.working(LinkId { node: 0, worker: 0 }, report).is_empty());
+                assert_eq!(forwarder.take_step_answers(), [], "{report:?} at {now_us}");
+            }
+            forwarder.turn(4 * STEP_DEADLINE_US, |_, _, _| ());
+            assert_eq!(forwarder.take_step_answers(), [(7, None)]);
         }
     }
 }

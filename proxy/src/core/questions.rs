@@ -50,7 +50,7 @@ impl Proxy {
         );
         for partition in (0..partitions).map(PartitionId) {
             let origin = StepOrigin { attempt, partition, step: Command::Keyspace };
-            self.upstream.submit_step(origin, body.clone(), None);
+            self.upstream.submit_step(origin, body.clone());
         }
         let counts = Gather::new(Join::Sums, Protocol::Resp2, partitions.into());
         self.counting.insert(attempt, CountingInfo { info, counts });

@@ -83,7 +83,7 @@ impl Proxy {
             {
                 step.extend(client.session.describe_client().into_bytes());
             }
-            self.upstream.submit_step(origin, step, None);
+            self.upstream.submit_step(origin, step);
         }
         self.coordinator.output.requests = requests;
         for (client, ticket, reply) in core::mem::take(&mut self.coordinator.output.replies) {

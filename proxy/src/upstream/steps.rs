@@ -11,9 +11,9 @@ use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 
 impl Upstream {
-    /// Queues an encoded step, even if its lane is full. It fails after `deadline_us`, or else after the usual time.
-    pub(crate) fn submit_step(&mut self, origin: StepOrigin, body: Vec<u8>, deadline_us: Option<u64>) {
-        let (p, deadline_us) = (origin.partition.0, self.now_us + deadline_us.unwrap_or(self.deadline_us));
+    /// Queues an encoded step, even if its lane is full.
+    pub(crate) fn submit_step(&mut self, origin: StepOrigin, body: Vec<u8>) {
+        let (p, deadline_us) = (origin.partition.0, self.now_us + self.deadline_us);
         let count = usize::from(self.partition_count());
         let Some(partition) = self.partitions[..count].get_mut(usize::from(p)) else { return };
         let call = Call { origin: Origin::Step(origin), deadline_us, body };
