@@ -226,7 +226,7 @@ impl Planned {
         };
         if let Some(node) = status.nodes.iter().find(|node| node.has_diverged && !plan.moves.is_empty()) {
             let text = format!(
-                "{} has diverged, and a move could delete the only copy of some writes: save its keys and rebuild it first",
+                "{} has diverged, and a move could stop that node: save its keys and rebuild it first",
                 node.id
             );
             return Err(vec![Refusal { place: Place::File, text, may_pass: false }]);

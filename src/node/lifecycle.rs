@@ -13,6 +13,7 @@ use super::control::Control;
 use super::listeners::Listener;
 use crate::config::NodeConfig;
 use ringfort_cluster::internal::StartKeys;
+use ringfort_engine::internal::Diverged;
 use ringfort_net::page::Page;
 use ringfort_net::tls::Tls;
 use std::rc::Rc;
@@ -47,6 +48,13 @@ pub(super) async fn run_node(
     let Some((mut workers, access_confirmed)) = join::join(&node, &ports, &mut signals).await? else {
         return Ok(());
     };
-    let services = serve::serve(&node, ports, &mut workers, access_confirmed, &mut signals).await?;
-    stop::stop(&node.control, services, workers, &mut signals).await
+    let outcome = match serve::serve(&node, ports, &mut workers, access_confirmed, &mut signals).await {
+        Ok(services) => stop::stop(&node.control, services, workers, &mut signals).await,
+        Err(error) => Err(error),
+    };
+    if outcome.as_ref().is_err_and(anyhow::Error::is::<Diverged>) {
+        // Record the divergence in the folder, and tell the peers. They would only see that this node is gone.
+        node.control.finish_events().await;
+    }
+    outcome
 }

@@ -10,6 +10,7 @@ pub use crate::shard::transactions::announced::ProxyScript;
 pub use crate::worker::core::bulk::largest_window;
 pub use crate::worker::core::disk_space::RESERVE_END_DIVISOR;
 pub use crate::worker::core::flushes::FlushKeeper;
+pub use crate::worker::core::quarantine::check_diverged;
 pub use crate::worker::core::replay::ReplayFailed;
 pub use crate::worker::leaders::Leaders;
 pub use crate::worker::meta_vote::MetaVote;

@@ -3,6 +3,7 @@
 use super::{now_ms, partitions};
 use crate::node::control::Control;
 use ringfort_session::internal::{Event, EventKind};
+use ringfort_wire::GroupId;
 use std::collections::BTreeMap;
 
 /// Records how the diverged replicas differ from the `recorded` ones. After a failure, the next call tries again.
@@ -12,8 +13,13 @@ pub(super) fn record(control: &Control, recorded: &mut BTreeMap<u16, u64>) {
         return;
     }
     if diverged.keys().any(|group| !recorded.contains_key(group)) {
-        let text = format!("node {} has diverged in {}", control.node, partitions(diverged.len()));
-        Event { is_trouble: true, ..Event::new(EventKind::Node, text, now_ms()) }.record();
+        let groups = match diverged.contains_key(&GroupId::META.0) {
+            true => "the meta group, and stops".to_owned(),
+            false => partitions(diverged.len()),
+        };
+        let text = format!("node {} has diverged in {groups}", control.node);
+        // Unlike an event of the kind `Node`, this one is copied to peers, so it stays visible when this node stops.
+        Event { is_trouble: true, ..Event::new(EventKind::Unfit, text, now_ms()) }.record();
     }
     *recorded = diverged;
 }

@@ -11,11 +11,10 @@ use crate::node::{
 };
 use crate::worker::shared::{Links, Shared};
 use anyhow::Context as _;
-use ringfort_engine::internal::Diverged;
+use ringfort_engine::internal::check_diverged;
 use ringfort_net::http;
 use ringfort_net::internal::{LeaderContact, ProxyRegistry, serve_cluster_queries};
 use ringfort_net::page::Page;
-use ringfort_wire::GroupId;
 use ringfort_wire::PeerSecret;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -81,7 +80,7 @@ pub(super) async fn open(
         shared.skips = skips::read(&data_dir)?;
         let diverged = folder.diverged()?;
         // Refuse before the peer port is served, or a peer could take the diverged map.
-        anyhow::ensure!(!diverged.contains_key(&GroupId::META.0), Diverged);
+        folder.map()?.iter().try_for_each(|map| check_diverged(&diverged, map))?;
         shared.diverged = diverged.into();
     }
     let shared = Arc::new(shared.with_worker_ports(worker_ports));

@@ -61,9 +61,6 @@ pub(super) async fn serve(
 
 /// Records that a worker has ended unasked, and returns the error with which the node stops.
 pub(super) fn worker_failure(control: &Control, end: Option<Ended>) -> anyhow::Error {
-    if matches!(&end, Some((_, Err(error))) if error.is::<Diverged>()) {
-        control.folder.keep_diverged(&control.shared.diverged.lock());
-    }
     // A worker failure may be a failed sync, so forget the boot. After a failed replay or a divergence the disk has
     // lost nothing, and the next start would needlessly quarantine every replica.
     if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>() || error.is::<Diverged>()) {

@@ -107,7 +107,10 @@ fn save_and_rebuild(cluster: &mut Cluster, node: usize) -> String {
     cluster.kill(node);
     let file = cluster.folder.0.join(format!("{node}.rdb"));
     let output = stdout_of(
-        subcommand(["backup", "--accept-loss"]).arg(&file).arg("--data-dir").arg(cluster.node_folder(node)),
+        subcommand(["backup", "--accept-loss", "--whole-log"])
+            .arg(&file)
+            .arg("--data-dir")
+            .arg(cluster.node_folder(node)),
     );
     let old_store = stored_map(cluster, node).expect("a map").nodes[node].store_id;
     cluster.start_node_with(node, &["--rebuild"]);
@@ -147,16 +150,17 @@ fn tag_without(cluster: &Cluster, node: usize) -> String {
     format!("{{{}}}", cluster.key_in(partition.expect("the node lacks a partition"), "k"))
 }
 
-#[test]
-fn nodes_with_writes_that_the_majority_has_lost_keep_them_and_serve_their_other_partitions() {
+fn set(cluster: &Cluster, tag: &str, name: &str) {
+    let line = format!("SET {tag}{name} 1");
+    eventually("a write", START, || equals(call_at(cluster.addresses[2].proxy, &line)?, "+OK\r\n"));
+}
+
+/// Starts four nodes, and lets n1 and n4 diverge. Returns the hash tags of partitions with n1, with n4 and with both.
+fn start_with_diverged_n1_and_n4() -> (Cluster, [String; 3]) {
     let mut cluster = Cluster::start(Options { nodes: 4, ..Options::default() });
     cluster.use_real_timers();
     let [with_n1, with_n4, with_both] = [3, 0, 1].map(|node| tag_without(&cluster, node));
     copy_folder_of_n3(&mut cluster);
-    let set = |cluster: &Cluster, tag: &str, name: &str| {
-        let line = format!("SET {tag}{name} 1");
-        eventually("a write", START, || equals(call_at(cluster.addresses[2].proxy, &line)?, "+OK\r\n"));
-    };
     [0, 2, 3].into_iter().for_each(|node| cluster.start_node(node));
     [&with_n1, &with_n4, &with_both].iter().for_each(|tag| set(&cluster, tag, "first"));
     put_back_folder_of_n3(&mut cluster);
@@ -169,6 +173,35 @@ fn nodes_with_writes_that_the_majority_has_lost_keep_them_and_serve_their_other_
     eventually("a diverged n4", START, || {
         contains(output_of(&cluster, "status"), "n4 has diverged in partition")
     });
+    (cluster, [with_n1, with_n4, with_both])
+}
+
+#[test]
+fn a_node_keeps_a_diverged_replica_that_was_moved_while_the_node_was_down() {
+    let (mut cluster, [_, with_n4, _]) = start_with_diverged_n1_and_n4();
+    save_and_rebuild(&mut cluster, 0);
+    cluster.stop_node(3);
+    cluster.write_config(cluster.config_text().replace("[cluster]\n", "[cluster]\ndown_after = \"10s\"\n"));
+    stdout_of(&mut cluster.tool("apply"));
+    eventually("a map without replicas on n4", 2 * START, || {
+        let map = stored_map(&cluster, 0)?;
+        equals(map.all_groups().any(|(_, group)| group.nodes().contains(&map.nodes[3].id)), false)
+    });
+    // The first start learns of the moves from a peer, and the second may find them in the folder's map.
+    for _ in 0..2 {
+        cluster.start_node(3);
+        cluster.node(3).fails_with("this node has diverged");
+    }
+    contains(output_of(&cluster, "events"), "node n4 has diverged").unwrap();
+    contains(save_and_rebuild(&mut cluster, 3), &format!("{with_n4}first")).unwrap();
+    eventually("a healthy cluster with replicas on n4", 2 * START, || {
+        equals((cluster.status()["health"] == "ok", cluster.groups_on(3)?.is_empty()), (true, false))
+    });
+}
+
+#[test]
+fn nodes_with_writes_that_the_majority_has_lost_keep_them_and_serve_their_other_partitions() {
+    let (mut cluster, [with_n1, with_n4, with_both]) = start_with_diverged_n1_and_n4();
     set(&cluster, &with_both, "first");
     contains(save_and_rebuild(&mut cluster, 0), &format!("{with_n1}first")).unwrap();
 
@@ -208,6 +241,9 @@ fn the_users_of_a_diverged_node_do_not_stay_with_the_majority() {
     cluster.start_node(0);
     cluster.node(0).fails_with("this node has diverged");
     assert_eq!(cluster.node(0).exit_status(START).code(), Some(3));
+    eventually("an event", START, || {
+        contains(output_of(&cluster, "events"), "node n1 has diverged in the meta group")
+    });
     cluster.start_node(0);
     cluster.node(0).fails_with("this node has diverged");
     assert!(!cluster.node(0).output().contains("has started"), "n1 could spread its map again");

@@ -26,11 +26,12 @@ const NO_VOTE_TICKS: u64 = 1000;
 /// Most entries of the meta group whose fingerprints a replica keeps.
 const MAPS_MAX: usize = 1024;
 
-/// Ends the worker whose replica of the meta group is in the minority. Its folder may hold the only copy of some writes.
+/// Stops a node whose replica of the meta group is in the minority, or whose diverged replica would be deleted. Its folder may
+/// hold the only copy of some writes.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this node has diverged: the majority of the meta group has committed other entries, probably because a data folder was \
-     put back from a copy. `ringfort backup --data-dir` can save the keys of this node. To rejoin, start it once with --rebuild"
+    "this node has diverged: the majority has committed other entries, probably because a data folder was put back from a \
+     copy. `ringfort backup --data-dir` can save the keys of this node. To rejoin, start it once with --rebuild"
 )]
 pub struct Diverged;
 

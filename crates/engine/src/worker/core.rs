@@ -74,7 +74,7 @@ mod lost_time;
 mod members;
 mod meta;
 mod partitions;
-mod quarantine;
+pub(crate) mod quarantine;
 mod reads;
 mod reclaim;
 pub(crate) mod replay;

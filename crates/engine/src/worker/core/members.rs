@@ -4,6 +4,7 @@
 //! ([`crate::shard::membership`]) and reports its progress to the meta group, which updates the map. Reports may be
 //! lost, so they are repeated until the map reflects them.
 
+use super::quarantine::check_diverged;
 use super::start::seats_of;
 use super::{Core, Job, REPORT_TICKS, read_age_us_max};
 use crate::log::{Identity, Recovered, Standing};
@@ -29,6 +30,7 @@ impl Core {
         self.ports.map = self.view.cluster_map().cloned();
         self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
+        check_diverged(&self.shared.diverged.lock(), &map)?;
         self.read_age_us_max = read_age_us_max(&map);
         self.health.follow_map(&map);
         self.feeds.follow_map(&map, self.time.ticks());

@@ -14,6 +14,8 @@
 
 mod diverged;
 
+pub use diverged::check_diverged;
+
 use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica};
 use super::start::new_machine;

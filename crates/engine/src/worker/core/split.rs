@@ -103,6 +103,8 @@ impl Core {
     #[cold]
     fn change_count(&mut self, new: &Arc<ClusterMap>, now: Now) -> anyhow::Result<()> {
         let Some(old) = self.view.cluster_map().cloned() else { return Ok(()) };
+        // A split ends with the deletion of the parents' files.
+        super::quarantine::check_diverged(&self.shared.diverged.lock(), new)?;
         SplitPoint::Stored.pass();
         self.note_flushes();
         if self.options.worker == 0 {

@@ -292,6 +292,21 @@ fn a_diverged_replica_is_reported_only_once_its_group_must_restart() {
 }
 
 #[test]
+fn a_worker_stops_instead_of_deleting_a_diverged_replica() {
+    let (disk, map) = (MemDisk::new(), sample_map());
+    let mut core = start(&map, &disk, false);
+    core.inner.stop_diverged(GROUP).unwrap();
+    let mut moved = later(&map, None);
+    follow(&mut core, &moved);
+    moved.epoch += 1;
+    moved.groups[4].leaving.clear();
+    core.inner.shared.set_kept(moved.epoch);
+    core.inner.shared.set_map(&moved);
+    assert!(core.turn(&Still).unwrap_err().is::<crate::internal::Diverged>());
+    assert!(is_quarantined(&core));
+}
+
+#[test]
 fn a_founder_that_ended_does_not_run_again_under_the_older_map_that_was_kept() {
     let disk = MemDisk::new();
     let map = sample_map();

@@ -3,12 +3,29 @@
 //! One put-back folder can make replicas on many nodes diverge, so those nodes must go on serving their other partitions.
 //! The quarantine of a diverged replica is not reported, because the meta group would replace the replica, which may have the
 //! only copy of some writes. The node records that quarantine in `diverged.json`, and not in the replica's log.
+//!
+//! The map can still drop such a replica, as when its node was silent for `down_after`. The whole node then stops, so that
+//! the replica's files stay. It could not start a new replica of that group beside them.
 
 use super::{Core, QuarantinedReplica};
-use crate::log::{LogError, Recovered, Standing};
+use crate::log::{Identity, LogError, Recovered, Standing};
 use crate::shard::divergence::Diverged;
+use crate::worker::core::members::{ReplicaState, classify_replica};
 use ringfort_wire::internal::is_stopped;
 use ringfort_wire::{ClusterMap, GroupId};
+use std::collections::BTreeMap;
+
+/// Checks that a node can run under `map` with its `diverged` replicas, which are replica ids by group id.
+///
+/// # Errors
+/// The meta group's replica has diverged, or following the map would delete a diverged replica.
+pub fn check_diverged(diverged: &BTreeMap<u16, u64>, map: &ClusterMap) -> Result<(), Diverged> {
+    let must_stop = diverged.iter().any(|(&group, &replica)| {
+        let identity = Identity { replica, ..Identity::default() };
+        group == GroupId::META.0 || classify_replica(map, GroupId(group), &identity) == ReplicaState::Left
+    });
+    if must_stop { Err(Diverged) } else { Ok(()) }
+}
 
 impl Core {
     /// Quarantines the replicas of partitions that are in the minority, and lists them for `ringfort status`.
@@ -47,7 +64,7 @@ impl Core {
         let Some(recovered) = recovered.filter(|recovered| {
             recovered.identity.replica == replica && recovered.identity.standing != Standing::Withdrawn
         }) else {
-            // The replica was replaced or reported just before the node stopped.
+            // The replica was reported just before the node stopped.
             self.shared.diverged.lock().remove(&id.0);
             return false;
         };
@@ -56,22 +73,21 @@ impl Core {
         true
     }
 
-    /// Forgets the diverged replicas that the map has replaced, and has those reported whose groups must restart.
+    /// Has the diverged replicas reported whose groups must restart.
     fn release_diverged(&mut self, map: &ClusterMap) -> Result<(), LogError> {
         for id in self.partitions.quarantine.diverged.clone() {
             let stored = self.stored_id(id);
-            if let Some(replica) = self.partitions.quarantine.replicas.get_mut(&id) {
-                // A group that gets no report restarts empty, although this replica has data.
-                let must_restart = map
-                    .group(GroupId(id))
-                    .is_some_and(|spec| spec.loss_accepted_ms.is_some() || is_stopped(spec));
-                if !must_restart || self.log_writer.is_failing() {
-                    continue;
-                }
-                replica.identity.standing = Standing::Withdrawn;
-                replica.write = None;
-                self.log.borrow_mut().stage_identity(stored, &replica.identity)?;
+            let Some(replica) = self.partitions.quarantine.replicas.get_mut(&id) else { continue };
+            // A group that gets no report restarts empty, although this replica has data.
+            let must_restart = map
+                .group(GroupId(id))
+                .is_some_and(|spec| spec.loss_accepted_ms.is_some() || is_stopped(spec));
+            if !must_restart || self.log_writer.is_failing() {
+                continue;
             }
+            replica.identity.standing = Standing::Withdrawn;
+            replica.write = None;
+            self.log.borrow_mut().stage_identity(stored, &replica.identity)?;
             self.partitions.quarantine.diverged.remove(&id);
             self.shared.diverged.lock().remove(&id);
         }
