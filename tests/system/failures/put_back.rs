@@ -163,6 +163,18 @@ fn start_with_diverged_n1_and_n4() -> (Cluster, [String; 3]) {
     copy_folder_of_n3(&mut cluster);
     [0, 2, 3].into_iter().for_each(|node| cluster.start_node(node));
     [&with_n1, &with_n4, &with_both].iter().for_each(|tag| set(&cluster, tag, "first"));
+    // If n3 had committed an entry with only one of the two, they could diverge from each other too. Their common partitions
+    // would then have no majority during a rebuild.
+    cluster.stop_node(2);
+    eventually("equal logs on n1 and n4", START, || {
+        let (on_n1, on_n4) = (cluster.groups_on(0)?, cluster.groups_on(3)?);
+        on_n1.iter().try_for_each(|own| {
+            let other = on_n4.iter().find(|other| other["partition"] == own["partition"]);
+            other.map_or(Ok(()), |other| {
+                equals([&own["commit"], &other["commit"], &other["last"]], [&own["last"]; 3])
+            })
+        })
+    });
     put_back_folder_of_n3(&mut cluster);
     [1, 2].into_iter().for_each(|node| cluster.start_node(node));
     [&with_n1, &with_n4].iter().for_each(|tag| set(&cluster, tag, "second"));
