@@ -369,7 +369,13 @@ impl Ours {
             for (i, endpoint) in open.iter().zip(endpoints) {
                 replies[*i] = reply(&mut self.clients[endpoint], &all[*i]);
             }
-            open.retain(|i| replies[*i].starts_with(b"-MOVED"));
+            // After READONLY a follower answers reads. They are sent again, behind the redirected writes of their slot.
+            let mut moved = BTreeSet::new();
+            open.retain(|i| {
+                let is_moved = replies[*i].starts_with(b"-MOVED");
+                moved.extend(slots[*i].filter(|_| is_moved));
+                is_moved || slots[*i].is_some_and(|slot| moved.contains(&slot))
+            });
             for i in &open {
                 let to = moved_to(&String::from_utf8_lossy(&replies[*i]));
                 let node = self.addresses.iter().position(|address| Some(*address) == to);
