@@ -6,6 +6,7 @@ a leak, so the samples are those of one process id.
 
 A connection counts for the process that has opened it, and for the other one only once the opener has left. Clients and proxies
 choose their nodes by chance and after failures, so their number at one node varies by more than a leak may.
+A socket that is closed during a cut keeps dropping packets, so its other end can stay open, and counts, for some minutes.
 """
 
 import contextlib
