@@ -454,8 +454,11 @@ mod tests {
         assert_eq!(call(&[b"-CLUSTERDOWN no leader\r\n"]), "it answers: CLUSTERDOWN no leader");
         assert_eq!(call(&[b"-ERR \x1b[2J\xc2\x9b\r\n"]), r"it answers: ERR \u{1b}[2J\u{9b}");
         assert_eq!(call(&[b"HTTP/1.1 400 Bad Request\r\n"]), "it does not speak Redis's protocol");
-        let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        assert_eq!(Client::connect(nobody).err().unwrap().to_string(), "connection refused");
+        // The socket never listens, and keeps other tests from getting its port.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let error = Client::connect(socket.local_addr().unwrap()).err().unwrap();
+        assert_eq!(error.to_string(), "connection refused");
     }
 
     fn source(pieces: &'static [&'static [u8]]) -> Client {

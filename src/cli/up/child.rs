@@ -293,11 +293,13 @@ mod tests {
     }
 
     fn run<F: Future>(test: F) -> F::Output {
-        tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .expect("a runtime")
-            .block_on(async { timeout(Duration::from_secs(30), test).await.expect("within 30 s") })
+        ringfort_testing::without_temp_folders(|| {
+            tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .expect("a runtime")
+                .block_on(async { timeout(Duration::from_secs(30), test).await.expect("within 30 s") })
+        })
     }
 
     /// Waits until the child runs with a process id other than `old`, and returns that id.

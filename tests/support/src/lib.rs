@@ -9,7 +9,7 @@ mod require;
 mod rng;
 pub mod wait;
 
-pub use folder::TempFolder;
+pub use folder::{TempFolder, without_temp_folders};
 pub use mutator::Mutator;
 pub use require::{require, require_program, sample_files};
 pub use rng::Rng;
