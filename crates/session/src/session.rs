@@ -283,7 +283,9 @@ impl Session {
     }
 
     /// The database of the next command. Inside MULTI, a queued SELECT has already changed it.
-    pub(crate) fn database(&self) -> u8 {
+    #[doc(hidden)]
+    #[inline]
+    pub fn database(&self) -> u8 {
         self.multi.as_ref().map_or(self.connection.database, |multi| multi.database)
     }
 

@@ -14,7 +14,7 @@ use crate::shard::fast_path::FastRead;
 use crate::shard::machine::fetch_records;
 use crate::shard::{Group, Origin};
 use ringfort_session::{FastCommand, Host as _, OUTPUT_PAUSE_BYTES};
-use ringfort_store::{KeyLocation, PrefetchStage, Store};
+use ringfort_store::{KeyLocation, Name, PrefetchStage, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;
 use std::ops::Range;
@@ -88,11 +88,13 @@ impl Core {
                 break;
             }
             if let (Some(state), Some(map)) = (self.ports.clients.get_mut(client), self.view.map()) {
+                // RINGFORT SELECT gives this port other databases than 0.
+                let database = state.session.database();
                 state.session.look_ahead(RUN_COMMANDS, &mut fast_path.args, |fast, key| {
                     let group = GroupId::of(map.partitions.of(fast.slot)).0;
                     let store = self.groups.get(group).filter(|_| !fast.spec.is_write).and_then(Group::store);
                     let location = store.and_then(|store| {
-                        let location = store.key_location_in(fast.slot.0, key.into())?;
+                        let location = store.key_location_in(fast.slot.0, Name { key, database })?;
                         store.prefetch(location, PrefetchStage::Slot);
                         locations.push((store, location));
                         Some(location)

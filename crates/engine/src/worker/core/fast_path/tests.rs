@@ -95,6 +95,17 @@ fn reads_on_the_fast_path_are_answered_in_place() {
 }
 
 #[test]
+fn a_read_on_the_fast_path_is_of_the_selected_database() {
+    let mut trio = Trio::new();
+    assert_eq!(trio.ask("RINGFORT SELECT 9 0"), "+OK\r\n");
+    assert_eq!(trio.ask("GET k;EXISTS k"), "$-1\r\n:0\r\n");
+    assert_eq!(trio.ask("SET k ninth"), "+OK\r\n");
+    assert_eq!(trio.ask("GET k;STRLEN k"), "$5\r\nninth\r\n:5\r\n");
+    assert_eq!(trio.ask("SELECT 0"), "+OK\r\n");
+    assert_eq!(trio.ask("GET k"), "$3\r\nold\r\n");
+}
+
+#[test]
 fn the_lease_is_checked_against_a_time_after_the_read_arrived() {
     let mut trio = Trio::new();
     // Simulate a thread that was suspended between reading the clock and reading the socket.
