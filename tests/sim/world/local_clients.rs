@@ -87,6 +87,15 @@ impl World {
         }
     }
 
+    /// Whether a node has produced output for the client in its turn, and is about to send it. A real worker does not
+    /// look at its connections between the two, so it would send that output to a client that disconnects now.
+    pub(super) fn has_output_under_way(&mut self, local: LocalClient) -> bool {
+        let LocalClient::Node { node, worker, id, .. } = local else { return false };
+        let state = &mut self.nodes[node].workers[worker];
+        let output = state.core.as_mut().and_then(|core| core.client_output(id));
+        state.has_flush && output.is_some_and(|(bytes, _)| !bytes.is_empty())
+    }
+
     /// Sends inline commands.
     pub(super) fn send_as(&mut self, local: LocalClient, lines: &str) {
         self.line(|| format!("{local:?}: {lines:?}"));

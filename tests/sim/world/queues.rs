@@ -3,7 +3,7 @@
 //!
 //! - No job is delivered twice, or from another queue.
 //! - Every acknowledged job is delivered, except one per unknown outcome and per pop in flight in a process that died.
-//!   A client that disconnects loses none.
+//!   A client that disconnects before its reply is under way loses none.
 //! - In queues where jobs are never put back, no job is delivered after one that was pushed later.
 //! - No command returns nil before its timeout.
 //! - After the last fault, consumers without a timeout drain every queue, and each of them is served. Once they
@@ -188,7 +188,8 @@ impl World {
             None if self.is_local_client_closed(local) => {
                 self.queues.excused[of] += usize::from(may_lose_one)
             }
-            None if self.queues.is_done || STEADY.len() <= w && self.rng.one_in(8) => {}
+            None if self.queues.is_done => {}
+            None if STEADY.len() <= w && self.rng.one_in(8) && !self.has_output_under_way(local) => {}
             None => return Ok(Some(call)),
             // Only the death of its process excuses a pop that was given up.
             Some(Value::Error(error)) if error.contains("is put back") => {}
