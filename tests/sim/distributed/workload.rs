@@ -91,8 +91,16 @@ impl Workload {
             pools: Pools::default(),
             timed: (!is_small && !options.is_upgrading).then_some(0),
             scripts: 0,
-            round_trips: ROUND_TRIPS_MAX.min(LONG_SCRIPT_US / (2 * options.latency_us.1)),
+            round_trips: 0,
         }
+    }
+
+    /// Sets the length of a long script that is drawn at `now`. Such a script can stop every other client, because a
+    /// transaction that has yielded three times waits for it with its holds. So it is cut to the time that is left for faults,
+    /// as a pause is, and a run that times large values has none.
+    pub(crate) fn fit_long_scripts(&mut self, options: &Options, now: u64) {
+        let left_us = if options.has_large_values { 0 } else { options.faults_us.saturating_sub(now) };
+        self.round_trips = ROUND_TRIPS_MAX.min(LONG_SCRIPT_US.min(left_us) / (2 * options.latency_us.1));
     }
 
     /// Draws a request for a proxy. `may_roam` says that the feature level lets scripts leave their slots. Below that level

@@ -204,6 +204,7 @@ impl World {
 
     fn draw_transactions(&mut self, local: LocalClient) -> Vec<Request> {
         let (may_roam, count) = (self.may_roam(local), self.logs().count());
+        self.transactions.workload.fit_long_scripts(&self.options, self.now);
         let (Transactions { workload, probes, .. }, rng) = (&mut self.transactions, &mut self.rng);
         let len = rng.range(1, DEPTH);
         match (local, probes) {
