@@ -2,7 +2,5 @@
 
 pub(crate) mod data;
 mod promises;
-// The list includes the failpoints, which exist only with debug assertions.
-#[cfg(debug_assertions)]
 mod tools;
 mod upgrade;

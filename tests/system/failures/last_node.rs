@@ -1,6 +1,6 @@
 //! `ringfort recover` after the loss of several nodes, and how their replacements join.
 
-use super::recovery::{assert_filled, boot_again, fill, lose_folder};
+use super::recovery::{assert_filled, fill, lose_folder};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::wait::{equals, eventually};
@@ -175,7 +175,7 @@ fn a_recovery_goes_on_after_a_crash_at_each_of_its_steps() {
     let mut cluster = filled(Options { failpoints: true, ..Options::default() });
     (1..3).for_each(|n| lose_folder(&mut cluster, n));
     cluster.kill(0);
-    boot_again(&cluster, 0);
+    super::recovery::boot_again(&cluster, 0);
     cluster.start_node(0);
     cluster.node(0).wait_until_it_says("ready");
     let control = cluster.control_path(0);
