@@ -51,6 +51,7 @@ pub(crate) struct Options {
     /// The `move_rate` setting, as written in the config file.
     pub(crate) move_rate: &'static str,
     /// Whether the nodes run with failpoints enabled, each with its own control file.
+    #[cfg_attr(not(debug_assertions), expect(dead_code, reason = "only debug builds have failpoints"))]
     pub(crate) failpoints: bool,
     /// Whether the standalone proxy allows a request 30 s instead of 5 s, which a busy machine may need for a large one.
     pub(crate) has_slow_requests: bool,
