@@ -45,6 +45,8 @@ pub(super) struct Long {
     applied_tick: u64,
     /// Steps spent on slices since the last snapshot started. A restart would have to repeat them.
     pub(super) logged_steps: u64,
+    /// See [`Group::resumed_slices`].
+    resumed_slices: usize,
     pub(super) read: Option<LongRead>,
 }
 
@@ -74,6 +76,7 @@ impl Long {
             ticks: 0,
             applied_tick: 0,
             logged_steps: 0,
+            resumed_slices: 0,
             read: None,
         }
     }
@@ -134,6 +137,11 @@ impl Group {
         self.long.turns.spent
     }
 
+    /// The work of the short commands in the last [`Group::resume`], in whole slices. It is 0 within a long command.
+    pub(crate) fn resumed_slices(&self) -> usize {
+        self.long.resumed_slices
+    }
+
     /// Whether [`Group::resume`] has something to do.
     pub fn has_long_work(&self) -> bool {
         !self.long.backlog.is_empty() || self.long.read.is_some() || self.is_trying()
@@ -185,9 +193,11 @@ impl Group {
     pub fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, String> {
         let applied = self.raft.applied_index();
         let is_read = self.resume_reading(ports) | self.resume_try(ports);
+        self.long.resumed_slices = 0;
         // An accepted snapshot supersedes the whole backlog, including its membership changes.
         if !self.long.is_keyspace_read() && !self.is_trying() && !self.raft.has_accepted_snapshot() {
             self.resume_applying(ports)?;
+            self.long.resumed_slices = self.long.turns.spent_slices();
         }
         Ok(is_read || applied < self.raft.applied_index())
     }

@@ -108,6 +108,11 @@ impl Turns {
         self.steps < self.spent / SLICES_PER_TURN
     }
 
+    /// The whole slices that this turn has spent, up to its budget.
+    pub(in crate::shard) fn spent_slices(&self) -> usize {
+        (self.spent / self.steps.max(1)).min(SLICES_PER_TURN)
+    }
+
     /// Creates the state for slices of `steps` steps; see [`Store::apply_begin`].
     pub fn new(steps: usize) -> Self {
         Self {

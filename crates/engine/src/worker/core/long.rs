@@ -3,6 +3,9 @@
 //! Scripts that have passed `busy-reply-threshold` have a share of their own. Otherwise a runaway script in each of many
 //! partitions would leave almost no time to the other long commands, whose clients get no BUSY and keep waiting.
 //!
+//! A backlog of short commands is applied in slices too, but each of those is up to 64 times as much work. So the long commands
+//! then get as many slices, before the next backlog gets one.
+//!
 //! Short commands in many groups can add up to a long turn too. So a turn has a budget for applying, beyond which groups are
 //! *postponed*. They have the first claim on the next turn's budget, in their order.
 
@@ -31,6 +34,8 @@ pub(super) struct LongWork {
     groups: VecDeque<u16>,
     /// When the last slice of an ordinary long command ended, and that of an overdue script, µs. `None` if no work was left then.
     paused_us: [Option<u64>; 2],
+    /// For so many more slices, the groups within a long command come before those with a backlog of short ones.
+    preferred_slices: usize,
     /// The groups whose committed entries did not fit into a turn's budget for applying, oldest first and each once.
     pub(super) postponed: VecDeque<u16>,
     pub(super) budget: TurnBudget,
@@ -87,12 +92,20 @@ impl LongWork {
         let can_wait = |id| {
             self.postponed.contains(&id) && groups.get(id).is_some_and(|group| !group.raft().is_leader())
         };
-        let position = self.groups.iter().position(|&id| {
+        let is_ready = |&id: &u16| {
             groups.get(id).and_then(Group::overdue_script).is_some() == is_overdue
                 && !self.is_paused(id, groups, ports)
                 && !can_wait(id)
-        })?;
+        };
+        let is_preferred = |id: &u16| groups.get(*id).map_or(0, Group::resumed_slices) == 0 && is_ready(id);
+        let preferred = (self.preferred_slices > 0).then(|| self.groups.iter().position(is_preferred));
+        let position = preferred.flatten().or_else(|| self.groups.iter().position(is_ready))?;
         self.groups.remove(position)
+    }
+
+    /// Counts a slice of the ordinary share, whose short commands were as much work as `slices` slices of a long one.
+    fn count_slice(&mut self, slices: usize) {
+        self.preferred_slices = self.preferred_slices.saturating_sub(1).max(slices);
     }
 
     /// Time without long work earns no share.
@@ -180,6 +193,9 @@ impl Core {
             let before = std::mem::replace(&mut now, clock.now());
             unmeasured += usize::from(now.boot_us == before.boot_us);
             self.partitions.long.paused_us[share] = Some(now.boot_us);
+            if !is_overdue {
+                self.partitions.long.count_slice(self.groups.get(id).map_or(0, Group::resumed_slices));
+            }
             if has_finished {
                 self.schedule(id);
                 self.begin_long_reads(now);

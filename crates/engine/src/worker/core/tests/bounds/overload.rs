@@ -169,6 +169,32 @@ fn overdue_scripts_take_no_slices_from_other_long_commands() {
 }
 
 #[test]
+fn a_long_command_and_a_backlog_of_short_ones_share_the_work_evenly() {
+    let mut leader = Leader::with_busy_threshold(0);
+    let keys = leader.led_keys();
+    leader.set(&[&keys[1], &"v".repeat(1 << 20)]);
+    // The script is about as much work as 100 copies.
+    leader.start_script(&keys[0], "for i = 1, 1e6 do end");
+    let copy = encode(Command::Copy, &[&keys[1], &format!("{{{}}}copy", keys[1]), "REPLACE"]);
+    (1..=400).for_each(|id| leader.submit(id, &keys[1], RequestKind::Write, &copy));
+    let (n, link, clock, mut rounds) = (leader.n, leader.link, At(leader.now()), 0);
+    while rounds < 2 || leader.group_of(&keys[0]).is_busy() {
+        // Further entries are committed all the time, as under a real load.
+        leader.submit(0, &keys[1], RequestKind::Write, &encode(Command::Persist, &[&keys[1]]));
+        let [node, follower] = leader.cluster.nodes.get_disjoint_mut([n, (n + 1) % 3]).unwrap();
+        node.turn(&clock).unwrap();
+        deliver(node, follower);
+        follower.turn(&clock).unwrap();
+        deliver(follower, node);
+        rounds += 1;
+    }
+    // `take_replies` would run further turns, so the replies are counted in the link's output.
+    leader.node().take_touched_links(clock.now());
+    let copies = leader.node().link_output(link).0.windows(4).filter(|reply| reply == b":1\r\n").count();
+    assert!((50..200).contains(&copies), "{copies} copies ran beside the script, in {rounds} rounds");
+}
+
+#[test]
 fn parked_reads_keep_no_other_request_from_their_link() {
     let mut leader = Leader::new(&sample_map());
     leader.set(&["k", &"v".repeat(60_000)]);
