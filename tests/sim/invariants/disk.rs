@@ -43,7 +43,11 @@ impl Invariants {
                 if core.splits() > 0 && group.is_none_or(|group| group.incarnation() != incarnation) {
                     continue;
                 }
-                let index_term = group.and_then(|group| group.raft().term_at(promise.index));
+                // An acknowledgement can wait for the disk while its sender accepts a newer snapshot. The engine then gives
+                // term 0 for the entry, which means that it no longer knows the term.
+                let index_term = group.map(|group| group.raft()).and_then(|raft| {
+                    raft.term_at(promise.index).filter(|&term| term != 0 || raft.last_index() < promise.index)
+                });
                 let needs_sync = is_fsync || GroupId(id) == GroupId::META;
                 let image = &mut images[usize::from(needs_sync)];
                 let image = match image {
