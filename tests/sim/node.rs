@@ -128,6 +128,8 @@ pub(crate) struct Node {
     pub(crate) slow_until: u64,
     /// How the process will die when an injected disk failure takes effect, if one is pending.
     pub(crate) doom: Option<Death>,
+    /// The commit indexes when a fault of the disk last ended the process, by the number of splits and the group.
+    pub(crate) last_commits: BTreeMap<(u8, GroupId), u64>,
     /// Whether the disk's capacity is currently limited.
     pub(crate) is_full: bool,
     /// Id of the node's data folder.
@@ -168,6 +170,7 @@ impl Node {
             has_vanished: false,
             slow_until: 0,
             doom: None,
+            last_commits: BTreeMap::new(),
             is_full: false,
             store_id: number as u128 + 1,
             level: options.first_level(),

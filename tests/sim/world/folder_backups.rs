@@ -47,8 +47,14 @@ impl World {
         copies.check_stored_cut(&cut, &snapshots).map_err(|violation| violation.to_string())?;
         for (&partition, &index) in &cut.indexes {
             let machine = partitions.rebuild(partition, &cut)?;
-            if machine.differing_writes() != 0 || index > copies.index(partition) {
+            let last_commit = self.nodes[node].last_commits.get(&(map.splits(), GroupId::of(partition)));
+            let committed = copies.index(partition).max(last_commit.copied().unwrap_or(0));
+            if machine.differing_writes() != 0 || index > committed {
                 return Err(format!("{partition:?} at {index} has writes that the cluster never made"));
+            }
+            // The copy gets the entries of a failed turn only after the restart.
+            if index > copies.index(partition) {
+                continue;
             }
             // Ending a transaction leads to a state that the cluster need not have had.
             if !copies.had_holds_at(partition, index) && self.rng.one_in(8) {

@@ -105,6 +105,12 @@ impl World {
         match doom {
             Some(death) => {
                 self.line(|| format!("n{} stops: {error:#}", node + 1));
+                // The invariants do not see the failed turn, whose earlier rounds may have committed entries.
+                let state = &mut self.nodes[node];
+                for core in state.workers.iter().filter_map(|worker| worker.core.as_ref()) {
+                    let commit = |group: &Group| ((core.splits(), group.id()), group.raft().commit_index());
+                    state.last_commits.extend(core.groups().map(commit));
+                }
                 self.die(node, death);
                 Ok(())
             }
