@@ -325,7 +325,7 @@ mod tests {
     fn what_cannot_change_stays_and_is_named() {
         let text = spread_toml()
             .replace("\"demo\"", "\"other\"")
-            .replace("durability = \"buffered\"", "durability = \"fsync\"")
+            .replace("durability = \"fsync\"", "durability = \"buffered\"")
             .replace("\"1gb\"\n", "\"2gb\"\n")
             .replace("127.0.0.1:6379", "127.0.0.1:6380")
             .replace("weight = 1", "weight = 2")
@@ -337,7 +337,7 @@ mod tests {
         assert_eq!(ignored[0].1, "name is 'other', the cluster's is 'demo': it never changes");
         let mut expected = local();
         expected.nodes[0].weight = 2;
-        expected.cluster.durability = crate::config::Durability::Fsync;
+        expected.cluster.durability = crate::config::Durability::Buffered;
         expected.cluster.maxmemory_bytes = 2 << 30;
         assert_eq!(file, expected, "the rest counts");
         assert_eq!(keep(&file, file.clone()).1, []);

@@ -241,7 +241,8 @@ mod tests {
 
     #[test]
     fn the_banner_says_where_and_what_next() {
-        let config = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
+        let mut config = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
+        config.cluster.durability = Durability::Buffered;
         let pids = [("n1".to_owned(), Some(11)), ("n2".to_owned(), Some(12)), ("n3".to_owned(), None)];
         let banner = Banner {
             config: &config,

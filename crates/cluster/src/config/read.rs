@@ -227,7 +227,7 @@ impl Reader<'_> {
             PartitionCount::new(DEFAULT_PARTITIONS).ok_or_else(String::new)
         });
         let replicas = self.optional(section, "replicas", replicas, || Ok(DEFAULT_REPLICAS));
-        let durability = self.optional(section, "durability", durability, || Ok(Durability::Buffered));
+        let durability = self.optional(section, "durability", durability, || Ok(Durability::Fsync));
         let maxmemory = self.optional(section, "maxmemory", memory, || Ok(DEFAULT_MAXMEMORY_BYTES));
         let policy = self.optional(section, "maxmemory_policy", policy, || Ok(Policy::default()));
         let default = Moving::default();

@@ -73,7 +73,7 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
     assert_eq!(config.cluster.partitions.get(), 16);
     assert_eq!(config.leaders(), "auto");
     assert!(config.nodes.iter().all(|node| node.proxy.is_some()));
-    assert_eq!(config.cluster.durability, Durability::Buffered);
+    assert_eq!(config.cluster.durability, Durability::Fsync);
     assert_eq!(config.cluster.maxmemory_bytes, 1 << 30);
     assert_eq!(config.cluster.maxmemory_policy, Policy::NoEviction);
     assert_eq!(config.proxy.unwrap().listen, "127.0.0.1:6379".parse().unwrap());
