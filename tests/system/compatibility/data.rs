@@ -191,6 +191,19 @@ fn folders_of_earlier_versions_open_whole_and_go_on() {
     }
 }
 
+#[test]
+fn backups_of_released_versions_are_restored() {
+    let versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
+    let backups: Vec<_> = versions.iter().map(|it| it.join("backup")).filter(|it| it.exists()).collect();
+    assert!(!backups.is_empty());
+    for folder in backups {
+        let cluster = Cluster::one_node();
+        stdout_of(cluster.tool("restore").arg(folder.join("backup.rdb")));
+        let contents = fs::read_to_string(folder.join("contents")).expect("the list of contents");
+        assert_contents(&mut cluster.client(), &contents);
+    }
+}
+
 /// Returns the names of the releases' folders in `tests/replay`, newest first.
 fn replayed_releases() -> impl Iterator<Item = &'static str> {
     let releases = include_str!("../../releases.txt").lines().filter(|line| !line.starts_with('#'));
