@@ -342,7 +342,7 @@ impl Data {
 }
 
 fn options(seed: SocketAddr) -> ProxyOptions {
-    let listen = "127.0.0.1:0".parse().unwrap();
+    let listen = (ringfort_testing::own_host(), 0).into();
     ProxyOptions { workers: 2, ..ProxyOptions::new(listen, vec![seed.to_string()]) }
 }
 
@@ -560,11 +560,9 @@ fn a_stop_answers_all_that_was_read_and_executes_nothing_else() {
 
 #[test]
 fn cannot_start_without_seeds_or_on_a_taken_port() {
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let nobody = ProxyOptions::new(taken, Vec::new());
-    assert!(matches!(start(nobody), Err(ServerError::NoSeeds)));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = listener.local_addr().unwrap();
+    assert!(matches!(start(ProxyOptions::new(listen, Vec::new())), Err(ServerError::NoSeeds)));
     let options = ProxyOptions::new(listen, vec!["127.0.0.1:1".to_owned()]);
     assert!(matches!(start(options), Err(ServerError::Listen { addr, .. }) if addr == listen));
 }

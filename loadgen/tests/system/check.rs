@@ -1,6 +1,5 @@
 //! Runs `check` against a mock server that is correct or has one bug. Each bug must be reported as the right violation.
 
-use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -230,11 +229,10 @@ fn a_run_that_is_ended_early_has_a_report() {
 
 #[test]
 fn no_server_is_an_error() {
-    let port = {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.local_addr().expect("bound").port()
-    };
-    let result = check::run(&options(format!("127.0.0.1:{port}")));
+    // The socket never listens, and keeps other tests from getting its port.
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
+    let result = check::run(&options(socket.local_addr().expect("bound").to_string()));
     assert!(matches!(result, Err(CheckError::Connect { .. })), "{result:?}");
 }
 

@@ -3,6 +3,7 @@
 pub mod client;
 mod folder;
 pub mod generator;
+mod host;
 mod mutator;
 pub mod redis;
 mod require;
@@ -10,6 +11,7 @@ mod rng;
 pub mod wait;
 
 pub use folder::{TempFolder, without_temp_folders};
+pub use host::own_host;
 pub use mutator::Mutator;
 pub use require::{require, require_program, sample_files};
 pub use rng::Rng;

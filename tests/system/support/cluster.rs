@@ -15,9 +15,8 @@ use rustix::process::Signal;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Deadline for a cluster to start serving. Most other waits use it too.
@@ -98,17 +97,10 @@ pub(crate) struct Addresses {
     pub(crate) metrics: SocketAddr,
 }
 
-/// Returns a number that is unique in this process, for loopback addresses.
-fn number() -> u32 {
-    static NEXT: AtomicU32 = AtomicU32::new(1);
-    NEXT.fetch_add(1, Ordering::Relaxed)
-}
-
-/// Returns free ports on a loopback address that is chosen for this call. No other test and no outgoing connection
-/// (those come from 127.0.0.1) can then take a port before its node binds it, or while the node is down.
+/// Returns free ports on a loopback address that is chosen for this call, so that nobody can take a port before its node
+/// binds it, or while the node is down.
 pub(crate) fn free_ports(count: usize) -> Vec<SocketAddr> {
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    let host = Ipv4Addr::new(127, 1 + high % 250, low, number() as u8);
+    let host = ringfort_testing::own_host();
     // A process that another test is just starting keeps copies of these sockets for a moment. So they must neither take a
     // connection nor keep the port from its server.
     let bind = || {
