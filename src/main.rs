@@ -27,6 +27,10 @@ const NO_ARENAS: &str = "MIMALLOC_DISALLOW_ARENA_ALLOC";
 const SMALL_ADDRESS_SPACE_BYTES: u64 = 4 << 30;
 
 fn main() -> ExitCode {
+    // The first touch of a huge page holds a worker up for milliseconds, and no part of one can be returned. Many kernels
+    // use them unasked. One that refuses this call only costs that.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     fit_small_address_space();
     ringfort_script::abort_on_other_panics();
     purge::start();

@@ -29,6 +29,14 @@ fn wait_for_at_most(cluster: &mut Cluster, bytes: usize) {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn huge_pages_are_off() {
+    let mut cluster = Cluster::one_node();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.node(0).id())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}
+
+#[test]
 fn memory_returns_after_deletions_and_a_flush() {
     let mut cluster = Cluster::one_node();
     let mut client = cluster.client();
