@@ -45,7 +45,7 @@ fn a_cluster_grows_to_five_replicas_survives_two_nodes_and_changes_its_durabilit
         status if status["awaited_for_fsync"] == dead && status["durability"] == "buffered" => Ok(()),
         status => Err(status.to_string()),
     });
-    assert_eq!(cluster.client().call("WAITAOF 0 1 0"), "*2\r\n:0\r\n:0\r\n");
+    answers(&cluster, "WAITAOF 0 1 0", "*2\r\n:1\r\n:0\r\n");
     cluster.start_node(first);
     cluster.start_node(second);
     apply(&cluster, &[]);
@@ -54,5 +54,5 @@ fn a_cluster_grows_to_five_replicas_survives_two_nodes_and_changes_its_durabilit
 
     save(&mut cluster, 5, "buffered");
     assert!(apply(&cluster, &[]).contains("durability fsync -> buffered"));
-    answers(&cluster, "WAITAOF 0 1 0", "*2\r\n:0\r\n:0\r\n");
+    answers(&cluster, "WAITAOF 0 0 0", "*2\r\n:1\r\n:0\r\n");
 }

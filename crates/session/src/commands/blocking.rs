@@ -19,6 +19,9 @@ use ringfort_wire::internal::{SYNCED_LOG, encode_group_wait};
 use ringfort_wire::request::CommandBody;
 use std::borrow::Cow;
 
+/// The longest wait of a WAITAOF that only asks whether its writes are synced: the period of the syncs that nobody asks for.
+const SYNC_COUNT_MS: i64 = 1000;
+
 /// Most keys of a blocking command.
 const WAIT_KEYS_MAX: usize = 4096;
 /// Most bytes of a blocking command's arguments.
@@ -242,7 +245,8 @@ impl Session {
             || self.connection.acknowledgement.has_marked().then(|| commits(spec, args, host, clients))?;
         let for_more =
             if spec.command == Command::Wait { followers(args, host) } else { sync(args, host, clients) };
-        match for_more.or_else(for_commits) {
+        let for_count = || (spec.command == Command::WaitAof).then(|| sync_count(args, host, clients))?;
+        match for_more.or_else(for_commits).or_else(for_count) {
             Some((shape, slots)) => self.start_wait(spec, start, self.new_wait(spec, start, shape, slots)),
             None => self.execute(spec, start, host),
         }
@@ -309,6 +313,21 @@ fn commits(
 fn sync(args: Args<'_>, host: &dyn Host, clients: &Clients) -> Option<(Shape, Vec<Slot>)> {
     let [local, _] = super::server::wait_aof(args, host, clients).ok()?;
     let timeout = Timeout::of_ms(integer(args.get(3))?).filter(|_| integer(args.get(1)) > Some(local))?;
+    sync_everywhere(host, timeout)
+}
+
+/// Parses a WAITAOF that asks for no local disk, and whose count only the leaders know; returns `None` for any other.
+///
+/// Sessions do not record their last write, so while other clients write, the leaders would never find everything
+/// synced. They sync instead, and the count is 0 only if that takes too long.
+fn sync_count(args: Args<'_>, host: &dyn Host, clients: &Clients) -> Option<(Shape, Vec<Slot>)> {
+    let [local, _] = super::server::wait_aof(args, host, clients).ok()?;
+    let asked_ms = integer(args.get(3)).filter(|ms| *ms > 0).unwrap_or(SYNC_COUNT_MS);
+    let timeout = Timeout::of_ms(asked_ms.min(SYNC_COUNT_MS))?;
+    (local == 0 && super::server::can_wait_for_sync(host, clients)).then(|| sync_everywhere(host, timeout))?
+}
+
+fn sync_everywhere(host: &dyn Host, timeout: Timeout) -> Option<(Shape, Vec<Slot>)> {
     let partitions = host.map()?.partitions;
     Some(((Goal::Sync, 0..0, timeout), partitions.iter().map(|p| partitions.slots(p).0).collect()))
 }

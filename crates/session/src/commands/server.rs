@@ -74,14 +74,19 @@ pub(crate) fn wait_aof(args: Args<'_>, host: &dyn Host, clients: &Clients) -> Re
         return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".to_owned());
     }
     let is_on_disk = clients.keeps_data() && host.map().is_some_and(|map| map.fsync);
+    if local > 0 && !is_on_disk && !can_wait_for_sync(host, clients) {
+        return Err(NO_SYNC_REPORTS.to_owned());
+    }
+    Ok(if is_on_disk { [1, followers(host)] } else { [0; 2] })
+}
+
+/// Whether this port can have the leaders of all partitions report a sync.
+pub(crate) fn can_wait_for_sync(host: &dyn Host, clients: &Clients) -> bool {
     // A single server's leaders have its own version, whatever the level of its folder is.
     let has_reports = clients.standalone.get().is_some()
         || host.map().is_some_and(|map| map.feature_level >= level::internal::SYNC_REPORTS);
     // A cluster port could not ask the new leader of a partition that its client has written to.
-    if local > 0 && !is_on_disk && (!has_reports || host.my_node().is_some()) {
-        return Err(NO_SYNC_REPORTS.to_owned());
-    }
-    Ok(if is_on_disk { [1, followers(host)] } else { [0; 2] })
+    clients.keeps_data() && has_reports && host.my_node().is_none()
 }
 
 /// Writes the reply of WAITAOF.

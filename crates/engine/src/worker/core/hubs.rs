@@ -92,6 +92,9 @@ impl Core {
             &mut self.ports,
         );
         hub_service.end_turn(&mut self.ports);
+        if hub_service.awaits_sync(self.log.borrow().synced()) {
+            self.sync();
+        }
     }
 
     /// Ends the leader term of a replica that was removed, possibly between two turns.

@@ -541,6 +541,13 @@ impl HubService {
         });
     }
 
+    /// Whether a WAITAOF waits for a write of the log after the one with the number `synced`.
+    pub(in crate::worker) fn awaits_sync(&self, synced: u64) -> bool {
+        let mut due =
+            self.blocking.due.iter().filter_map(|partition| self.blocking.by_partition.get(partition));
+        due.any(|blocked| blocked.sync_waiters.highest_index() > Some(synced))
+    }
+
     pub(in crate::worker) fn has_blocked_clients(&self) -> bool {
         let has_keys = |blocked: &BlockedKeys| blocked.keys.by_database.iter().any(|keys| !keys.is_empty());
         self.blocking.by_partition.values().any(|blocked| !blocked.entries.is_empty() || has_keys(blocked))

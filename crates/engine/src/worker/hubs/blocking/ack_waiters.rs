@@ -26,6 +26,10 @@ impl AckWaiters {
         self.all.is_empty()
     }
 
+    pub(super) fn highest_index(&self) -> Option<u64> {
+        self.all.last().map(|(index, _)| *index)
+    }
+
     /// Reports the follower count to new entries, and to entries whose index a follower has reached since the last
     /// call.
     pub(super) fn follow(&mut self, mut match_indexes: Vec<u64>, mut send: impl FnMut(WaitId, u16)) {

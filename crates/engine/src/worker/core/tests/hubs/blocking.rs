@@ -166,7 +166,7 @@ fn waitaof_counts_the_leader_only_after_a_sync_that_began_after_the_write() {
         assert!(!jobs.is_empty());
         jobs.into_iter().for_each(|job| node.job_done(job.run()).unwrap());
         node.turn(&At(at(hubs.cluster.now_us))).unwrap();
-        node.inner.sync();
+        // The waiting client makes the second sync start, long before the periodic one.
         jobs = node.take_jobs();
         assert_eq!(hubs.read(hubs.subscriber), expected);
     }
