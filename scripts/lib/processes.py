@@ -35,7 +35,8 @@ NODE_PORTS = {"client": 0, "peer": 1, "proxy": 2, "metrics": 3, "sentinel": 3}
 class Cluster:
     """Nothing restarts a process that ends. The end of a `with` block kills all processes.
 
-    `keys` are those of `[cluster]`. Nodes are named n1, n2 and so on, and there are ports for `spare_nodes` more.
+    `keys` are those of `[cluster]`, and None leaves one out. Unless they say otherwise, writes are buffered, so that figures
+    do not depend on the disk or on a version's default. Nodes are named n1, n2 and so on, and there are ports for `spare_nodes` more.
     Without `folder`, the cluster gets a temporary one, which stays after a failure. If `is_large`, the nodes' data never stays.
     """
 
@@ -43,7 +44,7 @@ class Cluster:
         self, keys: Mapping[str, object], nodes: Sequence[str] = NODES, *, spare_nodes: int = 0, is_large: bool = False,
         binary: Path | None = None, folder: Path | None = None, host: str = HOST, first_port: int = 0,
     ) -> None:
-        self.keys = dict(keys)
+        self.keys = {"durability": "buffered", **keys}
         self.settings: dict[str, str] = {}
         self.nodes = nodes
         self.node_ports = ["client", "peer", "proxy", "metrics"]
@@ -88,7 +89,8 @@ class Cluster:
         with self.config.open("w") as file:
             for head, table in tables:
                 if table:
-                    print(head, *(f"{key} = {json.dumps(value)}" for key, value in table.items()), sep="\n", file=file)
+                    lines = (f"{key} = {json.dumps(value)}" for key, value in table.items() if value is not None)
+                    print(head, *lines, sep="\n", file=file)
 
     def port(self, name: str, kind: str = "client") -> int:
         return self.first_port + (PROXY_PORTS[kind] if name == "proxy" else PORTS_PER_PROCESS * int(name[1:]) + NODE_PORTS[kind])

@@ -140,8 +140,9 @@ def nutcracker(dir):
     return server
 
 
-def cluster_section(replicas: int, partitions: int, io: str | None) -> str:
-    return f'[cluster]\nname = "bench"\nreplicas = {replicas}\npartitions = {partitions}\n' + (f'io = "{io}"\n' if io else "")
+def cluster_section(replicas: int, partitions: int, io: str | None, durability: str = "buffered") -> str:
+    keys = f'name = "bench"\nreplicas = {replicas}\npartitions = {partitions}\ndurability = "{durability}"\n'
+    return f"[cluster]\n{keys}" + (f'io = "{io}"\n' if io else "")
 
 
 def workers(dir: str, binaries: str = BIN, count: int = 2, ports: int = 0, partitions: int = 64, io: str | None = None) -> Server:
@@ -179,7 +180,7 @@ def ringfort(name, replicas, measure):
         tag = f"{name}-{ports[0]}"
         config = os.path.join(dir, f"{tag}.toml")
         with open(config, "w") as file:
-            file.write(cluster_section(replicas, partitions, io) + f'durability = "{durability}"\n')
+            file.write(cluster_section(replicas, partitions, io, durability))
             file.write(f'leaders = "{leaders}"\n' if leaders else "")
             if secret:
                 with tempfile.NamedTemporaryFile("w", dir=dir, delete=False) as secret_file:

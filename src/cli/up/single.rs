@@ -156,9 +156,10 @@ fn node_config(log_level: &str) -> anyhow::Result<Config> {
     let (client, peer) = (bind()?, bind()?);
     let (client, peer) = (client.local_addr()?, peer.local_addr()?);
     let implied_tags = ringfort_cluster::internal::implied_tags::shipped_line();
+    // As in Redis, only `appendfsync always` makes writes wait for the disk. The start applies that option.
     let text = format!(
-        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\n{implied_tags}\n[log]\nlevel = \"{log_level}\"\n\
-         [[node]]\nid = \"n1\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
+        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\ndurability = \"buffered\"\n{implied_tags}\n\
+         [log]\nlevel = \"{log_level}\"\n[[node]]\nid = \"n1\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
     );
     Ok(Config::parse(&text, "the config of --single")?)
 }
