@@ -98,7 +98,7 @@ pub mod internal {
     pub use crate::worker_stats::report::WorkerReport;
 
     pub use crate::acl::user::restrictions_without;
-    pub use crate::settings::options::{Meaning, TCP_KEEPALIVE, meaning, nearest_value};
+    pub use crate::settings::options::{Meaning, TCP_KEEPALIVE, is_secret, meaning, nearest_value};
     pub use crate::settings::report::{SettingsReport, is_read_by_replicas};
 }
 

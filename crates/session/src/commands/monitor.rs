@@ -3,6 +3,7 @@
 use crate::Args;
 use crate::replies::recent_args::REDACTED;
 use ringfort_resp::{Command, CommandSpec};
+use ringfort_wire::internal::{is_secret, meaning};
 
 /// Whether MONITOR shows a command. Administrative commands are hidden, and so is RINGFORT, with which Ringfort's own
 /// tools poll the cluster.
@@ -11,24 +12,36 @@ pub(crate) fn shows(spec: &CommandSpec) -> bool {
     spec.command.is_script() || !(has("admin") || has("skip_monitor") || spec.command == Command::Ringfort)
 }
 
-/// Returns the start and end index of a command's secret arguments: all of AUTH's, those after the word `auth` in
-/// HELLO, the value of `requirepass` in CONFIG SET, the rules of ACL SETUSER, and the arguments that ACL DRYRUN judges.
-pub(crate) fn first_secret(spec: &CommandSpec, args: Args<'_>) -> Option<(usize, usize)> {
-    let behind = |word: &[u8]| args.iter().position(|arg| arg.eq_ignore_ascii_case(word)).map(|i| i + 1);
-    match spec.command {
-        Command::Auth => Some((1, args.len())),
-        Command::Hello => behind(b"auth").map(|first| (first, args.len())),
-        Command::Config => behind(b"requirepass").map(|first| (first, first + 1)),
-        Command::Acl if spec.short_name() == "setuser" => Some((3, args.len())),
-        Command::Acl if spec.short_name() == "dryrun" => Some((4, args.len())),
+/// Returns the arguments with the secret ones replaced by [`REDACTED`]: all of AUTH's, those after the word `auth` in
+/// HELLO, the passwords in CONFIG SET, the rules of ACL SETUSER, and the arguments that ACL DRYRUN judges.
+pub(crate) fn redacted<'a>(spec: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> {
+    let mut words: Vec<&[u8]> = args.iter().collect();
+    let first_secret = match spec.command {
+        Command::Auth => Some(1),
+        Command::Hello => words.iter().position(|word| word.eq_ignore_ascii_case(b"auth")).map(|i| i + 1),
+        Command::Acl if spec.short_name() == "setuser" => Some(3),
+        Command::Acl if spec.short_name() == "dryrun" => Some(4),
+        Command::Config if spec.short_name() == "set" => redact_settings(&mut words),
         _ => None,
-    }
+    };
+    words.iter_mut().skip(first_secret.unwrap_or(usize::MAX)).for_each(|word| *word = REDACTED);
+    words
 }
 
-/// Returns the arguments with the secret ones replaced by [`REDACTED`].
-pub(crate) fn redacted<'a>(spec: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> {
-    let secret = first_secret(spec, args).map_or(0..0, |(first, end)| first..end);
-    args.iter().enumerate().map(|(i, arg)| if secret.contains(&i) { REDACTED } else { arg }).collect()
+/// Redacts the secret values of a CONFIG SET. Returns the index from which the words are no pairs of an option and its
+/// value: a misspelt name, a missing word or a password with a blank can put a secret anywhere behind it.
+fn redact_settings(words: &mut [&[u8]]) -> Option<usize> {
+    for name in (2..words.len()).step_by(2) {
+        if meaning(words[name]).is_none() || name + 1 == words.len() {
+            return Some(name);
+        }
+        if is_secret(words[name]) {
+            words[name + 1] = REDACTED;
+        } else if is_secret(words[name + 1]) {
+            return Some(name + 2);
+        }
+    }
+    None
 }
 
 /// Builds a line in Redis's format, from a timestamp and the result of [`shown`].

@@ -6,9 +6,8 @@ use ringfort_wire::backup::{LAST_BACKUP, LAST_RESTORE};
 use ringfort_wire::following::internal::FenceStep;
 use ringfort_wire::following::{self, databases_in};
 use ringfort_wire::functions::{self, Action};
-use ringfort_wire::internal::{LeaseStep, MetaChange};
+use ringfort_wire::internal::{LeaseStep, MetaChange, is_secret};
 use ringfort_wire::map::DurabilityStep;
-use ringfort_wire::settings::REQUIREPASS;
 
 impl Event {
     /// The event for a change; `None` for a step that would tell an operator nothing.
@@ -22,7 +21,7 @@ impl Event {
             MetaChange::Set(pairs) if pairs.contains_key(LAST_RESTORE) || pairs.is_empty() => return None,
             MetaChange::Set(pairs) => {
                 let shown = pairs.iter().map(|(name, value)| {
-                    format!("{name} {}", if name == REQUIREPASS { "(redacted)" } else { value })
+                    format!("{name} {}", if is_secret(name.as_bytes()) { "(redacted)" } else { value })
                 });
                 (Settings, "CONFIG SET", joined(shown))
             }

@@ -89,6 +89,12 @@ pub fn meaning(name: &[u8]) -> Option<Meaning> {
     row.map(|(_, meaning)| *meaning).or_else(|| setting?.fixed.map(Fixed))
 }
 
+/// Whether the value of this option must not be shown. Redis hides the same ones.
+pub fn is_secret(name: &[u8]) -> bool {
+    const SECRET: &str = "requirepass masterauth masteruser primaryauth primaryuser tls-key-file-pass tls-client-key-file-pass";
+    SECRET.split(' ').any(|secret| name.eq_ignore_ascii_case(secret.as_bytes()))
+}
+
 /// For a value that only a newer Redis has, returns the nearest one that Ringfort has.
 pub fn nearest_value(setting: &Setting, value: &str) -> Option<String> {
     match (setting.name, value.to_ascii_lowercase().strip_suffix("-lrm")) {

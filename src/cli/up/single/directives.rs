@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use ringfort_resp::{CommandDecoder, Glob};
+use ringfort_wire::internal::is_secret;
 use serde::{Deserialize, Serialize};
 
 use crate::config::FILE_BYTES_MAX;
@@ -104,7 +105,7 @@ fn flags(args: &[&str]) -> anyhow::Result<Vec<Directive>> {
     let mut flags: Vec<Directive> = Vec::new();
     for arg in args {
         let is_password =
-            flags.last().is_some_and(|last| last.name == "requirepass" && last.values.is_empty());
+            flags.last().is_some_and(|last| is_secret(last.name.as_bytes()) && last.values.is_empty());
         let Some(flag) = arg.strip_prefix("--").filter(|_| !is_password) else {
             let last =
                 flags.last_mut().context("write the config file first, and then flags as --NAME VALUE")?;
