@@ -41,7 +41,6 @@ use ringfort_wire::{ClusterMap, GroupId};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -146,12 +145,7 @@ impl Folder {
         boot_id: Option<String>,
     ) -> anyhow::Result<Self> {
         let shown = path.display();
-        // Only the owner may read the folder, because the log contains the cluster's password.
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
-            .with_context(|| format!("cannot make the data folder {shown}"))?;
+        files::create_folder(path).with_context(|| format!("cannot make the data folder {shown}"))?;
         let lock = lock(path)?;
         // Finish an interrupted rebuild before reading anything: the node must never run on only some of its files.
         rebuild::finish_interrupted(path)?;
@@ -179,6 +173,7 @@ impl Folder {
         );
         // A folder that this build cannot use must be refused before anything in it changes.
         read_map(path)?;
+        files::make_private(path, |name| layout::is_ours(name, identity.generation));
         let mut folder = Self {
             path: path.to_owned(),
             identity,
@@ -202,7 +197,9 @@ impl Folder {
                 "{} is missing: the logs of worker {worker} are lost; if the disk cannot be restored, start once with --rebuild",
                 path.display()
             );
-            fs::create_dir_all(&path).at("make the folder", &path)?;
+            files::create_folder(&path).at("make the folder", &path)?;
+            // The logs may be behind a symbolic link, which was not followed above.
+            files::make_private(&path, |_| true);
             files::sync(&path)?;
         }
         // Remove other generations only now that the valid logs are known to exist.

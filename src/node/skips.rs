@@ -8,6 +8,7 @@ use ringfort_engine::internal::files::{self, Readers, ReplaceOptions};
 use ringfort_engine::internal::skip::{LogPosition, Skip};
 use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::{fs, io};
 
@@ -53,6 +54,7 @@ pub(crate) fn record(folder: &Path, group: &MapGroup, place: LogPosition) -> any
 fn write(folder: &Path, skips: &[Skip]) -> io::Result<()> {
     let temporary = folder.join(format!("{SKIPS_FILE}.{}.tmp", std::process::id()));
     // The node may run as a different user than the operator.
-    let options = ReplaceOptions { readers: Readers::All, ..ReplaceOptions::default() };
+    let user = folder.join(NODE_FILE).metadata()?.uid();
+    let options = ReplaceOptions { readers: Readers::User(user), ..ReplaceOptions::default() };
     files::replace(&folder.join(SKIPS_FILE), &temporary, &serde_json::to_vec_pretty(skips)?, options)
 }

@@ -2,8 +2,10 @@
 //!
 //! The standard library reports only "Permission denied". An operator needs to know what was tried, and on which file.
 
+mod private;
 mod replace;
 
+pub use private::{create_folder, make_private, private};
 pub use replace::{Readers, ReplaceOptions, rename_durably, replace};
 
 use std::fs::{self, File, TryLockError};
@@ -43,7 +45,7 @@ pub fn cause(error: io::Error) -> io::Error {
 /// Takes an exclusive `flock` on `path` without waiting, and holds it until the returned file is closed. The file is
 /// created if it is missing, and keeps its content. The outer error is that of opening it, and names no path.
 pub fn lock(path: &Path) -> io::Result<Result<File, TryLockError>> {
-    let file = File::options().create(true).truncate(false).write(true).open(path)?;
+    let file = private().create(true).truncate(false).open(path)?;
     Ok(file.try_lock().map(|()| file))
 }
 

@@ -6,6 +6,7 @@ use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use ringfort_engine::internal::files::{self, ReplaceOptions};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
@@ -69,7 +70,9 @@ impl PortOffset {
                 return if path.exists() { std::fs::remove_file(&path) } else { Ok(()) };
             }
             let record = Record { pid: std::process::id(), file: file.canonicalize()?, offset: self };
-            std::fs::write(&path, serde_json::to_vec(&record)?)
+            let options = ReplaceOptions { skips_syncs: true, ..ReplaceOptions::default() };
+            files::replace(&path, &path.with_extension("json.new"), &serde_json::to_vec(&record)?, options)
+                .map_err(files::cause)
         };
         write().map_err(|error| anyhow::anyhow!("cannot write {}: {}", path.display(), reason(&error)))
     }

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use ringfort_engine::internal::files;
 use ringfort_net::logging::Format;
 
 /// Size at which a log file is rotated to `NAME.log.1`, replacing the previous one.
@@ -44,7 +45,9 @@ pub(super) struct LogFile {
 
 impl LogFile {
     pub(super) fn new(folder: &Path, label: &str) -> Self {
-        Self { path: folder.join(format!("{label}.log")), bytes_max: FILE_BYTES_MAX, open: None }
+        let own = format!("{label}.log");
+        files::make_private(folder, |name| name.strip_suffix(".1").unwrap_or(name) == own);
+        Self { path: folder.join(own), bytes_max: FILE_BYTES_MAX, open: None }
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -68,7 +71,7 @@ impl LogFile {
 }
 
 fn open(path: &Path) -> io::Result<(File, u64)> {
-    let file = File::options().create(true).append(true).open(path)?;
+    let file = files::private().create(true).append(true).open(path)?;
     let len = file.metadata()?.len();
     Ok((file, len))
 }

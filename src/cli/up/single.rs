@@ -34,7 +34,7 @@ use folder::DataFolder;
 use listen::Listeners;
 use notices::Notices;
 use options::{Defaults, Options};
-use ringfort_engine::internal::files::PathContext as _;
+use ringfort_engine::internal::files::{self, PathContext as _};
 
 /// The arguments of `up` that only `--single` takes.
 #[derive(Debug, clap::Args)]
@@ -182,7 +182,7 @@ fn shown_settings(options: &Options, folder: &DataFolder) -> BTreeMap<&'static s
 
 fn open_log(options: &Options) -> std::io::Result<Option<File>> {
     let path = options.log_file.as_ref().map(|path| options.dir().join(path));
-    path.map(|path| File::options().create(true).append(true).open(&path).at("open the logfile", &path))
+    path.map(|path| files::private().create(true).append(true).open(&path).at("open the logfile", &path))
         .transpose()
 }
 
@@ -201,7 +201,7 @@ struct RemovedOnDrop(PathBuf);
 
 impl Drop for RemovedOnDrop {
     fn drop(&mut self) {
-        if let Err(error) = ringfort_engine::internal::files::remove_if_present(&self.0) {
+        if let Err(error) = files::remove_if_present(&self.0) {
             tracing::warn!("{error}");
         }
     }

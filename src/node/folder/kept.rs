@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-const PREFIX: &str = "before-flush-";
+pub(super) const PREFIX: &str = "before-flush-";
 const KEPT_FILE: &str = "kept.json";
 const TEMPORARY_FILE: &str = "kept.tmp";
 /// How often a worker's files are listed before it counts as an error that they keep changing.
@@ -98,7 +98,7 @@ impl KeptFiles {
 /// crash at that moment would have left.
 fn link_worker(from: &Path, to: &Path) -> io::Result<(String, u64)> {
     let list = |folder| files::list(folder, |name| is_segment(name) || parse_snapshot_name(name).is_some());
-    fs::create_dir_all(to).at("create", to)?;
+    files::create_folder(to).at("create", to)?;
     for _ in 0..LISTINGS_MAX {
         let (names, linked) = (list(from)?, list(to)?);
         for name in linked.iter().filter(|name| names.binary_search(name).is_err()) {

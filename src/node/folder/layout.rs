@@ -40,6 +40,16 @@ pub(super) fn is_state_file(name: &str) -> bool {
         || process_id.and_then(parse_number::<u32>).is_some()
 }
 
+/// Whether `name`, at the top of a data folder with logs of `generation`, is something that the node has written.
+pub(super) fn is_ours(name: &str, generation: u32) -> bool {
+    let number = |prefix| name.strip_prefix(prefix).and_then(parse_number::<u64>);
+    is_state_file(name)
+        || name == LOCK_FILE
+        || number("logs-") == Some(generation.into())
+        || number(super::kept::PREFIX).is_some()
+        || super::rebuild::is_damaged_name(name)
+}
+
 /// Lists the generations of logs that are ours: `current`, all earlier ones, and those directly after it, which an
 /// interrupted redistribution left behind. So a folder such as `logs-2024` is foreign. If `current` is `None`, all
 /// count.

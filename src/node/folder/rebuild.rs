@@ -151,7 +151,7 @@ impl<'a> Rebuild<'a> {
         if exists(&node_file)? {
             self.rename(&node_file, marker.clone()).at("rename", &node_file)?;
         } else if !is_resumed {
-            fs::write(&marker, "").at("create", &marker)?;
+            files::private().create(true).truncate(true).open(&marker).at("create", &marker)?;
         }
         // The marker must be durable before any other file moves.
         files::sync(self.folder)?;
@@ -263,7 +263,7 @@ pub(super) fn remove_damaged(folder: &Path, kept: Option<&str>) -> io::Result<()
     Ok(())
 }
 
-fn is_damaged_name(name: &str) -> bool {
+pub(super) fn is_damaged_name(name: &str) -> bool {
     let is_store_id = |id: &str| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     name == DAMAGED_UNKNOWN || name.strip_prefix("damaged-").is_some_and(is_store_id)
 }

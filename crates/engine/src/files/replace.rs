@@ -1,11 +1,11 @@
 //! Replaces a file atomically: writes a temporary file, syncs it, renames it, and syncs the folder.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::fchown;
 use std::path::Path;
 
-use super::{PathContext as _, folder_of, remove_if_present, sync};
+use super::{PathContext as _, folder_of, private, remove_if_present, sync};
 use crate::failpoint::{self, Point};
 
 /// How [`replace`] writes a file.
@@ -22,13 +22,11 @@ pub struct ReplaceOptions {
 /// Who may read a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Readers {
-    /// The file gets the permissions that the process's umask allows.
+    /// Only the user of this process.
     #[default]
-    ByUmask,
-    /// Only the owner.
     Owner,
-    /// All users, whatever the umask.
-    All,
+    /// Only the user with this id. It takes root to name another than one's own.
+    User(u32),
 }
 
 /// Gives `path` the content `bytes`. The file `temporary` must be in the same folder, and may remain after a failure.
@@ -53,14 +51,11 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 fn create(path: &Path, readers: Readers) -> io::Result<File> {
-    if readers == Readers::ByUmask {
-        return File::create(path).at("write", path);
-    }
     // A leftover file may belong to another user or be a symbolic link, so remove it instead of writing to it.
     remove_if_present(path)?;
-    let file = File::options().create_new(true).write(true).mode(0o600).open(path).at("create", path)?;
-    if readers == Readers::All {
-        file.set_permissions(Permissions::from_mode(0o644)).at("set the permissions of", path)?;
+    let file = private().create_new(true).open(path).at("create", path)?;
+    if let Readers::User(user) = readers {
+        fchown(&file, Some(user), None).at("set the owner of", path)?;
     }
     Ok(file)
 }

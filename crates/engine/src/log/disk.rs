@@ -208,7 +208,7 @@ impl FsDisk {
     pub fn open(folder: impl Into<PathBuf>) -> io::Result<Self> {
         let folder = folder.into();
         if !folder.is_dir() {
-            fs::create_dir_all(&folder).at("create", &folder)?;
+            files::create_folder(&folder).at("create", &folder)?;
             // Sync the parent, or a power loss could drop the new folder with everything that was synced inside it.
             if let Some(parent) = folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
                 files::sync(parent)?;
@@ -249,13 +249,7 @@ impl Disk for FsDisk {
             return self.open(name);
         }
         refuse_when_full().at("create", &path)?;
-        let file = fs::File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&path)
-            .at("create", &path)?;
+        let file = files::private().read(true).create(true).truncate(true).open(&path).at("create", &path)?;
         note(|| format!("create {}", path.display()));
         Ok(FsFile { file: Arc::new(file), path: path.into(), is_in_memory: false })
     }

@@ -83,7 +83,7 @@ impl Folder {
     /// Creates a file without a name, so that even a killed process leaves nothing.
     pub(super) fn create_unnamed(&self) -> io::Result<File> {
         let path = self.disk.folder().join(TEMPORARY);
-        let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
+        let file = files::private().read(true).create(true).truncate(true).open(&path);
         file.at("create", &path).and_then(|file| files::remove_if_present(&path).map(|()| file))
     }
 }

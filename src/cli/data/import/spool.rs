@@ -234,7 +234,8 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
 }
 
 fn create_file(dir: &Path, offset: u64) -> io::Result<File> {
-    let file = File::create_new(path(dir, offset))?;
+    let file =
+        ringfort_engine::internal::files::private().read(true).create_new(true).open(path(dir, offset))?;
     File::open(dir)?.sync_all().map(|()| file)
 }
 

@@ -102,8 +102,9 @@ impl State {
     /// # Errors
     /// Also if the folder is in use or damaged, or was made for other databases.
     pub(super) fn open(dir: &Path, options: &Options) -> anyhow::Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        files::create_folder(dir)?;
         let lock = files::lock(&dir.join("lock"))?.context("another process is using it")?;
+        files::make_private(dir, |name| ["lock", STATE, FUNCTIONS].contains(&name));
         let mut mappings: Vec<_> = options.databases.iter().map(|it| (it.from, it.to)).collect();
         mappings.sort_unstable();
         let selection = (options.only, mappings);
@@ -150,7 +151,10 @@ impl State {
         let create = || -> io::Result<_> {
             DirBuilder::new().mode(0o700).create(&dir)?;
             File::open(&self.dir)?.sync_all()?;
-            Ok((File::create_new(dir.join(COPY))?, Spool::create(&dir, offset)?))
+            Ok((
+                files::private().read(true).create_new(true).open(dir.join(COPY))?,
+                Spool::create(&dir, offset)?,
+            ))
         };
         let (copy, spool) = create().with_context(|| format!("cannot write to {}", dir.display()))?;
         let stream = KeptStream {

@@ -117,9 +117,8 @@ fn choose_for_folder(files: &RedisFiles, folder: &Path, notices: &Notices) -> an
             .warn(&format!("{problem}: to load it, move {} away and add --appendonly yes", folder.display()));
     }
     let Some(chosen) = chosen else { return Ok(None) };
-    fs::write(&loading, serde_json::to_vec_pretty(&files.fingerprints())?).at("write", &loading)?;
-    files::sync(&loading)?;
-    files::sync(folder)?;
+    let fingerprints = serde_json::to_vec_pretty(&files.fingerprints())?;
+    files::replace(&loading, &loading.with_added_extension("tmp"), &fingerprints, ReplaceOptions::default())?;
     Ok(Some(chosen))
 }
 

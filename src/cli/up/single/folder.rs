@@ -1,8 +1,7 @@
 //! Where a single server has its data: in a folder in `dir`, or only in memory.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -137,11 +136,12 @@ impl DataFolder {
 
     fn kept(path: &Path, serving_lock_attempts: u32) -> anyhow::Result<Self> {
         let path = std::path::absolute(path)?;
-        DirBuilder::new().mode(0o700).recursive(true).create(&path).at("create", &path)?;
+        files::create_folder(&path).at("create", &path)?;
         rustix::fs::access(&path, Access::WRITE_OK).map_err(std::io::Error::from).at("write to", &path)?;
         path.parent().map_or(Ok(()), files::sync)?;
         let serving_lock = Some(lock(&path, "serving.lock", serving_lock_attempts)?);
         let lock = Some(lock(&path, "up.lock", LOCK_ATTEMPTS)?);
+        files::make_private(&path, |_| true);
         Ok(Self { path: Some(path), _lock: lock, serving_lock })
     }
 }
