@@ -1,4 +1,5 @@
 # Three nodes and a proxy on 127.0.0.1:6379. See docs/operate/install.md.
+# `docker compose exec proxy cat /run/ringfort/password` shows the password.
 name: ringfort
 
 x-process: &process
@@ -12,12 +13,19 @@ x-process: &process
     - { source: cluster, target: /etc/ringfort/cluster.toml }
 
 services:
-  # Makes the peer secret at the first start.
+  # Makes the peer secret and the password at the first start.
   secret:
     image: ringfort
     pull_policy: never
     network_mode: none
-    entrypoint: [sh, -c, "umask 077; test -s peer.secret || head -c 32 /dev/urandom | base64 > peer.secret"]
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        umask 077
+        random() { od -An -v -N32 -tx1 /dev/urandom | tr -dc 0-9a-f; echo; }
+        test -s peer.secret || random > peer.secret
+        test -s password || random > password
     volumes: ["secret:/var/lib/ringfort"]
 
   proxy:

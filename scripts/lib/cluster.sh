@@ -39,6 +39,7 @@ write_config() { # DIR NODES PARTITIONS DURABILITY [MORE]
 
 # Starts the cluster of DIR, with faults enabled, and waits until it is ready.
 start_cluster() { # DIR
+  export XDG_STATE_HOME=$1/state # for the peer secret
   "$bin/ringfort" up --faults --config "$1/cluster.toml" --data-dir "$1/data" >"$1/up.out" 2>&1 &
   up_pid=$!
   for _ in $(seq 600); do

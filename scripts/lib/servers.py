@@ -193,6 +193,7 @@ def ringfort(name, replicas, measure):
                 if measure == "node-proxy" and n == 0:
                     file.write(f'proxy = "127.0.0.1:{ports[-1]}"\n')
         binary, data = os.path.join(binaries, "ringfort"), os.path.join(dir, f"{tag}-data")
+        os.environ["XDG_STATE_HOME"] = dir  # for the peer secret
         process = server.start(binary, "up", "--config", config, "--data-dir", data, wait=ports[0])
         children = children_of(process.pid)
         arguments = {pid: open(f"/proc/{pid}/cmdline", "rb").read() for pid in children}

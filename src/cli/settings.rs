@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
+use ringfort_client::tls;
 use ringfort_resp::reply::Value;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PROTECTED_MODE};
 
 use super::access::client::{AccessDenied, Client};
-use super::access::find::{Target, connect, in_parallel, query_json};
+use super::access::find::{Target, connect, in_parallel, query_json, resolve};
 use super::process::pause;
 use super::status::{NodeState, Status, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
@@ -142,6 +143,15 @@ pub(super) fn connect_to_newest(status: &Status) -> anyhow::Result<Client> {
         Err(error) => (None, error.is::<AccessDenied>()),
     });
     Ok(best.context("no node answers")??.1)
+}
+
+/// Connects to the running nodes one by one, and yields those that serve this process without a password.
+pub(super) fn connect_without_password(status: &Status) -> impl Iterator<Item = Client> {
+    running_nodes(status).into_iter().filter_map(|at| {
+        let open = |address| Client::open(at, address, tls::installed()).ok();
+        let mut client = resolve(at).ok()?.into_iter().find_map(open)?;
+        client.call(&["PING"]).is_ok().then_some(client)
+    })
 }
 
 /// Waits until the nodes and the proxy of `target` show `changes`. These are committed, so a process that does not answer

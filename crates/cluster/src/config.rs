@@ -23,6 +23,7 @@ pub(crate) mod settings;
 pub(crate) mod size;
 pub(crate) mod start_keys;
 mod tls;
+pub(crate) mod user_secret;
 mod values;
 mod warnings;
 pub(crate) mod worker_ports;

@@ -5,6 +5,7 @@ pub use crate::config::leaders::LEADERS_AUTO;
 pub use crate::config::read::DEFAULT_MAXMEMORY_BYTES;
 pub use crate::config::secret::read as read_peer_secret;
 pub use crate::config::start_keys::StartKeys;
+pub use crate::config::user_secret::UserSecret;
 pub use crate::config::worker_ports::PortRoom;
 pub use crate::meta::lost::{FORGOTTEN_EPOCHS, has_several_copies, reports_start_by_id, restart_all};
 

@@ -52,7 +52,7 @@ const ANSWERS: &[u8] = b"ringfort peer 2: answers";
 
 /// The refusal that a node with a secret sends to a peer without one.
 const LACKS: &str = "the node asks for the peer secret, and the process that connects has none: set peer_secret_file to \
-                     the same secret in the config file of every machine";
+                     the same secret in the config file of every machine, or run as the user who has started `ringfort up`";
 const HAS: &str = "the process that connects has a peer secret, and the node has none: set peer_secret_file to the same \
                    secret in the config file of every machine";
 const DIFFERS: &str = "the process that connects has another peer secret than the node: put the same secret into \

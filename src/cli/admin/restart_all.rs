@@ -1,5 +1,7 @@
 //! `ringfort restart-all` restarts one node after the other, each only when the cluster can do without it.
 
+mod lock_out;
+
 use std::process::Command;
 
 use anyhow::Context as _;
@@ -23,6 +25,9 @@ const REPORT_US: u64 = 5_000_000;
 /// drained.
 ///
 /// Clients of a separate proxy notice nothing. Clients on the ports of the restarted node must reconnect.
+///
+/// It refuses to begin if the restarted nodes would turn their clients away: if a cluster beyond loopback has neither a
+/// password nor the key protected_mode.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -52,6 +57,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let status = fetch_status(&args.target)?;
     let from = args.from.as_deref();
     from.map_or(Ok(()), |from| check_node_exists(&status.nodes, from))?;
+    lock_out::check(&args.target, &status)?;
     // Fill in all commands first, so that a refusal changes nothing.
     let commands = commands_for(&args.with, &status.nodes)?.into_iter();
     let commands: Vec<_> =

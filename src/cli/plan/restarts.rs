@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ringfort_client::tls;
-
-use crate::cli::access::client::Client;
-use crate::cli::access::find::{Target, connect, proxy_address, query_json, resolve};
-use crate::cli::status::{NodeState, Status};
+use crate::cli::access::find::{Target, connect, proxy_address, query_json};
+use crate::cli::settings;
+use crate::cli::status::Status;
 use crate::config::Config;
 use ringfort_cluster::internal::StartKeys;
 
@@ -84,9 +82,7 @@ impl Restarts {
 /// Returns a note if the file has a `password_file` while the cluster asks for no password. No restart changes that.
 pub(super) fn unused_password_note(config: &Config, status: &Status) -> Option<String> {
     config.password_file()?;
-    let at = &status.nodes.iter().find(|node| node.state == NodeState::Up)?.client;
-    let open = |address| Client::open(at, address, tls::installed()).ok();
-    resolve(at).ok()?.into_iter().find_map(open)?.call(&["PING"]).ok()?;
+    settings::connect_without_password(status).next()?;
     Some(
         "the cluster has no password: password_file applies only when a cluster forms; now use ACL SETUSER"
             .to_owned(),

@@ -2,6 +2,7 @@
 
 mod admissions;
 mod bad_input;
+mod closed;
 pub(crate) mod departures;
 mod guards;
 mod large_replies;

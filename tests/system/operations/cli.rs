@@ -87,10 +87,12 @@ fn check_config_warns_of_an_open_address_and_of_maxmemory_without_a_unit() {
         assert!(output.status.success(), "{output:?}");
         text(&output.stdout).lines().filter(|line| line.starts_with("warning: ")).collect::<String>()
     };
-    let said = warnings("maxmemory = 512");
+    let said = warnings("maxmemory = 512\nprotected_mode = false");
     assert!(said.contains("without a password, anybody who reaches 0.0.0.0:3 "), "{said}");
     assert!(said.contains(":4: maxmemory is only 512 bytes"), "{said}");
-    assert_eq!(warnings("protected_mode = true"), "");
+    let said = warnings("");
+    assert!(said.contains("protected mode refuses clients of other machines at 0.0.0.0:3:"), "{said}");
+    assert_eq!(warnings("protected_mode = true") + &warnings("password_file = \"elsewhere\""), "");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
 use crate::support::process::Process;
-use crate::support::tool::exits_with;
+use crate::support::tool::{STATE_HOME, exits_with, state_home};
 use crate::support::wait::{equals, eventually, starts_with};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
@@ -47,6 +47,7 @@ impl Home {
     fn ringfort(&self, args: &str) -> Command {
         let mut command = Command::new(BINARY);
         command.args(args.split(' ')).current_dir(self.path("")).env_remove("RINGFORT_PASSWORD");
+        command.env(STATE_HOME, state_home());
         command
     }
 

@@ -1,6 +1,7 @@
 //! One child process, which never outlives its test.
 
 use super::timers::Timers;
+use super::tool::{STATE_HOME, state_home};
 use super::wait::{contains, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -57,6 +58,9 @@ impl Process {
         // The tests overload their machine and pause nodes, after which leaders would stay away for half a minute.
         if command.get_envs().all(|(name, _)| name != IGNORE_LOST_TIME) {
             command.env(IGNORE_LOST_TIME, "1");
+        }
+        if command.get_envs().all(|(name, _)| name != STATE_HOME) {
+            command.env(STATE_HOME, state_home());
         }
         let child =
             command.stdin(Stdio::piped()).stdout(open()).stderr(open()).spawn().expect("the binary runs");

@@ -2,14 +2,27 @@
 
 use super::process::Process;
 use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::LazyLock;
+
+pub(crate) const STATE_HOME: &str = "XDG_STATE_HOME";
 
 /// Prepares a run of `ringfort`.
 pub(crate) fn subcommand(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
     let mut command = Command::new(Process::binary());
     // A busy machine must not add notices of waiting to the output, and no test may reach an installed cluster.
     command.args(args).env("RINGFORT_WAITING_TICK_MS", "600000").env("RINGFORT_INSTALLED_CONFIG", "");
+    command.env(STATE_HOME, state_home());
     command
+}
+
+/// The folder in which `up` keeps its peer secrets during this run of the tests, in place of the user's home.
+pub(crate) fn state_home() -> &'static Path {
+    static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("state/{:016x}", ringfort_net::system::random()))
+    });
+    &FOLDER
 }
 
 /// Runs `ringfort`, for a test that tells standard output from standard error.

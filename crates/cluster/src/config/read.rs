@@ -236,7 +236,7 @@ impl Reader<'_> {
         let down_after = self.optional(section, "down_after", down_after, || Ok(default.down_after_s));
         let secret = self.optional(section, "peer_secret_file", string, || Ok(String::new()));
         let io = self.optional(section, "io", io, || Ok(Io::default()));
-        let protected_mode = self.optional(section, "protected_mode", switch, || Ok(false));
+        let protected_mode = self.optional(section, "protected_mode", switch, || Ok(true));
         let leaders = self.optional(section, "leaders", string, || Ok(String::new()));
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
         let lost = self.optional(section, "lost_partitions", lost_partitions::parse, || Ok(false));

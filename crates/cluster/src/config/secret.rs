@@ -1,23 +1,33 @@
 //! Loads the peer secret from its file, and a second one that is accepted too while the secret is being changed.
 
-use super::{Config, secret_file};
+use super::user_secret::UserSecret;
+use super::{Config, NodeConfig, secret_file};
 use ringfort_wire::PeerSecret;
 use ringfort_wire::secret::SECRET_BYTES_MAX;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// What the file of the second secret adds to the name of the first. A config key instead would have to come and go with
 /// each change of the secret.
 pub(super) const ALSO_EXTENSION: &str = "also";
 
 impl Config {
-    /// Reads the peer secret, and the second one if there is a file for it. Returns `None` if the config names no secret
-    /// file.
+    /// The file of the peer secret: the one that the config names, or else the one that this user's `up` has made.
+    pub fn peer_secret_path(&self) -> Option<PathBuf> {
+        self.cluster.peer_secret_file.clone().or_else(|| self.user_secret().find())
+    }
+
+    /// The secret that `up` makes if the config names none.
+    pub fn user_secret(&self) -> UserSecret {
+        UserSecret::new(&self.cluster.name, self.nodes.iter().map(NodeConfig::advertised_peer))
+    }
+
+    /// Reads the peer secret, and the second one if there is a file for it. Returns `None` if the cluster has none.
     ///
     /// # Errors
     /// A file is unreadable or accessible to all users, or a secret is too short or too long.
     pub fn load_peer_secret(&self) -> anyhow::Result<Option<PeerSecret>> {
-        self.cluster.peer_secret_file.as_deref().map(read).transpose()
+        self.peer_secret_path().as_deref().map(read).transpose()
     }
 }
 

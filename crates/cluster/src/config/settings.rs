@@ -51,6 +51,13 @@ impl Config {
         self.settings().get(PROTECTED_MODE).map_or(self.cluster.protected_mode, |value| value == "yes")
     }
 
+    /// Whether `file`, from which this config was loaded, turns protected mode on or off in either section.
+    pub fn names_protected_mode(&self, file: &Path) -> bool {
+        !self.cluster.protected_mode
+            || self.settings().contains_key(PROTECTED_MODE)
+            || place::is_in_cluster(file, "protected_mode")
+    }
+
     /// The settings that `file` states by a key of `[cluster]`, and that `[settings]` does not override.
     #[doc(hidden)]
     pub fn settings_of_cluster_section(&self, file: &Path) -> SettingValues {
@@ -63,7 +70,7 @@ impl Config {
                 cluster.maxmemory_policy.name().to_owned(),
                 Policy::default().name().to_owned(),
             ),
-            (PROTECTED_MODE, protected.to_owned(), "no".to_owned()),
+            (PROTECTED_MODE, protected.to_owned(), "yes".to_owned()),
         ];
         all.into_iter()
             .filter(|(name, ..)| !self.settings().contains_key(*name))

@@ -32,8 +32,10 @@ impl StartKeys {
             "[proxy]" => node.is_none_or(|node| key == "cluster" && node.proxy.or(node.tls_proxy).is_some()),
             _ => !matches!(key, "id" | "host" | "weight" | "zone"),
         };
+        let mut own = Config { nodes: Vec::from_iter(node.cloned()), ..config.clone() };
+        own.cluster.peer_secret_file = config.peer_secret_path();
         // The written form has one line for each key, and is the same however the file spells a value or a default.
-        let text = Config { nodes: Vec::from_iter(node.cloned()), ..config.clone() }.to_toml();
+        let text = own.to_toml();
         let mut keys = Vec::new();
         let mut section = "";
         for line in text.lines() {

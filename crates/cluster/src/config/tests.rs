@@ -86,9 +86,8 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
 fn defaults_of_the_built_in_file_are_the_defaults_of_the_code() {
     let local = Config::parse(&spread_toml(), "local.toml").unwrap().cluster;
     let bare = good().cluster;
-    // The key defaults to false, so that files written before it existed keep serving other machines.
-    assert!(local.protected_mode);
-    assert_eq!(ClusterConfig { protected_mode: false, ..local }, bare);
+    assert!(bare.protected_mode);
+    assert_eq!(local, bare);
 }
 
 #[test]

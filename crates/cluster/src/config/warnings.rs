@@ -1,5 +1,7 @@
 //! Warnings about settings that are valid but rarely intended.
 
+use std::path::Path;
+
 use super::Config;
 use ringfort_net::tls::AuthClients;
 use ringfort_session::protected_mode::Exposure;
@@ -13,34 +15,49 @@ impl Config {
     /// on.
     pub fn exposure(&self) -> Exposure {
         let needs_certificate = self.tls.as_ref().is_some_and(|tls| tls.auth_clients == AuthClients::Yes);
-        let is_for_anybody = |key| match key {
+        Exposure {
+            addresses: self.client_addresses_beyond_loopback(!needs_certificate),
+            is_protected: self.is_protected(),
+        }
+    }
+
+    /// Returns the client addresses that other machines can reach, with or without a certificate.
+    pub fn remote_addresses(&self) -> Vec<String> {
+        self.client_addresses_beyond_loopback(true)
+    }
+
+    fn client_addresses_beyond_loopback(&self, with_tls: bool) -> Vec<String> {
+        let is_wanted = |key| match key {
             "listen" | "client" | "proxy" => true,
-            "tls_listen" | "tls_client" | "tls_proxy" => !needs_certificate,
+            "tls_listen" | "tls_client" | "tls_proxy" => with_tls,
             _ => false,
         };
         let proxy = self.proxy.iter().flat_map(|proxy| proxy.addresses().map(|at| (&proxy.hosts, at)));
         let nodes = self.nodes.iter().flat_map(|node| node.addresses().map(|at| (&node.hosts, at)));
         let reachable = proxy
             .chain(nodes)
-            .filter(|(_, (key, at))| is_for_anybody(*key) && !at.ip().to_canonical().is_loopback());
-        Exposure {
-            addresses: reachable.map(|(hosts, (key, at))| hosts.written(key, at)).collect(),
-            is_protected: self.is_protected(),
-        }
+            .filter(|(_, (key, at))| is_wanted(*key) && !at.ip().to_canonical().is_loopback());
+        reachable.map(|(hosts, (key, at))| hosts.written(key, at)).collect()
     }
 
-    /// Returns a warning if a new cluster would refuse the tools, because they do not reach the nodes by loopback.
-    #[doc(hidden)]
-    pub fn lock_out_warning(&self) -> Option<String> {
-        let Exposure { addresses, is_protected } = self.exposure();
-        let address =
-            self.nodes.iter().map(|node| node.advertised_client()).find(|at| addresses.contains(at))?;
-        (is_protected && self.password_file().is_none()).then(|| {
-            format!(
-                "until there is a password, protected mode refuses clients and tools at {address}: set password_file; if the \
-                 cluster has formed without a password, then run `ringfort users --reset-default`"
-            )
-        })
+    /// Returns a warning if protected mode would refuse the tools, because they do not reach the nodes by loopback, or
+    /// would refuse clients although `file` does not ask for that.
+    pub fn lock_out_warning(&self, file: &Path) -> Option<String> {
+        if !self.is_protected() || self.password_file().is_some() {
+            return None;
+        }
+        let addresses = self.remote_addresses();
+        let of_node =
+            self.nodes.iter().map(|node| node.advertised_client()).find(|at| addresses.contains(at));
+        let refused = match of_node {
+            Some(address) => format!("clients and tools at {address}"),
+            None if self.names_protected_mode(file) => return None,
+            None => format!("clients of other machines at {}", addresses.first()?),
+        };
+        Some(format!(
+            "until there is a password, protected mode refuses {refused}: set password_file, and if the cluster has formed \
+             without a password, run `ringfort users --reset-default`; to serve anybody, set protected_mode = false"
+        ))
     }
 
     /// Returns a warning if `maxmemory` seems to lack its unit.

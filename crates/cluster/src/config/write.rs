@@ -77,12 +77,10 @@ impl Text {
         self.number("move_rate", *bytes_per_s);
         self.number("moves_at_once", (*at_once).into());
         self.number("down_after", (*down_after_s).into());
+        self.line(&format!("protected_mode = {protected_mode}"));
         // Omit these keys at their defaults, because older versions reject them.
         if *io != Io::default() {
             self.string("io", io.as_str());
-        }
-        if *protected_mode {
-            self.line("protected_mode = true");
         }
         if let Some(path) = peer_secret_file {
             self.path("peer_secret_file", path);

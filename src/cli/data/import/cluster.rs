@@ -24,7 +24,7 @@ use crate::cli::data::checks::Omissions;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::internal::cut_over::Refusal;
-use ringfort_cluster::internal::read_peer_secret;
+use ringfort_cluster::internal::{UserSecret, read_peer_secret};
 
 /// How long a partition may be away. A partition forgets an idle session after ten minutes.
 pub(super) const DEADLINE: Duration = Duration::from_secs(300);
@@ -51,12 +51,15 @@ impl Cluster {
     /// The cluster does not answer, or its peer ports do not.
     pub(super) fn connect(args: &Args, id: u32) -> anyhow::Result<Self> {
         let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+        let seeds: Vec<String> = map.nodes.iter().map(|node| node.peer.clone()).collect();
         let secret = match &args.target.at {
             _ if args.peer_secret.is_some() => args.peer_secret.clone(),
             None => args.target.file()?.0.load_peer_secret()?,
-            Some(_) => args.peer_secret_file.as_deref().map(read_peer_secret).transpose()?,
+            Some(_) => {
+                let of_up = || UserSecret::new(&map.name, seeds.clone()).find();
+                args.peer_secret_file.clone().or_else(of_up).as_deref().map(read_peer_secret).transpose()?
+            }
         };
-        let seeds = map.nodes.iter().map(|node| node.peer.clone()).collect();
         let options = ProxyOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), seeds);
         let proxy = server::start(ProxyOptions { secret, deadline: DEADLINE, ..options })
             .context("the import's proxy")?;

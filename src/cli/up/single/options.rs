@@ -325,7 +325,7 @@ impl Options {
         for setting in settings::ALL.iter().filter(|setting| setting.fixed.is_none()) {
             let default = match setting.name {
                 MAXMEMORY if !is_redis => "1073741824",
-                PROTECTED_MODE if is_redis || self.bind != ["127.0.0.1"] => "yes",
+                PROTECTED_MODE => "yes",
                 _ => setting.value(None),
             };
             self.settings.entry(setting.kept_as.to_owned()).or_insert_with(|| default.to_owned());
@@ -409,7 +409,7 @@ mod tests {
             assert!(refusal.contains(error), "{line}: {refusal}");
         }
         assert_eq!(parse("--port 0 --unixsocket s", Defaults::Single).unwrap().port, None);
-        assert_eq!(parse("--bind 0.0.0.0", Defaults::Single).unwrap().settings[PROTECTED_MODE], "yes");
+        assert_eq!(parse("--port 1", Defaults::Single).unwrap().settings[PROTECTED_MODE], "yes");
         assert_eq!(parse("--port 1", Defaults::Redis).unwrap().settings[PROTECTED_MODE], "yes");
     }
 

@@ -303,8 +303,10 @@ mod tests {
         let text = include_str!("../../../../../configs/production.toml");
         assert!(text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).count() < 25);
         let config = Config::parse(text, "x").unwrap();
-        assert!(config.lock_out_warning().is_none() && config.settings().contains_key("maxmemory"));
+        assert!(
+            config.lock_out_warning("x".as_ref()).is_none() && config.settings().contains_key("maxmemory")
+        );
         let without = Config::parse(&text.replace("\npassword_file", "\n#"), "x").unwrap();
-        assert!(without.lock_out_warning().unwrap().contains("--reset-default"));
+        assert!(without.lock_out_warning("x".as_ref()).unwrap().contains("--reset-default"));
     }
 }

@@ -1,0 +1,177 @@
+//! The peer secret that `ringfort up` makes if the config names none, so that other users of the machine cannot reach the
+//! peer ports.
+//!
+//! The same user's tools and nodes have only the config, or a copy of it, so the secret is kept in a folder of that user:
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `CLUSTER.secret` | the secret |
+//! | `CLUSTER@ADDRESS` | nothing; it shows that `up` has run a node of this cluster at this peer address |
+//!
+//! A config gets the secret if one of its nodes has such a file. The name alone is not enough: a cluster of the same name
+//! that was started by hand has no secret, and a node of it that restarted with one would be shut out.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use rustix::process::geteuid;
+
+use super::reason;
+
+/// The permission bits that let the group or other users write.
+const OTHERS_WRITE: u32 = 0o022;
+
+/// Where the peer secret of one cluster may be.
+pub struct UserSecret {
+    /// In order of preference.
+    folders: Vec<PathBuf>,
+    cluster: String,
+    peers: Vec<String>,
+}
+
+impl UserSecret {
+    /// Describes the secret of the cluster with this name and these peer addresses.
+    pub fn new(cluster: &str, peers: impl IntoIterator<Item = String>) -> Self {
+        Self { folders: folders(), cluster: cluster.to_owned(), peers: peers.into_iter().collect() }
+    }
+
+    /// Returns the file of the secret, if this user's `up` has run the cluster.
+    pub fn find(&self) -> Option<PathBuf> {
+        self.find_folder().map(|folder| self.secret_path(folder))
+    }
+
+    /// Makes the secret unless it exists, and records the peer addresses. Returns its file.
+    ///
+    /// # Errors
+    /// None of the folders can be used. The message says why for each.
+    pub fn make(&self) -> anyhow::Result<PathBuf> {
+        let mut failures = Vec::new();
+        for folder in self.find_folder().into_iter().chain(&self.folders) {
+            match self.make_in(folder) {
+                Ok(path) => return Ok(path),
+                Err(error) => failures.push(format!("{}: {}", folder.display(), reason(&error))),
+            }
+        }
+        anyhow::bail!(
+            "there is no private folder for a peer secret ({}): name one in XDG_STATE_HOME, or set peer_secret_file",
+            failures.join("; ")
+        )
+    }
+
+    fn find_folder(&self) -> Option<&PathBuf> {
+        // A name that a server has sent must not lead out of the folder.
+        if self.cluster.contains('/') {
+            return None;
+        }
+        self.folders.iter().find(|folder| {
+            check_private(folder).is_ok()
+                && self.secret_path(folder).exists()
+                && self.peer_paths(folder).any(|path| path.exists())
+        })
+    }
+
+    fn make_in(&self, folder: &Path) -> io::Result<PathBuf> {
+        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        check_private(folder)?;
+        let path = self.secret_path(folder);
+        if !path.exists() {
+            write_random(&path)?;
+        }
+        for peer in self.peer_paths(folder).filter(|peer| !peer.exists()) {
+            File::options().create(true).append(true).mode(0o600).open(peer)?;
+        }
+        Ok(path)
+    }
+
+    fn secret_path(&self, folder: &Path) -> PathBuf {
+        folder.join(format!("{}.secret", self.cluster))
+    }
+
+    fn peer_paths(&self, folder: &Path) -> impl Iterator<Item = PathBuf> {
+        self.peers.iter().map(move |peer| folder.join(format!("{}@{peer}", self.cluster)))
+    }
+}
+
+fn folders() -> Vec<PathBuf> {
+    let user = geteuid().as_raw();
+    // Under `sudo`, HOME may be another user's. A service often has none.
+    let home = std::env::home_dir().filter(|home| home.metadata().is_ok_and(|home| home.uid() == user));
+    let states =
+        [std::env::var_os("XDG_STATE_HOME").map(PathBuf::from), home.map(|home| home.join(".local/state"))];
+    let states = states.into_iter().flatten().filter(|state| state.is_absolute());
+    // Not TMPDIR, which differs between the sessions of one user.
+    states.map(|state| state.join("ringfort")).chain([format!("/tmp/ringfort-{user}").into()]).collect()
+}
+
+/// Refuses a folder in which another user could have put a secret, and a symbolic link, which could be redirected.
+fn check_private(folder: &Path) -> io::Result<()> {
+    let metadata = folder.symlink_metadata()?;
+    if metadata.is_dir() && metadata.uid() == geteuid().as_raw() && metadata.mode() & OTHERS_WRITE == 0 {
+        Ok(())
+    } else {
+        Err(io::Error::other("it is a link, or another user can write to it"))
+    }
+}
+
+/// Creates `path` with a random secret. Of two processes that do this at once, both end up with the first one's.
+fn write_random(path: &Path) -> io::Result<()> {
+    let secret: String = ringfort_net::peer::nonce()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let temporary = path.with_added_extension(format!("{:016x}", ringfort_net::system::random()));
+    let mut file = File::options().create_new(true).write(true).mode(0o600).open(&temporary)?;
+    // Unlike a renaming, a link never replaces a secret that is in use.
+    let linked = writeln!(file, "{secret}")
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::hard_link(&temporary, path));
+    fs::remove_file(&temporary)?;
+    linked.or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringfort_testing::TempFolder;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    fn secret(folders: &[PathBuf], cluster: &str, peers: &[&str]) -> UserSecret {
+        let peers = peers.iter().map(|peer| (*peer).to_owned());
+        UserSecret { folders: folders.to_vec(), ..UserSecret::new(cluster, peers) }
+    }
+
+    #[test]
+    fn a_config_gets_the_secret_by_its_name_and_any_one_address() {
+        let home = TempFolder::new();
+        let folders = [home.join("state/ringfort")];
+        assert_eq!(secret(&folders, "a", &["h:1"]).find(), None);
+        let path = secret(&folders, "a", &["h:1", "h:2"]).make().unwrap();
+        let first = fs::read(&path).unwrap();
+        assert_eq!(secret(&folders, "a", &["h:3", "h:2"]).find().as_ref(), Some(&path));
+        assert_eq!(secret(&folders, "a", &["h:3"]).find(), None);
+        assert_eq!(secret(&folders, "b", &["h:1"]).find(), None);
+        assert_eq!(secret(&folders, "../ringfort/a", &["h:1"]).find(), None);
+        assert_eq!(fs::read(secret(&folders, "a", &["h:3"]).make().unwrap()).unwrap(), first);
+        write_random(&path).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), first, "the loser of a race replaces nothing");
+        assert_ne!(fs::read(secret(&folders, "b", &["h:1"]).make().unwrap()).unwrap(), first);
+    }
+
+    #[test]
+    fn a_folder_that_others_could_have_filled_is_passed_over() {
+        let home = TempFolder::new();
+        let folders = ["open", "link", "file/below", "own"].map(|name| home.join(name));
+        for planted in [folders[0].clone(), home.join("target")] {
+            secret(&[planted], "a", &["h:1"]).make().unwrap();
+        }
+        fs::set_permissions(&folders[0], fs::Permissions::from_mode(0o777)).unwrap();
+        std::os::unix::fs::symlink("target", &folders[1]).unwrap();
+        home.write("file", "");
+        assert_eq!(secret(&folders, "a", &["h:1"]).find(), None);
+        let refusal = secret(&folders[..3], "a", &["h:1"]).make().unwrap_err().to_string();
+        assert!(
+            refusal.contains("another user can write") && refusal.ends_with("peer_secret_file"),
+            "{refusal}"
+        );
+        assert_eq!(secret(&folders, "a", &["h:1"]).make().unwrap(), folders[3].join("a.secret"));
+    }
+}
