@@ -13,6 +13,9 @@
 //! An offer is only a hint. The [claim](claims) that follows is an ordinary command, and a waiter takes the result of
 //! one claim. It therefore gets one element, once, even if offers are lost or repeated.
 //!
+//! Nil says that every key was empty. So a waiter whose time is up answers an error if a key's leader has not said that, or has
+//! fallen silent since.
+//!
 //! A waiter is processed when an event arrives for it or its timer is due. All waiters are scanned only when a leader
 //! changes, or a fence begins.
 
@@ -27,14 +30,19 @@ use crate::Session;
 use crate::acknowledge::{EarlierWrites, LOST};
 use crate::clients::Unblock;
 use crate::commands::blocking::{Goal, Timeout, Wait};
+use crate::link::LANE_SILENCE_US;
 use core::mem::take;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use waiter::{WaitEntry, Waiter};
 
-/// How long an unresponsive partition may delay a waiter's other keys and its timeout, µs. A failover takes less.
+/// How long an unresponsive partition may delay a waiter's other keys, µs. A failover takes less.
 const PATIENCE_US: u64 = 1_000_000;
+/// Time between two checks whether the leaders of a waiter whose time is up are back, µs.
+const LEADER_POLL_US: u64 = 20_000;
+/// Longest time for which a claim holds back its client's invalidations, µs. They are promised within a second.
+const INVALIDATION_DELAY_US: u64 = 100_000;
 /// Time between two checks whether a save has ended, µs.
 const SAVE_POLL_US: u64 = 10_000;
 /// A wait entry's id is its waiter's number, followed by this many bits for the key's position in the command.
@@ -79,7 +87,7 @@ pub(super) struct Waits {
     /// Partitions that a waiter has found without a leader, with the time at which that was first noticed.
     leaderless_since_us: BTreeMap<u16, u64>,
     /// Whether the process is about to end.
-    is_stopping: bool,
+    pub(super) is_stopping: bool,
     claims: claims::Claims,
     fence: Option<fence::Fence>,
 }
@@ -205,7 +213,15 @@ impl Hub {
             EarlierWrites::Lost => Next::error(LOST),
         };
         match next {
-            Next::Until(at_us) => {
+            Next::Until(mut at_us) => {
+                if session.is_tracking() {
+                    session.release_pushes();
+                    // As in Redis, the reply comes before the invalidations that the command itself causes.
+                    if waiter.claim.is_some() {
+                        session.hold_pushes_for(waiter.caller.ticket);
+                        at_us = at_us.min(self.now_us + INVALIDATION_DELAY_US);
+                    }
+                }
                 // Show the client as blocked only once its first attempt has found nothing.
                 if waiter.is_settled {
                     session.blocking().begin();
@@ -284,9 +300,13 @@ impl Hub {
         if self.now_us < until_us {
             return Next::Until(until_us);
         }
-        // A command that does not block must not report "empty" for a key whose leader never answered.
-        if waiter.wait.timeout == Timeout::AtOnce && waiter.entries.iter().any(|entry| !entry.is_known) {
-            return Next::error(NO_LEADER);
+        // A command that does not block must not report "empty" for a key whose leader never answered. Nor may a read leave
+        // out such a stream.
+        let is_about_all_keys =
+            waiter.wait.timeout == Timeout::AtOnce || waiter.wait.goal == Goal::Read && choice.is_some();
+        if is_about_all_keys && waiter.entries.iter().any(|entry| !entry.is_known) {
+            let until_us = waiter.since_us + self.deadline_us;
+            return if self.now_us < until_us { Next::Until(until_us) } else { Next::error(NO_LEADER) };
         }
         // Start no pop during shutdown: its element would be lost if the process exited before the reply.
         let is_stopped = self.waits.is_stopping && waiter.wait.goal.has_put_back();
@@ -303,15 +323,45 @@ impl Hub {
                 return self.claim(waiter, position, session);
             }
             self.waits.paused.insert(waiter.number);
+            // As in Redis, a wait times out during CLIENT PAUSE whatever its keys have.
+            if waiter.end_us <= self.now_us && !self.shared.is_paused_for_split() {
+                return Next::Reply(waiter.last_reply());
+            }
         }
         // Nothing can be claimed now. Reply if the time is up or some streams had entries; otherwise block.
         waiter.is_settled = true;
-        match waiter.end_us <= self.now_us || waiter.has_stream_entries() {
-            true => Next::Reply(waiter.last_reply()),
+        if waiter.has_stream_entries() {
+            return Next::Reply(waiter.last_reply());
+        }
+        match waiter.end_us <= self.now_us {
+            true => self.time_out(waiter),
             false if let Some(error) = self.waits.fence.and_then(|fence| fence.error_for(waiter)) => {
                 Next::error(error)
             }
             false => Next::Until(waiter.next_timer_us(self.now_us)),
+        }
+    }
+
+    /// Ends a wait whose time is up, or waits a little longer for the leaders that must vouch for a nil.
+    fn time_out(&self, waiter: &Waiter) -> Next {
+        let is_about_keys = matches!(
+            waiter.wait.goal,
+            Goal::Pop(_) | Goal::Move | Goal::Read | Goal::ReadGroup { .. } | Goal::Lock
+        );
+        let is_in_doubt = |entry: &&WaitEntry| {
+            let heard_us = self.leader(entry.partition).map(|(link, _)| self.links.received_us(link));
+            !entry.is_empty || heard_us.is_none_or(|heard_us| heard_us + LANE_SILENCE_US <= self.now_us)
+        };
+        let doubted = waiter.entries.iter().filter(|_| is_about_keys).find(is_in_doubt);
+        let Some(entry) = doubted.filter(|_| waiter.refusal().is_none() && !waiter.is_popping()) else {
+            return Next::Reply(waiter.last_reply());
+        };
+        // A short timeout gets as long to see a new leader as any other command, unless the partition has long had none.
+        let leaderless_since_us = self.waits.leaderless_since_us.get(&entry.partition).copied();
+        let since_us = waiter.since_us.min(leaderless_since_us.unwrap_or(u64::MAX));
+        match self.now_us < (waiter.end_us + PATIENCE_US).max(since_us + self.deadline_us) {
+            true => Next::Until(self.now_us + LEADER_POLL_US),
+            false => Next::error(NO_LEADER),
         }
     }
 

@@ -121,6 +121,18 @@ impl Session {
         }
     }
 
+    /// Holds pushes back until the blocking command with this ticket is answered, or until [`Session::release_pushes`].
+    pub(crate) fn hold_pushes_for(&mut self, blocked: Ticket) {
+        self.pushes.hold_for(blocked);
+    }
+
+    /// Sends all held pushes. The client must be blocked, so that none of them waits for an earlier reply.
+    pub(crate) fn release_pushes(&mut self) {
+        while let Some((_, held)) = self.pushes.held.pop_front() {
+            self.send_held(&held);
+        }
+    }
+
     /// Releases the held pushes whose replies are now there.
     pub(crate) fn hub_op_done(&mut self) {
         self.pushes.exec_end.take_if(|last| *last < self.replies.first_ticket());
@@ -128,11 +140,15 @@ impl Session {
             && let Some((_, held)) =
                 self.pushes.held.pop_front_if(|(ticket, _)| self.replies.is_answered(*ticket))
         {
-            self.pushes.held_bytes -= held.len();
-            self.executing_bytes -= held.len();
-            if self.takes_push(held.len()) {
-                self.replies.push(&held);
-            }
+            self.send_held(&held);
+        }
+    }
+
+    fn send_held(&mut self, held: &[u8]) {
+        self.pushes.held_bytes -= held.len();
+        self.executing_bytes -= held.len();
+        if self.takes_push(held.len()) {
+            self.replies.push(held);
         }
     }
 

@@ -38,6 +38,10 @@ pub(super) struct WaitEntry {
     pub(super) is_entered: bool,
     /// Whether any leader has answered.
     pub(super) is_known: bool,
+    /// Whether the last word of the followed leader is that the key has nothing for this waiter.
+    pub(super) is_empty: bool,
+    /// The error of the last claim, while the key may still have something.
+    refusal: Option<Box<[u8]>>,
     /// Whether the entry's claim is over without a result, and the leader has yet to get the `Pass`.
     pub(super) passes: bool,
     offer: Option<Offer>,
@@ -121,6 +125,10 @@ impl Waiter {
         let Some(entry) = self.entries.get_mut(position) else { return };
         let (is_first, is_of_streams) =
             (!core::mem::replace(&mut entry.is_known, true), self.wait.is_of_streams());
+        if let HubEvent::Entered { is_offered, .. } = *event {
+            entry.is_empty = !is_offered;
+            entry.refusal.take_if(|_| !is_offered);
+        }
         match *event {
             HubEvent::Held { followers, .. } => entry.followers = entry.followers.max(followers),
             HubEvent::Entered { is_offered, is_faulty, after, .. } if is_first => {
@@ -132,8 +140,10 @@ impl Waiter {
                 entry.offer =
                     is_tried.then_some(if is_faulty && is_of_streams { Offer::Fault } else { Offer::Found });
             }
-            // Offers that arrive after the timeout are ignored.
-            HubEvent::Entered { is_offered: true, .. } | HubEvent::Offer { .. } if now_us < self.end_us => {
+            // An offer that arrives after the timeout is ignored, unless it is a new leader's first word.
+            HubEvent::Offer { .. } if now_us >= self.end_us => {}
+            HubEvent::Entered { is_offered: true, .. } | HubEvent::Offer { .. } => {
+                entry.is_empty = false;
                 entry.offer.get_or_insert(if is_of_streams { Offer::Found } else { Offer::Filled(serial) });
             }
             _ => {}
@@ -144,7 +154,7 @@ impl Waiter {
     pub(super) fn lose_entries(&mut self, partitions: &BTreeSet<u16>) -> bool {
         let mut has_one = false;
         for entry in self.entries.iter_mut().filter(|entry| partitions.contains(&entry.partition)) {
-            (entry.is_entered, has_one) = (false, true);
+            (entry.is_entered, entry.is_empty, has_one) = (false, false, true);
             // Keep a stream's offer: the reply must not omit a stream that had entries.
             entry.offer = entry.offer.filter(|_| self.wait.is_of_streams());
         }
@@ -176,7 +186,10 @@ impl Waiter {
         let is_whole = self.is_claim_distributed()
             || self.wait.is_of_streams() && slots.iter().all(|slot| *slot == slots[0]);
         let keys = if is_whole { 0..slots.len() } else { position..position + 1 };
-        self.entries[keys.clone()].iter_mut().for_each(|entry| entry.offer = None);
+        for entry in &mut self.entries[keys.clone()] {
+            entry.offer = None;
+            entry.refusal = None;
+        }
         self.entries[keys.start].is_popping = matches!(self.wait.goal, Goal::Pop(_));
         keys
     }
@@ -198,23 +211,23 @@ impl Waiter {
     /// Handles the reply to the claim of these keys.
     pub(super) fn claimed(&mut self, keys: Range<usize>, answer: Vec<u8>, now_us: u64) {
         let is_of_group = matches!(self.wait.goal, Goal::ReadGroup { .. });
-        let waits_for_leader = !is_of_group && self.wait.timeout != Timeout::AtOnce;
+        let is_refused = match ErrorClass::of(&answer) {
+            Some(ErrorClass::TryAgain) => true,
+            Some(ErrorClass::ClusterDown) => !is_of_group,
+            _ => false,
+        };
         match reply::item(&answer, 0).ok().flatten() {
             // Another client was faster. Keep waiting.
             Some((Item::Scalar(Scalar::Null), _)) => {
                 self.has_found_nothing = true;
+                self.entries[keys.clone()].iter_mut().for_each(|entry| entry.is_empty = true);
                 self.pass(keys);
             }
-            // The partition has no leader at the moment, which a blocking command can wait out.
-            _ if waits_for_leader && ErrorClass::of(&answer) == Some(ErrorClass::ClusterDown) => {
-                self.pass(keys)
-            }
-            // The claim was not executed, because a transaction holds the slot, say. Other keys may be claimed meanwhile.
-            _ if self.wait.timeout != Timeout::AtOnce
-                && ErrorClass::of(&answer) == Some(ErrorClass::TryAgain) =>
-            {
+            // The claim was not executed, which a blocking command can wait out. Other keys may be claimed meanwhile.
+            _ if is_refused && self.wait.timeout != Timeout::AtOnce => {
                 // No retry follows the timeout: two keys that refuse slowly would take turns for ever.
                 let offer = (now_us < self.end_us).then_some(Offer::Found);
+                self.entries[keys.start].refusal = Some(answer.into());
                 for entry in &mut self.entries[keys] {
                     (entry.offer, entry.retry_us) = (offer, now_us + RETRY_US);
                 }
@@ -267,8 +280,19 @@ impl Waiter {
         self.entries.iter().any(|entry| entry.is_popping)
     }
 
-    /// Builds the reply from what has been collected so far: WAIT's count, the stream entries, or null.
+    /// The error of a claim that was refused, so that its key may have more than the reply would show.
+    pub(super) fn refusal(&self) -> Option<&[u8]> {
+        self.entries.iter().find_map(|entry| entry.refusal.as_deref())
+    }
+
+    /// Builds the reply from what has been collected so far: WAIT's count, the stream entries, a refusal, or null.
     pub(super) fn last_reply(&self) -> Vec<u8> {
+        // Entries that a group has delivered must reach the consumer, even if another stream was not read.
+        if let Some(refusal) =
+            self.refusal().filter(|_| self.wait.goal == Goal::Read || !self.has_stream_entries())
+        {
+            return refusal.to_vec();
+        }
         let mut reply = Vec::new();
         let mut writer = ReplyWriter::new(&mut reply, self.wait.protocol);
         match (self.wait.goal, self.wait.protocol) {

@@ -345,7 +345,7 @@ fn a_held_slot_delays_neither_the_other_keys_nor_the_timeout() {
     bench.execute(HELD);
     bench.now_us = 50_000;
     bench.turn();
-    assert_eq!(bench.proxy.client_output(client), b"*-1\r\n");
+    assert_eq!(bench.proxy.client_output(client), HELD);
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn two_keys_that_refuse_slowly_do_not_outlast_the_timeout() {
         bench.wait(100_000, &[0]);
         assert!(bench.execute(HELD).is_some());
     }
-    assert_eq!(bench.proxy.client_output(client), b"*-1\r\n");
+    assert_eq!(bench.proxy.client_output(client), HELD);
 }
 
 #[test]
@@ -373,4 +373,67 @@ fn an_element_is_put_back_however_long_its_slot_is_held() {
     }
     bench.execute(b":1\r\n");
     assert!(!bench.proxy.has_claims());
+}
+
+#[test]
+fn nil_needs_the_word_of_a_live_leader_for_every_key() {
+    for line in [
+        "BLPOP c 1",
+        "BZMPOP 1 1 c MIN",
+        "BLMOVE c {c}2 LEFT LEFT 1",
+        "XREAD BLOCK 1000 STREAMS c 7-0",
+        "LOCK.ACQUIRE c ann 5000 WAIT 1000",
+    ] {
+        for (is_answered, alive, is_nil) in [(true, 0, true), (false, 0, false), (true, 1, false)] {
+            let mut bench = Bench::new();
+            let client = bench.open(line);
+            bench.send_events(0, is_answered.then(|| entered(PLACE, false, b"7-0")).as_slice());
+            bench.wait(2_100_000, &[alive]);
+            let reply = bench.proxy.client_output(client);
+            let is_right =
+                if is_nil { reply.ends_with(b"-1\r\n") } else { reply.starts_with(b"-CLUSTERDOWN") };
+            assert!(is_right, "{line}, {is_answered}, {alive}: {}", reply.escape_ascii());
+        }
+    }
+    let (mut bench, client) = Bench::with_waiter("BLPOP c leaderless 1");
+    bench.wait(2_100_000, &[0]);
+    assert!(bench.read(client).starts_with("-CLUSTERDOWN"));
+}
+
+#[test]
+fn a_timeout_during_a_failover_waits_for_the_next_leader() {
+    for (is_offered, reply) in [(false, &b"*-1\r\n"[..]), (true, POPPED)] {
+        let (mut bench, client) = Bench::with_waiter("BLPOP c 0.1");
+        bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
+        bench.wait(800_000, &[0]);
+        bench.send_events(0, &[new_term(P, 2, 1, false)]);
+        assert_eq!(bench.read(client), "");
+        bench.send_events(0, &[entered(PLACE, is_offered, b"")]);
+        bench.execute(POPPED);
+        assert_eq!(bench.proxy.client_output(client), reply);
+    }
+}
+
+#[test]
+fn a_read_leaves_out_no_stream_that_has_not_answered() {
+    let mut bench = Bench::new();
+    let client = bench.open("XREAD BLOCK 0 STREAMS c leaderless 0 0");
+    bench.send_events(0, &[entered(PLACE, true, b"0-0")]);
+    bench.wait(2_100_000, &[0]);
+    assert!(bench.read(client).starts_with("-CLUSTERDOWN"));
+}
+
+#[test]
+fn the_invalidation_that_a_claim_causes_follows_its_reply_unless_that_is_slow() {
+    let changed = HubEvent::Changed { partition: P, hash: ringfort_wire::hub::key_hash(b"c"), author: 0 };
+    for (delay_us, expected) in [(0, "x invalidate c"), (100_000, "invalidate c x")] {
+        let (mut bench, client) = Bench::with("CLIENT TRACKING ON");
+        bench.get(client);
+        bench.send(client, "BLMOVE {c}2 c LEFT LEFT 0");
+        bench.send_events(1, &[entered(PLACE, true, b"")]);
+        bench.send_events(1, &[changed]);
+        bench.wait(delay_us, &[1]);
+        bench.execute(b"$1\r\nx\r\n");
+        assert_eq!(bench.read(client), expected);
+    }
 }
