@@ -25,7 +25,7 @@ pub enum Join {
     Elements(Vec<(u32, u32)>),
     /// The elements of all arrays, part after part (KEYS).
     Concat,
-    /// The first bulk string to arrive, or nil. Errors are ignored (the body of a script).
+    /// The first bulk string to arrive, even if other parts fail; else nil (the body of a script).
     Found,
     /// Each part replies with its key count and a random key, and one of those keys is chosen (RANDOMKEY).
     RandomKey {
@@ -90,8 +90,8 @@ impl Gather {
         if self.replies.get(i)?.is_some() {
             return None;
         }
-        let is_first_bulk = || self.bytes.is_empty() && matches!(reply, [b'$', b'0'..=b'9', ..]);
-        let reply = if matches!(self.join, Join::Found) && !is_first_bulk() { &[] } else { reply };
+        let is_wanted = || reply.starts_with(b"-") || is_bulk(reply) && !self.replies().any(is_bulk);
+        let reply = if matches!(self.join, Join::Found) && !is_wanted() { &[] } else { reply };
         self.is_too_large |= PARTS_BYTES_MAX < self.full_len + self.bytes.len() + reply.len();
         if self.is_too_large {
             (self.full, self.full_len, self.full_capacity, self.bytes) = Default::default();
@@ -133,6 +133,13 @@ impl Gather {
         Self::new(join, protocol, 0).joined()
     }
 
+    /// The replies so far, in the order of their parts.
+    fn replies(&self) -> impl Iterator<Item = &[u8]> {
+        self.replies.iter().flatten().map(|&(buffer, start, end)| {
+            &self.full.get(buffer as usize).unwrap_or(&self.bytes)[start as usize..end as usize]
+        })
+    }
+
     fn joined(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.full_len + self.bytes.len());
         let writer = &mut ReplyWriter::new(&mut out, self.protocol);
@@ -140,10 +147,12 @@ impl Gather {
             writer.error("ERR the reply is too large; ask for less at once");
             return out;
         }
-        let reply_at = |&(buffer, start, end): &(u32, u32, u32)| {
-            &self.full.get(buffer as usize).unwrap_or(&self.bytes)[start as usize..end as usize]
-        };
-        let replies = || self.replies.iter().flatten().map(reply_at);
+        let replies = || self.replies();
+        if self.join == Join::Found
+            && let Some(found) = replies().find(|reply| is_bulk(reply))
+        {
+            return found.to_vec();
+        }
         if let Some(error) = replies().find(|reply| reply.starts_with(b"-")) {
             // One part's promise does not hold for the other parts of a write.
             let may_write = matches!(self.join, Join::Sum | Join::AllOk);
@@ -168,7 +177,7 @@ impl Gather {
             }
             Join::Elements(order) => elements(order, replies(), writer),
             Join::Found => {
-                writer.raw(if self.bytes.is_empty() { b"$-1\r\n" } else { &self.bytes });
+                writer.raw(b"$-1\r\n");
                 Some(())
             }
             Join::Concat => concat(replies(), writer),
@@ -181,6 +190,10 @@ impl Gather {
         }
         out
     }
+}
+
+fn is_bulk(reply: &[u8]) -> bool {
+    matches!(reply, [b'$', b'0'..=b'9', ..])
 }
 
 /// Writes one array of the sums of the parts' integers; `None` when a part has another form.
@@ -354,6 +367,13 @@ mod tests {
     fn first_error_is_the_answer() {
         assert_eq!(join(Join::Sum, &[":1\r\n", "-A x\r\n", "-B\r\n"]), "-A x\r\n");
         assert_eq!(join(Join::AllOk, &["+OK\r\n", "-OOM\r\n"]), "-OOM\r\n");
+    }
+
+    #[test]
+    fn nothing_is_found_only_if_every_part_has_answered() {
+        assert_eq!(join(Join::Found, &["$1\r\na\r\n", "$1\r\nb\r\n", "-DOWN\r\n"]), "$1\r\nb\r\n");
+        assert_eq!(join(Join::Found, &["$-1\r\n", "-DOWN\r\n"]), "-DOWN\r\n");
+        assert_eq!(join(Join::Found, &["$-1\r\n", "_\r\n"]), "$-1\r\n");
     }
 
     #[test]

@@ -329,7 +329,10 @@ impl Connection {
             }
             // Reached only inside a transaction, whose EXEC has already cleared the watched keys.
             Command::Unwatch => out.ok(),
-            Command::Info => info::write(info::text(args.rest(), host, &self.clients), b"", out),
+            Command::Info => {
+                let info = info::PendingInfo::new(args.rest(), out.protocol(), host, &self.clients);
+                out.raw(&info.complete_from_last_counts());
+            }
             container if spec.name.ends_with("|help") => write_help(container.spec(), out),
             _ if spec.name == "module|list" => modules::write_list(host, out),
             Command::HotKeys => return hot_keys::execute(spec, args, host, &self.clients, out),

@@ -321,8 +321,8 @@ fn classify_connection_command(
     Dispatch::Connection(spec)
 }
 
-/// Classifies CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node reports any slot that it does not
-/// serve as empty.
+/// Classifies CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node reports any slot that another node
+/// serves as empty.
 fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     if unsharded_slot(args.database).is_some() {
         let error =
@@ -334,7 +334,8 @@ fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
         Err(error) => return Dispatch::Error(Some(spec), error),
     };
     let Some(map) = host.map() else { return Dispatch::Error(Some(spec), NO_MAP.to_owned()) };
-    let is_elsewhere = host.my_node().is_some() && host.leader_of(map.partitions.of(slot)) != host.my_node();
+    let is_elsewhere =
+        host.my_node().zip(host.leader_of(map.partitions.of(slot))).is_some_and(|(me, leader)| me != leader);
     match spec.command {
         Command::SlotCount if is_elsewhere => Dispatch::Reply(spec, b":0\r\n"),
         _ if is_elsewhere => Dispatch::Reply(spec, b"*0\r\n"),

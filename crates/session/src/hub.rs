@@ -19,7 +19,7 @@ mod split;
 mod terms;
 mod waits;
 
-pub use questions::PendingInfo;
+pub use crate::commands::info::{DatabaseCounts, PendingInfo};
 pub use waits::{HUB_CLIENT, InternalCommand};
 
 use crate::clients::WorkerClients;

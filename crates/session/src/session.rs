@@ -88,8 +88,8 @@ pub(crate) enum Buffers {
 /// State kept for a command whose reply from the host must be processed before the client gets it.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// The protocol and text of an INFO reply that still lacks the key counts.
-    Info(Protocol, String),
+    /// An INFO reply that still lacks the key counts.
+    Info(Box<crate::commands::info::PendingInfo>),
     /// The protocol and numbers of a MEMORY STATS reply that still lacks the key counts.
     Memory(Protocol, Box<MemoryStats>),
     /// The database and keys of a WATCH.

@@ -12,6 +12,10 @@ use ringfort_store::Store;
 use ringfort_wire::request::CommandBody;
 use std::cell::LazyCell;
 
+/// Stands in for the key counts of a silent partition.
+pub(super) const NOT_COUNTED: &[u8] =
+    b"-CLUSTERDOWN A partition does not answer, so its keys cannot be counted\r\n";
+
 impl Proxy {
     #[cold]
     pub(super) fn answer_misses(&mut self, unblocked: &mut Vec<u64>) {
@@ -24,9 +28,11 @@ impl Proxy {
             let may_miss = !session.is_watching() && !session.is_tracking() && session.import_mark() == 0;
             let body = CommandBody::decode(body).ok()?;
             let command = Command::from_u16(body.command)?;
-            // INFO counts the keys that can be read now.
-            (command == Command::Keyspace || may_miss && is_plain_read(command))
-                .then(|| read(&empty, command, &body))
+            // INFO has a way on without the counts, and need not wait for its deadline.
+            if command == Command::Keyspace {
+                return Some(NOT_COUNTED.to_vec());
+            }
+            (may_miss && is_plain_read(command)).then(|| read(&empty, command, &body))
         });
         if !misses.is_empty() {
             self.shared.all().count_own_misses(empty.lookups().misses);

@@ -60,7 +60,7 @@ impl Proxy {
     #[cold]
     pub(super) fn answer_count(&mut self, attempt: u64, answer: Option<&[u8]>) {
         let Entry::Occupied(mut counting) = self.counting.entry(attempt) else { return };
-        if let Some(counts) = counting.get_mut().counts.push(answer.unwrap_or(b"-CLUSTERDOWN\r\n")) {
+        if let Some(counts) = counting.get_mut().counts.push(answer.unwrap_or(super::misses::NOT_COUNTED)) {
             let reply = counting.remove().info.complete(&counts);
             self.answer_question(attempt, &reply);
         }

@@ -3,6 +3,7 @@
 
 use super::{Next, Upstream};
 use ringfort_session::data_stats::DataStats;
+use ringfort_session::hub::DatabaseCounts;
 use ringfort_session::link::LinkId;
 use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::WireError;
@@ -19,6 +20,8 @@ pub(super) struct Announcements {
     /// For each partition, its size in bytes as last reported by its leader.
     bytes: Vec<u64>,
     peak_bytes: u64,
+    /// For each partition, the keys and expiring keys of its databases as last reported by its leader.
+    key_counts: Vec<Option<Vec<(u8, [u64; 2])>>>,
     /// The last announcement on each link that is up, after the number of splits that its worker had followed.
     leads: BTreeMap<LinkId, (u8, Leads)>,
     reports: BTreeMap<LinkId, WorkerReport>,
@@ -60,10 +63,23 @@ impl Announcements {
         })
     }
 
-    /// The logical bytes of all replicas on a node; 0 while its links are down.
-    pub(super) fn replica_bytes(&self, node: usize) -> u64 {
-        let of_node = self.reports.iter().filter(|(link, _)| link.node == node);
-        of_node.map(|(_, report)| report.stats.replica_bytes).fold(0, u64::saturating_add)
+    /// The sums of the last reported key counts; `None` unless each partition has reported.
+    pub(super) fn key_counts(&self) -> Option<DatabaseCounts> {
+        let mut sums = BTreeMap::<usize, [u64; 3]>::new();
+        for databases in &self.key_counts {
+            for (database, counts) in databases.as_ref()? {
+                let sum = sums.entry(usize::from(*database)).or_default();
+                sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum = sum.saturating_add(*count));
+            }
+        }
+        (!self.key_counts.is_empty()).then(|| sums.into_iter().collect())
+    }
+
+    /// The logical bytes of all replicas on a node; `None` while its links are down.
+    pub(super) fn replica_bytes(&self, node: usize) -> Option<u64> {
+        let of_node =
+            self.reports.iter().filter(|(link, _)| link.node == node && self.leads.contains_key(link));
+        of_node.map(|(_, report)| report.stats.replica_bytes).reduce(u64::saturating_add)
     }
 
     pub(super) fn evicted_misses(&self) -> u64 {
@@ -112,6 +128,7 @@ impl Upstream {
     pub(super) fn apply_early_announcements(&mut self) {
         self.announcements.terms.fill(None);
         self.announcements.bytes.clear();
+        self.announcements.key_counts.clear();
         for link in self.announcements.leads.keys().copied().collect::<Vec<_>>() {
             self.apply_leads(link);
             self.apply_sizes(link);
@@ -167,10 +184,16 @@ impl Upstream {
         let (count, has_same_count) = (self.partition_count(), self.has_same_count(link));
         let announcements = &mut self.announcements;
         announcements.bytes.resize(count.into(), 0);
+        announcements.key_counts.resize(count.into(), None);
         let Some(report) = announcements.reports.get_mut(&link).filter(|_| has_same_count) else { return };
         for (partition, bytes) in core::mem::take(&mut report.stats.led_bytes) {
             if let Some(known) = announcements.bytes.get_mut(usize::from(partition.0)) {
                 *known = bytes;
+            }
+        }
+        for (partition, counts) in core::mem::take(&mut report.key_counts) {
+            if let Some(known) = announcements.key_counts.get_mut(usize::from(partition.0)) {
+                *known = Some(counts);
             }
         }
         announcements.peak_bytes = announcements.peak_bytes.max(announcements.used_bytes());

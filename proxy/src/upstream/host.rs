@@ -3,6 +3,7 @@
 use super::Upstream;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::data_stats::DataStats;
+use ringfort_session::hub::DatabaseCounts;
 use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_session::{Host, ProcessInfo, RingfortQuery, map_json};
 use ringfort_wire::ClusterMap;
@@ -49,9 +50,13 @@ impl Host for Upstream {
         self.announcements.figures()
     }
 
+    fn key_counts(&self) -> Option<DatabaseCounts> {
+        self.announcements.key_counts()
+    }
+
     fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
         let members = self.nodes.iter().enumerate().filter(|(_, node)| node.is_member);
-        members.map(|(n, node)| (&node.id, self.announcements.replica_bytes(n))).collect()
+        members.filter_map(|(n, node)| Some((&node.id, self.announcements.replica_bytes(n)?))).collect()
     }
 
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {

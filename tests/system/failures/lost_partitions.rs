@@ -137,7 +137,8 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     client.call(&format!("MGET{}", format!(" {}", lost[0]).repeat(1000)));
     let info = client.call("INFO");
     let misses = info.lines().find_map(|line| line.strip_prefix("keyspace_misses:")?.parse::<u64>().ok());
-    assert!(misses > Some(1000) && info.contains(&format!("db0:keys={},", kept.len())), "{info}");
+    assert!(misses > Some(1000) && !info.contains(&format!("db0:keys={},", kept.len())), "{info}");
+    assert!(client.call("INFO keyspace").starts_with("-CLUSTERDOWN"));
     for reply in
         refused.map(|mut client| client.reply()).into_iter().chain([watcher.reply(), caching.reply()])
     {

@@ -584,6 +584,14 @@ impl View {
         self.leader_of(partition) == self.my_node() && self.serves(GroupId::of(partition))
     }
 
+    /// Whether the current client's port has a replica of a partition without a known leader. No other node answers for its
+    /// keys, so a command on all keys of this port must not leave them out.
+    pub(super) fn has_leaderless(&self, group: GroupId) -> bool {
+        group.partition().is_some_and(|partition| self.leader_of(partition).is_none())
+            && self.serves(group)
+            && self.map().and_then(|map| map.group(group)?.replica_on(&self.shared.node)).is_some()
+    }
+
     /// The first slot from `slot` on whose partition is led here; `None` if there is none.
     pub fn next_led(&self, slot: Slot) -> Option<Slot> {
         let partitions = self.map()?.partitions;
@@ -663,7 +671,7 @@ impl Host for View {
         let mut statuses = self.shared.statuses();
         statuses.retain(|status| self.serves(status.id));
         let worker_port = self.lone_worker().and_then(|worker| self.shared.worker_ports?.port(worker, false));
-        let led = || statuses.iter().filter(|s| s.is_leader);
+        let led = || statuses.iter().filter(|s| s.is_leader || self.has_leaderless(s.id));
         let lens = || led().filter_map(|s| self.shared.databases(s.id)).map(|sizes| sizes.first);
         let totals = self.shared.totals(self.lone_worker());
         ProcessInfo {
@@ -673,7 +681,7 @@ impl Host for View {
             uptime_s: self.shared.uptime_s.load(Ordering::Relaxed),
             clients_max: self.shared.clients_max,
             usage: *self.shared.usage.lock(),
-            keyspace: Some(Keyspace {
+            keyspace: (self.map.is_some() && !self.shared.leaders.is_any_loading()).then(|| Keyspace {
                 keys: lens().map(|[keys, _]| keys as u64).sum(),
                 expires: lens().map(|[_, expires]| expires as u64).sum(),
                 bytes: led().map(|s| s.bytes).sum(),
@@ -688,7 +696,9 @@ impl Host for View {
 
     fn figures(&self) -> Option<DataStats> {
         let (statuses, totals) = (self.shared.statuses(), self.shared.totals(self.lone_worker()));
-        let led = || statuses.iter().filter(|s| s.is_leader && s.id != GroupId::META && self.serves(s.id));
+        let is_led =
+            |id, is_leader| is_leader && id != GroupId::META && self.serves(id) || self.has_leaderless(id);
+        let led = || statuses.iter().filter(|s| is_led(s.id, s.is_leader));
         Some(DataStats {
             events: totals.events,
             partitions: led().count() as u64,

@@ -7,7 +7,7 @@ use crate::data_stats::DataStats;
 use crate::stats::Snapshot;
 use core::fmt::Write as _;
 use core::sync::atomic::Ordering::Relaxed;
-use ringfort_resp::{ReplyWriter, reply};
+use ringfort_resp::{Protocol, ReplyWriter, reply};
 use ringfort_wire::hub::Topic;
 use ringfort_wire::request::DATABASES;
 use ringfort_wire::worker_stats::KeyEvents;
@@ -28,6 +28,11 @@ pub(crate) fn redis_version(host: &dyn Host) -> &'static str {
 
 /// Smallest data size used to compute `mem_fragmentation_ratio`: about what an empty Redis uses.
 const RATIO_BYTES_MIN: u64 = 1 << 20;
+
+/// Each database that has keys, with its numbers of keys, of expiring keys and of hashes with expiring fields.
+pub type DatabaseCounts = Vec<(usize, [u64; 3])>;
+
+const NO_COUNTS: &[u8] = b"-CLUSTERDOWN The keys of some partitions cannot be counted now\r\n";
 
 /// What INFO shows of the process that holds a session.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -85,7 +90,7 @@ pub struct Keyspace {
     pub evicted_keys: u64,
 }
 
-/// The sections in Redis's order. `keyspace` must be last, because [`write()`] appends to it.
+/// The sections in Redis's order. `keyspace` must be last, because [`PendingInfo`] appends it.
 const SECTIONS: [&str; 13] = [
     "server",
     "clients",
@@ -125,25 +130,80 @@ pub(crate) fn is_with_keyspace<'a>(asked: impl Iterator<Item = &'a [u8]>) -> boo
     wanted(asked)[KEYSPACE]
 }
 
-/// Builds INFO's text for the selected sections. A proxy's key counts are added later by [`write()`].
-pub(crate) fn text<'a>(
-    asked: impl Iterator<Item = &'a [u8]>,
-    host: &dyn Host,
-    clients: &WorkerClients,
-) -> String {
-    let process_info = host.facts();
-    let data_stats = data_stats(&process_info, host);
-    let info = Info { host, clients, process_info, data_stats, counted: clients.all().counted() };
-    let mut out = String::new();
-    for (section, is_wanted) in SECTIONS.into_iter().zip(wanted(asked)) {
-        if is_wanted {
-            if !out.is_empty() {
-                out.push_str("\r\n");
+/// A reply to INFO that still lacks the section `keyspace`.
+///
+/// Clients and health checks send a plain INFO when they connect, so that must work while a partition is down. It then shows the
+/// last known counts, or else lacks the section. Whoever names the section relies on it, and gets an error instead.
+#[derive(Debug)]
+pub struct PendingInfo {
+    protocol: Protocol,
+    text: String,
+    has_keyspace: bool,
+    is_keyspace_named: bool,
+    last_counts: Option<DatabaseCounts>,
+}
+
+impl PendingInfo {
+    /// Builds all other sections that INFO's arguments select.
+    pub(crate) fn new<'a>(
+        mut asked: impl Iterator<Item = &'a [u8]> + Clone,
+        protocol: Protocol,
+        host: &dyn Host,
+        clients: &WorkerClients,
+    ) -> Self {
+        let process_info = host.facts();
+        let data_stats = data_stats(&process_info, host);
+        let info = Info { host, clients, process_info, data_stats, counted: clients.all().counted() };
+        let (wanted, mut text) = (wanted(asked.clone()), String::new());
+        for (section, _) in SECTIONS[..KEYSPACE].iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted) {
+            if !text.is_empty() {
+                text.push_str("\r\n");
             }
-            info.write_section(section, &mut Lines(&mut out));
+            info.write_section(section, &mut Lines(&mut text));
+        }
+        Self {
+            protocol,
+            text,
+            has_keyspace: wanted[KEYSPACE],
+            is_keyspace_named: asked.any(|name| name.eq_ignore_ascii_case(SECTIONS[KEYSPACE].as_bytes())),
+            last_counts: wanted[KEYSPACE].then(|| host.key_counts()).flatten(),
         }
     }
-    out
+
+    /// Whether the reply has the section `keyspace`.
+    pub(crate) fn has_keyspace(&self) -> bool {
+        self.has_keyspace
+    }
+
+    /// Builds the reply, given the partitions' joined reply to `Command::Keyspace` or DBSIZE.
+    pub fn complete(mut self, counts: &[u8]) -> Vec<u8> {
+        if !counts.starts_with(b"-") {
+            self.last_counts = Some(database_counts(counts));
+        } else if self.is_keyspace_named {
+            return counts.to_vec();
+        }
+        self.complete_from_last_counts()
+    }
+
+    /// Builds the reply without asking the partitions.
+    pub(crate) fn complete_from_last_counts(self) -> Vec<u8> {
+        let Self { protocol, mut text, has_keyspace, is_keyspace_named, last_counts } = self;
+        match last_counts.filter(|_| has_keyspace) {
+            Some(databases) => {
+                if !text.is_empty() {
+                    text.push_str("\r\n");
+                }
+                let lines = &mut Lines(&mut text);
+                lines.title("Keyspace");
+                databases.into_iter().for_each(|(database, counts)| write_keyspace(database, counts, lines));
+            }
+            None if is_keyspace_named => return NO_COUNTS.to_vec(),
+            None => {}
+        }
+        let mut reply = Vec::new();
+        crate::connection::text(&mut ReplyWriter::new(&mut reply, protocol), &text);
+        reply
+    }
 }
 
 /// The stats of the data behind the host's port.
@@ -178,18 +238,8 @@ fn own_data_stats(process_info: &ProcessInfo, host: &dyn Host) -> DataStats {
     }
 }
 
-/// Appends the key counts to `text` and writes the reply. `counts` is the partitions' reply to `Command::Keyspace` or
-/// DBSIZE, or empty.
-pub(crate) fn write(mut text: String, counts: &[u8], out: &mut ReplyWriter<'_>) {
-    for (database, counts) in database_counts(counts) {
-        write_keyspace(database, counts, &mut Lines(&mut text));
-    }
-    crate::connection::text(out, &text);
-}
-
-/// Parses the partitions' reply to `Command::Keyspace` or DBSIZE. Returns each database that has keys, with its numbers
-/// of keys, of expiring keys and of hashes with expiring fields.
-pub(crate) fn database_counts(counts: &[u8]) -> Vec<(usize, [u64; 3])> {
+/// Parses the partitions' reply to `Command::Keyspace` or DBSIZE.
+pub(crate) fn database_counts(counts: &[u8]) -> DatabaseCounts {
     // DBSIZE answers one integer, which counts as the keys of database 0. `Keyspace` answers a block for each 16
     // databases: the keys and expiring keys of each, followed by the `subexpiry` of each.
     const BLOCK: usize = 16;
@@ -269,17 +319,17 @@ impl Info<'_> {
             "commandstats" => self.command_stats(out),
             "errorstats" => self.error_stats(out),
             "latencystats" => self.latency_stats(out),
-            "cluster" => {
+            _ => {
                 out.title("Cluster");
                 out.line("cluster_enabled", &u8::from(self.host.my_node().is_some()));
-            }
-            _ => {
-                out.title("Keyspace");
-                if let Some(Keyspace { keys: keys @ 1.., expires, .. }) = self.process_info.keyspace {
-                    write_keyspace(0, [keys, expires, 0], out);
-                }
+                out.line("ringfort_leaderless_partitions", &self.leaderless_partitions());
             }
         }
+    }
+
+    fn leaderless_partitions(&self) -> usize {
+        let partitions = self.host.map().into_iter().flat_map(|map| map.partitions.iter());
+        partitions.filter(|partition| self.host.leader_of(*partition).is_none()).count()
     }
 
     fn server(&self, out: &mut Lines<'_>) {
@@ -337,10 +387,16 @@ impl Info<'_> {
         let share = u128::from(maxmemory) * u128::from(partitions)
             / map.map_or(1, |map| u128::from(map.partitions.get()));
         out.title("Memory");
-        out.bytes("used_memory", used_bytes);
+        // A proxy that has started during an outage has never heard how large some partitions are.
+        let is_size_known = self.leaderless_partitions() == 0 || self.host.key_counts().is_some();
+        if is_size_known {
+            out.bytes("used_memory", used_bytes);
+        }
         out.bytes("used_memory_rss", usage.rss_bytes);
-        out.bytes("used_memory_peak", peak_bytes.max(used_bytes));
-        out.line("used_memory_dataset", &used_bytes);
+        if is_size_known {
+            out.bytes("used_memory_peak", peak_bytes.max(used_bytes));
+            out.line("used_memory_dataset", &used_bytes);
+        }
         out.bytes("total_system_memory", self.clients.all().machine_bytes.load(Relaxed));
         let [scripts, script_bytes] = self.host.scripts();
         out.line("number_of_cached_scripts", &scripts);

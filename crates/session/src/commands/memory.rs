@@ -1,6 +1,6 @@
 //! The subcommands of MEMORY that concern no key. They count data in logical bytes, as INFO and `maxmemory` do.
 
-use super::info::{self, Keyspace};
+use super::info;
 use crate::Host;
 use crate::clients::Clients;
 use crate::connection::text;
@@ -17,8 +17,7 @@ const EXPIRY_BYTES: u64 = 8;
 pub(crate) fn execute(spec: &CommandSpec, host: &dyn Host, clients: &Clients, out: &mut ReplyWriter<'_>) {
     match spec.short_name() {
         "stats" => {
-            let own = host.facts().keyspace.map(|Keyspace { keys, expires, .. }| [(0, [keys, expires, 0])]);
-            MemoryStats::of(host, clients).write(own.as_ref().map(|own| &own[..]), out);
+            MemoryStats::of(host, clients).write(host.key_counts().as_deref(), out);
         }
         "doctor" => text(out, &diagnosis(host)),
         "malloc-stats" => text(out, "Stats not supported for the current allocator"),
@@ -59,7 +58,7 @@ impl MemoryStats {
     }
 
     /// Writes the reply, with the fields of Redis that Ringfort can measure. `databases` holds the counts of
-    /// [`info::database_counts`]. It is `None` inside a proxy's transaction, which cannot ask all partitions.
+    /// [`info::database_counts`]. It is `None` if they are not known.
     pub(crate) fn write(&self, databases: Option<&[(usize, [u64; 3])]>, out: &mut ReplyWriter<'_>) {
         let DataStats { used_bytes, peak_bytes, .. } = self.data;
         let peak_bytes = peak_bytes.max(used_bytes);

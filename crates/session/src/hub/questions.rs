@@ -4,7 +4,7 @@
 use super::Hub;
 use crate::Host;
 use crate::clients::WorkerClients;
-use crate::commands::info;
+use crate::commands::info::PendingInfo;
 use crate::commands::pubsub::{self, Query};
 use ringfort_resp::commands::write_help;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -18,13 +18,6 @@ enum Inquiry {
     Reply(Vec<u8>),
     Keyspace(PendingInfo),
     Query(Query),
-}
-
-/// A reply to INFO that still lacks the key counts.
-#[derive(Debug)]
-pub struct PendingInfo {
-    protocol: Protocol,
-    text: String,
 }
 
 impl Hub {
@@ -62,9 +55,13 @@ impl Inquiry {
         let (rest, protocol) = (args.iter().copied(), body.protocol);
         let query = match (Command::from_u16(body.command), args.first()) {
             (Some(Command::Info), _) => {
-                let info = PendingInfo { protocol, text: info::text(rest.clone(), host, clients) };
-                let needs_counts = info::is_with_keyspace(rest);
-                return Ok(if needs_counts { Self::Keyspace(info) } else { Self::Reply(info.complete(b"")) });
+                let info = PendingInfo::new(rest, protocol, host, clients);
+                let needs_counts = info.has_keyspace();
+                return Ok(if needs_counts {
+                    Self::Keyspace(info)
+                } else {
+                    Self::Reply(info.complete_from_last_counts())
+                });
             }
             (Some(command @ (Command::Publish | Command::SPublish)), Some(channel)) => {
                 pubsub::check_names([*channel].into_iter())?;
@@ -85,14 +82,5 @@ impl Inquiry {
             _ => return Err(UNKNOWN.to_owned()),
         };
         Ok(Self::Query(query))
-    }
-}
-
-impl PendingInfo {
-    /// Builds the reply, given the partitions' joined reply to [`Command::Keyspace`]. After an error it lists no database.
-    pub fn complete(self, counts: &[u8]) -> Vec<u8> {
-        let mut reply = Vec::new();
-        info::write(self.text, counts, &mut ReplyWriter::new(&mut reply, self.protocol));
-        reply
     }
 }

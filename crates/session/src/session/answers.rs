@@ -91,11 +91,7 @@ impl Session {
 
     fn answer_pending(&mut self, ticket: Ticket, pending: Pending, answer: Answer<'_>) {
         match pending {
-            Pending::Info(protocol, text) => {
-                let mut whole = Vec::new();
-                info::write(text, &answer.bytes(), &mut ReplyWriter::new(&mut whole, protocol));
-                self.answer(ticket, &whole);
-            }
+            Pending::Info(info) => self.answer(ticket, &info.complete(&answer.bytes())),
             Pending::Memory(protocol, stats) => {
                 let (counts, mut whole) = (answer.bytes(), Vec::new());
                 stats.write(

@@ -43,7 +43,9 @@ impl Session {
                 // without arguments that counts keys.
                 let (protocol, clients) = (self.connection.protocol(), &self.connection.clients);
                 let pending = match spec.command {
-                    Command::Info => Pending::Info(protocol, info::text(args.rest(), host, clients)),
+                    Command::Info => {
+                        Pending::Info(Box::new(info::PendingInfo::new(args.rest(), protocol, host, clients)))
+                    }
                     _ => Pending::Memory(protocol, Box::new(MemoryStats::of(host, clients.all()))),
                 };
                 self.pending.insert(ticket, pending);

@@ -41,6 +41,11 @@ pub trait Host {
     fn figures(&self) -> Option<crate::data_stats::DataStats> {
         None
     }
+    /// Returns the last known counts of the keys behind this process's port; `None` if some have never been known.
+    fn key_counts(&self) -> Option<crate::hub::DatabaseCounts> {
+        let own = self.facts().keyspace?;
+        Some(Vec::from_iter((own.keys != 0).then_some((0, [own.keys, own.expires, 0]))))
+    }
     /// Returns the logical bytes of all replicas on each node behind this process's port.
     fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
         Vec::new()

@@ -1,11 +1,16 @@
 //! All that a worker reports to proxies, including the numbers for which the released [`WorkerStats`] has no field.
 //!
 //! Each of those is encoded as the size of a partition that cannot exist, which an older proxy ignores. A zero is left out.
+//! The key counts of a partition follow an entry that names it.
 
 use super::WorkerStats;
 use crate::WireError;
+use crate::request::DATABASES;
 use ringfort_ring::PartitionId;
 
+/// The first of the ids for a database's keys and expiring keys, two for each database.
+const KEY_COUNTS: u16 = 65400;
+const COUNTED_PARTITION: PartitionId = PartitionId(65528);
 const EVICTED_MISSES: PartitionId = PartitionId(65529);
 const HELD_SLOTS: PartitionId = PartitionId(65530);
 const WAITING_WRITES: PartitionId = PartitionId(65531);
@@ -31,7 +36,12 @@ pub struct WorkerReport {
     pub waiting_writes: u64,
     /// Decisions of transactions that those partitions keep.
     pub decisions: u64,
+    /// The key counts of those partitions.
+    pub key_counts: Vec<(PartitionId, KeyCounts)>,
 }
+
+/// Each database that has keys in a partition, with the number of its keys and of those that expire.
+type KeyCounts = Vec<(u8, [u64; 2])>;
 
 impl WorkerReport {
     /// The value of the released constant `script_cache::IN_WORKER_STATS`.
@@ -41,7 +51,7 @@ impl WorkerReport {
 
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let gauges = [
+        let mut gauges = vec![
             (SCRIPTS, self.scripts),
             (SCRIPT_BYTES, self.script_bytes),
             (HELD_SLOTS, self.held_slots),
@@ -49,6 +59,14 @@ impl WorkerReport {
             (DECISIONS, self.decisions),
             (EVICTED_MISSES, self.evicted_misses),
         ];
+        for (partition, databases) in &self.key_counts {
+            // A zero would be left out.
+            gauges.push((COUNTED_PARTITION, u64::from(partition.0) + 1));
+            for &(database, [keys, expires]) in databases {
+                let id = KEY_COUNTS + 2 * u16::from(database);
+                gauges.extend([(PartitionId(id), keys), (PartitionId(id + 1), expires)]);
+            }
+        }
         self.stats.encode_with(&gauges, out);
     }
 
@@ -66,6 +84,16 @@ impl WorkerReport {
                 WAITING_WRITES => report.waiting_writes = number,
                 DECISIONS => report.decisions = number,
                 EVICTED_MISSES => report.evicted_misses = number,
+                COUNTED_PARTITION => {
+                    report.key_counts.push((PartitionId(number.wrapping_sub(1) as u16), Vec::new()));
+                }
+                PartitionId(id) if (KEY_COUNTS..KEY_COUNTS + 2 * u16::from(DATABASES)).contains(&id) => {
+                    let Some((_, databases)) = report.key_counts.last_mut() else { return false };
+                    match databases.last_mut().filter(|_| (id - KEY_COUNTS) % 2 == 1) {
+                        Some((_, [_, expires])) => *expires = number,
+                        None => databases.push((((id - KEY_COUNTS) / 2) as u8, [number, 0])),
+                    }
+                }
                 _ => return true,
             }
             false
@@ -92,9 +120,12 @@ mod tests {
             waiting_writes: 4,
             decisions: 5,
             evicted_misses: 7,
+            key_counts: vec![(PartitionId(0), vec![]), (PartitionId(3), vec![(0, [8, 0]), (31, [6, 2])])],
         };
-        let all = [(3, 9), (65533, 1), (65534, 2), (65530, 3), (65531, 4), (65532, 5), (65529, 7)]
-            .map(|(id, number)| (PartitionId(id), number));
+        let gauges = [(3, 9), (65533, 1), (65534, 2), (65530, 3), (65531, 4), (65532, 5), (65529, 7)];
+        let counts = [(65528, 1), (65528, 4), (65400, 8), (65462, 6), (65463, 2)];
+        let all: Vec<_> =
+            gauges.into_iter().chain(counts).map(|(id, number)| (PartitionId(id), number)).collect();
         for (report, entries) in [(idle, &all[..1]), (busy, &all[..])] {
             let mut frame = Vec::new();
             report.encode(&mut frame);

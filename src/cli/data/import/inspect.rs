@@ -115,7 +115,7 @@ pub(in crate::cli) fn databases(mut connection: Client) -> anyhow::Result<BTreeS
         if info_field(&mut connection, "server", "ringfort_role")?.is_none() {
             return Ok(listed.collect());
         }
-        // Ringfort's INFO leaves out what it cannot count, whereas SCAN fails. A user who may not select can scan only
+        // INFO of Ringfort 0.5 leaves out what it cannot count, whereas SCAN fails. A user who may not select can scan only
         // database 0, but that scan needs every partition.
         if connection.try_call(&["SELECT", "0"])?.is_err() {
             return Ok(listed.chain([0]).collect());

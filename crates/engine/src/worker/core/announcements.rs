@@ -16,6 +16,7 @@ use crate::worker::totals::Totals;
 use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use ringfort_wire::request::DATABASES;
 use ringfort_wire::worker_stats::WorkerStats;
 
 /// Time after which the announcement is repeated along with the next heartbeats, µs.
@@ -175,7 +176,15 @@ impl Announcements {
             led_bytes,
         };
         let PartitionStats { held_slots, waiting_writes, decisions, .. } = totals.transactions;
+        let led = groups.iter().filter(|group| announced_term(group).is_some());
+        let key_counts = led.filter_map(|group| {
+            let store = group.store()?;
+            let counts =
+                (0..DATABASES).map(|database| (database, store.lens_in(database).map(|len| len as u64)));
+            Some((group.id().partition()?, counts.filter(|(_, [keys, _])| *keys != 0).collect()))
+        });
         let report = WorkerReport {
+            key_counts: key_counts.collect(),
             stats,
             evicted_misses: totals.evicted_misses,
             scripts,

@@ -334,8 +334,15 @@ impl Core {
             return self.execute_on_children(origin, splits, command, protocol, body, now);
         }
         // The client's earlier commands may wait for an election that this node wins, and must not be overtaken.
+        let is_about_keys = matches!(
+            command,
+            Command::DbSize | Command::Keys | Command::RandomKey | Command::FlushAll | Command::FlushDb
+        );
         let may_lead = |g: &Group| {
-            g.raft().is_leader() || self.ports.deferred.has(Destination { splits, group: g.id() })
+            g.raft().is_leader()
+                || self.ports.deferred.has(Destination { splits, group: g.id() })
+                // No other node answers for these keys, so the command waits for a leader, or fails.
+                || is_about_keys && g.id().partition().is_some_and(|partition| self.view.leader_of(partition).is_none())
         };
         let led: Vec<(GroupId, bool)> = self
             .groups

@@ -30,7 +30,9 @@ pub(super) struct ClientScan {
 
 /// Starts a SCAN over the partitions that the client's port serves. Returns `None` without a cluster map.
 pub(super) fn start(command: &ClientCommand<'_>, view: &View) -> Option<(Scan, ScanStep)> {
-    Some(Scan::start(command, view.map()?, |partition| view.leads(partition)))
+    Some(Scan::start(command, view.map()?, |partition| {
+        view.leads(partition) || view.has_leaderless(GroupId::of(partition))
+    }))
 }
 
 /// The reply to SCAN of a partition that has no more keys up to its `last` slot.

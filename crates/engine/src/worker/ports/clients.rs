@@ -65,7 +65,7 @@ impl Client {
 pub(super) enum Gathering {
     /// A command from `parent` that is answered once all its parts have been.
     Joined { gather: Gather, parent: Origin, held: HeldBytes },
-    /// A part for `parent` whose reply is `otherwise` unless this node leads its partition.
+    /// A part for `parent` whose reply is `otherwise` if another node leads its partition.
     IfLed { parent: Origin, otherwise: Vec<u8> },
     /// One read of a client's SCAN.
     ScanPart { scan: u64, part: usize },
@@ -215,9 +215,7 @@ pub(in crate::worker) fn count_part<'a>(
     reply
 }
 
-/// Whether a reply for a client says that this node does not lead the partition.
+/// Whether a reply for a client says that another node leads the partition.
 pub(in crate::worker) fn is_not_led(reply: &[u8]) -> bool {
-    reply.strip_prefix(b"-").is_some_and(|error| {
-        ErrorClass::of_text(error) == ErrorClass::Moved || error.starts_with(NO_LEADER.as_bytes())
-    })
+    ErrorClass::of(reply) == Some(ErrorClass::Moved)
 }

@@ -130,6 +130,7 @@ impl Request {
             may_roam: self.may_roam,
             is_acceptable: false,
             wants_report: false,
+            is_unordered: false,
             has_rights: self.has_rights,
             tags: ImpliedTags::NONE,
         }
@@ -261,7 +262,11 @@ impl Job {
         match self.stage {
             // A queued script has already been answered with QUEUED, so a failed probe must not add a reply.
             Stage::Probe(_) if is_error && self.last.is_none() => Progress::Answers(Vec::new()),
-            Stage::Probe(_) | Stage::Load(_) | Stage::Exists(_) | Stage::Kill if is_error => Progress::Passes,
+            Stage::Probe(_) | Stage::Load(_) | Stage::Exists(_) | Stage::Kill | Stage::Stats(..)
+                if is_error =>
+            {
+                Progress::Passes
+            }
             Stage::Probe(script_key) => match Traits::from_counts(&integers(answer)) {
                 Some((traits, true)) => self.run_last(script_key, traits, mode, clients),
                 found => {

@@ -141,7 +141,10 @@ fn info_has_the_sections_asked_for() {
         assert!(all.contains(&format!("{line}\r\n")), "{line} in {all}");
     }
     assert!(all.contains("\r\n\r\n# Keyspace\r\ndb0:keys=5,expires=1,avg_ttl=0\r\n"), "{all}");
-    assert_eq!(reply(&proxy(), "INFO cluster"), "$30\r\n# Cluster\r\ncluster_enabled:0\r\n\r\n");
+    assert_eq!(
+        reply(&proxy(), "INFO cluster"),
+        "$64\r\n# Cluster\r\ncluster_enabled:0\r\nringfort_leaderless_partitions:0\r\n\r\n"
+    );
     assert_eq!(reply(&proxy(), "INFO nope"), "$0\r\n\r\n");
 }
 

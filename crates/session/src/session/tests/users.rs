@@ -181,6 +181,7 @@ fn the_fast_path_allows_nothing_that_the_general_path_denies() {
                 may_roam: false,
                 is_acceptable: false,
                 wants_report: false,
+                is_unordered: false,
                 has_rights: false,
                 tags: ImpliedTags::NONE,
             };
