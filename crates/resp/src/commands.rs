@@ -249,6 +249,7 @@ pub enum Command {
     NextStamps = 237,
     #[doc(hidden)]
     UseStamps = 238,
+    ConfirmStamps = 239,
     FunctionKeep = 240,
     FunctionStats = 241,
     // Internal: puts back what a blocking pop took for a client that has disconnected. Its arguments are `lpush`,

@@ -4,6 +4,7 @@ use core::ops::Range;
 use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
 use ringfort_ring::Slot;
 use ringfort_ring::internal::ImpliedTags;
+use ringfort_wire::internal::reports::Publishes;
 use ringfort_wire::request::{CommandBody, rights_at_end};
 
 /// A command's position among the replies of its session.
@@ -38,6 +39,8 @@ pub struct Args<'a> {
     pub(crate) is_acceptable: bool,
     /// Whether the command is a script or an EXEC that [asks for a report](CommandBody::mark_for_report).
     pub(crate) wants_report: bool,
+    /// Whether the command is such an EXEC, and its session has [only SPUBLISH](CommandBody::mark_unordered).
+    pub(crate) is_unordered: bool,
     /// Whether the command is the script of a restricted user, whose rights [end](rights_at_end) `buf`, or a
     /// flush whose time does.
     pub(crate) has_rights: bool,
@@ -55,6 +58,7 @@ impl<'a> Args<'a> {
             may_roam: false,
             is_acceptable: false,
             wants_report: false,
+            is_unordered: false,
             has_rights: false,
             tags: ImpliedTags::NONE,
         }
@@ -98,6 +102,9 @@ impl<'a> Args<'a> {
         }
         if self.wants_report {
             CommandBody::mark_for_report(body);
+        }
+        if self.is_unordered {
+            CommandBody::mark_unordered(body);
         }
         if self.is_acceptable {
             CommandBody::mark_acceptable(body);
@@ -182,6 +189,12 @@ impl ClientCommand<'_> {
     #[doc(hidden)]
     pub fn wants_report(&self) -> bool {
         self.args.wants_report
+    }
+
+    /// What the session of an EXEC publishes after it, if it has asked for stamps.
+    pub fn publishes(&self) -> Option<Publishes> {
+        (self.args.wants_report && self.spec.command == ringfort_resp::Command::Exec)
+            .then_some(if self.args.is_unordered { Publishes::Unordered } else { Publishes::Ordered })
     }
 
     /// Appends the command in the format of requests and log entries, which takes [`Args::body_bytes`] bytes.

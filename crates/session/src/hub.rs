@@ -28,8 +28,8 @@ use crate::session::hub_ops::HubOp;
 use crate::{Session, Ticket};
 use core::mem::take;
 use pubsub::{
-    bursts, deliveries, events, late, order, publications, queries, routing, subscribed_names, subscriptions,
-    unconfirmed,
+    bursts, confirmations, deliveries, events, late, order, publications, queries, routing, subscribed_names,
+    subscriptions, unconfirmed,
 };
 use ringfort_ring::{NodeId, PartitionCount, Slot};
 use ringfort_wire::hub::{HubEvent, REFUSED};
@@ -95,7 +95,6 @@ pub struct Hub {
     deadline_us: u64,
     now_us: u64,
     next_sweep_us: u64,
-    pause: terms::Pause,
     is_awake: bool,
     has_channels: bool,
     /// Whether something has happened that pending subscriptions or queries may be waiting for.
@@ -115,6 +114,7 @@ pub struct Hub {
     changes: Vec<subscriptions::Change>,
     publications: publications::Publications,
     commit_order: order::CommitOrder,
+    confirmations: confirmations::Confirmations,
     received_stamps: late::ReceivedStamps,
     deliveries: deliveries::Deliveries,
     bursts: bursts::Bursts,
@@ -139,7 +139,6 @@ impl Hub {
             deadline_us: deadline_us.min(DEADLINE_MAX_US),
             now_us: 0,
             next_sweep_us: 0,
-            pause: Default::default(),
             is_awake: false,
             has_channels: false,
             has_changes: false,
@@ -156,6 +155,7 @@ impl Hub {
             changes: Vec::new(),
             publications: Default::default(),
             commit_order: Default::default(),
+            confirmations: Default::default(),
             received_stamps: Default::default(),
             deliveries: Default::default(),
             bursts: Default::default(),
@@ -173,6 +173,7 @@ impl Hub {
         self.follow_partitions(map);
         self.follow_letters(map);
         self.waits.follow_fence(map);
+        self.confirmations.follow_level(map);
         self.follow_level(map, is_first_map);
     }
 
@@ -266,7 +267,7 @@ impl Hub {
                 if self.deliveries.is_new(partition, publisher, number) =>
             {
                 match self.received_stamps.is_late(publisher, number) {
-                    true => self.refuse_late(partition, ids, clients),
+                    true => self.refuse_message(partition, ids, clients),
                     false => self.take_message(partition, ids, channel, payload, clients),
                 }
             }
@@ -275,6 +276,8 @@ impl Hub {
             {
                 self.disconnect_subscribers(partition, |_| true, clients);
             }
+            HubEvent::AfterGap { partition, ids } => self.refuse_message(partition, ids, clients),
+            HubEvent::Lost { partition, ages_us } => self.take_losses(partition, ages_us, clients),
             HubEvent::Entered { id, .. } | HubEvent::Offer { id, .. } | HubEvent::Held { id, .. } => {
                 self.waits.apply_event(id, event, self.now_us)
             }
@@ -393,6 +396,7 @@ impl Hub {
         self.sweep_caches();
         self.sweep_order(clients);
         self.sweep_publications(clients);
+        self.send_confirmations();
         self.deliveries.sweep();
         self.has_changes = true;
     }

@@ -14,7 +14,6 @@ pub use queued::{OwnedCommand, QueuedCommands};
 
 use crate::clients::hot_keys::Sample;
 use crate::commands::pubsub;
-use crate::commands::script::publishers::orders_messages;
 use crate::commands::script::{Request, roaming};
 use crate::dispatch::distributed::can_distribute_flushes;
 use crate::dispatch::{Dispatch, cross_slot, monitoring, slots_of};
@@ -25,6 +24,7 @@ use core::mem::take;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::internal::{DISCARDED, ErrorClass};
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
+use ringfort_wire::internal::reports::Publishes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::ROAMS;
 use transaction::{Step, Transaction};
@@ -260,10 +260,11 @@ impl Session {
                 } else if is_awaited || multi.may_roam {
                     self.end_series(ticket);
                 }
-                multi.wants_stamps = multi.is_mixed
-                    && multi.spec().is_write
-                    && multi.publish_count() != 0
-                    && orders_messages(host);
+                if multi.is_mixed && multi.spec().is_write {
+                    multi.publishes = Publishes::of_messages(multi.publications()).filter(|publishes| {
+                        host.map().is_some_and(|map| publishes.is_stamped_at(map.feature_level))
+                    });
+                }
                 if multi.may_script_publish {
                     self.publishers.add(ticket, multi.slots());
                 }

@@ -88,6 +88,14 @@ pub fn key_hash(key: &[u8]) -> u64 {
     twox_hash::XxHash3_64::oneshot(key)
 }
 
+/// The number of [classes](channel_class) of channels.
+pub const CHANNEL_CLASSES: usize = u64::BITS as usize;
+
+/// The class of a channel or shard channel. A partition remembers only the classes to which a run has published.
+pub fn channel_class(channel: &[u8]) -> usize {
+    key_hash(channel) as usize % CHANNEL_CLASSES
+}
+
 /// What a blocked client is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WaitKind {
@@ -208,6 +216,12 @@ messages! {
         33 Vouched { partition: u16, asked_us: u64 }
         /// Any key of the partition may have changed, and none is tracked any more.
         14 Flushed { partition: u16 }
+        /// The next message for the subscriptions `ids` follows a run whose messages have not come. Sent from feature level 10
+        /// on.
+        15 AfterGap { partition: u16, ids: Numbers<'a> }
+        /// Runs of this partition have never been confirmed, so their messages may be lost. `ages_us` has the age of the newest
+        /// such run for each [class](channel_class), or `u64::MAX` for none. Sent from feature level 10 on.
+        16 Lost { partition: u16, ages_us: Numbers<'a> }
     }
 }
 
@@ -229,6 +243,8 @@ impl HubEvent<'_> {
             | Self::Prefixed { partition, .. }
             | Self::Vouched { partition, .. }
             | Self::Changed { partition, .. }
+            | Self::AfterGap { partition, .. }
+            | Self::Lost { partition, .. }
             | Self::Flushed { partition } => Some(partition),
             Self::Synced { .. } | Self::Beat {} | Self::Forgot {} | Self::Answer { .. } => None,
         }

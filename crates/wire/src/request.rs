@@ -36,6 +36,7 @@
 //! [`CREDIT_BYTES`]. Each reply returns its request's credit, and a sender without credit waits. A node drops a link
 //! that has too many unanswered requests; it does not check their bytes.
 
+use crate::carried::reports::Publishes;
 use crate::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError, put_bytes};
 use core::num::NonZeroU16;
 use ringfort_resp::{Command, Protocol};
@@ -296,6 +297,9 @@ const ACCEPTABLE: u32 = 1 << 30;
 /// The bit of the count of arguments by which a script or an EXEC asks for a report in front of its reply. It can be the
 /// bit of [`ACCEPTABLE`], because a leader never acknowledges those commands alone.
 const WANTS_REPORT: u32 = ACCEPTABLE;
+/// The bit of the count of arguments by which an EXEC says that its session has no PUBLISH, only SPUBLISH. It can be the bit of
+/// [`MAY_ROAM`], because only the scripts inside an EXEC have that mark.
+const UNORDERED: u32 = MAY_ROAM;
 /// The bits of the count of arguments that hold the mark of an import.
 const IMPORT_MARK: u32 = 63 << 24;
 /// The bit of the count of arguments that marks a script which is followed by the rights of its user, or a flush
@@ -399,6 +403,20 @@ impl<'a> CommandBody<'a> {
     #[inline]
     pub fn wants_report(&self) -> bool {
         self.argc & WANTS_REPORT != 0 && can_report(self.command)
+    }
+
+    /// Marks an encoded EXEC that [asks for a stamp](Self::mark_for_report) as one with only SPUBLISH. Needs feature level 10.
+    pub fn mark_unordered(body: &mut [u8]) {
+        if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
+            *byte |= UNORDERED.to_le_bytes()[3];
+        }
+    }
+
+    /// What the session of an EXEC publishes after it, if it has asked for a stamp.
+    #[inline]
+    pub fn publishes(&self) -> Option<Publishes> {
+        (self.wants_report() && self.command == Command::Exec as u16)
+            .then_some(if self.argc & UNORDERED == 0 { Publishes::Ordered } else { Publishes::Unordered })
     }
 
     /// Gives an encoded write or `Hold` the [mark](crate::following::mark_of) of an import, which alone may change the [following](crate::following)

@@ -7,7 +7,10 @@
 //! | command | argument | answer |
 //! | --- | --- | --- |
 //! | `NextStamps`, a read | sequences (2 each) | [`NEXT_STAMPS`], and the next stamp of each sequence |
-//! | `UseStamps`, the first write of a `Run` | the last stamp that the transaction has taken in each sequence | none |
+//! | `UseStamps`, the first write of a `Run` | the stamps that the transaction has taken, in order | none |
+//!
+//! From feature level 10 on, a partition keeps each stamp until the run's hub sends the write `ConfirmStamps` with it, to say
+//! that all messages of the run are published.
 
 use ringfort_ring::{SLOTS, Slot, unsharded_slot};
 
@@ -15,6 +18,8 @@ use ringfort_ring::{SLOTS, Slot, unsharded_slot};
 pub const NEXT_STAMPS: u8 = b'N';
 
 const STAMP_BYTES: usize = 18;
+/// The bit of a sequence whose runs keep no order.
+const UNORDERED: u16 = 1 << 15;
 
 /// Identifies the runs that are numbered together: those of one slot in databases 0 to 15, or those of one unsharded database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +36,18 @@ impl Sequence {
         }
     }
 
+    /// The sequence for this slot's runs that only call SPUBLISH. No leader orders their messages, so other runs must not wait
+    /// for them.
+    #[must_use]
+    pub fn unordered(self) -> Self {
+        Self(self.0 | UNORDERED)
+    }
+
+    /// Whether the messages of this sequence's runs wait for each other.
+    pub fn is_ordered(self) -> bool {
+        self.0 & UNORDERED == 0
+    }
+
     /// The slot whose partition numbers the runs.
     pub fn slot(self) -> Slot {
         Slot(self.0 % SLOTS)
@@ -42,7 +59,7 @@ impl Sequence {
 pub struct Stamp {
     /// The sequence.
     pub sequence: Sequence,
-    /// The number of the run before this one; 0 if there is none, or if it is too old to be awaited.
+    /// The number of the run before this one; 0 if there is none, or if it is confirmed or too old to be awaited.
     pub previous: u64,
     /// Higher than the number of every earlier run, though not by 1.
     pub number: u64,

@@ -108,6 +108,10 @@ impl Proxy {
         self.hub.has_claims()
     }
 
+    pub(crate) fn has_unconfirmed_runs(&self) -> bool {
+        self.hub.has_unconfirmed_runs()
+    }
+
     pub(crate) fn has_pops(&self) -> bool {
         self.hub.has_pops()
     }

@@ -261,7 +261,12 @@ impl Worker {
                 "writes that only their leader had acknowledged may be lost by the shutdown"
             );
         }
-        is_late || clients == 0 && writes == 0 && !core.has_claims() && !core.has_transactions()
+        is_late
+            || clients == 0
+                && writes == 0
+                && !core.has_claims()
+                && !core.has_transactions()
+                && !core.has_unconfirmed_runs()
     }
 
     fn take_map(&self, map: &mut watch::Receiver<Option<Arc<ClusterMap>>>) {

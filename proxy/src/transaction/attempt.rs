@@ -15,7 +15,7 @@ mod execution;
 mod moment;
 mod stamps;
 
-pub(super) use stamps::Publishers;
+pub(super) use stamps::{Publisher, Publishers};
 
 use super::interactive::Execution;
 use super::plan::Plan;
@@ -501,7 +501,7 @@ impl Attempt {
         let with_unsharded = plan.needs.all_databases.then(|| [&part.slots[..], &[UNSHARDED_SLOT]].concat());
         let slots = with_unsharded.as_ref().unwrap_or(&part.slots);
         // Two attempts with different keys of one slot would read the same stamp.
-        let publishes = plan.is_publishing_exec() || !plan.strategy.publishers.is_empty();
+        let publishes = plan.exec_publishes().is_some() || !plan.strategy.publishers.is_empty();
         let names = if publishes { &[] } else { &part.names[..] };
         self.send_hold(i, may_wait, part.growth.max(plan.growth_min), slots, names, out);
     }

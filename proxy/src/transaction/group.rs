@@ -75,9 +75,11 @@ impl Coordinator {
             let mut plan = Plan::of(&command, &map);
             if members.len() > 1 {
                 plan.strategy.members = members.iter().map(|member| member.commands).collect();
-                let publishers = members.iter().enumerate().filter(|(_, member)| member.is_publishing_exec);
-                plan.strategy.publishers =
-                    publishers.map(|(i, member)| (i, Some(member.slots.iter().copied().collect()))).collect();
+                let publisher = |(i, member): (usize, &Member)| {
+                    let slots = Some(member.slots.iter().copied().collect());
+                    Some((i, super::attempt::Publisher { publishes: member.publishes?, slots }))
+                };
+                plan.strategy.publishers = members.iter().enumerate().filter_map(publisher).collect();
                 // Only the proxy's own execution keeps the messages of each script apart.
                 if members[0].kind == Kind::Interactive {
                     plan.make_interactive();

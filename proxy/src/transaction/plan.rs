@@ -189,10 +189,9 @@ impl Plan {
         !self.strategy.members.is_empty()
     }
 
-    /// Whether the transaction is one client's EXEC with PUBLISH commands.
-    pub(super) fn is_publishing_exec(&self) -> bool {
-        let command = self.command.command();
-        command.wants_report() && command.spec.command == Command::Exec
+    /// What the session publishes afterwards, if the transaction is one client's EXEC that needs stamps for that.
+    pub(super) fn exec_publishes(&self) -> Option<reports::Publishes> {
+        self.command.command().publishes()
     }
 
     /// The sequences of all that the present attempt holds.

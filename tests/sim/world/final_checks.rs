@@ -161,6 +161,7 @@ impl World {
             ));
         }
         if !self.are_channels_alive()?
+            || !self.are_numbered_messages_complete()?
             || !self.are_queues_done()?
             || !self.are_transactions_finished()?
             || !self.are_accepted_writes_verified()?

@@ -1,15 +1,17 @@
-//! Checks `commit_order` under all faults, through proxies and nodes' ports.
+//! Checks `commit_order` and `no_unnoticed_loss` under all faults, through proxies and nodes' ports.
 //!
 //! Clients pipeline scripts and transactions that increment one or two counters and publish. A script's message has the new
 //! values, and a transaction's reply has them. Every subscriber must see each counter rise, and each connection's messages in
-//! their order. Without faults, no subscriber may be disconnected for that.
+//! their order. Without faults, no subscriber may be disconnected for that. One that stays connected must in the end have the
+//! message of every increment since its subscription.
 
 use super::World;
 use super::local_clients::LocalClient;
-use ringfort_engine::shard::invariants::internal::commit_order;
+use crate::options::SECOND;
+use ringfort_engine::shard::invariants::internal::{commit_order, no_unnoticed_loss};
 use ringfort_resp::reply::Value;
-use ringfort_wire::level::internal::MESSAGE_ORDER;
-use std::collections::{BTreeMap, VecDeque};
+use ringfort_wire::level::internal::{MESSAGE_GAPS, MESSAGE_ORDER};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The counters. The first two share a slot.
 const KEYS: [&str; 4] = ["{numbered:a}:1", "{numbered:a}:2", "numbered:b", "numbered:c"];
@@ -19,6 +21,8 @@ const SCRIPT: &str = "local text = ARGV[1] \
     redis.call('PUBLISH', 'numbered:1', text) redis.call('PUBLISH', 'numbered:2', text)";
 const WRITERS: usize = 4;
 const READERS: usize = 3;
+/// Time after healing within which a subscriber has all messages, or is disconnected.
+const NOTICED_US: u64 = 20 * SECOND;
 
 /// One script or transaction.
 struct Run {
@@ -43,6 +47,8 @@ pub(super) struct Numbered {
     readers: [Option<LocalClient>; READERS],
     /// The runs whose messages each subscriber has got, in that order.
     received: BTreeMap<LocalClient, Vec<usize>>,
+    /// The first run that was sent after each subscriber's confirmation.
+    first_runs: BTreeMap<LocalClient, usize>,
     has_level: bool,
 }
 
@@ -66,6 +72,24 @@ impl Numbered {
             }
         }
         Ok(checked)
+    }
+
+    /// Checks that a subscriber has a message for each value of a counter, from the lowest that it is owed to the highest known.
+    fn check_complete(&self, reader: LocalClient) -> Result<(), String> {
+        let Some(&first_run) = self.first_runs.get(&reader) else { return Ok(()) };
+        let received: BTreeSet<_> = self.received.get(&reader).into_iter().flatten().collect();
+        for (key, name) in KEYS.iter().enumerate() {
+            let value_in = |run: &Run| run.values.get(run.keys.iter().position(|own| *own == key)?).copied();
+            let Some(lowest) = self.runs[first_run..].iter().filter_map(value_in).min() else { continue };
+            let highest = self.runs.iter().filter_map(value_in).max().unwrap_or(lowest);
+            // A transaction whose reply was lost may have had any value.
+            let runs =
+                received.iter().map(|number| &self.runs[**number]).filter(|run| run.keys.contains(&key));
+            let count = runs.filter(|run| value_in(run).is_none_or(|value| value >= lowest)).count();
+            no_unnoticed_loss(name, highest - lowest + 1, count as u64)
+                .map_err(|violation| format!("{violation}: {reader:?}"))?;
+        }
+        Ok(())
     }
 }
 
@@ -98,10 +122,27 @@ impl World {
         Ok(())
     }
 
+    /// Whether every connected subscriber has all numbered messages. Fails once the deadline has passed.
+    pub(super) fn are_numbered_messages_complete(&self) -> Result<bool, String> {
+        match self
+            .numbered
+            .readers
+            .iter()
+            .flatten()
+            .try_for_each(|reader| self.numbered.check_complete(*reader))
+        {
+            Err(violation) if self.healed_at + NOTICED_US < self.now => Err(violation),
+            checked => Ok(checked.is_ok()),
+        }
+    }
+
     fn read_numbered(&mut self, local: LocalClient) -> Result<Option<LocalClient>, String> {
         let mut is_refused = false;
         while let Some(push) = self.local_clients.read(local)? {
             is_refused |= push.as_error().is_some();
+            if !self.options.is_upgrading && self.level_known_to(local) >= MESSAGE_GAPS {
+                self.numbered.first_runs.entry(local).or_insert(self.numbered.runs.len());
+            }
             let Some(payload) = push.elements().and_then(|words| words.last()?.as_bytes()) else { continue };
             let payload = str::from_utf8(payload).unwrap();
             self.line(|| format!("{local:?} <- run {payload}"));

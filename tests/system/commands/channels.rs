@@ -46,7 +46,7 @@ fn publish_across(
 }
 
 #[test]
-fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_kill() {
+fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_planned_stop() {
     let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     cluster.wait_for_preferred_leaders();
     assert_eq!(ringfort_testing::slot_of(NEWS.as_bytes()).0, ringfort_ring::SLOTS - 1);
@@ -86,7 +86,7 @@ fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_kill() {
         if cluster.leader_of(NEWS) == transferee { Ok(()) } else { Err("not yet".to_owned()) }
     });
     assert_eq!(sharded.reply(), format!("*3\r\n$12\r\nsunsubscribe\r\n$9\r\n{NEWS}\r\n:0\r\n"));
-    publish_across(&mut publishers, &mut subscribers, "kill", || cluster.kill(transferee));
+    publish_across(&mut publishers, &mut subscribers, "stop", || cluster.stop_node(transferee));
 
     assert_eq!(publishers[0].call("CLIENT KILL TYPE pubsub"), ":1\r\n");
     assert_eq!(subscribers[0].rest(), "");

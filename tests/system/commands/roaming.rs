@@ -279,7 +279,9 @@ fn a_nodes_port_keeps_a_script_in_its_slot(cluster: &Cluster) {
     let client = &mut cluster.node_client(cluster.leader_of("port1"));
     assert!(eval(client, INCR_ALL, "2 port1 port2").starts_with("-CROSSSLOT "));
     assert!(eval(client, INCR_ALL, "1 port1 port1 port2").starts_with("-CROSSSLOT "));
-    assert_eq!(eval(client, "return redis.call('PUBLISH', 'news', 1)", "1 port1"), ":0");
+    assert!(
+        eval(client, "return redis.call('PUBLISH', 'news', 1)", "1 port1").contains("cannot use the reply")
+    );
     assert_eq!(pipeline(&mut cluster.client(), "MGET port1 port2"), "*2 $1 1 $-1");
 }
 

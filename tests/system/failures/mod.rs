@@ -10,6 +10,7 @@ mod failpoints;
 pub(crate) mod faults;
 mod last_node;
 mod lost_partitions;
+mod outages;
 #[cfg(debug_assertions)]
 mod power;
 mod put_back;

@@ -1,5 +1,6 @@
 //! What a leader needs from its group in order to serve [hubs](ringfort_wire::hub).
 
+use super::machine::LossTimes;
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
 use ringfort_store::{Store, internal::RecordedChange};
@@ -31,6 +32,14 @@ impl Group {
         let Machine::Partition(machine) = &self.machine else { return None };
         (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy() && !self.is_sealed())
             .then(|| (machine.store(), self.floor.time_ms(machine.log_time_ms(), now)))
+    }
+
+    /// The runs up to log index `index` whose messages no hub has confirmed.
+    pub(crate) fn lost_runs(&self, index: u64) -> LossTimes {
+        match &self.machine {
+            Machine::Partition(machine) => machine.lost_runs(index),
+            Machine::Meta(_) => LossTimes::default(),
+        }
     }
 
     /// Marks the lease as used, as a read does. Returns the lowest number that a future ReadIndex round can have.

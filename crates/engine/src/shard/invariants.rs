@@ -29,6 +29,7 @@
 //! | [`local_primary_order`], [`global_primary_order`], [`primary_integrity`] | ZAB (Junqueira, Reed and Serafini 2011) |
 //! | [`client_order`], [`connection_order`] | what Redis promises of a pipeline |
 //! | `commit_order` | what Redis promises of PUBLISH in scripts and transactions: `docs/internals/message-order.md` |
+//! | `no_unnoticed_loss` | in Redis, a message is lost only with its subscriber's connection: `docs/internals/lost-messages.md` |
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
 //! | [`kept_acceptance`] | our own: what `acknowledge leader` promises |
 //! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
@@ -109,7 +110,7 @@ pub mod internal {
     };
     pub use super::leaders::{lowest_tier_leads, transfers_end};
     pub use super::lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
-    pub use super::messages::commit_order;
+    pub use super::messages::{commit_order, no_unnoticed_loss};
     pub use super::replica::no_false_divergence;
     pub use super::splits::{durable_child, one_owner, split_ends, whole_children};
 }

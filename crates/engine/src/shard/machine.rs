@@ -24,6 +24,7 @@ mod stamps;
 mod testing;
 mod transaction;
 mod turns;
+mod unconfirmed_runs;
 mod undo;
 mod units;
 
@@ -58,6 +59,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use turns::{Runner, SLICES_PER_TURN, Stopped};
+pub(crate) use unconfirmed_runs::LossTimes;
+use unconfirmed_runs::UnconfirmedRuns;
 
 /// Idle time after which a session is dropped. Far longer than any proxy's deadline.
 const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
@@ -93,6 +96,7 @@ pub struct PartitionMachine {
     decisions: Decisions,
     split: SplitState,
     last_numbers: LastNumbers,
+    unconfirmed_runs: UnconfirmedRuns,
     long_claim: Option<LongClaim>,
     /// See [`Self::differing_writes`]. It is shared with tasks, and not replicated.
     differing_writes: Arc<AtomicU64>,
@@ -224,6 +228,7 @@ impl PartitionMachine {
             decisions: Decisions::default(),
             split: SplitState::default(),
             last_numbers: LastNumbers::default(),
+            unconfirmed_runs: UnconfirmedRuns::default(),
             long_claim: None,
             differing_writes: Arc::default(),
             snapshot_head: VecDeque::new(),
@@ -664,12 +669,16 @@ impl PartitionMachine {
                         let task = match command {
                             Command::Exec => {
                                 let growth = self.growth_limit(op.session != 0);
-                                self.exec(context, &args, body.wants_report(), growth, steps, &mut writer)
+                                self.exec(context, &args, body.publishes(), growth, steps, &mut writer)
                             }
                             _ if command.is_script() => {
                                 let invocation = Invocation::new(&body, command, &args);
                                 let growth = self.growth_limit(op.session != 0);
                                 self.apply_script(invocation, seed, growth, steps, &mut writer)
+                            }
+                            Command::ConfirmStamps => {
+                                self.confirm_stamps(&args, &mut writer);
+                                None
                             }
                             _ if command.is_about_scripts() => {
                                 self.scripts.execute_admin(

@@ -820,6 +820,7 @@ impl Core {
 
     fn has_left(&self) -> bool {
         !self.local_hub.hub.has_claims()
+            && !self.local_hub.hub.has_unconfirmed_runs()
             && self.leaving.as_ref().is_none_or(|wait| wait.is_over(&self.groups, self.time.ticks()))
             && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
     }

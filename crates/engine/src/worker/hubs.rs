@@ -11,6 +11,7 @@ mod blocking;
 mod caches;
 mod events;
 mod leader_state;
+mod lost_runs;
 mod order;
 mod publications;
 mod sequencer;
@@ -163,6 +164,7 @@ pub(super) struct HubService {
     /// Whether PUBLISH goes only through the last partition, according to this node's map or to a hub.
     has_one_publish_partition: bool,
     heartbeat_us: u64,
+    next_loss_check_us: u64,
 }
 
 impl HubService {
@@ -269,6 +271,9 @@ impl HubService {
         let Some(state) = self.hubs.attached.get_mut(hub_key) else { return };
         let (route, is_first) = (state.route, !std::mem::replace(&mut state.is_listening, true));
         self.departed.remove(&state.hub);
+        if is_first {
+            self.leader_states.values_mut().for_each(|leader| leader.lost_runs.repeat());
+        }
         self.hubs.put(route, ports, |out| {
             HubEvent::Synced { serial }.encode(out);
             // A hub that starts listening has missed the announcements of the current leader terms.

@@ -79,7 +79,7 @@ impl EffectRule {
             XGroup => Self::StreamGroup,
             Exec | Eval | EvalSha | FCall | PutBack | Commit | Run | ExpireDue | Hold | Release | Resolve
             | Forget | Renew | LockAcquire | LockRenew | LockRelease | ScriptKeep | ScriptFlush | ScriptBudget
-            | ScriptTime | UseStamps | FunctionKeep | Follow | Seal | Unseal | ImportPlace => Self::Nothing,
+            | ScriptTime | UseStamps | ConfirmStamps | FunctionKeep | Follow | Seal | Unseal | ImportPlace => Self::Nothing,
             Get | Exists | MGet | Ttl | PTtl | DbSize | GetRange | SubStr | StrLen | Lcs | Touch | Type
             | ExpireTime | PExpireTime | Object | Memory | Scan | Keys | RandomKey | SlotCount | SlotKeys
             | HGet | HMGet | HGetAll | HKeys | HVals | HLen | HStrLen | HExists | HRandField | HScan | SCard

@@ -119,6 +119,7 @@ mod tests {
             may_roam: false,
             is_acceptable: false,
             wants_report: false,
+            is_unordered: false,
             has_rights: false,
             tags: ringfort_ring::internal::ImpliedTags::NONE,
         };

@@ -9,6 +9,7 @@ use ringfort_resp::{Command, CommandSpec, Protocol};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX, Topic};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Approximate memory overhead of a queued message, bytes.
 const MESSAGE_BYTES: usize = 128;
@@ -23,6 +24,22 @@ pub(crate) struct Message {
     bytes: Vec<u8>,
     /// `None` unless the message is a PUBLISH of a script or a transaction that has stamps.
     pub(crate) stamped: Option<Stamped>,
+    /// The script or transaction that has published the message, if that has stamps.
+    pub(crate) run: Option<Arc<Run>>,
+}
+
+/// A run with stamps, which its partitions count as lost unless the hub confirms it.
+#[derive(Debug)]
+pub(crate) struct Run {
+    pub(crate) stamps: Arc<[u8]>,
+    unpublished: AtomicUsize,
+}
+
+impl Run {
+    /// Counts a message that a leader has acknowledged, and returns whether that was the last one.
+    pub(crate) fn count_published(&self) -> bool {
+        self.unpublished.fetch_sub(1, Ordering::Relaxed) == 1
+    }
 }
 
 /// The encoded stamps of a message's run, and its place among that run's messages.
@@ -33,24 +50,29 @@ pub(crate) struct Stamped {
     pub(crate) is_last: bool,
 }
 
-/// Gives the stamps of one run to each of its PUBLISH messages: first those of its scripts, then those queued in MULTI.
+/// Gives the stamps of one run to each of its messages: first those of its scripts, then those queued in MULTI.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Stamper {
-    stamps: Option<Arc<[u8]>>,
-    messages: usize,
+    run: Option<Arc<Run>>,
+    /// The number of the run's messages that keep the order of commits, and how many of them are stamped.
+    ordered: usize,
     stamped: usize,
 }
 
 impl Stamper {
-    pub(crate) fn new(stamps: &[u8], messages: usize) -> Self {
-        Self { stamps: Some(stamps.into()), messages, stamped: 0 }
+    /// `are_shard` says for each message of the run whether it goes to a shard channel.
+    pub(crate) fn new(stamps: &[u8], are_shard: &[bool]) -> Self {
+        let run = Run { stamps: stamps.into(), unpublished: are_shard.len().into() };
+        let ordered = are_shard.iter().filter(|is_shard| !**is_shard).count();
+        Self { run: Some(Arc::new(run)), ordered, stamped: 0 }
     }
 
     pub(crate) fn stamp(&mut self, message: &mut Message) {
-        if let Some(stamps) = self.stamps.clone().filter(|_| message.topic == Topic::Channel) {
+        message.run.clone_from(&self.run);
+        if let Some(run) = self.run.as_ref().filter(|_| message.topic == Topic::Channel) {
             self.stamped += 1;
-            message.stamped =
-                Some(Stamped { stamps, is_first: self.stamped == 1, is_last: self.stamped == self.messages });
+            let (is_first, is_last) = (self.stamped == 1, self.stamped == self.ordered);
+            message.stamped = Some(Stamped { stamps: Arc::clone(&run.stamps), is_first, is_last });
         }
     }
 }
@@ -58,7 +80,13 @@ impl Stamper {
 impl Message {
     pub(crate) fn new(is_shard: bool, channel: &[u8], payload: &[u8]) -> Self {
         let topic = if is_shard { Topic::Shard } else { Topic::Channel };
-        Self { topic, channel_len: channel.len(), bytes: [channel, payload].concat(), stamped: None }
+        Self {
+            topic,
+            channel_len: channel.len(),
+            bytes: [channel, payload].concat(),
+            stamped: None,
+            run: None,
+        }
     }
 
     pub(crate) fn channel(&self) -> &[u8] {

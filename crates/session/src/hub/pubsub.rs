@@ -11,6 +11,7 @@
 //! - [`queries`] answers the PUBSUB command.
 
 pub(super) mod bursts;
+pub(super) mod confirmations;
 pub(super) mod deliveries;
 pub(super) mod events;
 pub(super) mod late;

@@ -6,8 +6,8 @@
 //! - a term started without their subscription, or served clients before its link was attached;
 //! - a whole term was missed;
 //! - nothing was received from any leader for [`LAPSE_US`];
-//! - a term ends without `Farewell` around a [`Pause`] of this process;
-//! - a publisher has a [receipt](super::pubsub::publications) for a message that never arrived.
+//! - a term ends without `Farewell`. Its leader may have acknowledged messages that it never sent, and their publishers may
+//!   have failed with it.
 
 use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
 use super::split::Factor;
@@ -29,15 +29,6 @@ const WAITING_TERMS_MAX: usize = 8;
 
 /// Time without a turn from which the process counts as paused, µs. A shorter one cannot make a live leader lapse.
 const PAUSE_US: u64 = LAPSE_US - 1_000_000;
-
-/// The last pause of this process. It is not the leaders' silence, and a link that has survived it has lost nothing.
-///
-/// But a leader may have dropped the link long ago, and its receipts then no longer name this hub.
-#[derive(Debug, Default)]
-pub(super) struct Pause {
-    /// By this time the hub has read what was sent during the pause, and noticed each link that was lost.
-    settled_us: u64,
-}
 
 /// The events of one leader term, as received on one attachment of one link.
 #[derive(Debug)]
@@ -177,6 +168,7 @@ impl Hub {
                 followed: sealed.map(|feed| TermFeed {
                     office: LeaderTerm { incarnation, term: CHILD_TERM },
                     is_open: false,
+                    is_complete: true,
                     seal: None,
                     events: Vec::new(),
                     ..*feed
@@ -222,15 +214,24 @@ impl Hub {
             let (last, mut next) = (feeds.followed.take(), feeds.waiting.remove(0));
             feeds.received_us = feeds.received_us.max(next.since_us);
             let is_seamless = last.as_ref().is_some_and(|last| next.succeeds(last));
+            // A term that goes on under a new link says by itself whether it has published meanwhile.
             let is_end_known =
-                self.now_us >= self.pause.settled_us || last.as_ref().is_some_and(|last| last.is_complete);
+                last.as_ref().is_some_and(|last| last.is_complete || last.office == next.office);
+            // From any other partition, a name that is subscribed everywhere gets only keyspace events, whose gaps show.
+            let serves_channels = partition == self.last_partition()
+                || self.routing.is_by_slot()
+                || self.routing.is_unaware(partition);
             if last.is_some_and(|last| last.is_open) {
                 self.term_ended(partition);
             }
             // Disconnect before the replay, so that no subscriber receives a message that follows a gap.
             self.disconnect_subscribers(
                 partition,
-                |subscribed| !is_seamless || !is_end_known || !next.has_covered(subscribed),
+                |subscribed| {
+                    !is_seamless
+                        || !is_end_known && (serves_channels || !subscribed.is_everywhere())
+                        || !next.has_covered(subscribed)
+                },
                 clients,
             );
             let events = core::mem::take(&mut next.events);
@@ -253,10 +254,10 @@ impl Hub {
         }
     }
 
-    /// Call it before a sweep that is due.
+    /// Restarts the timeouts after a pause of this process, because a link that has survived has lost nothing. Call it before
+    /// a sweep that is due.
     pub(super) fn notice_pause(&mut self) {
         if self.next_sweep_us != 0 && self.now_us >= self.next_sweep_us + PAUSE_US {
-            self.pause.settled_us = self.now_us + 3 * LAPSE_US;
             self.links.restart_silence(self.now_us);
             self.term_feeds.iter_mut().for_each(|feeds| feeds.received_us = self.now_us);
         }

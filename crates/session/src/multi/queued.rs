@@ -6,6 +6,7 @@ use crate::{Args, ClientCommand, Ticket};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::internal::ImpliedTags;
+use ringfort_wire::internal::reports::Publishes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 
@@ -36,6 +37,7 @@ impl<'a> QueuedCommands<'a> {
             may_roam: body.may_roam(),
             is_acceptable: false,
             wants_report: body.wants_report(),
+            is_unordered: body.publishes() == Some(Publishes::Unordered),
             has_rights: body.rights().is_some(),
             tags: self.exec.implied_tags(),
         };
@@ -73,6 +75,7 @@ impl OwnedCommand {
             may_roam: body.may_roam(),
             is_acceptable: false,
             wants_report: body.wants_report(),
+            is_unordered: body.publishes() == Some(Publishes::Unordered),
             has_rights: body.rights().is_some(),
             tags: ImpliedTags::NONE,
         };

@@ -2,7 +2,7 @@
 
 use super::evaluated::Evaluated;
 use super::watched::Watched;
-use crate::commands::pubsub::Stamper;
+use crate::commands::pubsub::{Stamper, is_publication};
 use crate::dispatch::cross_slot;
 use crate::dispatch::distributed::can_distribute;
 use crate::replies::is_set_with_get;
@@ -11,6 +11,7 @@ use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, Slot, unsharded_slot};
+use ringfort_wire::internal::reports::Publishes;
 use ringfort_wire::transaction::{Commands, put_command};
 use std::sync::LazyLock;
 
@@ -73,8 +74,8 @@ pub(crate) struct Transaction {
     pub(crate) is_mixed: bool,
     /// Whether a reply may contain stored data, and so be large.
     pub(crate) returns_data: bool,
-    /// Whether EXEC asks for stamps for the queued PUBLISH commands.
-    pub(crate) wants_stamps: bool,
+    /// The queued PUBLISH and SPUBLISH commands, if EXEC asks for stamps for them.
+    pub(crate) publishes: Option<Publishes>,
     /// The stamps for those commands, once the reply has brought them.
     pub(crate) stamper: Stamper,
     /// Whether a queued script may publish.
@@ -103,7 +104,7 @@ impl Transaction {
             is_aborted: false,
             is_mixed: false,
             returns_data: false,
-            wants_stamps: false,
+            publishes: None,
             stamper: Stamper::default(),
             may_script_publish: false,
             is_write: false,
@@ -311,7 +312,8 @@ impl Transaction {
             is_monitored: false,
             may_roam: false,
             is_acceptable: false,
-            wants_report: self.wants_stamps,
+            wants_report: self.publishes.is_some(),
+            is_unordered: self.publishes == Some(Publishes::Unordered),
             has_rights: false,
             tags: ImpliedTags::NONE,
         }
@@ -325,10 +327,13 @@ impl Transaction {
         self.steps.iter().any(|(spec, _)| spec.command.is_script())
     }
 
-    /// The number of PUBLISH commands that the session will execute.
-    pub(crate) fn publish_count(&self) -> usize {
-        let own = self.steps.iter().filter(|(_, step)| matches!(step, Step::Connection(_)));
-        own.filter(|(spec, _)| spec.command == Command::Publish).count()
+    /// For each PUBLISH or SPUBLISH that the session will execute, whether it is an SPUBLISH.
+    pub(crate) fn publications(&self) -> impl Iterator<Item = bool> {
+        let own = self
+            .steps
+            .iter()
+            .filter(|(spec, step)| matches!(step, Step::Connection(_)) && is_publication(spec));
+        own.map(|(spec, _)| spec.command == Command::SPublish)
     }
 
     /// Whether one of the commands is LOCK.FENCE, which only a leader may check.

@@ -224,6 +224,7 @@ impl Session {
                 may_roam: false,
                 is_acceptable: false,
                 wants_report: false,
+                is_unordered: false,
                 has_rights: false,
                 tags: ImpliedTags::NONE,
             };
@@ -254,6 +255,7 @@ impl Session {
             may_roam: false,
             is_acceptable: false,
             wants_report: false,
+            is_unordered: false,
             has_rights: false,
             tags: ImpliedTags::NONE,
         };
@@ -290,6 +292,7 @@ impl Session {
             may_roam: false,
             is_acceptable: false,
             wants_report: false,
+            is_unordered: false,
             has_rights: false,
             tags: ImpliedTags::NONE,
         };
@@ -309,6 +312,7 @@ impl Session {
             may_roam: false,
             is_acceptable,
             wants_report: false,
+            is_unordered: false,
             has_rights: false,
             tags: ImpliedTags::NONE,
         };

@@ -5,7 +5,7 @@
 //! is decoded until it is answered.
 
 use crate::commands::pubsub::{self, Message, Query, Stamper};
-use crate::multi::transaction::{Step, Transaction};
+use crate::multi::transaction::Transaction;
 use crate::replies::CommandInfo;
 use crate::session::{Due, Pending};
 use crate::{Args, Session, Ticket};
@@ -214,12 +214,7 @@ impl Session {
     /// regardless.
     pub(crate) fn abandon(&mut self) -> bool {
         self.is_disconnected = true;
-        let publishes = |multi: &Transaction| {
-            multi
-                .steps
-                .iter()
-                .any(|(spec, step)| matches!(step, Step::Connection(_)) && pubsub::is_publication(spec))
-        };
+        let publishes = |multi: &Transaction| multi.publications().next().is_some();
         self.hub_ops.queue.iter().any(|(_, hub_op)| hub_op.publishes())
             || matches!(&self.due, Some(Due::Finish(_, multi, _)) if publishes(multi))
             || self

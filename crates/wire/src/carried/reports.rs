@@ -2,15 +2,17 @@
 //!
 //! | kind | first field | second field |
 //! | --- | --- | --- |
-//! | 5 | the [`Sequence`] in which the partition must stamp the run once it has ended (2) | empty |
+//! | 5 | the [`Sequence`] in which the partition must stamp the run once it has ended (2) | empty, or 1 if the session has further messages |
 //! | 6 | the run's stamps | empty |
 //! | 7 | the slot (2) of an undeclared key that a script has read; empty if there were too many to list | the key |
 //! | 8 | the command (2) and the database (1) of a flush or a swap that a script has called | the time of the run, ms (8) |
 
 use super::{entries, publications, split, wrap};
 use crate::frame::put_bytes;
+use crate::hub::channel_class;
 use crate::stamps::Sequence;
 use ringfort_resp::Command;
+use ringfort_resp::level::internal::{MESSAGE_GAPS, MESSAGE_ORDER};
 use ringfort_ring::Slot;
 
 const SEQUENCE: u8 = 5;
@@ -18,19 +20,62 @@ const STAMPS: u8 = 6;
 const READ: u8 = 7;
 const FLUSH: u8 = 8;
 
-/// Whether a list has a message of PUBLISH. Those of SPUBLISH get no stamps, because they pass no common leader.
-pub fn needs_stamps(list: &[u8]) -> bool {
-    publications(list).any(|(is_shard, ..)| !is_shard)
+/// What a run publishes, which decides the stamps that it needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Publishes {
+    /// At least one message of PUBLISH, which waits for those of earlier commits.
+    Ordered,
+    /// Only messages of SPUBLISH, which pass no common leader.
+    Unordered,
 }
 
-/// Asks the partition to stamp the run.
-pub fn put_sequence(list: &mut Vec<u8>, sequence: Sequence) {
-    put(list, SEQUENCE, &sequence.0.to_le_bytes(), &[]);
+impl Publishes {
+    /// What the messages in a list need; `None` if there are none.
+    pub fn of(list: &[u8]) -> Option<Self> {
+        Self::of_messages(publications(list).map(|(is_shard, ..)| is_shard))
+    }
+
+    /// Like [`Publishes::of`], given for each message whether it goes to a shard channel.
+    pub fn of_messages(are_shard: impl Iterator<Item = bool>) -> Option<Self> {
+        are_shard.min().map(|are_all_shard| if are_all_shard { Self::Unordered } else { Self::Ordered })
+    }
+
+    /// What a run with the messages of both needs.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        if self == other { self } else { Self::Ordered }
+    }
+
+    /// Whether such a run gets stamps at a feature level.
+    pub fn is_stamped_at(self, feature_level: u16) -> bool {
+        feature_level >= if self == Self::Ordered { MESSAGE_ORDER } else { MESSAGE_GAPS }
+    }
+
+    /// The sequence for such a run in the slot of `ordered`.
+    pub fn sequence(self, ordered: Sequence) -> Sequence {
+        if self == Self::Ordered { ordered } else { ordered.unordered() }
+    }
 }
 
-/// The sequence in which the partition must stamp the run, if any.
+/// Asks the partition to stamp the run. `has_more` says that the run has messages which are not in the list.
+pub fn put_sequence(list: &mut Vec<u8>, sequence: Sequence, has_more: bool) {
+    put(list, SEQUENCE, &sequence.0.to_le_bytes(), if has_more { &[1] } else { &[] });
+}
+
+/// The sequence in which the partition must stamp the run, if any. An EXEC and each of its scripts may ask for one.
 pub fn sequence(list: &[u8]) -> Option<Sequence> {
-    Some(Sequence(u16::from_le_bytes(*find(list, SEQUENCE)?.first_chunk()?)))
+    let asked = entries(list).filter(|(kind, ..)| *kind == SEQUENCE);
+    let sequences =
+        asked.filter_map(|(_, bytes, _)| Some(Sequence(u16::from_le_bytes(*bytes.first_chunk()?))));
+    sequences.min_by_key(|sequence| !sequence.is_ordered())
+}
+
+/// The set of the [classes](channel_class) of the channels to which the run may publish, as bits.
+pub fn channel_classes(list: &[u8]) -> u64 {
+    if entries(list).any(|(kind, _, has_more)| kind == SEQUENCE && !has_more.is_empty()) {
+        return u64::MAX;
+    }
+    publications(list).fold(0, |classes, (_, channel, _)| classes | 1 << channel_class(channel))
 }
 
 /// Adds encoded stamps to the list in front of a reply, which need not have one yet.

@@ -223,26 +223,29 @@ fn a_new_leader_neither_overtakes_nor_repeats() {
     bench.send_events(1, &[new_term(LAST, 3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
     bench.send_events(0, &[message(5, 1, b"a"), message(5, 2, b"b"), HubEvent::Farewell { partition: LAST }]);
     assert_eq!(bench.received(), "message c a message c b message c c");
-    // A paused leader sends no `Farewell`, and its events are ignored once it resumes.
+    // A paused leader sends no `Farewell`, and may have acknowledged more than it has sent.
     bench.send_events(2, &[new_term(LAST, 4, 3, false), message(5, 3, b"d")]);
     bench.wait(600_000, &[2]);
-    bench.send_events(1, &[message(7, 1, b"late")]);
-    assert_eq!(bench.received(), "message c d");
+    assert_eq!(bench.received(), "cut");
 }
 
 #[test]
 fn a_subscriber_that_may_have_missed_a_message_is_disconnected() {
     let due = HubEvent::Due { partition: LAST, publisher: 5, number: 1 };
-    let table: [(&[HubEvent<'_>], u64, &str); 6] = [
-        (&[new_term(LAST, 2, 1, false)], 6, ""),
-        (&[new_term(LAST, 2, 1, false), due], 0, "cut"),
-        (&[new_term(LAST, 2, 1, true)], 0, "cut"),
-        (&[new_term(LAST, 3, 2, false)], 1, "cut"),
-        (&[], 4, ""),
-        (&[], 5, "cut"),
+    let table: [(bool, &[HubEvent<'_>], u64, &str); 9] = [
+        (true, &[new_term(LAST, 2, 1, false)], 6, ""),
+        (false, &[new_term(LAST, 2, 1, false)], 0, "cut"),
+        (false, &[new_term(LAST, 1, 0, false)], 6, ""),
+        (false, &[new_term(LAST, 1, 0, true)], 0, "cut"),
+        (true, &[new_term(LAST, 2, 1, false), due], 0, "cut"),
+        (true, &[new_term(LAST, 2, 1, true)], 0, "cut"),
+        (true, &[new_term(LAST, 3, 2, false)], 1, "cut"),
+        (false, &[], 4, ""),
+        (false, &[], 5, "cut"),
     ];
-    for (events, seconds, expected) in table {
+    for (has_farewell, events, seconds, expected) in table {
         let mut bench = Bench::new();
+        bench.send_events(0, has_farewell.then_some(HubEvent::Farewell { partition: LAST }).as_slice());
         bench.proxy.link_down(link(0), 0);
         bench.send_events(1, events);
         bench.wait(seconds * SECOND_US, &[1]);
@@ -271,6 +274,17 @@ fn a_pause_disconnects_only_a_subscriber_whose_leader_may_have_dropped_it() {
         bench.wait(6 * SECOND_US, &[2]);
         assert_eq!(bench.received(), "cut", "silence after the pause counts");
     }
+}
+
+#[test]
+fn the_crash_of_a_leader_spares_the_subscribers_for_which_it_published_nothing() {
+    let (mut bench, keyspace) = Bench::with("PSUBSCRIBE __key*");
+    let shard = bench.open("SSUBSCRIBE c");
+    (0..3).for_each(|node| drop(bench.serve(node)));
+    bench.read(shard);
+    bench.send_events(0, &[new_term(P, 3, 2, false)]);
+    bench.wait(1_100_000, &[0, 1]);
+    assert_eq!([bench.received(), bench.read(keyspace), bench.read(shard)], ["", "", "cut"]);
 }
 
 #[test]

@@ -8,15 +8,23 @@ use crate::transaction::plan::Plan;
 use crate::transaction::{Environment, Output, StepOrigin};
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::Slot;
+use ringfort_wire::carried;
 use ringfort_wire::distributed::{Write, WriteSource};
+use ringfort_wire::internal::reports::Publishes;
 use ringfort_wire::internal::{NEXT_STAMPS, Sequence, Stamp, reports};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{carried, level};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The members that publish, by their position in their commit group. Each has the slots that it has used, or `None` for
-/// all that the attempt holds.
-pub(in crate::transaction) type Publishers = BTreeMap<usize, Option<BTreeSet<Slot>>>;
+/// The members that publish, by their position in their commit group.
+pub(in crate::transaction) type Publishers = BTreeMap<usize, Publisher>;
+
+/// A member that publishes.
+#[derive(Debug, Clone)]
+pub(in crate::transaction) struct Publisher {
+    pub(in crate::transaction) publishes: Publishes,
+    /// The slots that the member has used, or `None` for all that the attempt holds.
+    pub(in crate::transaction) slots: Option<BTreeSet<Slot>>,
+}
 
 impl Attempt {
     /// Puts the flushes that the attempt's reply reports in front of `error`, without its messages and their stamps.
@@ -38,14 +46,13 @@ impl Attempt {
         out: &mut Output,
     ) {
         plan.stamps.clear();
-        if plan.is_publishing_exec()
-            || carried::split(&self.reply).is_some_and(|(list, _)| reports::needs_stamps(list))
-        {
-            publishers.insert(0, None);
+        let of_scripts = carried::split(&self.reply).and_then(|(list, _)| Publishes::of(list));
+        if let Some(publishes) = plan.exec_publishes().into_iter().chain(of_scripts).reduce(Publishes::and) {
+            publishers.insert(0, Publisher { publishes, slots: None });
         }
-        if !publishers.is_empty()
-            && environment.map.as_ref().is_some_and(|map| map.feature_level >= level::internal::MESSAGE_ORDER)
-        {
+        let feature_level = environment.map.as_ref().map_or(0, |map| map.feature_level);
+        publishers.retain(|_, publisher| publisher.publishes.is_stamped_at(feature_level));
+        if !publishers.is_empty() {
             self.ask_for_stamps(publishers, plan, out);
         }
         if self.phase != Phase::Stamping {
@@ -56,14 +63,19 @@ impl Attempt {
     #[cold]
     fn ask_for_stamps(&mut self, publishers: Publishers, plan: &Plan, out: &mut Output) {
         let held = plan.held_sequences();
-        let sequences_of = |slots: Option<BTreeSet<Slot>>| match slots {
-            Some(slots) => {
-                slots.iter().map(|slot| Sequence(slot.0)).filter(|own| held.contains(own)).collect()
-            }
-            None => held.iter().copied().collect::<Vec<_>>(),
+        let sequences_of = |Publisher { publishes, slots }| {
+            let used: Vec<_> = match slots {
+                Some(slots) => {
+                    slots.iter().map(|slot| Sequence(slot.0)).filter(|own| held.contains(own)).collect()
+                }
+                None => held.iter().copied().collect(),
+            };
+            // One stamp is enough to notice the loss of messages that keep no order.
+            let count = if publishes == Publishes::Ordered { used.len() } else { 1 };
+            used.into_iter().take(count).map(|sequence| publishes.sequence(sequence)).collect()
         };
         self.publishers =
-            publishers.into_iter().map(|(member, slots)| (member, sequences_of(slots))).collect();
+            publishers.into_iter().map(|(member, publisher)| (member, sequences_of(publisher))).collect();
         let mut by_part = BTreeMap::<usize, Vec<u8>>::new();
         for sequence in self.publishers.iter().flat_map(|(_, sequences)| sequences).collect::<BTreeSet<_>>() {
             if let Some(i) = self.position(plan.partition_count.of(sequence.slot())) {
@@ -102,8 +114,13 @@ impl Attempt {
         }
         for part in self.parts.iter_mut().filter(|part| !part.replies.is_empty()) {
             let (mut used, mut write) = (Vec::new(), Vec::new());
-            let stamps = Stamp::decode_all(&part.replies).filter_map(|stamp| last.get(&stamp.sequence));
-            stamps.for_each(|stamp| stamp.encode(&mut used));
+            // The partition keeps each member's stamp until that member's messages are confirmed.
+            for first in Stamp::decode_all(&part.replies) {
+                let Some(last) = last.get(&first.sequence) else { continue };
+                let taken =
+                    core::iter::successors(Some(first), |stamp| (stamp != last).then(|| stamp.following()));
+                taken.for_each(|stamp| stamp.encode(&mut used));
+            }
             Write::new(0, None, WriteSource::Command(&encode(Command::UseStamps, &used))).encode(&mut write);
             self.writes_bytes += write.len();
             part.writes.splice(..0, write);

@@ -4,6 +4,7 @@ use crate::transaction::plan::key_slots;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots, Ticket};
+use ringfort_wire::internal::reports::Publishes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::put_command;
 use ringfort_wire::{carried, monitored};
@@ -37,8 +38,8 @@ pub(super) struct Member {
     pub(super) commands: usize,
     pub(super) bytes: usize,
     is_exec: bool,
-    /// Whether the transaction is an EXEC with PUBLISH commands.
-    pub(super) is_publishing_exec: bool,
+    /// What the session of an EXEC publishes afterwards, if that needs stamps.
+    pub(super) publishes: Option<Publishes>,
     /// `None` once the transaction has begun by itself.
     command: Option<OwnedCommand>,
 }
@@ -56,7 +57,7 @@ impl Member {
             commands: 0,
             bytes: command.args.body_bytes(),
             is_exec: command.spec.command == Command::Exec,
-            is_publishing_exec: command.spec.command == Command::Exec && command.wants_report(),
+            publishes: command.publishes(),
             command: None,
         };
         if member.is_exec {

@@ -7,6 +7,7 @@
 use super::commands::{self, bulk};
 use super::context::{Context, Effect};
 use super::{Request, Stop};
+use crate::transaction::attempt::Publisher;
 use crate::transaction::error_reply;
 use crate::transaction::plan::{is_about_all_keys, key_slots};
 use core::sync::atomic::Ordering::Relaxed;
@@ -24,7 +25,6 @@ use ringfort_wire::monitored::ListBuilder;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::{EVALUATED, NO_SCRIPT, count_keys, named_slot};
 use ringfort_wire::settings::MAXMEMORY;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Units of the engine after which a script lets the worker serve others: about half a millisecond.
@@ -267,9 +267,10 @@ impl Run {
     }
 
     /// The position and the slots of a member of a commit group that has published.
-    pub(super) fn as_publisher(&self) -> Option<(usize, Option<BTreeSet<Slot>>)> {
-        let member = self.member.filter(|_| reports::needs_stamps(&self.host.client.published))?;
-        Some((member, self.slots.as_ref().map(|slots| slots.iter().copied().collect())))
+    pub(super) fn as_publisher(&self) -> Option<(usize, Publisher)> {
+        let (member, publishes) = (self.member?, reports::Publishes::of(&self.host.client.published)?);
+        let slots = self.slots.as_ref().map(|slots| slots.iter().copied().collect());
+        Some((member, Publisher { publishes, slots }))
     }
 
     /// Runs the script up to its next call, or for one slice. Returns the units that the engine itself has used for that.

@@ -1,4 +1,4 @@
-//! The invariant of the messages of scripts and transactions.
+//! The invariants of the messages of scripts and transactions.
 
 use super::{CheckResult, require};
 
@@ -14,6 +14,18 @@ pub fn commit_order(key: &str, last_write: u64, write: u64) -> CheckResult {
     })
 }
 
+/// A subscriber that is still connected has got the message of every run since its subscription.
+///
+/// `writes` is the number of those runs that have written `key`, and `received` counts the ones whose message has arrived.
+///
+/// # Errors
+/// A message is missing.
+pub fn no_unnoticed_loss(key: &str, writes: u64, received: u64) -> CheckResult {
+    require("a subscriber that misses a message is disconnected", received >= writes, || {
+        format!("it has the messages of {received} of the {writes} writes of {key}")
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -22,5 +34,10 @@ mod tests {
     fn a_message_behind_that_of_a_later_write_is_a_violation() {
         assert!(commit_order("k", 2, 2).is_ok() && commit_order("k", 2, 4).is_ok());
         assert!(commit_order("k", 2, 1).is_err());
+    }
+
+    #[test]
+    fn a_missing_message_is_a_violation() {
+        assert!(no_unnoticed_loss("k", 2, 2).is_ok() && no_unnoticed_loss("k", 2, 1).is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! A partition's snapshot format: a head with the machine's own state, followed by the store's keys.
 
+use super::unconfirmed_runs::UnconfirmedRuns;
 use super::{Decisions, LastNumbers, PartitionMachine, Purpose, Queues, Scripts, Sessions, SplitState};
 use bytes::Bytes;
 use core::ops::Range;
@@ -75,6 +76,7 @@ impl PartitionMachine {
     /// - from [`level::internal::SPLITS`] on, the seal and the remains ([`SplitState::encode`]);
     /// - from [`level::internal::HISTORIES`] on, the history ([`History::encode`]) and the set of loading databases (4);
     /// - from [`level::internal::MESSAGE_ORDER`] on, the numbers of the runs that have published ([`LastNumbers::encode`]);
+    /// - from [`level::internal::MESSAGE_GAPS`] on, those that are not confirmed ([`UnconfirmedRuns::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
         let (mut pieces, mut fields) = (Vec::new(), Vec::new());
@@ -115,6 +117,9 @@ impl PartitionMachine {
         }
         if self.level >= level::internal::MESSAGE_ORDER {
             self.last_numbers.encode(out);
+        }
+        if self.level >= level::internal::MESSAGE_GAPS {
+            self.unconfirmed_runs.encode(out);
         }
         if *self.store.limit() != MemoryLimit::default() {
             out.extend_from_slice(&self.store.limit().encode());
@@ -162,6 +167,9 @@ impl PartitionMachine {
         }
         if self.level >= level::internal::MESSAGE_ORDER {
             self.last_numbers = LastNumbers::decode(&mut r)?;
+        }
+        if self.level >= level::internal::MESSAGE_GAPS {
+            self.unconfirmed_runs = UnconfirmedRuns::decode(&mut r)?;
         }
         if !r.is_empty() {
             let error = r.malformed();

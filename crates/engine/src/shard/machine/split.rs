@@ -105,6 +105,7 @@ impl PartitionMachine {
             let empty = Self::new(store.first_slot(), store.last_slot());
             children.push(Self {
                 last_numbers: self.last_numbers.within(store.first_slot()..=store.last_slot()),
+                unconfirmed_runs: self.unconfirmed_runs.within(store.first_slot()..=store.last_slot()),
                 store,
                 log_time_ms: self.log_time_ms,
                 level: self.level,

@@ -6,9 +6,9 @@
 //! # Invariants
 //! - The numbers of a sequence rise in the order in which their runs take effect.
 
-use super::{PartitionMachine, parse};
+use super::{LossTimes, PartitionMachine, parse};
 use ringfort_cluster::meta::recover::INCARNATION_SHIFT;
-use ringfort_resp::Command;
+use ringfort_resp::{Command, ReplyWriter};
 use ringfort_wire::distributed::{WriteSource, Writes};
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::internal::{NEXT_STAMPS, Sequence, Stamp, reports};
@@ -24,6 +24,13 @@ const INCARNATION_MAX: u64 = u64::MAX >> (TIME_BITS + 1);
 /// Age from which a run is no longer awaited, µs. By default its hub has given its messages up by then. Without this limit,
 /// the first message of each slot after a restart of the cluster would wait in vain.
 const AWAITED_US: u64 = 5_000_000;
+
+const OTHER_PARTITION: &str = "TRYAGAIN Some of the stamps belong to another partition";
+
+/// The log time of the run with this number, µs.
+pub(super) fn time_us(number: u64) -> u64 {
+    number & TIME_MAX
+}
 
 /// The last number of each sequence that has one. Empty below [`level::internal::MESSAGE_ORDER`].
 #[derive(Debug, Default)]
@@ -61,13 +68,39 @@ impl PartitionMachine {
 
     #[cold]
     fn stamp_wrapped(&mut self, reply: &mut Vec<u8>) {
-        let sequence = carried::split(reply).and_then(|(list, _)| reports::sequence(list));
-        if let Some(stamp) = sequence.and_then(|sequence| self.next_stamp(sequence)) {
-            self.last_numbers.0.insert(stamp.sequence, stamp.number);
+        let Some((list, _)) = carried::split(reply) else { return };
+        if let Some(stamp) = reports::sequence(list).and_then(|sequence| self.next_stamp(sequence)) {
+            self.take_stamp(stamp, reports::channel_classes(list));
             let mut encoded = Vec::new();
             stamp.encode(&mut encoded);
             reports::add_stamps(reply, &encoded);
         }
+    }
+
+    /// Records a run that has published to these classes of channels.
+    fn take_stamp(&mut self, stamp: Stamp, classes: u64) {
+        self.last_numbers.0.insert(stamp.sequence, stamp.number);
+        if self.level >= level::internal::MESSAGE_GAPS {
+            self.unconfirmed_runs.add(stamp, classes, self.index);
+        }
+    }
+
+    /// Applies `ConfirmStamps`, which may be repeated.
+    #[cold]
+    pub(super) fn confirm_stamps(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
+        let slots = self.store.first_slot()..=self.store.last_slot();
+        let mut are_all_own = true;
+        for stamp in args.iter().flat_map(|stamps| Stamp::decode_all(stamps)) {
+            self.unconfirmed_runs.confirm(stamp);
+            are_all_own &= slots.contains(&stamp.sequence.slot().0);
+        }
+        // The hub has grouped the stamps before a split, and must do so again.
+        if are_all_own { reply.ok() } else { reply.error(OTHER_PARTITION) }
+    }
+
+    /// The runs that count as lost if those up to the log index `index` should be confirmed by now.
+    pub(in crate::shard) fn lost_runs(&self, index: u64) -> LossTimes {
+        self.unconfirmed_runs.lost_up_to(index)
     }
 
     /// Answers `NextStamps`. Nobody else can take these stamps while the sender holds their slots.
@@ -87,8 +120,10 @@ impl PartitionMachine {
             && self.level >= level::internal::MESSAGE_ORDER
             && let Some((.., args)) = parse(command)
         {
-            let stamps = args.iter().flat_map(|stamps| Stamp::decode_all(stamps));
-            self.last_numbers.0.extend(stamps.map(|stamp| (stamp.sequence, stamp.number)));
+            // Only the proxy knows the channels.
+            args.iter()
+                .flat_map(|stamps| Stamp::decode_all(stamps))
+                .for_each(|stamp| self.take_stamp(stamp, u64::MAX));
             return rest;
         }
         writes
@@ -99,9 +134,12 @@ impl PartitionMachine {
         let last = self.last_numbers.0.get(&sequence).copied().unwrap_or(0);
         let now_us = self.log_time_ms.saturating_mul(1000).min(TIME_MAX);
         let incarnation = (self.index >> INCARNATION_SHIFT).min(INCARNATION_MAX);
+        // The hub of a confirmed run may have ended, and a new leader of the last partition would wait for that run in vain.
+        let is_awaited = now_us < time_us(last) + AWAITED_US
+            && (self.level < level::internal::MESSAGE_GAPS || self.unconfirmed_runs.has(sequence, last));
         (self.level >= level::internal::MESSAGE_ORDER).then(|| Stamp {
             sequence,
-            previous: if now_us < (last & TIME_MAX) + AWAITED_US { last } else { 0 },
+            previous: if is_awaited { last } else { 0 },
             number: last.saturating_add(1).max(incarnation << TIME_BITS | now_us),
         })
     }

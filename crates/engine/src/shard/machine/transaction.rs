@@ -23,6 +23,7 @@ use ringfort_store::{
 };
 use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
 use ringfort_wire::internal::Sequence;
+use ringfort_wire::internal::reports::Publishes;
 use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::NO_SCRIPT;
@@ -37,12 +38,12 @@ const NO_USAGE: &str =
     "ERR OBJECT FREQ and IDLETIME are not known in a transaction that writes; ask outside of it";
 
 impl PartitionMachine {
-    /// Applies EXEC. Returns a task if it needs more turns. `publishes` says that its session has PUBLISH commands for it.
+    /// Applies EXEC. Returns a task if it needs more turns. `publishes` says what its session publishes afterwards.
     pub(super) fn exec(
         &mut self,
         context: ApplyContext,
         args: &[&[u8]],
-        publishes: bool,
+        publishes: Option<Publishes>,
         growth: GrowthLimit,
         steps: usize,
         reply: &mut ReplyWriter<'_>,
@@ -52,8 +53,11 @@ impl PartitionMachine {
         let context = ApplyContext { seed: context.seed.swap_bytes(), ..context };
         let mut run = Run::new(self, args[1], context, self.level, growth, start, steps);
         run.locations = fetch(&self.store, args[1]).into_iter();
-        if publishes && let Some(sequence) = self.sequence_of(args[1]) {
-            run.ask_for_stamp(sequence);
+        if let Some(publishes) = publishes
+            .filter(|publishes| *publishes == Publishes::Ordered || publishes.is_stamped_at(self.level))
+            && let Some(sequence) = self.sequence_of(args[1])
+        {
+            run.ask_for_stamp(publishes.sequence(sequence), self.level);
         }
         self.begin_run();
         match run.run_first_slices(&mut Keyspace::Logged(&mut self.store), args[1], reply) {

@@ -42,6 +42,8 @@ pub(super) enum Limit {
     Draft,
     /// A script needs more than its slot, and its proxy will run it as a distributed transaction.
     Slot,
+    /// A script that cannot roam uses the number of subscribers.
+    Subscribers,
     /// An import stores its place behind a command that has failed.
     FailedImport,
 }
@@ -55,7 +57,7 @@ impl Limit {
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Slot => "one slot",
-            Self::FailedImport => return None,
+            Self::Subscribers | Self::FailedImport => return None,
             Self::Writes => "48 MiB of writes",
             Self::Draft => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",

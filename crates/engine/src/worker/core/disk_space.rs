@@ -190,7 +190,15 @@ pub(super) fn may_use_reserve(command: &[u8]) -> bool {
         || matches!(
             CommandBody::decode(command).ok().and_then(|body| Command::from_u16(body.command)),
             // A script must be loaded even if it only reads. Deleting is the way out if the data itself fills the disk.
-            Some(Command::ScriptKeep | Command::Del | Command::Unlink | Command::FlushDb | Command::FlushAll)
+            // The messages of runs that are not confirmed would count as lost.
+            Some(
+                Command::ScriptKeep
+                    | Command::ConfirmStamps
+                    | Command::Del
+                    | Command::Unlink
+                    | Command::FlushDb
+                    | Command::FlushAll
+            )
         )
 }
 

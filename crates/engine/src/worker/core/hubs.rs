@@ -85,6 +85,7 @@ impl Core {
         };
         hub_service.answer_probes(proven, &mut self.ports);
         hub_service.publish(proven, &mut self.ports);
+        hub_service.report_lost_runs(|partition| self.groups.get(group_of(partition)), now, &mut self.ports);
         hub_service.serve_blocked_clients(
             |partition| self.groups.get(group_of(partition)),
             WorkerLog { log: &self.log.borrow(), splits },
@@ -103,6 +104,13 @@ impl Core {
             hub_service.answer_publishers(&mut self.ports);
             hub_service.check_leader_term(partition.0, None, &mut self.ports);
         }
+    }
+
+    /// Ends all leader terms, after the last turn. A partition with one replica has nobody to hand over to, and its hubs would
+    /// take the end of their links for a crash.
+    pub(super) fn end_leader_terms(&mut self) {
+        let partitions: Vec<_> = self.groups.iter().filter_map(|group| group.id().partition()).collect();
+        partitions.into_iter().for_each(|partition| self.end_leader_term(partition));
     }
 
     fn check_leader_terms(&mut self, groups: impl Iterator<Item = u16>) {

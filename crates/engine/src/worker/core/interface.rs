@@ -277,6 +277,8 @@ impl<D: Disk> WorkerCore<D> {
         pub fn hub_link_down(&mut self, link: LinkId) => local_hub.link_down;
         /// Whether the pop of a blocking command is in flight, or a popped element is being put back.
         pub fn has_claims(&self) -> bool => local_hub.hub.has_claims;
+        /// Tells the hubs that this worker has sent its last message. No turn may follow.
+        pub(crate) fn end_leader_terms(&mut self);
         pub(crate) fn has_pops(&self) -> bool => local_hub.hub.has_pops;
         /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
         ///

@@ -1,6 +1,7 @@
 //! Tracks the leader terms of a worker's replicas for the hubs, and announces the start and end of each.
 
 use super::events::KeyspaceEvents;
+use super::lost_runs::LostRuns;
 use super::publications::PublicationQueue;
 use super::sequencer::Sequencer;
 use super::{AttachedHubs, HubService};
@@ -26,6 +27,7 @@ pub(in crate::worker) struct LeaderState {
     pub(super) has_published: bool,
     pub(super) publications: PublicationQueue,
     pub(super) sequencer: Sequencer,
+    pub(super) lost_runs: LostRuns,
     /// The last entry that is fully applied. `started_index` is the last that is at least partly applied.
     applied: u64,
     pub(super) started_index: u64,
@@ -93,6 +95,7 @@ impl HubService {
                 has_published: false,
                 publications: PublicationQueue::default(),
                 sequencer: Sequencer::default(),
+                lost_runs: LostRuns::default(),
                 applied: group.raft().applied_index(),
                 started_index: group.started_index(),
                 origins: Vec::new(),

@@ -8,6 +8,7 @@ use super::{AttachedHubs, HubRoute, HubService};
 use crate::worker::ports::PortTable;
 use ringfort_wire::internal::{OrderEvent, OrderRequest, Stamp};
 use ringfort_wire::leads::LeaderTerm;
+use ringfort_wire::level;
 use std::rc::Rc;
 
 /// What [`OrderRequest::Stamped`] has said of a message.
@@ -79,6 +80,14 @@ impl HubService {
     fn sequencer(&mut self, partition: u16, leader_term: LeaderTerm) -> Option<&mut Sequencer> {
         let leader = self.leader_states.get_mut(&partition)?;
         (leader.leader_term == leader_term).then_some(&mut leader.sequencer)
+    }
+
+    /// Whether the subscribers of a message with these stamps would get it behind a gap.
+    pub(super) fn follows_gap(&self, partition: u16, stamps: &[u8], ports: &PortTable) -> bool {
+        let sequencer = self.leader_states.get(&partition).map(|leader| &leader.sequencer);
+        // At a lower level, the missing run may be one that an earlier leader has delivered.
+        ports.map.as_ref().is_some_and(|map| map.feature_level >= level::internal::MESSAGE_GAPS)
+            && sequencer.is_some_and(|sequencer| sequencer.follows_gap(stamps))
     }
 
     /// Tells the hubs which runs are ready, after this turn's deliveries.

@@ -199,6 +199,10 @@ impl HubService {
             self.publishing.hubs.clear();
             return self.publishing.answer(hub_key, partition, number, REFUSED);
         }
+        let is_after_gap = waiting
+            .stamped
+            .as_ref()
+            .is_some_and(|stamped| self.follows_gap(partition, &stamped.stamps, ports));
         let Publishing { has_crossed, found, ids, hubs, .. } = &mut self.publishing;
         let (channel, payload) = bytes.split_at(channel_len);
         let subscribers = self.topics.find(topic, channel, found);
@@ -209,6 +213,9 @@ impl HubService {
             let to = of_one[0].0;
             ids.clear();
             ids.extend(of_one.iter().map(|(_, id)| id.to_le_bytes()));
+            if is_after_gap {
+                self.hubs.send(to, &HubEvent::AfterGap { partition, ids }, ports);
+            }
             if let Some(Stamped { stamps, .. }) = &waiting.stamped {
                 self.hubs.send_stamps(to, (partition, publisher, number), stamps, ports);
             }

@@ -64,6 +64,15 @@ impl Sequencer {
         self.advance(sequence);
     }
 
+    /// Whether the run with these encoded stamps was let go without one before it, which has still not come.
+    pub(super) fn follows_gap(&self, stamps: &[u8]) -> bool {
+        let is_after_gap = |Stamp { sequence, previous, number }| {
+            self.waiters.contains_key(&(sequence, number))
+                && previous > self.delivered.get(&sequence).copied().unwrap_or(0)
+        };
+        !self.waiters.is_empty() && Stamp::decode_all(stamps).any(is_after_gap)
+    }
+
     /// Ends the waits that have reached their limits. Call it only while the leader delivers what it gets.
     pub(super) fn sweep(&mut self, now_us: u64) {
         let passed_us = now_us.saturating_sub(self.swept_us);
@@ -113,6 +122,12 @@ mod tests {
         Stamp { sequence: Sequence(7), previous: number - 1, number }
     }
 
+    fn follows_gap(sequencer: &Sequencer, number: u64) -> bool {
+        let mut encoded = Vec::new();
+        stamp(number).encode(&mut encoded);
+        sequencer.follows_gap(&encoded)
+    }
+
     /// Lets `us` pass, and returns the numbers that have become ready.
     fn ready_after(sequencer: &mut Sequencer, us: u64) -> Vec<u64> {
         (0..us / SWEEP_US).for_each(|_| sequencer.sweep(sequencer.swept_us + SWEEP_US));
@@ -126,8 +141,11 @@ mod tests {
         sequencer.wait(2, stamp(2));
         assert!(ready_after(sequencer, MISSING_US - SWEEP_US).is_empty());
         assert_eq!(ready_after(sequencer, MISSING_US), [2]);
+        assert!(follows_gap(sequencer, 2));
         sequencer.deliver(stamp(2));
         assert_eq!(ready_after(sequencer, 0), [3]);
+        assert!(!follows_gap(sequencer, 3));
+        assert!(!follows_gap(sequencer, 9), "an earlier leader has let this run go");
         sequencer.deliver(stamp(3));
         assert!(sequencer.waiters.is_empty());
     }

@@ -181,6 +181,8 @@ impl Shell {
                 Input::Stop => {
                     // After a second signal, no `Leave` may have come first.
                     self.inbox.are_pops_done.store(!self.core.borrow().has_pops(), Ordering::Release);
+                    self.core.borrow_mut().end_leader_terms();
+                    self.flush_links(self.clock.now());
                     return Ok(true);
                 }
             }

@@ -29,8 +29,8 @@ mod transactions;
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
 use crate::level::internal::{
-    DISTRIBUTED, IMPORT_PLACES, IMPORTS, LONG_HOLDS, MESSAGE_ORDER, ONE_MOMENT, SCRIPT_TIME, SORT_PATTERNS,
-    SPLITS,
+    DISTRIBUTED, IMPORT_PLACES, IMPORTS, LONG_HOLDS, MESSAGE_GAPS, MESSAGE_ORDER, ONE_MOMENT, SCRIPT_TIME,
+    SORT_PATTERNS, SPLITS,
 };
 use crate::level::{SCRIPTS, TRANSACTIONS};
 
@@ -59,7 +59,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 35] = [
+pub(super) static INTERNAL: [CommandSpec; 36] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -73,6 +73,7 @@ pub(super) static INTERNAL: [CommandSpec; 35] = [
     row(Command::ScriptTime, "script", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPT_TIME),
     row(Command::NextStamps, "script", 2, Scope::AllPartitions).level(MESSAGE_ORDER),
     row(Command::UseStamps, "script", 2, Scope::AllPartitions).flags(&["write"]).level(MESSAGE_ORDER),
+    row(Command::ConfirmStamps, "script", 2, Scope::AllPartitions).flags(&["write"]).level(MESSAGE_GAPS),
     row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(SCRIPTS),
     row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(IMPORTS),

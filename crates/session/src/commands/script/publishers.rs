@@ -53,7 +53,7 @@ impl Publishers {
 }
 
 /// Whether the cluster stamps messages.
-pub(crate) fn orders_messages(host: &dyn Host) -> bool {
+fn orders_messages(host: &dyn Host) -> bool {
     host.map().is_some_and(|map| map.feature_level >= level::internal::MESSAGE_ORDER)
 }
 
@@ -65,7 +65,8 @@ impl Session {
         let could_overtake = match (dispatch, &self.multi) {
             (Dispatch::Host(spec, own), None) => spec.command.is_script() && spec.is_write && *own != slots,
             (Dispatch::Transaction(spec), Some(multi)) if spec.command == Command::Exec => {
-                multi.slots() != slots && (multi.has_scripts() || multi.publish_count() != 0)
+                multi.slots() != slots
+                    && (multi.has_scripts() || multi.publications().any(|is_shard| !is_shard))
             }
             _ => false,
         };

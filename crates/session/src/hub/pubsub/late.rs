@@ -34,9 +34,9 @@ impl ReceivedStamps {
 }
 
 impl Hub {
-    /// Disconnects the subscribers of the names in `ids`, for which a late message has come.
+    /// Disconnects the subscribers of the names in `ids`, whose next message is late or follows a gap.
     #[cold]
-    pub(in crate::hub) fn refuse_late(
+    pub(in crate::hub) fn refuse_message(
         &mut self,
         partition: u16,
         ids: Numbers<'_>,

@@ -1,9 +1,9 @@
 //! PUBLISH: each message is numbered, queued for its partition, and resent to each new leader until one answers.
 //!
-//! The answer names the hubs that should get the message. The publisher keeps the last number for each of them as a
-//! *receipt*, and sends its receipts to the next leader. If a leader acknowledged a message and failed before
-//! delivering it, the subscriber's hub thus learns of the loss before any later message of that publisher. No publisher
-//! ever waits for a subscriber.
+//! No publisher ever waits for a subscriber, so a leader may fail after it has acknowledged a message and before it has
+//! delivered it. A subscriber's hub [notices that](crate::hub::terms) by itself, unless it is of version 0.5 or older. Such a
+//! hub needs *receipts*: the answer names the hubs that should get the message, and the publisher sends the last number for
+//! each of them to the next leader.
 
 use crate::Ticket;
 use crate::commands::pubsub::{Message, Stamped, Stamper};
@@ -30,6 +30,8 @@ const QUEUED_BYTES_MAX: usize = 256 << 20;
 const RECEIPT_SWEEPS: u64 = 20_000_000 / SWEEP_US;
 
 const TOO_MANY: &str = "TRYAGAIN Too many messages wait to be published; the command was not executed";
+const UNPUBLISHED: &[u8] =
+    b"-ERR outcome unknown: the script has run, but its messages may not be published\r\n";
 
 #[derive(Debug, Clone, Copy)]
 enum Publisher {
@@ -55,6 +57,8 @@ struct ScriptReply {
     caller: Caller,
     reply: Vec<u8>,
     missing: usize,
+    /// Whether a message has failed of which no partition knows, so that only the reply can tell of it.
+    has_unnoticed_loss: bool,
 }
 
 /// The publications for one partition.
@@ -83,6 +87,12 @@ pub(in crate::hub) struct Publications {
 }
 
 impl Publications {
+    /// Whether the messages of a script or a transaction are on their way.
+    pub(super) fn has_runs(&self) -> bool {
+        let mut queued = self.outboxes.values().flat_map(|outbox| &outbox.queue);
+        self.script_replies.len() != 0 || queued.any(|publication| publication.message.run.is_some())
+    }
+
     fn pop_if(&mut self, partition: u16, is_it: impl FnOnce(&Publication) -> bool) -> Option<Publication> {
         let outbox =
             self.outboxes.get_mut(&partition).filter(|outbox| outbox.queue.front().is_some_and(is_it))?;
@@ -120,9 +130,12 @@ impl Publications {
             Publisher::Script(key) => {
                 let Some(script_reply) = self.script_replies.get_mut(key) else { return };
                 script_reply.missing -= 1;
+                script_reply.has_unnoticed_loss |= outcome.is_err() && message.run.is_none();
                 if script_reply.missing == 0 {
-                    // The script has run, so its reply stands even if its messages failed.
-                    script_reply.caller.answer(&script_reply.reply, clients);
+                    // A run with stamps has written, so its reply stands. It is not confirmed if a message has failed.
+                    let reply =
+                        if script_reply.has_unnoticed_loss { UNPUBLISHED } else { &script_reply.reply };
+                    script_reply.caller.answer(reply, clients);
                     self.queued_bytes -= script_reply.reply.len();
                     self.script_replies.remove(key);
                 }
@@ -190,8 +203,12 @@ impl Hub {
             return caller.answer(reply, clients);
         }
         self.publications.queued_bytes += reply.len();
-        let key =
-            self.publications.script_replies.insert(ScriptReply { caller, reply: reply.to_vec(), missing });
+        let key = self.publications.script_replies.insert(ScriptReply {
+            caller,
+            reply: reply.to_vec(),
+            missing,
+            has_unnoticed_loss: false,
+        });
         for message in messages {
             self.enqueue(caller.client, Publisher::Script(key), message, clients);
         }
@@ -339,6 +356,13 @@ impl Hub {
         all.outboxes.entry(partition).or_default().receipts.extend(receipts);
         all.finish(done.publisher, &done.message, Ok(subscribers), clients);
         self.commit_order.acknowledge(&done.message);
+        if let Some(run) = done.message.run.filter(|run| run.count_published()) {
+            self.confirmations.add(Arc::clone(&run.stamps), self.now_us);
+            // Under load there would always be runs that wait for the sweep, and the stop with them.
+            if self.waits.is_stopping {
+                self.send_confirmations();
+            }
+        }
         self.has_changes |= self.routing.is_switching();
         self.send_publications(partition);
     }
@@ -386,7 +410,7 @@ impl Hub {
 }
 
 /// The messages in the `list` in front of a reply. If that is the reply to an EXEC, its transaction gets the same stamps
-/// for its PUBLISH commands.
+/// for its PUBLISH and SPUBLISH commands.
 fn stamped_messages(caller: Caller, list: &[u8], clients: &mut impl HubClients) -> Vec<Message> {
     let mut messages: Vec<_> = carried::publications(list)
         .map(|(is_shard, channel, payload)| Message::new(is_shard, channel, payload))
@@ -394,9 +418,9 @@ fn stamped_messages(caller: Caller, list: &[u8], clients: &mut impl HubClients) 
     let Some(stamps) = reports::stamps(list) else { return messages };
     let session = clients.session(caller.client).inspect(|session| session.confirm_publisher(caller.ticket));
     let multi = session.and_then(|session| session.pending_exec(caller.ticket));
-    let of_scripts = messages.iter().filter(|message| message.topic == Topic::Channel).count();
-    let mut stamper =
-        Stamper::new(stamps, of_scripts + multi.as_ref().map_or(0, |multi| multi.publish_count()));
+    let of_scripts = messages.iter().map(|message| message.topic == Topic::Shard);
+    let are_shard: Vec<_> = of_scripts.chain(multi.iter().flat_map(|multi| multi.publications())).collect();
+    let mut stamper = Stamper::new(stamps, &are_shard);
     messages.iter_mut().for_each(|message| stamper.stamp(message));
     if let Some(multi) = multi {
         multi.stamper = stamper;

@@ -31,6 +31,8 @@ pub(in crate::hub) struct SubscribedName {
     places: Places,
     /// The serial at which the name was first subscribed to.
     pub(in crate::hub) serial: u64,
+    /// When that was, µs.
+    pub(in crate::hub) since_us: u64,
     /// The clients whose subscription is confirmed.
     pub(in crate::hub) members: BTreeSet<u64>,
     /// Number of subscribers, including those that still wait for their confirmation.
@@ -136,6 +138,7 @@ impl Hub {
             name: Arc::clone(&name),
             places,
             serial,
+            since_us: self.now_us,
             members: BTreeSet::new(),
             subscribers: 0,
         };

@@ -69,14 +69,17 @@ enum Purpose {
         waiter: u64,
     },
     PutBack(PutBack),
+    /// The encoded stamps of runs whose messages are [published](crate::hub::pubsub::confirmations).
+    Confirmation(Vec<u8>),
 }
 
 impl Purpose {
-    fn is_patient(&self) -> bool {
+    /// Whether an element could be lost with the command.
+    fn is_pop(&self) -> bool {
         match self {
             Self::Claim { goal, .. } => goal.has_put_back(),
             Self::PutBack(_) => true,
-            Self::Probe { .. } => false,
+            Self::Probe { .. } | Self::Confirmation(_) => false,
         }
     }
 }
@@ -99,7 +102,7 @@ impl Claims {
 
     fn submit(&mut self, purpose: Purpose, slot: Slot, is_tls: bool, body: Vec<u8>) -> u64 {
         let is_write = !matches!(purpose, Purpose::Claim { goal: Goal::Read, .. } | Purpose::Probe { .. });
-        let is_patient = purpose.is_patient();
+        let is_patient = purpose.is_pop() || matches!(purpose, Purpose::Confirmation(_));
         let id = self.in_flight.insert(purpose);
         self.commands.push(InternalCommand { ticket: Ticket(id), slot, is_write, is_patient, is_tls, body });
         id
@@ -153,7 +156,7 @@ impl Hub {
         self.waits.claims.answers.push((ticket.0, reply));
     }
 
-    /// Whether elements could be lost if the process ended now.
+    /// Whether internal commands are in flight, so that elements could be lost if the process ended now.
     pub fn has_claims(&self) -> bool {
         self.waits.claims.len() != 0
     }
@@ -162,7 +165,14 @@ impl Hub {
     #[doc(hidden)]
     pub fn has_pops(&self) -> bool {
         let claims = &self.waits.claims;
-        !claims.refused.is_empty() || claims.in_flight.values().any(Purpose::is_patient)
+        !claims.refused.is_empty() || claims.in_flight.values().any(Purpose::is_pop)
+    }
+
+    /// Sends `ConfirmStamps` to the partition of `slot`.
+    pub(in crate::hub) fn submit_confirmation(&mut self, slot: Slot, stamps: Vec<u8>) {
+        let mut body = Vec::new();
+        CommandBody::encode(&mut body, Command::ConfirmStamps as u16, Protocol::Resp2, [&stamps].iter());
+        self.waits.claims.submit(Purpose::Confirmation(stamps), slot, false, body);
     }
 
     /// Starts a claim for the offer on the key at `position`.
@@ -255,7 +265,10 @@ impl Hub {
                     }
                 }
                 Some(Purpose::PutBack(put_back)) => waits.claims.settle_put_back(put_back, &answer, clients),
-                Some(Purpose::Probe { .. }) | None => {}
+                Some(Purpose::Confirmation(stamps)) if answer.starts_with(b"-") => {
+                    self.confirmations.add(stamps.into(), self.now_us);
+                }
+                Some(Purpose::Probe { .. } | Purpose::Confirmation(_)) | None => {}
             }
         }
         if waits.claims.retry_us <= self.now_us {

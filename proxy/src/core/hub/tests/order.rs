@@ -1,7 +1,10 @@
 //! The messages of scripts follow the order of their stamps.
 
 use super::*;
+use ringfort_resp::Command;
+use ringfort_wire::hub::{CHANNEL_CLASSES, channel_class};
 use ringfort_wire::internal::{OrderEvent, Sequence, reports};
+use ringfort_wire::request::CommandBody;
 
 fn stamp(sequence: u16, number: u64) -> Vec<u8> {
     let mut encoded = Vec::new();
@@ -19,6 +22,25 @@ impl Bench {
         let client = self.open("SET c v");
         self.commit(&reply);
         client
+    }
+
+    /// Answers the confirmations that any node was sent, and returns the numbers of their stamps.
+    fn confirm(&mut self, reply: &[u8]) -> Vec<u64> {
+        let mut numbers = Vec::new();
+        while let Some((node, body)) =
+            (0..3).find_map(|node| Some((node, self.take(node, Kind::Request).pop()?)))
+        {
+            let Request { id, kind, command, .. } = Request::decode(&body).unwrap();
+            let status =
+                if kind == RequestKind::OpenSession { Status::Opened(1) } else { Status::Done(reply) };
+            if let Ok(body) = CommandBody::decode(command) {
+                assert_eq!(body.command, Command::ConfirmStamps as u16);
+                numbers.extend(Stamp::decode_all(body.args().unwrap()[0]).map(|stamp| stamp.number));
+            }
+            self.proxy.link_reply(link(node), &Reply { id, status }, self.now_us);
+            self.turn();
+        }
+        numbers
     }
 
     fn send_order_event(&mut self, node: usize, event: OrderEvent<'_>) {
@@ -74,4 +96,61 @@ fn a_late_message_disconnects_its_subscribers_even_under_the_next_leader() {
     bench.send_stamped(2, 2, &[stamp(1, 2), stamp(3, 1)].concat());
     assert_eq!(bench.received(), "cut");
     assert_eq!(bench.read(other), "subscribe other :1");
+}
+
+#[test]
+fn a_run_is_confirmed_once_all_its_messages_are_published() {
+    let (mut list, mut reply) = (Vec::new(), b"*1\r\n+OK\r\n".to_vec());
+    carried::put(&mut list, false, b"c", b"of a script");
+    carried::wrap(&list, &mut reply, 0);
+    reports::add_stamps(&mut reply, &stamp(1, 1));
+    let mut bench = Bench::new();
+    bench.open("MULTI\nSET c v\nSPUBLISH c queued\nEXEC");
+    bench.commit(&reply);
+    bench.send_events(0, &[published(1)]);
+    bench.wait(200_000, &[0]);
+    assert!(bench.confirm(b"+OK\r\n").is_empty() && bench.proxy.has_unconfirmed_runs());
+    bench.send_events(0, &[HubEvent::Published { partition: P, number: 2, subscribers: 0, hubs: &[] }]);
+    for (reply, numbers) in [(&b"-MISCONF full\r\n"[..], &[1][..]), (b"+OK\r\n", &[1]), (b"+OK\r\n", &[])] {
+        bench.wait(200_000, &[0]);
+        assert_eq!(bench.confirm(reply), numbers);
+    }
+    assert!(!bench.proxy.has_unconfirmed_runs() && !bench.proxy.has_claims());
+}
+
+#[test]
+fn a_failed_message_leaves_its_run_unconfirmed_or_else_fails_its_script() {
+    let (mut list, mut unstamped) = (Vec::new(), b"+OK\r\n".to_vec());
+    carried::put(&mut list, false, b"c", b"m");
+    carried::wrap(&list, &mut unstamped, 0);
+    let mut bench = Bench::new();
+    let stamped = bench.commit_run(1, "m");
+    let other = bench.open("SET c v");
+    bench.commit(&unstamped);
+    bench.wait(3 * SECOND_US, &[0]);
+    assert_eq!(bench.read(stamped), "+OK");
+    assert!(bench.read(other).starts_with("-ERR outcome unknown"));
+    assert!(bench.confirm(b"+OK\r\n").is_empty());
+}
+
+#[test]
+fn a_lost_run_disconnects_those_who_had_subscribed_to_its_channels() {
+    let mut bench = Bench::new();
+    let [pattern, other] = ["PSUBSCRIBE x*", "SUBSCRIBE other"].map(|line| bench.open(line));
+    bench.serve(0);
+    bench.wait(3 * SECOND_US, &[0]);
+    let newer = bench.open("SSUBSCRIBE c");
+    bench.serve(0);
+    let mut ages_us = [u64::MAX.to_le_bytes(); CHANNEL_CLASSES];
+    ages_us[channel_class(b"c")] = (3 * SECOND_US).to_le_bytes();
+    bench.send_events(0, &[HubEvent::Lost { partition: P, ages_us: &ages_us }]);
+    let are_cut = [bench.subscriber, pattern, other, newer].map(|client| bench.read(client).ends_with("cut"));
+    assert_eq!(are_cut, [true, true, false, false]);
+}
+
+#[test]
+fn no_message_is_delivered_behind_a_gap() {
+    let mut bench = Bench::new();
+    bench.send_events(0, &[HubEvent::AfterGap { partition: LAST, ids: FIRST }, message(5, 1, b"m")]);
+    assert_eq!(bench.received(), "cut");
 }

@@ -48,9 +48,7 @@ fn receivers_are_counted_before_anything_is_published_even_if_the_client_is_gone
         let (question, part, topic) = bench.count();
         assert_eq!((part, topic, bench.has_commit()), (RECEIVERS, expected, false));
         bench.send_events(1, &[HubEvent::Answer { question, part: 0, count: 3, names: b"" }]);
-        if expected == Topic::Channel {
-            bench.answer_requests(Command::NextStamps, &[NEXT_STAMPS]);
-        }
+        bench.answer_requests(Command::NextStamps, &[NEXT_STAMPS]);
         assert!(bench.serve(1).is_empty());
         bench.finish(client);
         assert_eq!(bench.serve(1), ["1 m"]);

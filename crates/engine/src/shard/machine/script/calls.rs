@@ -73,7 +73,7 @@ pub(super) enum Wait {
     Turn(Vec<u8>),
     /// The script's first key is in this slot, which belongs to another partition or may be held. The run ends, even inside `pcall`.
     Elsewhere(u16),
-    /// The script has published a message. It [roams](super::roaming) if it uses the count, which only the engine knows.
+    /// The script has published a message. It [cannot go on](super::roaming::for_count) if it uses the count, which only the engine knows.
     Count,
     /// The command has met a limit. The run ends, even inside `pcall`.
     Abort(Box<Abort>),
@@ -194,12 +194,12 @@ impl Calls {
     /// Lets the reply of a script that has ended get a stamp, if it has published. A dry run is stamped by its proxy.
     #[cold]
     pub(super) fn ask_for_stamp(&mut self) {
-        if self.script_context.level >= level::internal::MESSAGE_ORDER
-            && self.effects.is_none()
-            && reports::needs_stamps(&self.client.published)
+        if self.effects.is_none()
+            && let Some(publishes) = reports::Publishes::of(&self.client.published)
+            && publishes.is_stamped_at(self.script_context.level)
             && let Some(sequence) = Sequence::of(self.client.database, self.script_context.slot.map(Slot))
         {
-            reports::put_sequence(&mut self.client.published, sequence);
+            reports::put_sequence(&mut self.client.published, publishes.sequence(sequence), false);
         }
     }
 
@@ -253,7 +253,9 @@ impl Calls {
         match (command, self.client.execute_under(tags, command, args, reply)) {
             (Command::Info | Command::PubSub, _) if may_roam => Ok(Some(roam())),
             // No replica knows the subscribers, so the count is true only if the script discards it.
-            (Command::Publish | Command::SPublish, Ok(())) if may_roam => {
+            (Command::Publish | Command::SPublish, Ok(()))
+                if may_roam || level >= level::internal::MESSAGE_GAPS =>
+            {
                 reply.truncate(start);
                 Ok(Some(Wait::Count))
             }

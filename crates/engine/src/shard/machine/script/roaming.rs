@@ -14,6 +14,15 @@ use ringfort_ring::slot_of_pattern;
 /// What PUBLISH answers to a script that discards the count.
 pub(super) const UNUSED_COUNT: &[u8] = b":0\r\n";
 
+const NO_COUNT: &str = "ERR In databases 16 to 31 and on a cluster port, a script cannot use the reply of PUBLISH or SPUBLISH: \
+    discard it, or use databases 0 to 15 through a proxy";
+
+/// Ends the run of a script that uses the count of a PUBLISH, which no replica knows.
+#[cold]
+pub(super) fn for_count(may_roam: bool) -> Wait {
+    if may_roam { roam() } else { Wait::Abort(Abort::new(Limit::Subscribers, NO_COUNT.as_bytes())) }
+}
+
 /// Ends the run of a script that roams, even inside `pcall`.
 #[cold]
 pub(super) fn roam() -> Wait {

@@ -250,9 +250,11 @@ fn each_run_that_publishes_names_the_one_before_it() {
         let partition = &mut Partition::new(steps);
         let first = stamp_of(partition, &publish).unwrap();
         partition.write(&budget(10_000, 1 << 20));
-        for unstamped in ["redis.call('spublish', 'c', 1)", "redis.call('publish', 'c', 1) while true do end"]
-        {
-            assert_eq!(stamp_of(partition, &eval(unstamped)), None);
+        assert_eq!(stamp_of(partition, &eval("redis.call('publish', 'c', 1) while true do end")), None);
+        let mut shard_only = marked.clone();
+        CommandBody::mark_unordered(&mut shard_only);
+        for unordered in [eval("redis.call('spublish', 'c', 1)"), shard_only] {
+            assert_eq!(stamp_of(partition, &unordered).unwrap().sequence, first.sequence.unordered());
         }
         partition.machine.pass_through_snapshot();
         assert_eq!(stamp_of(partition, &marked), Some(first.following()));
@@ -260,6 +262,23 @@ fn each_run_that_publishes_names_the_one_before_it() {
         let later = stamp_of(partition, &publish).unwrap();
         assert!(later.previous == 0 && later.number > first.following().number);
     }
+}
+
+#[test]
+fn a_run_counts_as_lost_and_is_awaited_until_it_is_confirmed() {
+    let partition = &mut Partition::new(2048);
+    let publish = |partition: &mut Partition| {
+        let reply = partition.log_raw(OpKind::Command, &eval("redis.call('publish', 'c', 1)"));
+        reports::stamps(carried::split(&reply).unwrap().0).unwrap().to_vec()
+    };
+    let stamps = publish(partition);
+    partition.machine.pass_through_snapshot();
+    let ages_us = partition.machine.lost_runs(u64::MAX).ages_us(0);
+    let lost = (0..).zip(ages_us).filter(|(_, age_us)| *age_us != u64::MAX.to_le_bytes());
+    assert!(lost.map(|(class, _)| class).eq([ringfort_wire::hub::channel_class(b"c")]));
+    assert_eq!(partition.write(&command(Command::ConfirmStamps, &[&stamps])), "+OK");
+    assert!(partition.machine.lost_runs(u64::MAX).is_empty());
+    assert_eq!(Stamp::decode_all(&publish(partition)).next().unwrap().previous, 0);
 }
 
 #[test]

@@ -101,8 +101,8 @@ impl Run {
     }
 
     /// Lets the reply get a stamp even if no script publishes.
-    pub(super) fn ask_for_stamp(&mut self, sequence: Sequence) {
-        reports::put_sequence(&mut self.published, sequence);
+    pub(super) fn ask_for_stamp(&mut self, sequence: Sequence, feature_level: u16) {
+        reports::put_sequence(&mut self.published, sequence, feature_level >= level::internal::MESSAGE_GAPS);
     }
 
     /// Replaces the limit on growth, before the first command starts.

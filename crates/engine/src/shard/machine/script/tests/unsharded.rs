@@ -148,6 +148,20 @@ fn in_an_unsharded_cluster_only_server_commands_and_the_count_of_publish_roam() 
 }
 
 #[test]
+fn a_script_that_cannot_roam_gets_no_false_count_of_subscribers() {
+    let mut partition = first_partition(usize::MAX);
+    for call in ["return redis.call('PUBLISH', 'c', 1)", "local _, n = pcall(redis.call, 'SPUBLISH', 'c', 1)"]
+    {
+        let reply = partition.write(&script(16, &format!("redis.call('SET', 'k', 1) {call}")));
+        assert!(
+            reply.contains("cannot use the reply of PUBLISH") && reply.contains("Nothing was changed"),
+            "{reply}"
+        );
+    }
+    assert!(partition.machine.store().is_empty());
+}
+
+#[test]
 fn a_script_that_keeps_scanning_gets_larger_batches() {
     let mut partition = first_partition(usize::MAX);
     partition.write(&script(16, FILL));
