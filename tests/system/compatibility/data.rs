@@ -3,7 +3,7 @@
 
 use crate::membership::split::split;
 use crate::support::client::{Client, json_at};
-use crate::support::cluster::{Cluster, START};
+use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::{ringfort, stdout_of};
 use crate::support::wait::{equals, eventually};
 use ringfort_wire::{FEATURE_LEVEL, level};
@@ -197,7 +197,11 @@ fn backups_of_released_versions_are_restored() {
     let backups: Vec<_> = versions.iter().map(|it| it.join("backup")).filter(|it| it.exists()).collect();
     assert!(!backups.is_empty());
     for folder in backups {
-        let cluster = Cluster::one_node();
+        let mut cluster = Cluster::prepare(Options::one_node());
+        cluster.write_config(
+            cluster.config_text().replace("[cluster]\n", "[cluster]\nimplied_tags = ['jobs:']\n"),
+        );
+        cluster.start_all();
         stdout_of(cluster.tool("restore").arg(folder.join("backup.rdb")));
         let contents = fs::read_to_string(folder.join("contents")).expect("the list of contents");
         assert_contents(&mut cluster.client(), &contents);

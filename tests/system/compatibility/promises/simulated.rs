@@ -77,7 +77,9 @@ pub(super) fn add(list: &mut List) {
 }
 
 fn config(addresses: &[SocketAddr], replicas: u16) -> Config {
-    let mut toml = format!("[cluster]\nname = \"x\"\npartitions = 16\nreplicas = {replicas}\n");
+    let mut toml = format!(
+        "[cluster]\nname = \"x\"\npartitions = 16\nreplicas = {replicas}\ndurability = \"buffered\"\n"
+    );
     for (n, client) in addresses.iter().enumerate() {
         toml += &format!("[[node]]\nid = \"n{n}\"\nclient = \"{client}\"\npeer = \"127.0.0.1:{}\"\n", n + 1);
     }
