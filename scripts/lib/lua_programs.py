@@ -29,6 +29,8 @@ local meta = {
 """
 
 # `@x` stands for an expression of kind x, `$x` for a variable of that kind, and `@B` for a block.
+# `!x` is `@x` where its truth may be tested. There it is no constant zero, which Lua 5.1 would leave out when it
+# chooses the sign of a function's zeros, and we would not.
 LEAVES = {
     "n": ["$n", "$n", "0", "1", "2", "3", "(-1)", "0.5", "255", "(-2.5)", "1e15", "0x10"],
     "i": ["1", "2", "3", "5", "(-1)", "(-3)", "0"],
@@ -43,21 +45,21 @@ LEAVES = {
 BRANCHES = {
     "n": [
         "(@n + @n * @n)", "(@n - @n - @n)", "(@n / @n)", "(@n % @n)", "(@i ^ 2)", "(- @n)", "#@s", "#@t", "math.floor(@n)",
-        "math.max(@n, @n)", "math.fmod(@n, @n)", "(@b and @n or @n)", "(tonumber(@s) or @n)", "select('#', @a, ...)",
+        "math.max(@n, @n)", "math.fmod(@n, @n)", "(@b and !n or !n)", "(tonumber(@s) or !n)", "select('#', @a, ...)",
         "('10' + @n)", "table.maxn(@t)", "(setmetatable({}, meta) + @a)",
     ],
     "s": [
-        "(@s .. real(@n) .. @s):sub(1, 60)", "(@s):sub(@i, @i)", "(@s):upper()", "(@s):reverse()", "type(@a or nil)",
+        "(@s .. real(@n) .. @s):sub(1, 60)", "(@s):sub(@i, @i)", "(@s):upper()", "(@s):reverse()", "type(!a or nil)",
         "(@s):rep(@i):sub(-40)", "(@s):gsub(@p, '<%0>', 3):sub(1, 60)", "(@s):gsub(@p, string.len):sub(1, 60)",
         "('%5.2f %g %-4.9s %03d'):format(real(@n), real(@n), @s, @i)", "(@s .. setmetatable({}, meta))",
     ],
     "b": [
-        "(@n < @n)", "(@n >= @n)", "(@s <= @s)", "(@a == @a)", "(@a ~= @a)", "(not @a)", "(@b and @b or @b)",
+        "(@n < @n)", "(@n >= @n)", "(@s <= @s)", "(@a == @a)", "(@a ~= @a)", "(not !a)", "(@b and @b or @b)",
         "(@b or not @b and @b)", "(setmetatable(copy(@t), meta) <= setmetatable({1}, meta))",
     ],
     "t": ["{@a, @a, @a}", "{x = @a, [@k] = @a, @a}", "{@n, ...}", "{(@s):find(@p)}", "{(@s):byte(@i, @i)}"],
     "a": [
-        "@n", "@s", "@b", "@t", "$t[@k]", "$t.x", "(@a and @a)", "(@a or @a)", "...", "(@s):match(@p)", "unpack(@t, 1, 3)",
+        "@n", "@s", "@b", "@t", "$t[@k]", "$t.x", "(!a and !a)", "(!a or !a)", "...", "(@s):match(@p)", "unpack(@t, 1, 3)",
         "(function(...) return @a, ... end)(@a)", "setmetatable({}, meta)(@a)", "setmetatable({}, meta)[@k]",
     ],
 }
@@ -68,7 +70,7 @@ SIMPLE = [
     "out(pcall(function(v) return #v, v() end, @a))", "do local l = {@s, @s, @s} table.sort(l) out(l) end",
 ]
 COMPOUND = [
-    "if @b then @B elseif @a then @B else @B end", "for $n = @i, 3 do @B if @b then break end end",
+    "if @b then @B elseif !a then @B else @B end", "for $n = @i, 3 do @B if @b then break end end",
     "for i = 2, 1, -0.5 do later[#later + 1] = function() i = i + 1 $n = i return i, $s end @B end",
     "for k, v in pairs(copy(@t)) do out(k, v) end", "for _, v in ipairs({@n, (@a)}) do out(v) @B end",
     "for a, b in (@s):gmatch(@p) do out(a, b) end", "do local w = 0 while w < 2 and @b do w = w + 1 @B end end",
@@ -90,6 +92,11 @@ end end
 """
 
 
+def may_fold_to_zero(text: str) -> bool:
+    is_constant = re.fullmatch(r"([-+*/%^(). ]|\d[xe]?)+", text) is not None
+    return text == "0" or is_constant and text not in LEAVES["n"]
+
+
 def expand(form: str, depth: int, rng: random.Random) -> str:
     def fill(hole: re.Match[str]) -> str:
         sign, kind = hole[0]
@@ -99,9 +106,10 @@ def expand(form: str, depth: int, rng: random.Random) -> str:
             forms = rng.choices(SIMPLE + COMPOUND if depth > 1 else SIMPLE, k=rng.randint(1, 4))
             return "\n" + "".join(expand(one, depth - 1, rng) + ";\n" for one in forms)
         is_branch = kind in BRANCHES and depth > -1 and rng.random() < 0.5
-        return expand(rng.choice((BRANCHES if is_branch else LEAVES)[kind]), depth - 1, rng)
+        text = expand(rng.choice((BRANCHES if is_branch else LEAVES)[kind]), depth - 1, rng)
+        return f"tonumber({text})" if sign == "!" and may_fold_to_zero(text) else text
 
-    return re.sub(r"[@$][a-zB]", fill, form)
+    return re.sub(r"[@$!][a-zB]", fill, form)
 
 
 def program(seed: int, with_inexact: bool = False) -> bytes:
