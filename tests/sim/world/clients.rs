@@ -141,10 +141,11 @@ impl World {
             if c.pending.front().is_some_and(|pending| c.replies.len() < pending.ask.replies_len()) {
                 continue;
             }
-            let replies = std::mem::take(&mut c.replies);
+            let mut replies = std::mem::take(&mut c.replies);
             let Some(Pending { ask, invoke }) = c.pending.pop_front() else {
                 return Err(format!("client {client} got a reply that it did not ask for: {replies:?}"));
             };
+            replies.iter_mut().for_each(|reply| self.local_clients.busy.note(reply, invoke));
             let outcome = match self.classify_script_reply(client, invoke, &replies[0])? {
                 Some(outcome) => outcome,
                 None => {

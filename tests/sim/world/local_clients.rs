@@ -2,10 +2,11 @@
 //! is the cluster's fault.
 
 use super::World;
+use super::busy::BusyReplies;
 use ringfort_proxy::ClientId;
 use ringfort_resp::reply::{Value, parse};
 use ringfort_session::clients::{Address, Clients};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// A connection to one process of a proxy or node. It does not survive a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,22 +15,36 @@ pub(super) enum LocalClient {
     Node { node: usize, worker: usize, life: u64, id: u64 },
 }
 
-/// The unread input of each local client.
 #[derive(Default)]
-pub(super) struct LocalClients(BTreeMap<LocalClient, Vec<u8>>);
+pub(super) struct LocalClients {
+    open: BTreeMap<LocalClient, Connection>,
+    pub(super) busy: BusyReplies,
+}
+
+#[derive(Default)]
+struct Connection {
+    /// What the client has yet to read.
+    input: Vec<u8>,
+    /// When each unanswered command was sent. A push counts as an answer, so a command may seem younger than it is.
+    sent_us: VecDeque<u64>,
+    last_sent_us: u64,
+}
 
 impl LocalClients {
     /// Appends server output to a client's input, if it is a local client.
     pub(super) fn take(&mut self, local: LocalClient, bytes: &[u8]) {
-        self.0.entry(local).and_modify(|input| input.extend_from_slice(bytes));
+        self.open.entry(local).and_modify(|connection| connection.input.extend_from_slice(bytes));
     }
 
     /// Takes a client's next reply or push.
     pub(super) fn read(&mut self, local: LocalClient) -> Result<Option<Value>, String> {
-        let Some(input) = self.0.get_mut(&local) else { return Ok(None) };
+        let Some(Connection { input, sent_us, last_sent_us }) = self.open.get_mut(&local) else {
+            return Ok(None);
+        };
         let parsed = parse(input).map_err(|error| format!("{local:?} was sent no RESP: {error}"))?;
-        Ok(parsed.map(|(value, len)| {
+        Ok(parsed.map(|(mut value, len)| {
             input.drain(..len);
+            self.busy.note(&mut value, sent_us.pop_front().unwrap_or(*last_sent_us));
             value
         }))
     }
@@ -51,7 +66,7 @@ impl World {
         let state = self.proxies.get_mut(proxy).filter(|state| state.paused_until <= self.now)?;
         let id = state.core.client_open(Clients::new(1).accept(u64::MAX)?, &Address::default());
         let local = LocalClient::Proxy { proxy, life: state.life, id };
-        self.local_clients.0.insert(local, Vec::new());
+        self.local_clients.open.insert(local, Connection::default());
         Some(local)
     }
 
@@ -61,7 +76,7 @@ impl World {
         let core = state.workers[worker].core.as_mut().filter(|_| state.paused_until <= self.now)?;
         let id = core.client_open(core.shared().clients.accept(u64::MAX)?, &Address::default());
         let local = LocalClient::Node { node, worker, life: state.life, id };
-        self.local_clients.0.insert(local, Vec::new());
+        self.local_clients.open.insert(local, Connection::default());
         Some(local)
     }
 
@@ -99,12 +114,16 @@ impl World {
     /// Sends inline commands.
     pub(super) fn send_as(&mut self, local: LocalClient, lines: &str) {
         self.line(|| format!("{local:?}: {lines:?}"));
+        if let Some(connection) = self.local_clients.open.get_mut(&local) {
+            connection.sent_us.extend(lines.lines().map(|_| self.now));
+            connection.last_sent_us = self.now;
+        }
         self.act_as(local, Some(format!("{lines}\r\n").as_bytes()));
     }
 
     pub(super) fn close_local_client(&mut self, local: LocalClient) {
         self.line(|| format!("{local:?} is closed"));
-        self.local_clients.0.remove(&local);
+        self.local_clients.open.remove(&local);
         self.act_as(local, None);
     }
 

@@ -4,6 +4,7 @@ mod accepted;
 mod appends;
 mod backups;
 mod bulk;
+mod busy;
 mod caches;
 mod channels;
 mod clients;

@@ -204,6 +204,7 @@ impl World {
     }
 
     pub(super) fn check(&mut self, node: usize, worker: usize) -> Result<(), String> {
+        self.check_busy(node, worker)?;
         let Some(core) = &self.nodes[node].workers[worker].core else { return Ok(()) };
         if let Some(map) = core.shared().map() {
             let news = self.invariants.check_map(node, &map)?;

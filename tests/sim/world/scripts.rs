@@ -42,6 +42,8 @@ pub(crate) struct Scripts {
     /// meanwhile.
     pub(crate) endless_at: Option<u64>,
     pub(crate) endless: Option<(u64, u64)>,
+    /// The last time at which a replica had a script past `busy-reply-threshold`.
+    pub(super) overdue_us: Option<u64>,
 }
 
 impl World {

@@ -26,6 +26,7 @@
 //! | [`within_budget`] | our own: any partition may use a node's free memory, but all together keep its budget |
 //! | [`whole_transactions`], [`unchanged_watch`], [`needless_abort`] | what Redis promises of EXEC and WATCH |
 //! | [`undone_runs`] | a script or EXEC that meets a limit changes nothing |
+//! | `busy_behind_a_script` | what Redis promises of `busy-reply-threshold` |
 //! | [`local_primary_order`], [`global_primary_order`], [`primary_integrity`] | ZAB (Junqueira, Reed and Serafini 2011) |
 //! | [`client_order`], [`connection_order`] | what Redis promises of a pipeline |
 //! | `commit_order` | what Redis promises of PUBLISH in scripts and transactions: `docs/internals/message-order.md` |
@@ -100,6 +101,7 @@ pub use sessions::{answered_request, bounded_replies, growing_session, stable_re
 #[doc(hidden)]
 pub mod internal {
     pub use super::bulk::{steady_terms, within_window};
+    pub use super::commands::{busy_behind_a_script, has_overdue_script};
     pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
     pub use super::durability::written_before_acknowledged;
     pub use super::fitness::{

@@ -1,6 +1,6 @@
 //! The invariants that clients can observe of transactions, scripts and pipelines.
 
-use super::{CheckResult, require};
+use super::{CheckResult, Group, require};
 
 /// Transactions are atomic: two counters that are only ever incremented together in a transaction are equal inside
 /// every EXEC.
@@ -27,6 +27,22 @@ pub fn undone_runs(is_seen: bool) -> CheckResult {
 /// The script had been acknowledged.
 pub fn kept_scripts(was_acknowledged: bool) -> CheckResult {
     require("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
+}
+
+/// Whether `group` had a script past `busy-reply-threshold` at its last tick.
+pub fn has_overdue_script(group: &Group) -> bool {
+    group.scripts.is_overdue
+}
+
+/// Only a request that waits while a script is past `busy-reply-threshold` gets BUSY. Call this on such a reply, with the
+/// time at which the request was sent and the last time at which a replica [had such a script](has_overdue_script).
+///
+/// # Errors
+/// No script was past the threshold since then.
+pub fn busy_behind_a_script(sent_us: u64, overdue_us: Option<u64>) -> CheckResult {
+    require("only an overdue script causes BUSY", overdue_us >= Some(sent_us), || {
+        format!("the request was sent at {sent_us}, and the last script was overdue at {overdue_us:?}")
+    })
 }
 
 /// Neither a late copy of a change nor a partition that lags brings replaced code back.
@@ -76,6 +92,12 @@ mod tests {
         refuses(whole_transactions(3, 3), &[whole_transactions(4, 3)]);
         refuses(undone_runs(false), &[undone_runs(true)]);
         refuses(unchanged_watch(&[1, 2], &[1, 2]), &[unchanged_watch(&[1, 2], &[1, 3])]);
+    }
+
+    #[test]
+    fn busy_behind_a_script_refuses_a_later_request() {
+        let violations = [busy_behind_a_script(6, Some(5)), busy_behind_a_script(0, None)];
+        refuses(busy_behind_a_script(5, Some(5)), &violations);
     }
 
     #[test]
