@@ -13,6 +13,10 @@ pub const IN_PLACE: &[u8] = b"in-place";
 /// A last argument of LOCK.RELEASE that only a hub adds. It takes back one LOCK.ACQUIRE whose reply has reached nobody.
 pub const UNDELIVERED: &[u8] = b"undelivered";
 
+/// The reply to LOCK.ACQUIRE in a cluster that empties lost partitions.
+pub const REFUSED_IN_CACHE: &str = "-ERR this cache grants no locks, because under lost_partitions = \"empty\" it would grant \
+    them again after the loss of a node; keep locks in a cluster without that key\r\n";
+
 const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// The arguments of `LOCK.ACQUIRE name owner ttl-ms [WAIT ms]`.

@@ -138,6 +138,10 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
             _ => Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned()),
         };
     }
+    // The leader refuses it too, but may be silent, and would see a waiter only once the lock is free.
+    if spec.command == Command::LockAcquire && host.map().is_some_and(|map| map.refuses_locks()) {
+        return Dispatch::Error(Some(spec), ringfort_resp::lock::REFUSED_IN_CACHE[1..].trim_end().to_owned());
+    }
     if let Some(error) = late_error {
         return Dispatch::Fails(spec, error);
     }

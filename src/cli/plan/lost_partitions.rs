@@ -6,7 +6,7 @@ use ringfort_cluster::internal::has_several_copies;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::NodeLeases;
 
-const PRICE: &str = "with lost_partitions = \"empty\", acknowledged writes can be lost, a lock can be granted twice, and \
+const PRICE: &str = "with lost_partitions = \"empty\", acknowledged writes can be lost, LOCK.ACQUIRE is refused, and \
                      nothing serves without a majority of the meta group; a node starts empty after a reboot and in a \
                      new container";
 

@@ -17,6 +17,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 const SET_ASIDE: &str = "it was set aside";
+const NO_LOCKS: &str = "-ERR this cache grants no locks";
 const NIL: &str = "$-1\r\n";
 /// Every form of read that misses, and some with bad arguments. `@` stands for the key.
 const READS: &str = "GET @;MGET @ @;HMGET @ a b;ZMSCORE @ a;GEOHASH @ a;GEOPOS @ a;SMISMEMBER @ a;HGET @ a;LINDEX @ 0;\
@@ -106,7 +107,9 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     let mut caching = cluster.client();
     assert_eq!(caching.call("CLIENT TRACKING ON"), "+OK\r\n");
     let lock = format!("LOCK.ACQUIRE {{{}}}lock owner 600000", lost[0]);
-    let token = cluster.client().value(&lock).as_integer().unwrap();
+    for mut client in [cluster.client(), cluster.node_client(2)] {
+        contains(client.call(&lock), NO_LOCKS).unwrap();
+    }
     // This backup blocks on its pipe before it has read the last partition of n3.
     wait_for(&cluster, &lost[..1], "SETRANGE {@}large 2999999 x", ":3000000\r\n");
     let mut running = cluster.tool("backup -").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -151,7 +154,7 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
     lost[1..].iter().for_each(|key| assert_eq!(cluster.client().call(&format!("SET {key} 2")), "+OK\r\n"));
     wait_for(&cluster, &lost[..1], "DEL @", ":0\r\n");
     assert_eq!(watcher.exec(&format!("SET {} 3", lost[0])), "*-1\r\n");
-    assert!(cluster.client().value(&lock).as_integer().unwrap() > token);
+    contains(cluster.client().call(&format!("{lock} WAIT 0")), NO_LOCKS).unwrap();
 
     backup.join().unwrap().unwrap();
     contains(String::from_utf8(running.join().unwrap().stderr).unwrap(), "has restarted empty").unwrap();
@@ -166,6 +169,11 @@ fn a_dead_nodes_keys_miss_until_others_take_them_and_it_gets_its_share_back() {
 fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     let mut cluster = prepare();
     cluster.start_all();
+    // No session refuses a client that waits already, so the leader must.
+    let [mut holder, mut waiter] = [(); 2].map(|()| cluster.client());
+    let token = holder.value("LOCK.ACQUIRE lock holder 600000").as_integer().unwrap();
+    waiter.send(&encode_line("LOCK.ACQUIRE lock waiter 600000 WAIT 0")).unwrap();
+    eventually("a waiter", START, || contains(holder.call("INFO clients"), "blocked_clients:1"));
     add_key(&cluster, "5m");
     let tool = |name| subcommand([name, cluster.config_path().to_str().unwrap()]);
     exits_with(&mut tool("plan"), 2, "acknowledged writes can be lost").unwrap();
@@ -173,6 +181,8 @@ fn a_restart_keeps_the_data_but_a_folder_that_may_be_older_starts_empty() {
     eventually("all nodes confirm", START, || {
         equals(cluster.map_json()["meta"]["node_leases"]["unconfirmed"].to_string(), "[]")
     });
+    assert_eq!(holder.call(&format!("LOCK.RELEASE lock {token}")), ":1\r\n");
+    contains(waiter.reply(), NO_LOCKS).unwrap();
     let (keys, kept) = (keys(&cluster, true), keys(&cluster, false));
     wait_for(&cluster, &[&keys[..], &kept].concat(), "SET @ old", "+OK\r\n");
     let (folder, copy) = (cluster.node_folder(2), cluster.folder.0.join("copy"));

@@ -13,6 +13,7 @@ use crate::worker::hubs::HubRoute;
 use crate::worker::ports::{LINK_BYTES_KEPT, Link};
 use crate::worker::replies::{ParkedRead, UNPARKED_PARTS};
 use ringfort_resp::Command;
+use ringfort_resp::lock::REFUSED_IN_CACHE;
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::GroupId;
@@ -190,10 +191,17 @@ impl Core {
                 && (!is_command || may_use_reserve(submission.body)));
         #[cfg(debug_assertions)]
         let is_full = is_full || is_command && crate::failpoint::refuses_step(submission.body);
+        let is_refused_lock = is_command
+            && submission.body.starts_with(&(Command::LockAcquire as u16).to_le_bytes())
+            && self.view.map().is_some_and(|map| map.refuses_locks());
         // Only the leader refuses a write. Any other replica must redirect it, because the leader may well accept it.
         match self.groups.get_mut(id.0) {
             Some(group) if group.raft().is_leader() && is_command && level < level_of(submission.body) => {
                 self.ports.reply(submission.origin, Status::Refused(LEVEL_TOO_LOW));
+            }
+            // Sessions refuse it first, unless their map is older or the client was already waiting.
+            Some(group) if group.raft().is_leader() && is_refused_lock => {
+                self.ports.reply(submission.origin, Status::Refused(REFUSED_IN_CACHE.as_bytes()));
             }
             // A `Release` is small, and comes once for each hold. Refusing it would keep reads waiting too.
             Some(group)

@@ -1,9 +1,11 @@
 //! Tests of the order of a connection's reads, and of the limits that all partitions of a worker share.
 
+mod locks;
 mod overload;
 mod read_order;
 
 use super::*;
+use ringfort_resp::lock::REFUSED_IN_CACHE;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
 use ringfort_session::clients::Address;
@@ -136,6 +138,9 @@ impl Leader {
                 }
                 Reply { id, status: Status::Refused(TOO_MANY_LARGE) } => {
                     self.replies.push((id, "refused".to_owned()))
+                }
+                Reply { id, status: Status::Refused(error) } if error == REFUSED_IN_CACHE.as_bytes() => {
+                    self.replies.push((id, "no locks".to_owned()))
                 }
                 other => panic!("{other:?}"),
             },
