@@ -111,32 +111,51 @@ impl Number {
         }
     }
 
-    /// Computes in `i64` if both operands fit it, and otherwise in doubles.
-    pub fn apply(self, operation: Operation, operand: Self) -> Result<Self, Error> {
-        if let (Self::Integer(a), Self::Integer(b)) = (self, operand) {
-            let result = match operation {
-                Operation::Add => a.checked_add(b),
-                Operation::Multiply => a.checked_mul(b),
-                Operation::Power => u32::try_from(b).ok().and_then(|b| a.checked_pow(b)),
+    /// Computes in `i64` if both operands fit it, and otherwise in doubles, whose powers `pow` rounds.
+    pub fn apply(self, operation: Operation, operand: Self, pow: fn(f64, f64) -> f64) -> Result<Self, Error> {
+        if let (Self::Integer(_), Self::Integer(_)) = (self, operand) {
+            return match self.apply_exactly(operation, operand) {
+                Some(Ok(result @ Self::Integer(_))) => Ok(result),
+                _ => Err(Error::Overflow),
             };
-            return result.map(Self::Integer).ok_or(Error::Overflow);
         }
         let (a, b) = (self.to_double(), operand.to_double());
         Self::from_double(match operation {
             Operation::Add => a + b,
             Operation::Multiply => a * b,
-            Operation::Power => libm::pow(a, b),
+            Operation::Power => pow(a, b),
         })
+    }
+
+    /// Computes with integers of `i64` and `u64`, as Redis does in an array of them. Returns `None` if an
+    /// operand is a double.
+    pub fn apply_exactly(self, operation: Operation, operand: Self) -> Option<Result<Self, Error>> {
+        let (a, b) = (self.to_integer()?, operand.to_integer()?);
+        let result = match operation {
+            Operation::Add => a.checked_add(b),
+            Operation::Multiply => a.checked_mul(b),
+            Operation::Power => u32::try_from(b).ok().and_then(|b| a.checked_pow(b)),
+        };
+        Some(
+            result
+                .map(Self::from_integer)
+                .filter(|result| result.to_integer().is_some())
+                .ok_or(Error::Overflow),
+        )
+    }
+
+    fn to_integer(self) -> Option<i128> {
+        match self {
+            Self::Integer(value) => Some(value.into()),
+            Self::Unsigned(value) => Some(value.into()),
+            Self::Double(_) => None,
+        }
     }
 
     /// Compares exact values.
     pub(crate) fn compare(self, other: Self) -> Option<Ordering> {
         // Large integers can round to the same double.
-        let whole = |number| match number {
-            Self::Integer(value) => i128::from(value),
-            Self::Unsigned(value) => i128::from(value),
-            Self::Double(value) => value as i128,
-        };
+        let whole = |number: Self| number.to_integer().unwrap_or_else(|| number.to_double() as i128);
         Some(self.to_double().partial_cmp(&other.to_double())?.then_with(|| whole(self).cmp(&whole(other))))
     }
 }

@@ -11,6 +11,9 @@ pub(crate) const REGISTERS_MAX: u8 = 250;
 /// A count that means "all values up to the thread's `top`", like `LUA_MULTRET`.
 pub(crate) const ALL: u8 = u8::MAX;
 
+/// Maximum bytes of the name by which an error calls a library's variable. Each nested function repeats the name.
+pub(crate) const SHOWN_NAME_BYTES_MAX: usize = 100;
+
 /// One operation. Names that end with `K` take their right operand from the constants.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Op {
@@ -158,6 +161,8 @@ pub(crate) struct Proto {
     pub(crate) registers: u8,
     pub(crate) is_vararg: bool,
     pub(crate) captures: Vec<Capture>,
+    /// The names of the captured variables, each followed by a space.
+    capture_names: Vec<u8>,
     /// Pairs of an operation's index and its source line, one for each change of line.
     lines: Vec<(u32, u32)>,
     /// Sorted by operation index.
@@ -187,6 +192,7 @@ impl Proto {
         self.lines.shrink_to_fit();
         self.names.shrink_to_fit();
         self.name_texts.shrink_to_fit();
+        self.capture_names.shrink_to_fit();
     }
 
     /// Adapts code that was compiled for the offsets 0 to where its chunk is loaded: the prototypes from index
@@ -212,6 +218,17 @@ impl Proto {
             + size_of_val(&self.lines[..])
             + size_of_val(&self.names[..])
             + self.name_texts.len()
+            + self.capture_names.len()
+    }
+
+    pub(crate) fn add_capture(&mut self, capture: Capture, name: &[u8]) {
+        self.captures.push(capture);
+        self.capture_names.extend(name.iter().take(SHOWN_NAME_BYTES_MAX).chain(b" "));
+    }
+
+    /// Returns the names of the upvalues, in their order.
+    pub(crate) fn capture_names(&self) -> impl Iterator<Item = &[u8]> {
+        self.capture_names.split(|byte| *byte == b' ').take(self.captures.len())
     }
 
     pub(crate) fn add_name(&mut self, at: usize, register: Reg, kind: NameKind, text: &[u8]) {

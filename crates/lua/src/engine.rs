@@ -14,7 +14,7 @@ use crate::{
     code::Proto,
     error::{Exceeded, Failure},
     heap::{Baseline, truncate_and_shrink},
-    library,
+    library::{self, math::Rounding},
     machine::Machine,
     panic_guard,
     reply::{self, Reader, Writer},
@@ -25,10 +25,16 @@ use crate::{
 /// Upper bound on the budget of any run, so that the counters cannot overflow.
 const UNITS_MAX: u64 = 1 << 56;
 
+/// Follows the name of the variable in the error for [`Exceeded::LibraryWrite`].
+const LIBRARY_WRITE_ADVICE: &[u8] =
+    b", which no later call would see; use a key, or a variable inside the function";
+
 /// A compiled script. Any engine can run it.
 #[derive(Debug, Clone)]
 pub struct Script {
     protos: Arc<Vec<Arc<Proto>>>,
+    /// The code for [`Rounding::Libm`], if that folds a power to another constant.
+    libm_protos: Option<Arc<Vec<Arc<Proto>>>>,
     strings: Arc<[u8]>,
     /// The name that error messages use: the script's SHA1. Empty for a library.
     name: Arc<str>,
@@ -48,7 +54,8 @@ impl Script {
 
     /// Returns the approximate memory use of the compiled script, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.strings.len() + self.protos.iter().map(|proto| proto.bytes()).sum::<usize>()
+        let protos = self.libm_protos.iter().chain([&self.protos]).flat_map(|protos| protos.iter());
+        self.strings.len() + protos.map(|proto| proto.bytes()).sum::<usize>()
     }
 }
 
@@ -276,7 +283,9 @@ impl Engine {
         heap.strings.set_iteration_units(1);
         heap.strings.load(&script.strings);
         self.machine.core.start_collector();
-        self.machine.protos.clone_from(&script.protos);
+        let libm_protos =
+            script.libm_protos.as_ref().filter(|_| Rounding::at(self.level()) == Rounding::Libm);
+        self.machine.protos.clone_from(libm_protos.unwrap_or(&script.protos));
         self.machine.start(script.main(), &[]);
         (self.phase, self.name) = (Phase::Running, Some(script.name.clone()));
     }
@@ -335,6 +344,12 @@ impl Engine {
                 Some(Exceeded::Memory)
             }
             Failure::Limit(limit) => Some(*limit),
+            Failure::LibraryWrite(written) => {
+                self.exceeded = Some(Exceeded::LibraryWrite);
+                let name = self.machine.name_of(*written);
+                return [Exceeded::LibraryWrite.text().as_bytes(), b" '", &name, b"'", LIBRARY_WRITE_ADVICE]
+                    .concat();
+            }
             _ => None,
         };
         if let Some(limit) = self.exceeded {

@@ -49,5 +49,5 @@ pub mod internal {
     };
     pub use crate::platform::is_portable;
     pub use crate::read_only::read_only_error;
-    pub use crate::sort::{SortOption, SortPattern, sort_leaves_slot, sort_options};
+    pub use crate::sort::{SORT_IN_SCRIPT, SortOption, SortPattern, sort_leaves_slot, sort_options};
 }

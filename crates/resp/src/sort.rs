@@ -3,6 +3,10 @@
 use crate::Command;
 use crate::commands::is_option;
 
+/// An option of SORT and SORT_RO that only the host of a script adds. As in Redis, a script gets the members of a set
+/// sorted even if BY turns sorting off.
+pub const SORT_IN_SCRIPT: &[u8] = b"in-script";
+
 /// A BY or GET pattern, which maps an element to a string.
 ///
 /// A proxy follows the patterns that leave the slot of the sorted key, and leaves the rest to two internal commands. Their

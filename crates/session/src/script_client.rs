@@ -6,7 +6,7 @@
 pub(crate) mod permissions;
 mod reads;
 
-use ringfort_resp::internal::NOTHING_CHANGED;
+use ringfort_resp::internal::{NOTHING_CHANGED, SORT_IN_SCRIPT, SortOption, SortPattern, sort_options};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, commands, parse_i64};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_ring::internal::ImpliedTags;
@@ -120,6 +120,16 @@ impl ScriptClient {
         let is_raised = self.level >= level::internal::SCRIPT_SCANS
             && ringfort_resp::ScanArgs::parse(args).is_ok_and(|scan| scan.count < self.scans.into());
         is_raised.then(|| self.scans.to_string())
+    }
+
+    /// Returns the arguments of a SORT or SORT_RO with the option [`SORT_IN_SCRIPT`], if that can change its reply.
+    #[cold]
+    pub fn mark_sort<'a>(&self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+        let (key, options) =
+            args.split_first().filter(|_| self.level >= level::internal::RESULT_CORRECTIONS)?;
+        sort_options(options.iter().copied())
+            .any(|option| option == SortOption::By(SortPattern::Nothing))
+            .then(|| [&[*key, SORT_IN_SCRIPT], options].concat())
     }
 
     /// Restricts the run to the encoded rights that came with the script.
@@ -316,7 +326,7 @@ pub fn limits(level: u16, units: u64, bytes: u64) -> Limits {
     Limits { units, bytes: bytes.clamp(64 << 10, 1 << 30) as usize }
 }
 
-/// Names a limit of the interpreter for a client; `None` if the interpreter itself has failed.
+/// Names a limit of the interpreter for a client; `None` if the error says all, or the interpreter itself has failed.
 pub fn limit_name(exceeded: Exceeded) -> Option<&'static str> {
     Some(match exceeded {
         Exceeded::Units => "the setting script-units",
@@ -327,7 +337,7 @@ pub fn limit_name(exceeded: Exceeded) -> Option<&'static str> {
         Exceeded::Command => "the largest command (48 MiB)",
         Exceeded::Pattern => "the longest pattern (64 KiB)",
         Exceeded::Source => "the longest source that Lua compiles",
-        Exceeded::Panic => return None,
+        Exceeded::LibraryWrite | Exceeded::Panic => return None,
         _ => "a fixed size in Lua",
     })
 }

@@ -24,6 +24,29 @@ fn load(client: &mut Client, options: &[&[u8]], step: u32) -> String {
 }
 
 #[test]
+fn a_call_gets_the_same_results_in_a_partition_and_in_the_proxy() {
+    let cluster = Cluster::start(Options::default());
+    let mut client = cluster.client();
+    let code = "#!lua name=lib
+        local state = {calls = 0}
+        local function all(keys) for _, key in ipairs(keys) do redis.call('sadd', key, 'b', 'aa', 'a') end end
+        redis.register_function('count', function(keys) all(keys) pcall(function() state.calls = 1 end) end)
+        redis.register_function('sort', function(keys) all(keys) return redis.call('sort', keys[1], 'by', '_') end)
+        redis.register_function('get', function(keys) return redis.call('sort_ro', keys[1], 'by', '_', 'get', '#', 'get', 'x*') end)
+        redis.register_function('scale', function() return math.floor(100000 * 10^-5) end)";
+    client.send(&encode(&[b"FUNCTION", b"LOAD", code.as_bytes()])).expect("sent");
+    assert_eq!(client.reply(), LOADED);
+    for keys in ["1 a", "2 a b"] {
+        let error = client.call(&format!("FCALL count {keys}"));
+        assert!(error.contains("variable 'state.calls'") && error.contains("Nothing was changed"), "{error}");
+        let calls = format!("EXISTS a b; FCALL scale {keys}; FCALL sort {keys}");
+        assert_eq!(pipeline(&mut client, &calls), ":0 :1 *3 $1 a $2 aa $1 b");
+        assert_eq!(pipeline(&mut client, &format!("FCALL get {keys}")), "*6 $1 a $-1 $2 aa $-1 $1 b $-1");
+        client.call("DEL a b");
+    }
+}
+
+#[test]
 fn a_library_runs_everywhere_at_once_and_lasts_like_data() {
     let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     let mut client = cluster.client();

@@ -123,11 +123,10 @@ pub(crate) fn compare_in_script(
 }
 
 /// Whether a command behaves the same inside a script on both servers. Excluded are times near the integer limit, which
-/// Lua rounds; blocking commands, which Redis 7.0 forbids in scripts; and `SORT BY`, for which it sorts sets in scripts.
+/// Lua rounds, and blocking commands, which Redis 7.0 forbids in scripts.
 fn is_comparable(words: &Words) -> bool {
     slots(words).is_some_and(|(spec, _)| {
-        let has = |option: &[u8]| words.iter().any(|word| word.eq_ignore_ascii_case(option));
-        !spec.is_blocking && !has(b"by") && !matches!(spec.name, "pttl" | "pexpiretime" | "expiretime")
+        !spec.is_blocking && !matches!(spec.name, "pttl" | "pexpiretime" | "expiretime")
     })
 }
 

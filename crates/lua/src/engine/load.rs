@@ -6,14 +6,16 @@ use ringfort_resp::{Protocol, level};
 
 use super::{Engine, Globals, Phase, Script, inputs, standalone};
 use crate::{
+    code::Proto,
     compiler::{self, Chunk, Known},
-    error::{Exceeded, Failure},
+    error::{Exceeded, Failure, SyntaxError},
     heap::Baseline,
-    library,
+    library::{self, math::Rounding},
     machine::Machine,
     panic_guard, parser,
     reply::{self, Reader, Writer},
     shebang::{self, Flags},
+    table::Owner,
     value::{TableId, Value},
 };
 
@@ -120,9 +122,9 @@ impl Engine {
         let heap = &mut self.machine.core.heap;
         // The libraries outlive each run, so no script may change them.
         if !self.is_standalone {
-            heap.tables.iter_mut().for_each(|table| table.is_readonly = true);
+            heap.tables.iter_mut().for_each(|table| table.owner = Owner::Engine);
             for input in self.baseline.inputs() {
-                heap.tables.get_mut(input.0 as usize).into_iter().for_each(|table| table.is_readonly = false);
+                heap.tables.get_mut(input.0 as usize).into_iter().for_each(|table| table.owner = Owner::Run);
             }
         }
         Ok(())
@@ -243,22 +245,33 @@ impl Engine {
         // them.
         let units = heap.strings.units();
         heap.strings.set_units(0);
+        let compile = |rounding| {
+            compiler::compile(
+                shebang::body(source),
+                chunk_name,
+                strings_start,
+                Known { heap, globals },
+                rounding,
+            )
+        };
+        let share = |protos: Vec<Proto>| Arc::new(protos.into_iter().map(Arc::new).collect());
         let compiled = panic_guard::guard(|| {
-            compiler::compile(shebang::body(source), chunk_name, strings_start, Known { heap, globals })
-        });
-        heap.strings.set_units(units);
-        match compiled.ok_or(panic_guard::INTERNAL_ERROR)? {
-            Ok(Chunk { protos, strings }) => Ok(Script {
-                protos: Arc::new(protos.into_iter().map(Arc::new).collect()),
+            let Chunk { protos, strings, depends_on_rounding } = compile(Rounding::Glibc)?;
+            let libm_protos =
+                if depends_on_rounding { Some(share(compile(Rounding::Libm)?.protos)) } else { None };
+            Ok(Script {
+                protos: share(protos),
+                libm_protos,
                 strings: strings.into(),
                 name: name.into(),
                 flags: None,
-            }),
-            Err(error) => {
-                let error = error.text(&compiler::shown_name(chunk_name));
-                Err(reply::line(&[error_prefix.as_bytes(), &error].concat()).to_vec())
-            }
-        }
+            })
+        });
+        heap.strings.set_units(units);
+        compiled.ok_or(panic_guard::INTERNAL_ERROR)?.map_err(|error: SyntaxError| {
+            let error = error.text(&compiler::shown_name(chunk_name));
+            reply::line(&[error_prefix.as_bytes(), &error].concat()).to_vec()
+        })
     }
 }
 
@@ -270,7 +283,8 @@ impl Machine {
             return Err(Failure::Limit(Exceeded::Source));
         }
         heap.strings.charge_upfront(64 + 2 * text.len() + name.len() / 16)?;
-        let compiled = compiler::compile(text, name, 0, Known { heap, globals: Some(heap.globals) });
+        let known = Known { heap, globals: Some(heap.globals) };
+        let compiled = compiler::compile(text, name, 0, known, Rounding::at(heap.level));
         self.core.results.clear();
         match compiled {
             Ok(chunk) => {

@@ -3,7 +3,7 @@
 use ringfort_resp::level;
 
 use super::{Engine, Limits};
-use crate::{error::Failure, value::Value};
+use crate::{error::Failure, table::Owner, value::Value};
 
 /// As high as for FUNCTION LOAD, so that no library of a cluster exceeds them.
 const LIMITS: Limits = Limits { units: 50_000_000, bytes: 256 << 20 };
@@ -43,7 +43,7 @@ impl OtherServer {
         };
         let [_, major, minor, patch] = version;
         for table in [globals, redis] {
-            heap.table_mut(table).is_readonly = false;
+            heap.table_mut(table).owner = Owner::Run;
             let keys: Vec<Value> = heap.pairs(table).map(|(key, _)| key).collect();
             for key in keys {
                 let value = match heap.strings.bytes(&key) {
@@ -55,7 +55,7 @@ impl OtherServer {
                 };
                 heap.set(table, key, value)?;
             }
-            heap.table_mut(table).is_readonly = true;
+            heap.table_mut(table).owner = Owner::Engine;
         }
         Ok(())
     }

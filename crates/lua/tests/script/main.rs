@@ -1,6 +1,7 @@
 //! Tests of the engine through its public interface.
 
 mod collector;
+mod frozen;
 mod golden;
 mod interface;
 mod library;
@@ -8,6 +9,7 @@ mod limits;
 mod map;
 mod mutations;
 mod panics;
+mod powers;
 #[path = "../../../../tests/fuzz/src/script.rs"]
 mod target;
 

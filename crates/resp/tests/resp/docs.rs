@@ -89,7 +89,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("exists", "not atomic across partitions"),
     (
         "fcall",
-        "as EVAL; a library's variables keep nothing between calls, because they are not replicated; see [functions](../use/scripts.md#functions)",
+        "as EVAL; a write to a library's variables is an error, because they are not replicated; see [functions](../use/scripts.md#functions)",
     ),
     ("fcall_ro", "as FCALL"),
     ("flushall", "not atomic across partitions without a feed"),

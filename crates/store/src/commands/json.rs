@@ -14,7 +14,7 @@ mod update;
 use ringfort_json::internal::{
     self as json, Budget, Difference, Edited, Format, Node, Number, Path, Printer,
 };
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, level};
 
 use super::{Done, is_option};
 use crate::{
@@ -68,6 +68,11 @@ pub(crate) fn write(
         (Command::JsonMSet, _) => &args.iter().step_by(3).copied().collect::<Vec<_>>(),
         _ => &args[..1],
     };
+    let is_corrected = store.level >= level::internal::RESULT_CORRECTIONS;
+    // An older Redis ignores further paths, and passes them on to an import.
+    if command == Command::JsonClear && args.len() > 2 && is_corrected && !store.is_importing() {
+        return Err(arity(command));
+    }
     let body = async move |inputs: Inputs<'_>, call: &mut Call<'_>| {
         let mut context = Context::new(command, call);
         let outcome = match command {
@@ -79,7 +84,7 @@ pub(crate) fn write(
                 update::delete(&mut context, document(inputs.first())?).await?
             }
             Command::JsonClear => update::clear(&mut context, document(inputs.first())?).await?,
-            _ => update::update(&mut context, document(inputs.first())?).await?,
+            _ => update::update(&mut context, document(inputs.first())?, is_corrected).await?,
         };
         context.check_reply(0)?;
         outcome.into_iter().map(|outcome| Write::new(inputs, context.args[0], outcome)).collect()

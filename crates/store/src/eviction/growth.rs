@@ -233,7 +233,7 @@ impl Estimator<'_> {
             }
             (Command::Sort, _) => {
                 let Ok(query @ SortQuery { target: Some(target), .. }) =
-                    SortQuery::parse_in(self.store.implied_tags(), self.database, command, args)
+                    SortQuery::parse_in(self.store, self.database, command, args)
                 else {
                     return 0;
                 };

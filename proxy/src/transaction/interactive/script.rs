@@ -361,6 +361,9 @@ impl ScriptHost {
             Command::Scan if let Some(count) = self.client.read_ahead(args) => {
                 Ok(Some(Waiting::Command(encode(&[args, &[b"count", count.as_bytes()]].concat()))))
             }
+            Command::Sort | Command::SortRo if let Some(args) = self.client.mark_sort(args) => {
+                Ok(Some(Waiting::Command(encode(&args))))
+            }
             Command::LockFence => Ok(Some(Waiting::Command(encode(&[args, &[lock::IN_PLACE]].concat())))),
             _ if !is_for_scripts(spec) => Err(script_client::NOT_ALLOWED),
             // The arity admits an incomplete pair, as in `MSET a 1 b`, which could not be split.

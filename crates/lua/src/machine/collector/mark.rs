@@ -7,6 +7,7 @@ use crate::{
     code::{ALL, Op, Proto},
     heap::Heap,
     strings::Strings,
+    table::Owner,
     value::{Function, Long, TableId, Value},
 };
 
@@ -244,7 +245,7 @@ fn trace_roots(core: &mut Core, marks: &mut Marks) {
 
 fn trace_table(heap: &mut Heap, marks: &mut Marks, id: TableId, from: u32) {
     // The standard libraries refer only to each other and to constants.
-    if heap.table(id).is_readonly {
+    if heap.table(id).owner == Owner::Engine {
         return;
     }
     let weakness = if marks.is_moving { Weakness::default() } else { weakness(heap, id) };

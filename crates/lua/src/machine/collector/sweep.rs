@@ -12,7 +12,7 @@ use crate::{
     heap::TABLE_BYTES,
     library::substitute::SEARCH_BYTES,
     strings::{BUFFER_BYTES, VALUE_BYTES},
-    table::Table,
+    table::{Owner, Table},
     value::{TableId, Value},
 };
 
@@ -124,7 +124,7 @@ impl Machine {
     fn bytes_of(&self, kind: Kind, index: usize) -> usize {
         let core = &self.core;
         match kind {
-            Kind::Table if core.heap.tables[index].is_readonly => 0,
+            Kind::Table if core.heap.tables[index].owner == Owner::Engine => 0,
             Kind::Table => TABLE_BYTES + core.heap.tables[index].bytes(),
             Kind::Coroutine => COROUTINE_BYTES + core.coroutines[index].thread.bytes(),
             Kind::Search => core.searches[index].as_ref().map_or(0, |search| search.bytes),

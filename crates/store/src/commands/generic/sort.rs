@@ -7,9 +7,10 @@
 use core::{cmp::Ordering, ops::Range};
 
 use ringfort_rdb::Texts;
+use ringfort_resp::internal::SORT_IN_SCRIPT;
 pub(crate) use ringfort_resp::internal::SortPattern as Pattern;
 use ringfort_resp::reply::{self, Item, Scalar};
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, level};
 use ringfort_ring::Slot;
 use ringfort_ring::internal::ImpliedTags;
 
@@ -50,6 +51,7 @@ pub(crate) struct Query<'a> {
     limit: Option<(i64, i64)>,
     is_descending: bool,
     is_alpha: bool,
+    is_in_script: bool,
 }
 
 /// The slots that the keys of a BY or GET pattern may have.
@@ -135,14 +137,21 @@ fn weigh<T>(
 impl<'a> Query<'a> {
     /// Parses a command in `database`. In a sharded database, the keys of its patterns must share the slot of its key.
     pub(crate) fn parse_in(
-        tags: &ImpliedTags,
+        store: &Store,
         database: u8,
         command: Command,
         args: &[&'a [u8]],
     ) -> Result<Self, CommandError> {
+        let tags = store.implied_tags();
         let key = args.first().filter(|_| tags.only_slot(database).is_none());
         let slots = key.map_or(PatternSlots::Any, |key| PatternSlots::Only(tags.slot_of(key)));
-        Self::parse(command, args, slots)
+        Self::parse(command, args, slots)?.known_at(store.level)
+    }
+
+    /// Refuses an option that the replicas of an older feature level do not know.
+    fn known_at(self, level: u16) -> Result<Self, CommandError> {
+        let is_unknown = self.is_in_script && level < level::internal::RESULT_CORRECTIONS;
+        if is_unknown { Err(CommandError::Syntax) } else { Ok(self) }
     }
 
     /// Parses `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`.
@@ -155,6 +164,7 @@ impl<'a> Query<'a> {
                 _ if is_option(option, "asc") => query.is_descending = false,
                 _ if is_option(option, "desc") => query.is_descending = true,
                 _ if is_option(option, "alpha") => query.is_alpha = true,
+                _ if *option == SORT_IN_SCRIPT => query.is_in_script = true,
                 [offset, count, rest @ ..] if is_option(option, "limit") => {
                     (query.limit, options) = (Some((parse(offset)?, parse(count)?)), rest);
                 }
@@ -190,8 +200,8 @@ impl<'a> Query<'a> {
         let value = inputs.first();
         let (len, bytes) = value.size();
         let numbers = self.numbers(len);
-        // A set has no order of its own, so with STORE it is sorted even if BY turns sorting off, as in Redis.
-        let is_forced = self.by == Pattern::Nothing && self.target.is_some() && value.set().is_ok();
+        // A set has no order of its own, so with STORE and in a script it is sorted even if BY turns sorting off, as in Redis.
+        let is_forced = (self.target.is_some() || self.is_in_script) && value.set().is_ok();
         if self.by == Pattern::Nothing && !is_forced {
             return Ok(Box::new(walk(value, numbers.start, self.is_descending)?.take(numbers.len())));
         }
@@ -284,7 +294,7 @@ fn number(element: Element<'_>) -> Option<f64> {
 
 /// `SORT_RO key [options]`.
 pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let query = Query::parse_in(reader.store().implied_tags(), reader.database, Command::SortRo, args)?;
+    let query = Query::parse_in(reader.store(), reader.database, Command::SortRo, args)?;
     reader.walk(&[query.key], args, reply, write_sorted)?;
     // Such a pattern looks up other keys as the task runs, so no write may be applied until it finishes.
     if query.gets.iter().chain([&query.by]).any(|pattern| matches!(pattern, Pattern::Key { .. })) {
@@ -295,7 +305,7 @@ pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Reply
 
 /// `SORT key [options]`: the sorted elements or, with STORE, the length of the stored list.
 pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
-    let query = Query::parse_in(store.implied_tags(), store.database, Command::Sort, args)?;
+    let query = Query::parse_in(store, store.database, Command::Sort, args)?;
     match query.target {
         Some(target) => store.compute_into(target, &[query.key], args, reply, list_of_sorted),
         None => store.compute(&[query.key], args, reply, write_sorted, |_, ()| {}),
@@ -304,7 +314,8 @@ pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
 
 /// `SortElements key [options] name strings`: the elements that SORT selects, given the strings of its BY pattern.
 pub(crate) fn sort_elements(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    reader.walk(&[parse_with_fetched(args)?.key], args, reply, async |inputs, call| {
+    let key = parse_with_fetched(args)?.known_at(reader.store().level)?.key;
+    reader.walk(&[key], args, reply, async |inputs, call| {
         let query = Query { gets: vec![Pattern::Own], ..parse_with_fetched(call.args)? };
         write_query(&query, inputs, call).await
     })
@@ -392,6 +403,20 @@ mod tests {
              LRANGE l 0 -1 -> *2|$1|a|$1|b
              SORT_RO s STORE l -> -ERR syntax error",
         );
+    }
+
+    #[test]
+    fn a_script_gets_a_set_sorted_whatever_by_says() {
+        let mut session = Session::new();
+        session.script(
+            "SADD s b aa a c -> :4
+             SORT s in-script BY _ -> *4|$1|a|$2|aa|$1|b|$1|c
+             SORT_RO s in-script BY _ DESC LIMIT 1 2 -> *2|$1|b|$2|aa
+             RPUSH l b a -> :2
+             SORT l in-script BY _ -> *2|$1|b|$1|a",
+        );
+        session.store.set_level(ringfort_resp::level::internal::RESULT_CORRECTIONS - 1);
+        session.script("SORT s in-script BY _ -> -ERR syntax error");
     }
 
     #[test]

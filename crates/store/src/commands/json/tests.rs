@@ -4,7 +4,7 @@ mod limits;
 mod model;
 
 use ringfort_json::internal::PathOptions;
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, level::internal::RESULT_CORRECTIONS};
 
 use crate::commands::testing::Session;
 
@@ -113,6 +113,42 @@ fn updates_change_each_fitting_match_once() {
         DEL $..* -> :3
         GET -> nil"#;
     script(Protocol::Resp2, r#"[5,0.5,false,"a",[]]"#, lines);
+}
+
+#[test]
+fn arithmetic_and_clear_are_those_of_redis_from_their_level_on() {
+    const OVERFLOW: &str = "-ERR numeric overflow";
+    const ROUNDED: &str = "9.223372036854776e18";
+    // A document, a command, and the replies below the level and from it on.
+    let cases = [
+        ("[9223372036854775808]", "NUMINCRBY [0] 1", ROUNDED, "9223372036854775809"),
+        ("[9223372036854775808]", "NUMINCRBY [0] -2", ROUNDED, "9223372036854775806"),
+        ("[-1,9223372036854775807]", "NUMINCRBY [1] 1", OVERFLOW, "9223372036854775808"),
+        ("[18446744073709551615]", "NUMINCRBY [0] 1", "1.8446744073709552e19", OVERFLOW),
+        ("[1]", "NUMINCRBY [0] 9223372036854775808", ROUNDED, "9223372036854775809"),
+        ("[-9223372036854775808]", "NUMINCRBY [0] -1", OVERFLOW, OVERFLOW),
+        (r#"{"a":[[],[1],[3]]}"#, "NUMPOWBY a[2][0] 40", OVERFLOW, "12157665459056928801"),
+        ("[4611686018427387904]", "NUMMULTBY [0] 2", OVERFLOW, "9223372036854775808"),
+        ("[[1],4611686018427387904,[1]]", "NUMMULTBY [1] 2", OVERFLOW, OVERFLOW),
+        ("[-1,9223372036854775808]", "NUMINCRBY [1] 1", ROUNDED, ROUNDED),
+        (r#"{"a":9223372036854775808}"#, "NUMINCRBY a 1", ROUNDED, ROUNDED),
+        ("10.0", "NUMPOWBY . -5", "9.999999999999999e-6", "0.00001"),
+        (
+            r#"{"a":1,"b":1}"#,
+            "CLEAR $.a $.b",
+            ":1",
+            "-ERR wrong number of arguments for 'json.clear' command",
+        ),
+    ];
+    for (document, command, old, new) in cases {
+        let replies = [RESULT_CORRECTIONS - 1, RESULT_CORRECTIONS].map(|level| {
+            let mut session = Session::of_tag();
+            session.store.set_level(level);
+            run(&mut session, &format!("SET $ {document}"));
+            run(&mut session, command)
+        });
+        assert_eq!(replies, [old, new], "{command} on {document}");
+    }
 }
 
 #[test]

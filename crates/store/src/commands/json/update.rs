@@ -1,8 +1,8 @@
 //! The JSON commands that change or remove existing values.
 
 use ringfort_json::internal::{
-    Change, Document, Edits, Error, Format, Matcher, Node, Number, Operation, Path, Type, parse,
-    parse_elements,
+    Budget, Change, Document, Edits, Error, Format, IntegerArrays, Matcher, Node, Number, Operation, Path,
+    Type, parse, parse_elements,
 };
 use ringfort_resp::{Command, Protocol};
 
@@ -69,9 +69,11 @@ async fn change_and_count(
 }
 
 /// Executes an [`Update`]: one answer for each match, or for a legacy path that of the last match of the right type.
+/// `is_corrected` says whether the feature level has [`RESULT_CORRECTIONS`](ringfort_resp::level::internal::RESULT_CORRECTIONS).
 pub(super) async fn update(
     context: &mut Context<'_>,
     root: Option<Node<'_>>,
+    is_corrected: bool,
 ) -> Result<Option<Outcome>, CommandError> {
     let path = match (context.command, context.args) {
         (Command::JsonStrAppend, [_, _]) => Path::parse(b".")?,
@@ -86,11 +88,12 @@ pub(super) async fn update(
 
     let mut matcher = Matcher::new(root);
     let mut edits = Edits::unrepeatable(root, &path);
+    let mut calculator = Calculator { is_corrected, integer_arrays: IntegerArrays::new(root) };
     let mut answers = Vec::new();
     for node in matcher.select(&path, &mut context.budget).await? {
         context.budget.spend(MATCH_STEPS).await?;
         if node.json_type() == wanted {
-            answers.push(update.plan(node, &mut matcher, &mut edits, context).await?);
+            answers.push(update.plan(node, &mut matcher, &mut calculator, &mut edits, context).await?);
         } else if !is_legacy {
             answers.push(Answer::Nil);
         }
@@ -191,13 +194,14 @@ impl Update {
         &'a self,
         node: Node<'a>,
         matcher: &mut Matcher<'a>,
+        calculator: &mut Calculator<'a>,
         edits: &mut Edits<'a>,
         context: &mut Context<'_>,
     ) -> Result<Answer<'a>, CommandError> {
         let budget = &mut context.budget;
         let (target, change, answer) = match self {
             Self::Arithmetic(operation, operand) => {
-                let result = node.number().ok_or(Error::Malformed)?.apply(*operation, *operand)?;
+                let result = calculator.apply(node, *operation, *operand, budget).await?;
                 (node, Change::SetNumber(result), Answer::Number(result))
             }
             Self::Toggle => (node, Change::SetBoolean(!node.is_true()), Answer::Boolean(!node.is_true())),
@@ -228,6 +232,32 @@ impl Update {
         };
         edits.push(target, change, budget).await?;
         Ok(answer)
+    }
+}
+
+/// Computes with the numbers of one document, whose place in it can matter.
+struct Calculator<'a> {
+    is_corrected: bool,
+    integer_arrays: IntegerArrays<'a>,
+}
+
+impl<'a> Calculator<'a> {
+    async fn apply(
+        &mut self,
+        node: Node<'a>,
+        operation: Operation,
+        operand: Number,
+        budget: &mut Budget<'_>,
+    ) -> Result<Number, Error> {
+        let number = node.number().ok_or(Error::Malformed)?;
+        if !self.is_corrected {
+            return number.apply(operation, operand, libm::pow);
+        }
+        let usual = number.apply(operation, operand, ringfort_math::pow);
+        match number.apply_exactly(operation, operand) {
+            Some(exact) if exact != usual && self.integer_arrays.contain(node, budget).await? => exact,
+            _ => usual,
+        }
     }
 }
 

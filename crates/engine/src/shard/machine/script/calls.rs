@@ -420,6 +420,11 @@ impl Slice<'_, '_> {
             self.scan(args, reply);
             return Ok(None);
         }
+        if matches!(command, Command::Sort | Command::SortRo)
+            && let Some(args) = calls.client.mark_sort(args)
+        {
+            return Ok(self.execute(spec, &args, reply).map(Wait::Task));
+        }
         Ok(self.execute(spec, args, reply).map(Wait::Task))
     }
 
