@@ -2,13 +2,15 @@
 
 use std::io::Write as _;
 use std::num::NonZeroU8;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 
 use ringfort_ring::NodeId;
 
 use crate::config::Config;
-use crate::node::{NodeOptions, run_from_file};
+use crate::node::{MustRestart, NodeOptions, run_from_file};
 use ringfort_cluster::internal::StartKeys;
 
 use super::{default_data_dir, page, process};
@@ -41,6 +43,9 @@ pub(super) struct Args {
     /// only
     #[arg(long)]
     rebuild: bool,
+    /// Confirm that the whole cluster has moved, if all peer addresses in the file are new; use for one start only
+    #[arg(long)]
+    moved: bool,
     /// Enable RINGFORT FAULT, which simulates broken links and a full disk; for tests only
     #[arg(long)]
     faults: bool,
@@ -80,7 +85,19 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     });
     let page = page::new(&config, &args.config, Some(&id), args.parent_pipe);
     let started_with = StartKeys::of(&config, &args.config, Some(node));
+    let tls = tls.map(Arc::new);
     let options =
-        NodeOptions { config, id, data_dir, workers, tls: tls.map(Arc::new), rebuild: args.rebuild };
-    run_from_file(options, Some(page), Some(started_with))
+        NodeOptions { config, id, data_dir, workers, tls, rebuild: args.rebuild, has_moved: args.moved };
+    match run_from_file(options, Some(page), Some(started_with)) {
+        Err(error) if error.is::<MustRestart>() => Err(anyhow::Error::from(restart()).context(error)),
+        outcome => outcome,
+    }
+}
+
+/// Replaces this process by a new one with the same id and arguments, which needs no supervisor. Returns only on failure.
+fn restart() -> std::io::Error {
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    std::env::current_exe()
+        .map_or_else(|error| error, |program| Command::new(program).arg0(name).args(arguments).exec())
 }

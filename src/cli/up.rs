@@ -304,6 +304,8 @@ fn node_spec(plan: &Plan, id: &NodeId) -> ChildSpec {
     args.extend(["--id".into(), (&id.0).into(), "--data-dir".into(), plan.data_dir.join(&id.0).into()]);
     // One worker each: the nodes share this machine's cores.
     args.extend(["--workers".into(), "1".into()]);
+    // All folders of the cluster are here, so they move together.
+    args.push("--moved".into());
     spec(plan, &id.0, args)
 }
 
@@ -421,6 +423,7 @@ mod tests {
             "d/n2",
             "--workers",
             "1",
+            "--moved",
         ];
         assert_eq!(n2.args, expected);
         assert_eq!(

@@ -1,6 +1,10 @@
 //! Keeps this node's addresses in the cluster map in line with its config file.
 
 use super::control::Control;
+use super::presence::PeerAddress;
+use crate::config::NodeConfig;
+use crate::meta::form::NOT_JOINED;
+use ringfort_cluster::folders::{FolderState, shares_an_address};
 use ringfort_cluster::internal::addresses::{is_from_member, next_write};
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::internal::MetaChange;
@@ -12,6 +16,8 @@ use std::time::Duration;
 
 /// Pause between two attempts to report the addresses.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Pause between two searches for a member whose move is confirmed.
+const MOVE_PAUSE: Duration = Duration::from_millis(200);
 
 impl Control {
     /// Reports this node's addresses to the meta group whenever the map has different ones.
@@ -62,6 +68,44 @@ impl Control {
             Some((write, map)) => self.change_map(&map, &write).await,
             None => Err("the cluster is being changed".to_owned()),
         }
+    }
+
+    /// Waits if the config file has no peer address of the `stored` map. A copy for another cluster would otherwise take the
+    /// place of an original that is down. Returns the map with which the node starts.
+    ///
+    /// # Errors
+    /// The nodes of the file turn out to be another cluster.
+    pub(super) async fn wait_for_confirmed_move(&self, mut stored: ClusterMap) -> anyhow::Result<ClusterMap> {
+        while !shares_an_address(&stored, self.config.nodes.iter().map(NodeConfig::advertised_peer))
+            && !self.has_moved_member(&stored).await
+        {
+            self.report_obstacle(format!(
+                "{NOT_JOINED}: all peer addresses in the config file are new to its data folder. If the whole cluster has \
+                 moved, start one node once with --moved, and the others follow. A copy or another cluster's folder would \
+                 join its original cluster then: use an empty folder in its place"
+            ));
+            tokio::time::sleep(MOVE_PAUSE).await;
+            stored = self.stored_or_successor(stored).await?;
+        }
+        *self.shared.join_obstacle.lock() = None;
+        Ok(stored)
+    }
+
+    /// Whether a member has started with this same file, so that an operator has confirmed its addresses.
+    async fn has_moved_member(&self, stored: &ClusterMap) -> bool {
+        for node in self.config.nodes.iter().filter(|node| node.id != self.node) {
+            // Ask only at the file's address. The original may run at the map's.
+            let at = PeerAddress { node: node.id.clone(), address: node.advertised_peer() };
+            let state = self.ask_about_folder(stored, &at).await.map(|(_, answer)| answer.state);
+            let has_passed = matches!(state, Some(FolderState::Current | FolderState::Behind { .. }));
+            if has_passed
+                && let Ok((answer, _)) = self.probe(&at.node, &at.address).await
+                && answer.config_hash == self.config.hash()
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Fails if this node is already running at another address. A copy would vote under the same replica ids.

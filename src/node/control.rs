@@ -6,6 +6,7 @@
 use super::folder::Folder;
 use super::presence::PeerAddress;
 use super::settle::{LOADING, Unsettled};
+use super::witness::Witness;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use crate::failpoint::internal::SplitPoint;
@@ -14,6 +15,7 @@ use crate::meta::form::{self, NOT_FORMED, NOT_JOINED, Own, Step};
 use crate::worker::WorkerMessage;
 use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::{Inbox, Input};
+use ringfort_cluster::folders::FolderState;
 use ringfort_engine::internal::AcceptedLink;
 use ringfort_engine::internal::refusals::STARTING;
 use ringfort_net::internal::{ProxyRegistry, decode_events};
@@ -76,6 +78,9 @@ pub(super) struct Control {
     pub(super) node: NodeId,
     pub(super) store_id: u128,
     pub(super) folder: Folder,
+    /// What tells this node from a copy of it on the same machine.
+    pub(super) place: String,
+    pub(super) witness: Witness,
     pub(super) shared: Arc<Shared>,
     /// The peer secret that every link must prove it knows.
     pub(super) secret: Option<PeerSecret>,
@@ -226,6 +231,10 @@ impl Control {
         // Replication links come only from members. A node with another data folder must not speak for the old
         // replicas.
         if hello.channel != Channel::Requests {
+            // Without incoming links, replicas neither vote nor get votes.
+            if self.witness.state.get() != FolderState::Current {
+                return Err(STARTING.to_owned());
+            }
             let id = NodeId(hello.node.clone());
             let known = map.node(&id).ok_or_else(|| format!("node {id} is not a member"))?;
             if known.store_id != hello.store_id {
@@ -295,7 +304,8 @@ impl Control {
                     decode_events(&body).for_each(|event| journal().receive(event));
                     put_frame(&mut out, FrameKind::Events, |_| ());
                 }
-                FrameKind::Condition => return self.report_condition(stream).await,
+                FrameKind::Condition => return self.report_condition(stream, hello.feature_level).await,
+                FrameKind::FolderReport => self.answer_about_folder(hello.store_id, &body, &mut out)?,
                 FrameKind::Map => match self.found_successor(&body).await {
                     Ok(()) => MetaAnswer::Done(self.map_for_probe()).encode(&mut out),
                     Err(error) => MetaAnswer::Refused(format!("{error:#}")).encode(&mut out),
@@ -404,11 +414,21 @@ impl Control {
 
     /// Sends a write to the meta group, and adopts the resulting map.
     pub(super) async fn change_map(&self, map: &ClusterMap, write: &MetaChange) -> Result<(), String> {
-        let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
-        let map =
-            meta::internal::submit(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await?;
-        self.shared.set_map(&map);
+        self.shared.set_map(&self.submit(map, write).await?);
         Ok(())
+    }
+
+    /// Sends a write to the meta group, and returns the resulting map.
+    pub(super) async fn submit(&self, map: &ClusterMap, write: &MetaChange) -> Result<ClusterMap, String> {
+        let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
+        meta::internal::submit(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await
+    }
+
+    /// Tells clients and tools why the node does not start yet, and logs each new reason.
+    pub(super) fn report_obstacle(&self, reason: String) {
+        if self.shared.join_obstacle.lock().replace(reason.clone()).as_ref() != Some(&reason) {
+            tracing::warn!("{reason}");
+        }
     }
 
     /// Sends one request to a node on a new link. `time` limits the handshake at each address, and then the answer.
@@ -452,7 +472,12 @@ impl Control {
                 map.name,
                 self.config.cluster.name
             );
-            anyhow::ensure!(own, "the data folder's map does not know node {} with this folder", self.node);
+            anyhow::ensure!(
+                own,
+                "the data folder's map does not know node {} with this folder: restore node.json and cluster.json, or start \
+                 once with --rebuild",
+                self.node
+            );
             if map.is_open() && self.config.password_file().is_some() {
                 tracing::warn!(
                     "the cluster has no password: password_file applies only when a cluster forms; run `redis-cli acl \
@@ -461,6 +486,11 @@ impl Control {
             }
             return self.stored_or_successor(map).await;
         }
+        // A new cluster, or a new folder's seats, would take the place of the replicas in the logs.
+        anyhow::ensure!(
+            !self.folder.has_run(),
+            "the data folder holds logs, but cluster.json is missing: restore that file, or copy it from another node's folder"
+        );
         // The folder is empty. Probe the other nodes in rounds, until `form::step` says to form or join.
         let mut last_wait = String::new();
         let mut wait = |state: &str, why: String| {
@@ -660,9 +690,6 @@ impl Control {
             had_key = map.empties_lost_partitions();
             match self.folder.keep_map_in_background(&map).await {
                 Ok(()) => {
-                    if kept.empties_lost_partitions() && !map.empties_lost_partitions() {
-                        self.folder.end_note();
-                    }
                     kept = map;
                     self.shared.set_kept(kept.epoch);
                     let _ = tokio::time::timeout(KEEP_INTERVAL, self.urgent_map(&kept)).await;

@@ -5,21 +5,24 @@
 //! | `lock` | held by the running node; has the [`super::ballast`] |
 //! | `node.json` | [`Identity`]: written at the first start, and when the number of workers changes |
 //! | `cluster.json` | the last cluster map seen |
-//! | `boot` | the machine's boot id at the last start, if it has one; followed by `clean` after a planned stop |
+//! | `boot` | the machine's boot id at the last start, if it has one; after a planned stop also the ends of the logs, and `clean` |
 //! | `events.jsonl` | see [`super::events`] |
-//! | `run` | see [`progress`]; only under `lost_partitions = "empty"` |
+//! | `run`, `behind` | see [`progress`] |
+//! | `peers.json` | see [`super::witness`] |
 //! | `diverged.json` | see [`diverged`] |
 //! | `skips.json` | see [`super::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
 //! | `before-flush-N/` | see [`kept`] |
 //! | `damaged-ID/`, `rebuilding.json` | see [`rebuild`] |
 //!
-//! Everything else in the folder is foreign and is left alone: see [`layout`].
+//! The JSON files have a [`checksum`]. Everything else in the folder is foreign and is left alone: see [`layout`].
 
+pub(super) mod checksum;
 mod diverged;
 mod keeper;
 mod kept;
 pub(super) mod layout;
+mod note;
 pub(super) mod progress;
 mod rebuild;
 mod stopped;
@@ -28,10 +31,12 @@ pub(crate) use rebuild::delete_data;
 pub(super) use rebuild::set_aside;
 pub(crate) use stopped::StoppedFolder;
 
+use super::witness::SeenFolders;
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LastStop, LogError, LogOptions, parse_stored_id};
 use anyhow::Context as _;
-use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
+use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE, PEERS_FILE};
+use note::Note;
 use parking_lot::Mutex;
 use ringfort_engine::internal::OfflineLog;
 use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions};
@@ -39,20 +44,24 @@ use ringfort_engine::internal::names::{is_recordings, is_segment, parse_snapshot
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 
 /// The path of a [`Folder::without_disk`]. No real folder can have it.
 const NO_FOLDER: &str = "/dev/null";
 /// Suffix of the boot file after a planned stop.
 const CLEAN: &str = " clean";
+const RESTORE_NODE_FILE: &str = "restore the file, or correct it and delete the blank last line, or \
+    start once with --rebuild if the other nodes have the data";
+const RESTORE_MAP_FILE: &str = "restore the file, or copy it from another node's folder";
 
 /// The content of `node.json`: which node owns the folder, and how its logs are laid out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Identity {
     /// The node.
     node: NodeId,
@@ -67,6 +76,46 @@ struct Identity {
     has_run: bool,
 }
 
+impl Identity {
+    /// `folder` is the path of the data folder.
+    fn store_id(&self, folder: &Path) -> anyhow::Result<u128> {
+        u128::from_str_radix(&self.store_id, 16).with_context(|| {
+            format!(
+                "{}/{NODE_FILE} is damaged: store_id is not hexadecimal; {RESTORE_NODE_FILE}",
+                folder.display()
+            )
+        })
+    }
+
+    /// Checks that the data folder at `folder` has the logs of exactly these workers. A `node.json` of an older version has no
+    /// checksum, and a wrong number in it would have intact logs removed.
+    fn check_layout(&self, folder: &Path) -> anyhow::Result<()> {
+        if !self.has_run {
+            return Ok(());
+        }
+        let logs = layout::generation_path(folder, self.generation);
+        let own: Vec<_> = (0..self.workers).map(|worker| layout::worker_path(&logs, worker)).collect();
+        for (worker, path) in own.iter().enumerate() {
+            // An empty folder, such as a mount point without its volume, is no empty log: the replicas would forget their votes.
+            anyhow::ensure!(
+                path.try_exists().at("examine", path)? && !files::list(path, is_segment)?.is_empty(),
+                "the log in {} is missing: the logs of worker {worker} are lost, or {NODE_FILE} is damaged; if the disk \
+                 cannot be restored, start once with --rebuild",
+                path.display()
+            );
+        }
+        for other in layout::workers(&logs)?.iter().filter(|path| !own.contains(path)) {
+            anyhow::ensure!(
+                layout::log_files(other).unwrap_or_default().is_empty(),
+                "{}/{NODE_FILE} is damaged: it does not count the worker whose log is in {}; {RESTORE_NODE_FILE}",
+                folder.display(),
+                other.display()
+            );
+        }
+        Ok(())
+    }
+}
+
 /// An open, locked data folder.
 #[derive(Debug)]
 pub(super) struct Folder {
@@ -76,8 +125,11 @@ pub(super) struct Folder {
     boot_id: Option<String>,
     /// The thread that stored a map last, and may still be doing so.
     map_thread: Mutex<Option<JoinHandle<()>>>,
-    /// The shared memory of [`progress`], once this process has needed it.
-    note: OnceLock<&'static [AtomicU64]>,
+    /// Held while the peers' progress is stored.
+    peers_file: tokio::sync::Mutex<()>,
+    /// The number of this process's run; 0 until that has begun.
+    run: Cell<u64>,
+    note: OnceLock<Note>,
     /// `None` for a node without a disk.
     lock: Option<File>,
 }
@@ -98,9 +150,7 @@ pub(crate) fn kept_map(path: &Path) -> Option<ClusterMap> {
 /// # Errors
 /// The file is unreadable or damaged, or has a format that this version does not support.
 pub(crate) fn read_map(path: &Path) -> anyhow::Result<Option<ClusterMap>> {
-    let file = path.join(MAP_FILE);
-    let map = files::read_if_present(&file)?.map(|bytes| ClusterMap::from_json(&bytes));
-    map.transpose().map_err(|error| anyhow::anyhow!("{}: {error}", file.display()))
+    checksum::read(&path.join(MAP_FILE), RESTORE_MAP_FILE, ClusterMap::from_json)
 }
 
 /// Returns the node that owns the data folder at `path`, or `None` if it is not a data folder.
@@ -112,9 +162,7 @@ pub(crate) fn owner(path: &Path) -> anyhow::Result<Option<NodeId>> {
 }
 
 fn read_identity(path: &Path) -> anyhow::Result<Option<Identity>> {
-    let file = path.join(NODE_FILE);
-    let identity = files::read_if_present(&file)?.map(|bytes| serde_json::from_slice(&bytes));
-    identity.transpose().with_context(|| format!("{} cannot be read", file.display()))
+    checksum::read(&path.join(NODE_FILE), RESTORE_NODE_FILE, |json| serde_json::from_slice(json))
 }
 
 /// Keeps other processes out of the data folder for as long as the returned file is open.
@@ -179,10 +227,13 @@ impl Folder {
             identity,
             boot_id,
             map_thread: Mutex::default(),
+            peers_file: Default::default(),
+            run: Cell::new(0),
             note: OnceLock::new(),
             lock: Some(lock),
         };
         folder.adjust_ballast();
+        folder.identity.check_layout(path)?;
         if folder.identity.workers != workers {
             let divided =
                 folder.redistribute_logs(workers).inspect_err(|error| folder.forget_boot_after(error));
@@ -192,11 +243,6 @@ impl Folder {
         }
         for worker in 0..workers {
             let path = folder.worker_path(worker);
-            anyhow::ensure!(
-                path.try_exists().at("examine", &path)? || !folder.identity.has_run,
-                "{} is missing: the logs of worker {worker} are lost; if the disk cannot be restored, start once with --rebuild",
-                path.display()
-            );
             files::create_folder(&path).at("make the folder", &path)?;
             // The logs may be behind a symbolic link, which was not followed above.
             files::make_private(&path, |_| true);
@@ -222,6 +268,8 @@ impl Folder {
             identity,
             boot_id: None,
             map_thread: Mutex::default(),
+            peers_file: Default::default(),
+            run: Cell::new(0),
             note: OnceLock::new(),
             lock: None,
         }
@@ -237,9 +285,7 @@ impl Folder {
     /// # Errors
     /// `node.json` was damaged.
     pub(super) fn store_id(&self) -> anyhow::Result<u128> {
-        u128::from_str_radix(&self.identity.store_id, 16).with_context(|| {
-            format!("{}/node.json: store_id is not 32 hexadecimal digits", self.path.display())
-        })
+        self.identity.store_id(&self.path)
     }
 
     /// Returns the folder of a worker's log.
@@ -274,6 +320,24 @@ impl Folder {
         result.await?
     }
 
+    /// Reads what the node remembers of its peers' folders. A damaged file counts as empty, and their next reports replace it.
+    pub(super) fn seen_folders(&self) -> SeenFolders {
+        let path = self.lock.as_ref().map(|_| self.path.join(PEERS_FILE));
+        let read =
+            path.map(|path| checksum::read(&path, "it is replaced", |json| serde_json::from_slice(json)));
+        read.and_then(|read| read.inspect_err(|error| tracing::warn!("{error:#}")).ok()?).unwrap_or_default()
+    }
+
+    /// Stores what the node remembers of its peers' folders, on another thread because the disk may stall.
+    pub(super) async fn keep_seen_folders(&self, seen: &SeenFolders) -> anyhow::Result<()> {
+        let _writing = self.peers_file.lock().await;
+        let (path, json) = (self.path.clone(), serde_json::to_vec(seen)?);
+        let (sender, result) = tokio::sync::oneshot::channel();
+        let store = move || drop(sender.send(write_durably(&path, PEERS_FILE, &json)));
+        std::thread::Builder::new().name("peers".to_owned()).spawn(store)?;
+        result.await?
+    }
+
     /// Waits for a map that is being stored, so that it cannot replace a newer one or be written without the lock.
     fn join_map_thread(&self) {
         if let Some(thread) = self.map_thread.lock().take() {
@@ -286,11 +350,17 @@ impl Folder {
         self.identity.has_run
     }
 
-    /// Durably records that replicas have run on these logs.
+    /// Durably records that replicas have run on these logs, and adds the checksums that an older version has not written.
     ///
     /// # Errors
     /// The write or the sync failed.
     pub(super) fn record_run(&self) -> anyhow::Result<()> {
+        for name in [NODE_FILE, MAP_FILE].into_iter().filter(|_| self.lock.is_some()) {
+            let bytes = files::read_if_present(&self.path.join(name))?;
+            if let Some(json) = bytes.filter(|bytes| checksum::split(bytes).is_none()) {
+                write_durably(&self.path, name, &json)?;
+            }
+        }
         if self.identity.has_run {
             return Ok(());
         }
@@ -309,13 +379,15 @@ impl Folder {
         fs::read_to_string(self.path.join(BOOT_FILE)).is_ok_and(|boot| boot.ends_with(CLEAN))
     }
 
-    /// Records a planned stop. Everything must be synced by now, so that a later reboot loses nothing.
+    /// Records a planned stop, with the number of each worker's last write. Everything must be synced by now, so that a later
+    /// reboot loses nothing.
     ///
     /// # Errors
     /// The write or the sync failed.
-    pub(super) fn record_clean_stop(&self) -> anyhow::Result<()> {
+    pub(super) fn record_clean_stop(&self, writes: &[u64]) -> anyhow::Result<()> {
+        let ends = serde_json::json!((self.identity.generation, writes));
         let id = self.boot_id.as_deref().unwrap_or_default();
-        write_durably(&self.path, BOOT_FILE, format!("{id}{CLEAN}").as_bytes())
+        write_durably(&self.path, BOOT_FILE, format!("{id} {ends}{CLEAN}").as_bytes())
     }
 
     /// Calls [`Self::forget_boot`] if `error`, which ended the startup, is a failed sync.
@@ -364,12 +436,7 @@ impl Folder {
         failpoint::hit(Point::RehomeBegin)?;
         for worker in 0..self.identity.workers {
             let from = self.worker_path(worker);
-            let has_log =
-                from.try_exists().at("examine", &from)? && !files::list(&from, is_segment)?.is_empty();
-            // An empty folder, such as a mount point without its volume, must not be copied as an empty log: the replicas would
-            // forget their votes.
-            anyhow::ensure!(has_log || !self.identity.has_run, "the log in {} is missing", from.display());
-            if !has_log {
+            if !from.try_exists().at("examine", &from)? || files::list(&from, is_segment)?.is_empty() {
                 continue;
             }
             let (log, groups) = OfflineLog::open(FsDisk::open(&from)?, options)
@@ -472,19 +539,20 @@ pub(super) fn boot_id() -> Option<String> {
     id
 }
 
-/// Replaces a file atomically and durably.
+/// Replaces a file atomically and durably. A JSON file gets its checksum.
 fn write_durably(folder: &Path, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
     if folder == Path::new(NO_FOLDER) {
         return Ok(());
     }
     let failpoints = match name {
-        NODE_FILE => [Point::NodeFileTorn, Point::NodeFileRename, Point::NodeFileRenamed],
-        MAP_FILE => [Point::MapFileTorn, Point::MapFileRename, Point::MapFileRenamed],
-        _ => [Point::BootFileTorn, Point::BootFileRename, Point::BootFileRenamed],
+        NODE_FILE => Some([Point::NodeFileTorn, Point::NodeFileRename, Point::NodeFileRenamed]),
+        MAP_FILE => Some([Point::MapFileTorn, Point::MapFileRename, Point::MapFileRenamed]),
+        BOOT_FILE => Some([Point::BootFileTorn, Point::BootFileRename, Point::BootFileRenamed]),
+        _ => None,
     };
+    let bytes = if name.ends_with(".json") { &checksum::append(bytes.to_vec()) } else { bytes };
     // The map's settings contain the cluster's password.
-    let options =
-        ReplaceOptions { readers: Readers::Owner, skips_syncs: false, failpoints: Some(failpoints) };
+    let options = ReplaceOptions { readers: Readers::Owner, skips_syncs: false, failpoints };
     files::replace(&folder.join(name), &folder.join(format!("{name}.tmp")), bytes, options)
         .with_context(|| format!("cannot write {}/{name}", folder.display()))
 }

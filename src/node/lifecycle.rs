@@ -2,6 +2,7 @@
 
 mod join;
 mod open;
+mod put_back;
 mod serve;
 mod stale;
 pub(super) mod standalone;
@@ -10,8 +11,10 @@ mod workers;
 
 use super::NodeOptions;
 use super::control::Control;
+use super::folder::progress::Contents;
 use super::listeners::Listener;
 use crate::config::NodeConfig;
+pub(crate) use put_back::MustRestart;
 use ringfort_cluster::internal::StartKeys;
 use ringfort_engine::internal::Diverged;
 use ringfort_net::page::Page;
@@ -29,6 +32,10 @@ struct Node {
     tls: Option<Arc<Tls>>,
     /// Whether the data folder may be [`stale`].
     may_be_stale: bool,
+    /// What the data folder held at the start.
+    found: Contents,
+    /// See [`NodeOptions::has_moved`].
+    has_moved: bool,
 }
 
 /// The bound client ports of the node and its workers.
@@ -56,5 +63,7 @@ pub(super) async fn run_node(
         // Record the divergence in the folder, and tell the peers. They would only see that this node is gone.
         node.control.finish_events().await;
     }
-    outcome
+    outcome?;
+    anyhow::ensure!(!node.control.folder.is_behind()?, MustRestart);
+    Ok(())
 }

@@ -23,10 +23,12 @@ mod settle;
 pub(crate) mod skips;
 mod succession;
 mod waiting;
+mod witness;
 
 use crate::config::Config;
 use anyhow::Context as _;
 pub(crate) use folder::{StoppedFolder, delete_data, kept_map, owner, read_map};
+pub(crate) use lifecycle::MustRestart;
 pub(crate) use lifecycle::standalone::{FirstLoad, OwnServer, Save, StandaloneOptions, run_standalone};
 use ringfort_cluster::internal::StartKeys;
 use ringfort_net::page::Page;
@@ -60,6 +62,8 @@ pub struct NodeOptions {
     pub tls: Option<Arc<Tls>>,
     /// Whether to move the existing data aside and copy it again from the other nodes (`--rebuild`).
     pub rebuild: bool,
+    /// Whether the node may start although all addresses in `config` differ from those in its folder (`--moved`).
+    pub has_moved: bool,
 }
 
 /// Runs the node until SIGTERM or SIGINT.

@@ -1,6 +1,7 @@
 //! The file `skips.json`, which lists what replicas must skip in their logs. `ringfort recover --skip` writes it, and
 //! the node reads it at startup.
 
+use super::folder::checksum;
 use super::folder::layout::{NODE_FILE, SKIPS_FILE};
 use crate::meta::recover::INCARNATION_SHIFT;
 use anyhow::Context as _;
@@ -8,24 +9,17 @@ use ringfort_engine::internal::files::{self, Readers, ReplaceOptions};
 use ringfort_engine::internal::skip::{LogPosition, Skip};
 use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::{fs, io};
 
 /// Maximum number of skips in the file. The oldest are dropped first.
 const SKIPS_MAX: usize = 1024;
 
 pub(super) fn read(folder: &Path) -> anyhow::Result<Vec<Skip>> {
-    let read = match fs::read(folder.join(SKIPS_FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
-    };
-    read.with_context(|| {
-        format!(
-            "{}/{SKIPS_FILE} cannot be read: remove it, and repeat `ringfort recover --skip`",
-            folder.display()
-        )
-    })
+    let advice = "remove it, and repeat `ringfort recover --skip`";
+    Ok(checksum::read(&folder.join(SKIPS_FILE), advice, |json| serde_json::from_slice(json))?
+        .unwrap_or_default())
 }
 
 /// Records that this folder's replica of `group` must skip the log position `place`. Returns the folder's node.
@@ -56,5 +50,10 @@ fn write(folder: &Path, skips: &[Skip]) -> io::Result<()> {
     // The node may run as a different user than the operator.
     let user = folder.join(NODE_FILE).metadata()?.uid();
     let options = ReplaceOptions { readers: Readers::User(user), ..ReplaceOptions::default() };
-    files::replace(&folder.join(SKIPS_FILE), &temporary, &serde_json::to_vec_pretty(skips)?, options)
+    files::replace(
+        &folder.join(SKIPS_FILE),
+        &temporary,
+        &checksum::append(serde_json::to_vec_pretty(skips)?),
+        options,
+    )
 }

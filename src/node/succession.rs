@@ -13,7 +13,7 @@ use ringfort_cluster::internal::successor::JUMP;
 use ringfort_net::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::{has_predecessor, replaces, succeeds};
+use ringfort_wire::internal::{replaces, succeeds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -102,12 +102,9 @@ impl Control {
 
     /// The JSON of the map for the answer to a probe; empty if the node has none.
     pub(super) fn map_for_probe(&self) -> Vec<u8> {
-        // A lost node that starts at the same moment as this one must learn of the recovery too, and a node whose folder
-        // may be from before `lost_partitions` waits for the others' maps.
-        let file_has_key = self.config.keys().empties_lost_partitions;
-        let is_needed =
-            |map: &ClusterMap| has_predecessor(map) || map.empties_lost_partitions() || file_has_key;
-        let stored = || self.folder.map().ok().flatten().filter(is_needed).map(|map| map.to_json());
+        // A node that waits at its start must show its stored map too. Empty nodes would otherwise form a new cluster, and
+        // nodes that wait for each other would not find the newest map.
+        let stored = || self.folder.map().ok().flatten().map(|map| map.to_json());
         self.shared.map().map(|map| map.to_json()).or_else(stored).unwrap_or_default()
     }
 

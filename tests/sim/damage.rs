@@ -62,6 +62,11 @@ fn writes(disk: &MemDisk) -> Vec<Write> {
     out
 }
 
+/// The number of the last write in a worker's log.
+pub(crate) fn last_write(disk: &MemDisk) -> u64 {
+    writes(disk).last().map_or(0, |write| write.number)
+}
+
 /// Damages a record on a worker's disk so that a restart must notice, and describes the damage. `groups` are the groups
 /// on this disk.
 pub(crate) fn damage(disk: &MemDisk, last_stop: LastStop, groups: &[u16], rng: &mut Rng) -> Option<String> {

@@ -228,6 +228,17 @@ fn lost_folders() {
     run_until_seen(seeds, LOST_FOLDERS_SEEDS, &[("a lost data folder", |report| report.wipes)]);
 }
 
+/// Data folders are put back or foreign; see `world/put_back.rs`.
+#[test]
+fn mistaken_folders() {
+    let seeds = seeds_of_mode(options::FOLDERS_BIT, 0).filter(|seed| world::lost::has_own_workload(*seed));
+    let events: [Event; 2] = [
+        ("a majority of folders that were put back", |report| report.bare_majorities),
+        ("a foreign folder", |report| report.foreign_folders),
+    ];
+    run_until_seen(seeds, 12, &events);
+}
+
 /// The seeds that leave the remainder `which` when divided by `every`, beyond those of the test `seeds`.
 fn seeds_with((which, every): (u64, u64)) -> impl Iterator<Item = u64> {
     (variable("FIRST").unwrap_or_else(|| SEEDS.div_ceil(every))..).map(move |n| every * n + which)

@@ -118,6 +118,8 @@ pub(crate) struct Node {
     pub(crate) last_stop: LastStop,
     /// Whether the last process has ended before it had its full vote in the meta group.
     had_limited_vote: bool,
+    /// Whether the folder has gone back, and its replicas are not quarantined yet.
+    pub(crate) is_behind: bool,
     /// The process is paused until this virtual time.
     pub(crate) paused_until: u64,
     /// Whether the node never starts again.
@@ -165,6 +167,7 @@ impl Node {
             has_lived: false,
             last_stop: LastStop::Machine,
             had_limited_vote: false,
+            is_behind: false,
             paused_until: 0,
             is_gone: false,
             has_vanished: false,
@@ -197,7 +200,8 @@ impl Node {
             *shared.meta_vote.lock() = MetaVote::WITHHELD;
         }
         // As on a real node: without fsync, a machine crash may have lost acknowledged entries.
-        let is_suspect = !map.fsync && self.has_lived && self.last_stop == LastStop::Machine;
+        let is_suspect =
+            self.is_behind || !map.fsync && self.has_lived && self.last_stop == LastStop::Machine;
         for (number, worker) in self.workers.iter_mut().enumerate() {
             let start = WorkerOptions {
                 worker: number as u16,
@@ -220,6 +224,7 @@ impl Node {
             worker.core.insert(core).set_append_thread(Box::new(worker.appends.clone()));
         }
         self.is_up = true;
+        self.is_behind = false;
         self.has_lived = true;
         self.last_stop = LastStop::Process;
         Ok(())

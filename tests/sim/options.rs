@@ -43,6 +43,8 @@ pub(crate) const FEED_BIT: u64 = 1 << 26;
 pub(crate) const SLOW_NODES_BIT: u64 = 1 << 23;
 /// The bit by which a seed of the first range is a cache whose lost partitions restart empty.
 pub(crate) const LOST_BIT: u64 = 1 << 22;
+/// The bit by which a seed of the first range has folders that are put back or foreign.
+pub(crate) const FOLDERS_BIT: u64 = 1 << 19;
 
 /// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
@@ -248,6 +250,9 @@ impl Options {
         if let Some(scenario) = lost::scenario(seed) {
             return lost::adjust(options, scenario);
         }
+        if options.mistakes_folders() {
+            return crate::world::put_back::adjust(options);
+        }
         if options.changes_durability() {
             // A machine may crash only while the cluster is whole, which `world/durability.rs` waits for.
             options.mix = FaultMix {
@@ -301,6 +306,10 @@ impl Options {
     /// Whether the cluster forms with `lost_partitions = "empty"`.
     pub(crate) fn is_cache(&self) -> bool {
         self.seed & LOST_BIT != 0
+    }
+
+    pub(crate) fn mistakes_folders(&self) -> bool {
+        self.seed & FOLDERS_BIT != 0
     }
 
     pub(crate) fn has_feed(&self) -> bool {

@@ -4,6 +4,7 @@
 
 mod compat;
 pub mod config;
+pub mod folders;
 #[doc(hidden)]
 pub mod internal;
 pub mod meta;

@@ -77,7 +77,7 @@ pub(in crate::cli) fn problems(waiting: &[Waiting]) -> Vec<String> {
         |(aside, unheard), partitions| {
             let wait = if unheard.is_empty() { String::new() } else { format!(" and wait for {unheard}") };
             format!(
-                "replicas on {aside} are quarantined, because their machines stopped uncleanly or a write is skipped,{wait}: {partitions}"
+                "replicas on {aside} are quarantined, because their machines stopped uncleanly, a folder was put back or a write is skipped,{wait}: {partitions}"
             )
             .replace(",:", ":")
         },
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(
             problems(&waiting(&map.groups)),
             [
-                "replicas on n1, n2 are quarantined, because their machines stopped uncleanly or a write is skipped, and wait for n3: partitions 0-2"
+                "replicas on n1, n2 are quarantined, because their machines stopped uncleanly, a folder was put back or a write is skipped, and wait for n3: partitions 0-2"
             ]
         );
         for partition in 0..3 {

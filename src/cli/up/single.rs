@@ -142,6 +142,7 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         workers: 1,
         tls: None,
         rebuild: false,
+        has_moved: true,
     };
     node::run_standalone(node, standalone, save, announce, || {
         notify("STOPPING=1\n");

@@ -8,6 +8,7 @@ use crate::node::control::Control;
 use ringfort_net::link::Link;
 use ringfort_ring::NodeId;
 use ringfort_session::internal::{Event, EventKind};
+use ringfort_wire::hello::HelloAck;
 use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::{ClusterMap, frame, level};
 use std::cell::RefCell;
@@ -124,7 +125,7 @@ async fn listen(control: Rc<Control>, node: NodeId, peer: Rc<RefCell<Peer>>) {
         // A failed link alone proves nothing, because this process may have been paused. A new one must fail too.
         match control.connect(&map, &node).await {
             Ok((link, ack)) => {
-                let Err(error) = receive(link, ack.feature_level, &node, &peer).await;
+                let Err(error) = receive(&control, link, &ack, &node, &peer).await;
                 let silence =
                     if error.kind() == io::ErrorKind::TimedOut { SILENCE_MAX } else { Duration::ZERO };
                 failed_ms = now_ms().saturating_sub(silence.as_millis() as u64);
@@ -138,10 +139,16 @@ async fn listen(control: Rc<Control>, node: NodeId, peer: Rc<RefCell<Peer>>) {
     }
 }
 
-/// Takes the reports of a node that knows feature levels up to `known`, until the link fails.
-async fn receive(mut link: Link, known: u16, node: &NodeId, peer: &RefCell<Peer>) -> io::Result<Infallible> {
+/// Takes the reports of a node, until the link fails.
+async fn receive(
+    control: &Control,
+    mut link: Link,
+    ack: &HelloAck,
+    node: &NodeId,
+    peer: &RefCell<Peer>,
+) -> io::Result<Infallible> {
     let (mut request, mut report) = (Vec::new(), Vec::new());
-    let has_conditions = known >= level::internal::EVENTS;
+    let has_conditions = ack.feature_level >= level::internal::EVENTS;
     match has_conditions {
         true => put_frame(&mut request, FrameKind::Condition, |_| ()),
         // An older node answers a long poll for a map that never comes with an empty body, like a fit node.
@@ -149,7 +156,10 @@ async fn receive(mut link: Link, known: u16, node: &NodeId, peer: &RefCell<Peer>
     }
     link.write_all(&request).await?;
     loop {
-        timeout(SILENCE_MAX, link.read_control_frame(&mut report)).await??;
+        if timeout(SILENCE_MAX, link.read_control_frame(&mut report)).await?? == FrameKind::FolderReport {
+            control.receive_progress(ack.store_id, &report)?;
+            continue;
+        }
         peer.borrow_mut().handle_report(node, &String::from_utf8_lossy(&report));
         if !has_conditions {
             link.write_all(&request).await?;
@@ -158,12 +168,15 @@ async fn receive(mut link: Link, known: u16, node: &NodeId, peer: &RefCell<Peer>
 }
 
 impl Control {
-    /// Reports this node's condition to a subscriber, until the link fails.
-    pub(in crate::node) async fn report_condition(&self, mut link: Link) -> anyhow::Result<()> {
+    /// Reports this node's condition to a subscriber that knows feature levels up to `known`, until the link fails.
+    pub(in crate::node) async fn report_condition(&self, mut link: Link, known: u16) -> anyhow::Result<()> {
         let mut is_stopping = self.events.is_stopping.subscribe();
         loop {
             let mut report = Vec::new();
             put_frame(&mut report, FrameKind::Condition, |out| out.extend(self.condition().as_bytes()));
+            if known >= level::internal::FOLDER_EVIDENCE {
+                self.put_progress(&mut report);
+            }
             link.write_all(&report).await?;
             // The reports to all peers share one wake-up.
             let period_ms = u64::from(REPORT_MS);

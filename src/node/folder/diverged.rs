@@ -4,20 +4,17 @@
 //! has compacted its log would replace the replica's data by a snapshot, before the replica noticed the difference again.
 
 use super::layout::DIVERGED_FILE;
-use super::{Folder, write_durably};
-use anyhow::Context as _;
+use super::{Folder, checksum, write_durably};
 use std::collections::BTreeMap;
-use std::{fs, io};
 
 impl Folder {
     /// Reads the list. A folder without the file has no diverged replica.
     pub(in crate::node) fn diverged(&self) -> anyhow::Result<BTreeMap<u16, u64>> {
-        let path = self.path.join(DIVERGED_FILE);
-        let replicas = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
-            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
-        };
-        replicas.with_context(|| format!("cannot read {}", path.display()))
+        let advice =
+            "save the node's keys with `ringfort backup --data-dir`, and start it once with --rebuild";
+        let replicas =
+            checksum::read(&self.path.join(DIVERGED_FILE), advice, |json| serde_json::from_slice(json))?;
+        Ok(replicas.unwrap_or_default())
     }
 
     /// Replaces the list. Returns `false`, and logs the reason, if that fails.

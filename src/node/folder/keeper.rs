@@ -57,7 +57,11 @@ impl Folder {
     pub(in crate::node) fn keep_flushed_files(&self, shared: &Arc<Shared>) -> std::io::Result<()> {
         let mut found = Vec::new();
         for path in KeptFiles::paths(&self.path)? {
-            KeptFiles::read(&path).map_or_else(|| remove(&path), |kept| found.push(kept));
+            match KeptFiles::read(&path) {
+                Ok(Some(kept)) => found.push(kept),
+                Ok(None) => remove(&path),
+                Err(error) => tracing::warn!("{error:#}"),
+            }
         }
         let flushes = found.chunk_by(|a, b| a.flush_ms == b.flush_ms).map(<[_]>::to_vec).collect();
         let (wake, woken) = bounded(1);

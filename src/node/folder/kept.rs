@@ -8,6 +8,7 @@
 //!
 //! There is no `node.json`, because a node that started on these files would write to the log that is in use.
 
+use super::checksum;
 use super::layout::{self, MAP_FILE};
 use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions, parse_number};
 use ringfort_engine::internal::names::{is_segment, parse_snapshot_name};
@@ -53,9 +54,18 @@ impl KeptFiles {
     }
 
     /// Returns `None` if the folder is incomplete.
-    pub(super) fn read(path: &Path) -> Option<Self> {
-        let kept: Self = serde_json::from_slice(&fs::read(path.join(KEPT_FILE)).ok()?).ok()?;
-        (!kept.ends.is_empty()).then(|| Self { path: path.to_owned(), ..kept })
+    ///
+    /// # Errors
+    /// Its description is damaged. The linked files may be intact.
+    pub(super) fn read(path: &Path) -> anyhow::Result<Option<Self>> {
+        let file = path.join(KEPT_FILE);
+        // A power cut before the sync leaves the file empty.
+        if file.metadata().is_ok_and(|file| file.len() == 0) {
+            return Ok(None);
+        }
+        let advice = "restore it to undo that flush, or delete its folder";
+        let kept = checksum::read(&file, advice, |json| serde_json::from_slice::<Self>(json))?;
+        Ok(kept.filter(|kept| !kept.ends.is_empty()).map(|kept| Self { path: path.to_owned(), ..kept }))
     }
 
     /// Links the files of the running `workers` into a new folder within `folder`.
@@ -71,9 +81,14 @@ impl KeptFiles {
             self.ends.push(link_worker(from, &layout::worker_path(&self.path, worker))?);
         }
         let options = ReplaceOptions { readers: Readers::Owner, skips_syncs: true, failpoints: None };
-        [(MAP_FILE, map.to_json()), (KEPT_FILE, serde_json::to_vec(self)?)].iter().try_for_each(
+        [(MAP_FILE, map.to_json()), (KEPT_FILE, serde_json::to_vec(self)?)].into_iter().try_for_each(
             |(name, bytes)| {
-                files::replace(&self.path.join(name), &self.path.join(TEMPORARY_FILE), bytes, options)
+                files::replace(
+                    &self.path.join(name),
+                    &self.path.join(TEMPORARY_FILE),
+                    &checksum::append(bytes),
+                    options,
+                )
             },
         )
     }

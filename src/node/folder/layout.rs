@@ -20,6 +20,8 @@ pub(in crate::node) const SKIPS_FILE: &str = "skips.json";
 pub(in crate::node) const EVENTS_FILE: &str = "events.jsonl";
 pub(super) const DIVERGED_FILE: &str = "diverged.json";
 pub(super) const RUN_FILE: &str = "run";
+pub(super) const BEHIND_FILE: &str = "behind";
+pub(super) const PEERS_FILE: &str = "peers.json";
 pub(super) const LOCK_FILE: &str = "lock";
 
 pub(super) fn generation_path(folder: &Path, generation: u32) -> PathBuf {
@@ -35,7 +37,8 @@ pub(super) fn is_state_file(name: &str) -> bool {
     let stem = name.strip_suffix(".tmp");
     // `ringfort recover --skip` holds no lock, so its temporary file has the process id in its name.
     let process_id = stem.and_then(|stem| stem.strip_prefix(SKIPS_FILE)?.strip_prefix('.'));
-    [NODE_FILE, MAP_FILE, BOOT_FILE, RUN_FILE, EVENTS_FILE, DIVERGED_FILE].contains(&stem.unwrap_or(name))
+    [NODE_FILE, MAP_FILE, BOOT_FILE, RUN_FILE, BEHIND_FILE, PEERS_FILE, EVENTS_FILE, DIVERGED_FILE]
+        .contains(&stem.unwrap_or(name))
         || name == SKIPS_FILE
         || process_id.and_then(parse_number::<u32>).is_some()
 }

@@ -1,41 +1,43 @@
-//! Tells whether a data folder has all that its node has acknowledged, under `lost_partitions = "empty"`.
+//! Tells whether a data folder has all that its node has acknowledged (`docs/internals/folders.md`).
 //!
-//! Nothing in a folder can prove that, because a copy or a rolled-back volume takes the proof back too. So the node notes
-//! its progress in shared memory, which outlasts the process but not the machine. The *note* consists of 64-bit words:
-//!
-//! | word | content |
-//! | --- | --- |
-//! | 0 | the number of the run, which the folder's file `run` has too; 0 while the key is off |
-//! | 1 | the generation of the logs |
-//! | [`STRIDE`] × (W + 1) | the number of a write in the log of worker W, beyond which nothing is acknowledged |
+//! Nothing in a folder can prove that, because a copy or a rolled-back volume takes the proof back too. So the folder's
+//! [`Progress`] is compared with records outside it: the [note](super::note), and [what the peers
+//! remember](crate::node::witness). The record of a planned stop shows only that a log has lost its end.
 
-use super::layout::{self, RUN_FILE};
-use super::{Folder, Identity, last_stop, lock, read_identity, rebuild, write_durably};
+use super::layout::{self, BEHIND_FILE, BOOT_FILE, RUN_FILE};
+use super::note::NoteFile;
+use super::{CLEAN, Folder, Identity, last_stop, lock, read_identity, rebuild, write_durably};
 use crate::clock::{Clock as _, SystemClock};
-use crate::log::LastStop;
-use crate::platform;
+use crate::log::{LastStop, LogError, Recovered};
 use crate::worker::Shared;
+use ringfort_cluster::folders::Progress;
 use ringfort_engine::internal::ReadOnlyDisk;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::files;
 use ringfort_ring::NodeId;
+use ringfort_wire::GroupId;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-
-/// Words between those of two workers, so that they share no cache line.
-const STRIDE: usize = 16;
 
 /// How a folder compares with the note.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::node) enum FolderAge {
     /// The folder has all writes of its last run on this machine.
     Latest,
     /// The folder has gone back, and may have forgotten votes too.
     Older,
     /// The note is missing or proves nothing, as after a restart of the machine.
+    #[default]
     Unknown,
+}
+
+/// What a folder held before this process changed anything in it.
+#[derive(Debug, Clone, Default)]
+pub(in crate::node) struct Contents {
+    pub(in crate::node) progress: Progress,
+    pub(in crate::node) age: FolderAge,
+    /// The node's replica of the meta group, if the log has one.
+    pub(in crate::node) meta: Option<Recovered>,
 }
 
 /// A locked data folder in which this process has changed nothing yet.
@@ -43,44 +45,94 @@ pub(in crate::node) struct FoundFolder<'a> {
     path: &'a Path,
     identity: Identity,
     pub(in crate::node) store_id: u128,
+    pub(in crate::node) contents: Contents,
+    /// The run in the note; 0 if there is none.
+    pub(in crate::node) noted_run: u64,
+    /// Why a log cannot be used. Such a log counts as empty.
+    pub(in crate::node) damage: Option<anyhow::Error>,
     _lock: File,
 }
 
 impl<'a> FoundFolder<'a> {
-    /// Returns `None` unless `path` is a data folder of `node`.
-    pub(in crate::node) fn lock(path: &'a Path, node: &NodeId) -> anyhow::Result<Option<Self>> {
+    /// Reads all logs, and compares them with the note. Returns `None` unless `path` is a data folder of `node`.
+    pub(in crate::node) fn read(
+        path: &'a Path,
+        node: &NodeId,
+        boot_id: Option<&str>,
+        place: &str,
+    ) -> anyhow::Result<Option<Self>> {
         if !path.join(layout::NODE_FILE).exists() {
             return Ok(None);
         }
         let _lock = lock(path)?;
-        Ok(read_identity(path)?.filter(|identity| identity.node == *node).and_then(|identity| {
-            Some(Self { path, store_id: u128::from_str_radix(&identity.store_id, 16).ok()?, identity, _lock })
-        }))
+        let Some(identity) = read_identity(path)?.filter(|identity| identity.node == *node) else {
+            return Ok(None);
+        };
+        // A folder of a later version must be refused as such, and not for its logs.
+        super::read_map(path)?;
+        let store_id = identity.store_id(path)?;
+        let last_stop = last_stop(path, &identity, boot_id);
+        let run = read_number(path, RUN_FILE)?.unwrap_or(0);
+        let progress = Progress { run, generation: identity.generation, writes: Vec::new() };
+        let contents = Contents { progress, ..Contents::default() };
+        let mut found = Self { path, identity, store_id, contents, noted_run: 0, damage: None, _lock };
+        found.read_logs(last_stop)?;
+        if let Some(noted) = NoteFile::new(store_id, boot_id, place).read(run) {
+            found.contents.age = age(&found.contents.progress, &noted, last_stop);
+            found.noted_run = noted.run;
+        }
+        Ok(Some(found))
+    }
+
+    fn read_logs(&mut self, last_stop: LastStop) -> anyhow::Result<()> {
+        let logs = layout::generation_path(self.path, self.identity.generation);
+        let paths: Vec<_> =
+            (0..self.identity.workers).map(|worker| layout::worker_path(&logs, worker)).collect();
+        let results: Vec<_> = std::thread::scope(|scope| {
+            let read = |path: &PathBuf| ReadOnlyDisk { path: path.clone(), end: None }.read_log(last_stop);
+            let threads: Vec<_> = paths.iter().map(|path| scope.spawn(move || read(path))).collect();
+            threads.into_iter().map(|thread| thread.join()).collect()
+        });
+        for (result, path) in results.into_iter().zip(&paths) {
+            let locate = |error| anyhow::Error::from(error).context(format!("in {}", path.display()));
+            let (written, groups) = match result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+                Ok(log) => log,
+                Err(error @ LogError::Damaged { .. }) => {
+                    self.damage = Some(locate(error));
+                    (0, Vec::new())
+                }
+                Err(error) => return Err(locate(error)),
+            };
+            self.contents.progress.writes.push(written);
+            let meta = groups.into_iter().find(|found| found.group == GroupId::META.0);
+            self.contents.meta = self.contents.meta.take().or(meta);
+        }
+        Ok(())
     }
 
     pub(in crate::node) fn has_run(&self) -> bool {
         self.identity.has_run
     }
 
-    /// Compares the folder with the note. This reads all logs, if there is a note of the same run.
-    pub(in crate::node) fn age(&self, boot_id: Option<&str>) -> anyhow::Result<FolderAge> {
-        let note = read_note(&note_path(self.store_id, boot_id)).unwrap_or_default();
-        let &[run @ (1..), generation, ..] = &note[..] else { return Ok(FolderAge::Unknown) };
-        let own = (read_run(self.path)?, u64::from(self.identity.generation));
-        if own != (run, generation) {
-            // A later run was on another machine, and this one cannot know where it ended.
-            return Ok(if own < (run, generation) { FolderAge::Older } else { FolderAge::Unknown });
-        }
-        let logs = layout::generation_path(self.path, self.identity.generation);
-        for (worker, &noted) in (0..self.identity.workers).zip(note.iter().step_by(STRIDE).skip(1)) {
-            let disk = ReadOnlyDisk { path: layout::worker_path(&logs, worker), end: None };
-            if disk.last_write()? < noted {
-                // A failed sync loses writes too, but none that the meta group relies on.
-                let is_explained = last_stop(self.path, &self.identity, boot_id) == LastStop::Machine;
-                return Ok(if is_explained { FolderAge::Unknown } else { FolderAge::Older });
-            }
-        }
-        Ok(FolderAge::Latest)
+    /// Checks that `node.json` describes the logs that are there.
+    pub(in crate::node) fn check_layout(&self) -> anyhow::Result<()> {
+        self.identity.check_layout(self.path)
+    }
+
+    /// Returns the folder of a log that is shorter than at the planned stop which the file `boot` records.
+    pub(in crate::node) fn shortened_log(&self) -> Option<PathBuf> {
+        let boot = fs::read_to_string(self.path.join(BOOT_FILE)).ok()?;
+        let (_boot_id, record) = boot.strip_suffix(CLEAN)?.split_once(' ')?;
+        let (generation, writes): (u32, Vec<u64>) = serde_json::from_str(record).ok()?;
+        let own = &self.contents.progress;
+        let (worker, _) = (0..).zip(own.writes.iter().zip(&writes)).find(|(_, (own, then))| own < then)?;
+        let logs = layout::generation_path(self.path, generation);
+        (generation == own.generation).then(|| layout::worker_path(&logs, worker))
+    }
+
+    /// See [`Folder::mark_behind`].
+    pub(in crate::node) fn mark_behind(&self) -> anyhow::Result<()> {
+        mark_behind(self.path, self.noted_run)
     }
 
     /// Moves the node's files into a subfolder, as `--rebuild` does, and returns that subfolder.
@@ -99,71 +151,95 @@ impl<'a> FoundFolder<'a> {
     }
 }
 
+fn age(own: &Progress, noted: &Progress, last_stop: LastStop) -> FolderAge {
+    let is_same_run = (own.run, own.generation) == (noted.run, noted.generation);
+    match (own.is_behind(noted), is_same_run) {
+        (false, true) => FolderAge::Latest,
+        // A later run was on another machine, and this one cannot know where it ended.
+        (false, false) => FolderAge::Unknown,
+        // A failed sync loses writes too, but none that were synced.
+        (true, true) if last_stop == LastStop::Machine => FolderAge::Unknown,
+        (true, _) => FolderAge::Older,
+    }
+}
+
 impl Folder {
+    /// Durably records that the folder has gone back from the run `seen_run`. The evidence itself may not last until the
+    /// replicas are quarantined: a reboot takes the note, and the peers may stop.
+    pub(in crate::node) fn mark_behind(&self, seen_run: u64) -> anyhow::Result<()> {
+        mark_behind(&self.path, seen_run)
+    }
+
+    /// Whether the folder has gone back, and its replicas are not quarantined yet.
+    pub(in crate::node) fn is_behind(&self) -> io::Result<bool> {
+        Ok(self.lock.is_some() && read_number(&self.path, BEHIND_FILE)?.is_some())
+    }
+
+    /// Removes the mark of [`Self::mark_behind`]. A new run must have begun, or the old evidence would still apply.
+    pub(in crate::node) fn clear_behind(&self) -> io::Result<()> {
+        files::remove_if_present(&self.path.join(BEHIND_FILE))?;
+        files::sync(&self.path)
+    }
+
+    /// The synced state of the logs, as the workers have published it. `None` before [`Self::begin_run`].
+    pub(in crate::node) fn progress(&self, shared: &Shared) -> Option<Progress> {
+        let writes = shared.worker_statuses().iter().map(|worker| worker.synced_write).collect();
+        let run = Some(self.run.get()).filter(|run| *run != 0)?;
+        Some(Progress { run, generation: self.identity.generation, writes })
+    }
+
     /// Starts a new run, in which the workers note their writes. Suspect replicas must be durably marked by now.
-    pub(in crate::node) fn begin_note(&self, shared: &Shared) {
-        if let Err(error) = self.try_begin_note(shared) {
-            self.end_note();
+    pub(in crate::node) fn begin_run(&self, shared: &Shared, place: &str) {
+        if self.lock.is_some()
+            && let Err(error) = self.try_begin_run(shared, place)
+        {
+            self.void_note();
             tracing::warn!(
                 error = format!("{error:#}"),
-                "this node cannot note its progress in shared memory: its next start will be empty"
+                "this node cannot note its progress in shared memory: its next start counts as one after a reboot"
             );
         }
     }
 
-    fn try_begin_note(&self, shared: &Shared) -> anyhow::Result<()> {
+    fn try_begin_run(&self, shared: &Shared, place: &str) -> anyhow::Result<()> {
+        let last_run = read_number(&self.path, RUN_FILE)?.max(read_number(&self.path, BEHIND_FILE)?);
         // With the time, copies of one folder do not count to the same number on two machines.
-        let run = SystemClock.now().wall_ms.max(read_run(&self.path)?.saturating_add(1));
+        let run = SystemClock.now().wall_ms.max(last_run.unwrap_or(0).saturating_add(1));
         // The folder comes first, or a crash would make it look older than the note.
         write_durably(&self.path, RUN_FILE, run.to_string().as_bytes())?;
+        self.run.set(run);
         let note = match self.note.get() {
             Some(note) => note,
             None => {
-                let path = note_path(self.store_id()?, self.boot_id.as_deref());
-                let note = create_note(&path, self.identity.workers).at("create", &path)?;
+                let file = NoteFile::new(self.store_id()?, self.boot_id.as_deref(), place);
+                let note = file.create(self.identity.workers)?;
                 self.note.get_or_init(|| note)
             }
         };
-        shared.noted_writes.get_or_init(|| note.iter().step_by(STRIDE).skip(1).collect());
-        note[1].store(self.identity.generation.into(), Ordering::Release);
-        note[0].store(run, Ordering::Release);
+        shared.noted_writes.get_or_init(|| note.writes());
+        note.set_run(run, self.identity.generation);
         Ok(())
     }
 
-    /// Voids the note, because the key is off.
-    pub(in crate::node) fn end_note(&self) {
+    /// Voids the note, so that the next process does not take the folder for a proven one.
+    pub(in crate::node) fn void_note(&self) {
         if let Some(note) = self.note.get() {
-            note[0].store(0, Ordering::Release);
+            note.set_run(0, self.identity.generation);
         } else if let Ok(store_id) = self.store_id() {
-            // Usually there is none. A file that cannot be removed is another user's, and is never believed.
-            let _ = fs::remove_file(note_path(store_id, self.boot_id.as_deref()));
+            NoteFile::new(store_id, self.boot_id.as_deref(), "").remove();
         }
     }
 }
 
-fn note_path(store_id: u128, boot_id: Option<&str>) -> PathBuf {
-    platform::shared_memory_folder().join(format!("ringfort-{store_id:032x}-{}", boot_id.unwrap_or_default()))
+fn mark_behind(folder: &Path, seen_run: u64) -> anyhow::Result<()> {
+    let run = read_number(folder, BEHIND_FILE)?.unwrap_or(0).max(seen_run);
+    write_durably(folder, BEHIND_FILE, run.to_string().as_bytes())
 }
 
-/// The number of the folder's last run under the key; 0 if it has had none.
-fn read_run(folder: &Path) -> io::Result<u64> {
-    let bytes = files::read_if_present(&folder.join(RUN_FILE))?.unwrap_or_default();
-    Ok(String::from_utf8_lossy(&bytes).parse().unwrap_or(0))
-}
-
-fn read_note(path: &Path) -> Option<Vec<u64>> {
-    // Every user can create files in that folder, but cannot replace those of others.
-    let is_own = |file: &fs::Metadata| file.is_file() && file.uid() == rustix::process::geteuid().as_raw();
-    path.symlink_metadata().ok().filter(is_own)?;
-    Some(fs::read(path).ok()?.as_chunks().0.iter().copied().map(u64::from_ne_bytes).collect())
-}
-
-fn create_note(path: &Path, workers: u16) -> io::Result<&'static [AtomicU64]> {
-    files::remove_if_present(path)?;
-    let mut file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-    // Allocate the pages now: a store to a page for which there is no room would end the process.
-    file.write_all(&vec![0; (usize::from(workers) + 1) * STRIDE * size_of::<u64>()])?;
-    platform::map_words(&file)
+/// Reads a file that holds the number of a run. A damaged one counts as 0, which at worst causes a needless repair.
+fn read_number(folder: &Path, name: &str) -> io::Result<Option<u64>> {
+    let bytes = files::read_if_present(&folder.join(name))?;
+    Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).parse().unwrap_or(0)))
 }
 
 #[cfg(test)]
@@ -171,6 +247,7 @@ mod tests {
     use super::*;
     use crate::log::{FsDisk, Log, LogOptions};
     use ringfort_testing::TempFolder;
+    use std::sync::atomic::Ordering;
 
     #[test]
     fn only_the_end_of_the_last_run_is_believed() {
@@ -178,14 +255,16 @@ mod tests {
         let (path, store_id) = (&temporary.0, crate::node::random().unwrap());
         let (segment, run_file) = (path.join("logs-1/worker-1/log-0000000001.seg"), path.join(RUN_FILE));
         let open = || Folder::open(path, &node, 2, store_id, Some("boot".into())).unwrap();
-        let age = |boot| FoundFolder::lock(path, &node).unwrap().unwrap().age(Some(boot)).unwrap();
+        let find = |boot, place| FoundFolder::read(path, &node, Some(boot), place).unwrap().unwrap();
+        let age = |boot| find(boot, "here").contents.age;
         // Returns the files as they were before the run's only write, and after it.
         let run = || {
             let (folder, shared) = (open(), Shared::new(node.clone(), store_id, 2, 1, 1, 1));
             folder.record_boot().and_then(|()| folder.record_run()).unwrap();
-            folder.begin_note(&shared);
-            let (mut log, _) =
-                Log::open(FsDisk::open(folder.worker_path(1)).unwrap(), LogOptions::default()).unwrap();
+            folder.begin_run(&shared, "here");
+            let open_log =
+                |worker| Log::open(FsDisk::open(folder.worker_path(worker)).unwrap(), LogOptions::default());
+            let [_, (mut log, _)] = [0, 1].map(|worker| open_log(worker).unwrap());
             let copy = || [&segment, &run_file].map(|file| (file, fs::read(file).unwrap()));
             let live = copy();
             log.stage_remove_group(1).unwrap();
@@ -202,17 +281,37 @@ mod tests {
             copy.iter().for_each(|(file, bytes)| fs::write(file, bytes).unwrap());
             assert_eq!([age("boot"), age("next")], [expected, FolderAge::Unknown]);
         }
+        assert_eq!(find("boot", "there").contents.age, FolderAge::Latest, "it has moved");
         fs::write(&run_file, u64::MAX.to_string()).unwrap();
         assert_eq!(age("boot"), FolderAge::Unknown, "it has run elsewhere");
         fs::remove_file(&run_file).unwrap();
-        assert_eq!(age("boot"), FolderAge::Older, "it is from before the key");
-        open().end_note();
+        assert_eq!(age("boot"), FolderAge::Older, "it is from an older version");
+        assert_eq!(find("boot", "there").contents.age, FolderAge::Unknown, "the note is of a copy");
+        open().void_note();
         assert_eq!(age("boot"), FolderAge::Unknown);
 
         fs::write(path.join(layout::EVENTS_FILE), "").unwrap();
-        FoundFolder::lock(path, &node).unwrap().unwrap().empty().unwrap();
+        find("boot", "here").empty().unwrap();
         assert!(!segment.exists() && path.join(layout::EVENTS_FILE).exists());
         assert!(files::list(path, |name| name.starts_with("damaged")).unwrap().is_empty());
         open();
+    }
+
+    #[test]
+    fn a_log_must_reach_the_write_of_its_planned_stop() {
+        let (temporary, node) = (TempFolder::new(), NodeId("n1".into()));
+        let folder = Folder::open(&temporary.0, &node, 1, 7, None).unwrap();
+        let worker = folder.worker_path(0);
+        let (mut log, _) = Log::open(FsDisk::open(&worker).unwrap(), LogOptions::default()).unwrap();
+        log.stage_remove_group(1).unwrap();
+        folder.record_clean_stop(&[log.write().unwrap()]).unwrap();
+        drop((log, folder));
+        let segment = worker.join("log-0000000001.seg");
+        let whole = fs::read(&segment).unwrap();
+        for (len, expected) in [(whole.len(), None), (whole.len() - 1, Some(&worker)), (0, Some(&worker))] {
+            fs::write(&segment, &whole[..len]).unwrap();
+            let found = FoundFolder::read(&temporary.0, &node, None, "").unwrap().unwrap();
+            assert_eq!(found.shortened_log().as_ref(), expected);
+        }
     }
 }

@@ -13,7 +13,7 @@
 
 use super::kept::KeptFiles;
 use super::layout::{self, LOCK_FILE, MAP_FILE, NODE_FILE};
-use super::{Identity, lock, read_map};
+use super::{Identity, checksum, lock, read_map};
 use crate::meta::replace::can_lose;
 use anyhow::Context as _;
 use ringfort_engine::internal::files::{self, PathContext as _};
@@ -114,8 +114,9 @@ struct Rename {
 
 impl<'a> Rebuild<'a> {
     fn new(folder: &'a Path, identity_file: &str) -> Self {
-        let bytes = fs::read(folder.join(identity_file)).unwrap_or_default();
-        let identity = serde_json::from_slice::<Identity>(&bytes).ok();
+        let read =
+            checksum::read(&folder.join(identity_file), "", |json| serde_json::from_slice::<Identity>(json));
+        let identity = read.ok().flatten();
         let name = identity.as_ref().map(|identity| format!("damaged-{}", identity.store_id));
         Self {
             folder,

@@ -65,7 +65,7 @@ impl StoppedFolder {
     /// Opens the files that this folder, which is at `path`, has kept from before flushes.
     pub(crate) fn before_flushes(&self, path: &Path) -> io::Result<Vec<Self>> {
         let open = |path: &PathBuf| {
-            let kept = KeptFiles::read(path)?;
+            let kept = KeptFiles::read(path).ok()??;
             let disk =
                 |(end, worker)| ReadOnlyDisk { path: layout::worker_path(path, worker), end: Some(end) };
             Some(Self {

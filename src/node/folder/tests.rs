@@ -26,14 +26,15 @@ fn tells_a_stop_of_the_machine_from_one_of_the_process() {
     let path = TempFolder::missing();
     let folder = open(&path, &NodeId("n1".into()), 1, 7).unwrap();
     assert_eq!(folder.last_stop(), LastStop::Process, "a new folder has lost nothing");
-    folder.record_run().unwrap();
+    drop(folder);
+    let folder = used(&path, 1, 7);
     folder.record_boot().unwrap();
     drop(folder);
     let folder = open(&path, &NodeId("n1".into()), 1, 7).unwrap();
     assert_eq!(folder.last_stop(), LastStop::Process, "same boot");
     fs::write(path.join("boot"), "another boot").unwrap();
     assert_eq!(folder.last_stop(), LastStop::Machine);
-    folder.record_clean_stop().unwrap();
+    folder.record_clean_stop(&[]).unwrap();
     assert_eq!(folder.last_stop(), LastStop::Process);
     folder.forget_boot();
     assert_eq!(folder.last_stop(), LastStop::Machine);
@@ -44,10 +45,10 @@ fn a_planned_stop_counts_until_the_next_start_with_or_without_a_boot_id() {
     for boot_id in [None, Some("this boot".to_owned())] {
         let path = TempFolder::missing();
         let start = || Folder::open(&path, &NodeId("n1".into()), 1, 7, boot_id.clone()).unwrap();
+        drop(used(&path, 1, 7));
         let folder = start();
         folder.record_boot().unwrap();
-        folder.record_run().unwrap();
-        folder.record_clean_stop().unwrap();
+        folder.record_clean_stop(&[]).unwrap();
         drop(folder);
         for _ in 0..2 {
             let folder = start();
@@ -271,5 +272,26 @@ fn an_empty_log_folder_is_not_copied_for_another_number_of_workers() {
     drop(used(&path, 1, 7));
     fs::remove_file(path.join("logs-1").join(SEGMENT)).unwrap();
     let error = format!("{:#}", open(&path, &NodeId("n1".into()), 2, 7).unwrap_err());
-    assert!(error.ends_with("logs-1/worker-0 is missing"), "{error}");
+    assert!(error.contains("logs-1/worker-0 is missing"), "{error}");
+}
+
+#[test]
+fn a_wrong_number_in_an_identity_without_a_checksum_removes_no_log() {
+    let path = TempFolder::missing();
+    drop(used(&path, 1, 7));
+    drop(used(&path, 3, 7));
+    let whole = fs::read_to_string(path.join(NODE_FILE)).unwrap();
+    for (right, wrong) in
+        [("workers\": 3", "workers\": 2"), ("generation\": 2", "generation\": 1"), ("has_run", "has_rum")]
+    {
+        for text in [&whole[..], whole.trim_end()] {
+            fs::write(path.join(NODE_FILE), text.replace(right, wrong)).unwrap();
+            let error = format!("{:#}", open(&path, &NodeId("n1".into()), 4, 7).unwrap_err());
+            assert!(error.contains("damaged") && error.contains("--rebuild"), "{wrong}: {error}");
+            assert!(path.join("logs-2/worker-2/log-0000000001.seg").exists());
+        }
+    }
+    fs::write(path.join(NODE_FILE), whole.trim_end()).unwrap();
+    drop(used(&path, 3, 7));
+    assert_eq!(fs::read_to_string(path.join(NODE_FILE)).unwrap(), whole, "it gets its checksum");
 }

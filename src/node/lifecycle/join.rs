@@ -2,10 +2,11 @@
 
 use super::stop::StopSignals;
 use super::workers::Workers;
-use super::{ClientPorts, Node, stale};
+use super::{ClientPorts, Node, put_back, stale};
 use crate::failpoint::{self, Point};
 use crate::log::LastStop;
 use crate::node::{leaders, random, waiting};
+use ringfort_cluster::folders::FolderState;
 use ringfort_engine::internal::MetaVote;
 use ringfort_wire::level::internal::TLS_ONLY;
 use std::rc::Rc;
@@ -24,7 +25,12 @@ pub(super) async fn join(
     // Until the workers run, clients get LOADING or a redirect.
     let mut waiting = Box::pin(waiting::serve(&ports.plain, &ports.tls, node.tls.as_deref(), shared));
     let joined = async {
-        let map = control.join_cluster(random()?).await?;
+        let mut map = control.join_cluster(random()?).await?;
+        control.refuse_duplicate(&map, &node.config.advertised_peer()).await?;
+        if !node.has_moved {
+            map = control.wait_for_confirmed_move(map).await?;
+        }
+        let map = put_back::check_with_peers(control, &node.found, map).await?;
         if node.may_be_stale { stale::wait_for_voters(control, map).await } else { Ok((map, false)) }
     };
     let (map, may_be_stale) = tokio::select! {
@@ -37,12 +43,6 @@ pub(super) async fn join(
         node.config.has_plain_client() || map.feature_level >= TLS_ONLY,
         "a node without a plain `client` port needs feature level {TLS_ONLY}: start it with one until `ringfort upgrade --finish`"
     );
-    let own_peer = node.config.advertised_peer();
-    tokio::select! {
-        checked = control.refuse_duplicate(&map, &own_peer) => checked?,
-        never = &mut waiting => match never {},
-        () = signals.requested() => return Ok(None),
-    }
     if let Some(note) = control.config.sharded_note(&map) {
         tracing::warn!("{note}");
     }
@@ -57,8 +57,16 @@ pub(super) async fn join(
     let kept = Arc::new(map.clone());
     // In `buffered` mode, a machine crash may have lost acknowledged entries, so the replicas must be quarantined.
     // The stored map decides, not a newer one: the workers kept their promises by this one.
-    let is_suspect = may_be_stale
-        || !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
+    let has_lost_power =
+        !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
+    if has_lost_power {
+        tracing::warn!(
+            "the machine stopped unplanned: up to a second of acknowledged writes may be missing here"
+        );
+    }
+    let state = control.witness.state.get();
+    let is_behind = matches!(state, FolderState::Behind { .. });
+    let is_suspect = may_be_stale || has_lost_power || is_behind;
     // The workers write nothing until this is set. If the start fails before that, the next start still classifies the
     // logs by the same last stop.
     let may_work = Arc::new(OnceLock::new());
@@ -70,16 +78,21 @@ pub(super) async fn join(
     };
     drop(waiting);
     failpoint::hit(Point::NodeStarted)?;
-    // Overwrite the boot file only now that suspect replicas are durably marked in their logs. Otherwise a crash would
-    // erase the evidence that the machine had stopped.
+    // Replace the evidence of a loss only now that suspect replicas are durably marked in their logs. The note comes before
+    // the boot file, which explains a log that is shorter than the note says.
+    if kept.empties_lost_partitions() && (may_be_stale || is_behind) {
+        control.limit_vote(MetaVote::WITHHELD);
+    } else if state == FolderState::Unchecked {
+        // A new run would hide from the peers that the folder has gone back.
+        control.folder.void_note();
+    } else {
+        control.begin_run();
+    }
     control.folder.record_boot()?;
     control.folder.record_run()?;
-    if !kept.empties_lost_partitions() {
-        control.folder.end_note();
-    } else if may_be_stale {
-        control.limit_vote(MetaVote::WITHHELD);
-    } else {
-        control.folder.begin_note(shared);
+    if is_behind {
+        control.folder.clear_behind()?;
+        control.witness.state.set(FolderState::Current);
     }
     may_work.get_or_init(|| ());
     *control.inboxes.borrow_mut() = workers.inboxes.clone();

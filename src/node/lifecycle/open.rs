@@ -1,11 +1,13 @@
 //! Locks the data folder, binds the ports, and starts the tasks that need no cluster.
 
-use super::{ClientPorts, Node, stale};
+use super::{ClientPorts, Node, put_back, stale};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint;
 use crate::node::control::Control;
+use crate::node::folder::progress::{Contents, FoundFolder};
 use crate::node::folder::{self, Folder};
 use crate::node::metrics::Metrics;
+use crate::node::witness::Witness;
 use crate::node::{
     CLIENTS_MAX, NodeOptions, addresses, ballast, bind, events, listeners, random, sentinel, settle, skips,
 };
@@ -38,12 +40,14 @@ pub(super) async fn open(
     page: Option<Page>,
     single: Option<Single>,
 ) -> anyhow::Result<(Node, ClientPorts)> {
-    let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
+    let NodeOptions { config, id, data_dir, workers, tls, rebuild, has_moved } = options;
     // Ignore SIGHUP from the start, since `systemctl reload` may come at any time. The handler outlives the stream.
     drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let has_disk = single.as_ref().is_none_or(|single| single.has_disk);
+    // Each start of a single server takes another peer port.
+    let place = if single.is_some() { data_dir.display().to_string() } else { node.advertised_peer() };
     let secret = config.load_peer_secret()?.or_else(|| single.map(|single| single.secret));
     config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
@@ -62,8 +66,18 @@ pub(super) async fn open(
         folder::set_aside(&data_dir, &id)?;
     }
     let boot_id = has_disk.then(folder::boot_id).flatten();
-    let may_be_stale = has_disk
-        && stale::check_folder(&data_dir, &config, &node, secret.as_ref(), boot_id.as_deref()).await?;
+    let (mut found, mut may_be_stale) = (Contents::default(), false);
+    if has_disk && let Some(mut folder) = FoundFolder::read(&data_dir, &id, boot_id.as_deref(), &place)? {
+        let stored = folder::read_map(&data_dir)?;
+        // The folder of another cluster is refused later, unchanged.
+        if stored.as_ref().is_none_or(|map| map.name == config.cluster.name) {
+            if let Some(map) = stored.as_ref().filter(|map| !map.empties_lost_partitions()) {
+                put_back::check_folder(&mut folder, &id, map)?;
+            }
+            may_be_stale = stale::check_folder(&folder, stored, &config, &node, secret.as_ref()).await?;
+        }
+        found = folder.contents;
+    }
     let folder = if has_disk {
         Folder::open(&data_dir, &id, workers, random()?, boot_id)?
     } else {
@@ -118,7 +132,9 @@ pub(super) async fn open(
         store_id,
         // `join_cluster` reports a map that cannot be read.
         stored_level: folder.map().ok().flatten().map_or(0, |map| map.feature_level),
+        witness: Witness::new(folder.seen_folders()),
         folder,
+        place,
         shared: Arc::clone(&shared),
         secret,
         warned_us: Cell::new(0),
@@ -135,12 +151,13 @@ pub(super) async fn open(
     let process = Arc::clone(&control.metrics);
     spawn_local(async move { serve_cluster_queries(&*process).await });
     events::start(&control, has_disk.then_some(data_dir.as_path()));
+    spawn_local(Rc::clone(&control).keep_seen_folders());
     spawn_local(keep_ballast(Rc::clone(&control)));
     spawn_local(crate::node::refusals::watch(Arc::clone(&control.metrics)));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(Arc::clone(&control.metrics).record_history());
     Ok((
-        Node { control, config: node, tls, may_be_stale },
+        Node { control, config: node, tls, may_be_stale, found, has_moved },
         ClientPorts { plain: listeners, tls: tls_listeners },
     ))
 }

@@ -2,7 +2,7 @@
 
 use super::stop::StopSignals;
 use super::workers::{Ended, Workers, end_error};
-use super::{ClientPorts, Node};
+use super::{ClientPorts, Node, put_back};
 use crate::node::control::Control;
 use crate::node::{listeners, memory};
 use crate::worker::shared::NodeState;
@@ -26,7 +26,7 @@ pub(super) struct Services {
     _tls_thread: Option<oneshot::Sender<Infallible>>,
 }
 
-/// Serves clients, and returns when a stop is requested. They are still served then.
+/// Serves clients, and returns when a stop is requested or the folder turns out to be behind. They are still served then.
 ///
 /// # Errors
 /// A port cannot be served, a worker has ended, or the cluster has gone on without this node.
@@ -54,6 +54,7 @@ pub(super) async fn serve(
     tokio::select! {
         never = serve => match never {},
         Err(error) = control.follow_successors() => Err(error),
+        behind = put_back::confirm(control, &node.found) => behind.map(|()| services),
         end = workers.ended.recv() => Err(worker_failure(control, end)),
         () = signals.requested() => Ok(services),
     }

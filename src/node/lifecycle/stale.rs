@@ -6,13 +6,11 @@ use crate::meta::form::NOT_JOINED;
 use crate::meta::replace::can_lose;
 use crate::node::control::{Control, control_hello};
 use crate::node::folder::progress::{FolderAge, FoundFolder};
-use crate::node::folder::read_map;
 use crate::node::presence::{PeerAddress, Presence, Prober};
 use ringfort_engine::internal::MetaVote;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -36,26 +34,32 @@ type Answers = BTreeMap<NodeId, Answer>;
 /// Sets the folder's files aside if they may be stale. Returns `true` if such files stay because the cluster may need
 /// them: the node must then [`wait_for_voters`].
 pub(super) async fn check_folder(
-    path: &Path,
+    folder: &FoundFolder<'_>,
+    stored: Option<ClusterMap>,
     config: &Config,
     node: &NodeConfig,
     secret: Option<&PeerSecret>,
-    boot_id: Option<&str>,
 ) -> anyhow::Result<bool> {
-    let Some(folder) = FoundFolder::lock(path, &node.id)? else { return Ok(false) };
-    let age = folder.age(boot_id)?;
-    let Some(stored) = read_map(path)? else {
-        return if age == FolderAge::Older { set_aside(&folder) } else { Ok(false) };
+    let Some(stored) = stored else {
+        // The copy is from before the node joined. A folder that has run without a map is refused later.
+        let is_empty_copy = folder.contents.age == FolderAge::Older && !folder.has_run();
+        return if is_empty_copy { set_aside(folder) } else { Ok(false) };
     };
     let file_has_key = config.keys().empties_lost_partitions;
+    let age = match folder.contents.age {
+        age if stored.empties_lost_partitions() => age,
+        // Its replicas will be quarantined, whatever the cluster's map says of the key.
+        FolderAge::Older => return Ok(false),
+        // A run without the key cannot vouch that the folder has never had it.
+        FolderAge::Latest | FolderAge::Unknown => FolderAge::Unknown,
+    };
     let is_believed = match age {
-        FolderAge::Latest => stored.empties_lost_partitions(),
+        FolderAge::Latest => true,
         FolderAge::Older => false,
         // Any folder with sole copies may be from before the key was set.
         FolderAge::Unknown => stored.replicas != 1 && !file_has_key || !folder.has_run(),
     };
-    // The folder of another cluster is refused later, unchanged.
-    if is_believed || stored.name != config.cluster.name {
+    if is_believed {
         return Ok(false);
     }
     let hello = control_hello(&node.id, folder.store_id);
@@ -67,7 +71,7 @@ pub(super) async fn check_folder(
             "the data folder is older than this node's last run, and no other node answers: start another node first, or \
              empty all folders, which forms a new cluster without a password"
         );
-        return set_aside(&folder);
+        return set_aside(folder);
     }
     let newest = newest_map(&stored, &answers);
     if !has_followed_key(&node.id, &stored, newest) {
@@ -78,7 +82,7 @@ pub(super) async fn check_folder(
     let member = newest.node(&node.id).filter(|it| it.store_id != 0 && it.peer == node.advertised_peer());
     // A reboot gives a node's folder a new id, so any copy from before the last one has been replaced.
     if member.is_some_and(|it| it.store_id != folder.store_id) && newest.epoch > stored.epoch {
-        return set_aside(&folder);
+        return set_aside(folder);
     }
     let is_known = member.is_some_and(|it| it.store_id == folder.store_id);
     let voters = &newest.meta.seats;
@@ -123,9 +127,7 @@ pub(super) async fn wait_for_voters(
             let is_suspect = has_followed_key(&control.node, &stored, newest);
             return Ok((stored, is_suspect));
         }
-        if control.shared.join_obstacle.lock().replace(format!("{NOT_JOINED}: {WAITING}")).is_none() {
-            tracing::warn!("{WAITING}");
-        }
+        control.report_obstacle(format!("{NOT_JOINED}: {WAITING}"));
         tokio::time::sleep(PROBE_INTERVAL).await;
         stored = control.stored_or_successor(stored).await?;
     }
@@ -140,23 +142,35 @@ impl Control {
         if is_member(stored) && is_member(map) && has_followed_key(&self.node, stored, map) {
             self.limit_vote(MetaVote::restart_after(map.epoch));
         } else {
-            self.folder.begin_note(&self.shared);
+            self.begin_run();
         }
+    }
+
+    /// Begins a new run of the data folder, and announces it to the other members. A limited vote puts that off.
+    pub(super) fn begin_run(self: &Rc<Self>) {
+        if *self.shared.meta_vote.lock() != MetaVote::Full {
+            return;
+        }
+        self.folder.begin_run(&self.shared, &self.place);
+        let control = Rc::clone(self);
+        tokio::task::spawn_local(async move {
+            if let Some(map) = control.shared.map() {
+                control.ask_about_folders(&map).await;
+            }
+        });
     }
 
     /// Limits the node's vote. The note begins only when that has ended, or the next process would trust the folder.
     pub(super) fn limit_vote(self: &Rc<Self>, vote: MetaVote) {
         *self.shared.meta_vote.lock() = vote;
-        self.folder.end_note();
+        self.folder.void_note();
         let control = Rc::clone(self);
         tokio::task::spawn_local(async move {
             let shared = &control.shared;
             while *shared.meta_vote.lock() != MetaVote::Full {
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
-            if shared.map().is_some_and(|map| map.empties_lost_partitions()) {
-                control.folder.begin_note(shared);
-            }
+            control.begin_run();
         });
     }
 }

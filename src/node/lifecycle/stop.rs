@@ -55,7 +55,7 @@ pub(super) async fn stop(
             return Err(end_error(end));
         }
     }
-    control.finish_events().await;
+    tokio::join!(control.finish_events(), control.store_seen_folders());
     failpoint::hit(Point::StopNote)?;
     if let Some(map) = shared.map().filter(|map| shared.kept_epoch() < map.epoch)
         && let Err(error) = control.folder.keep_map(&map)
@@ -66,7 +66,8 @@ pub(super) async fn stop(
         );
     }
     // This is the last write, because it tells the next start that everything is synced.
-    control.folder.record_clean_stop()?;
+    let writes: Vec<_> = shared.worker_statuses().iter().map(|worker| worker.synced_write).collect();
+    control.folder.record_clean_stop(&writes)?;
     tracing::info!(node = %control.node, "stopped");
     anyhow::ensure!(inboxes.iter().all(|inbox| inbox.are_pops_done()), UnconfirmedWrites);
     Ok(proxy_stop.iter().try_for_each(StopCheck::result)?)

@@ -115,6 +115,8 @@ pub(super) enum Event {
     SlowNodes,
     /// A cache may lose a node, and its operator acts.
     LostPartitions,
+    /// A data folder may be copied, put back or mistaken for another.
+    Folders,
     /// The power fails between two steps of a change of the durability.
     PowerLoss {
         node: usize,

@@ -120,7 +120,7 @@ impl World {
         map.change.is_none()
             && map.nodes.iter().all(|member| !member.is_down)
             && map.all_groups().all(|(_, group)| group.is_settled())
-            && self.nodes.iter().all(|n| is_named(n) && !waits(n))
+            && self.nodes.iter().all(|n| is_named(n) && !waits(n) && !n.is_behind)
     }
 
     /// Whether a node's data folder can be lost without losing acknowledged writes. No other folder may be lost, and

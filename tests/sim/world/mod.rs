@@ -34,6 +34,7 @@ mod nodes;
 mod numbered;
 mod pipelines;
 mod proxies;
+pub(crate) mod put_back;
 mod queues;
 mod report;
 mod requests;
@@ -105,6 +106,7 @@ pub(crate) struct World {
     queues: queues::Queues,
     locks: locks::Locks,
     losses: lost::Losses,
+    put_backs: put_back::PutBacks,
     writer: bulk::Writer,
     accepted: accepted::AcceptedWrites,
     imports: imports::Imports,
@@ -214,6 +216,7 @@ impl World {
             queues: Default::default(),
             locks: Default::default(),
             losses: Default::default(),
+            put_backs: Default::default(),
             writer: Default::default(),
             accepted: Default::default(),
             imports: Default::default(),
@@ -326,6 +329,9 @@ impl World {
         }
         if slow_nodes::has_scenario(self.options.seed) {
             self.after(slow_nodes::START_US, Event::SlowNodes);
+        }
+        if self.options.mistakes_folders() {
+            self.after(SECOND, Event::Folders);
         }
         if self.options.is_cache() {
             self.after(SECOND, Event::LostPartitions);
@@ -511,6 +517,7 @@ impl World {
             | Event::LeaderCheck
             | Event::SlowNodes
             | Event::LostPartitions
+            | Event::Folders
             | Event::PowerLoss { .. }
             | Event::ProxyMaps
             | Event::Upgrade
@@ -626,6 +633,10 @@ impl World {
             Event::Grow => self.grow(),
             Event::LeaderCheck => self.check_leaders(),
             Event::SlowNodes => self.slow_down_nodes(),
+            Event::Folders => {
+                self.mistake_folders();
+                Ok(())
+            }
             Event::LostPartitions => {
                 self.lose_partitions();
                 Ok(())

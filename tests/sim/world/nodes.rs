@@ -24,6 +24,9 @@ impl World {
         if self.nodes[node].is_up || self.nodes[node].is_gone || self.stays_away(node) {
             return Ok(());
         }
+        if !self.may_use_folder(node)? {
+            return Ok(());
+        }
         let Some(map) = self.nodes[node].kept.clone() else {
             self.rejoin(node);
             return Ok(());
@@ -191,6 +194,9 @@ impl World {
         if self.options.is_cache() {
             self.check_incarnations(node, worker)?;
         }
+        if self.options.mistakes_folders() {
+            self.check_forgotten(node, worker)?;
+        }
         self.check_leads(node, worker)?;
         self.follow_durability(node)?;
         self.follow_split(node)?;
@@ -277,6 +283,7 @@ impl World {
                 | super::leaders::LEADERS
                 | super::lost::LOST
                 | super::splits::SPLITS => {}
+                super::put_back::PUT_BACK => self.put_backs.handle_answer(&answer),
                 super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {
                     self.report.changes += u64::from(matches!(answer, MetaAnswer::Done(_)));

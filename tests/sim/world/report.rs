@@ -45,6 +45,11 @@ pub(crate) struct Report {
     pub(crate) snapshots: u64,
     pub(crate) restarts: u64,
     pub(crate) wipes: u64,
+    /// Old copies that were put back, and nodes that started to complete a bare majority.
+    pub(crate) put_backs: u64,
+    pub(crate) bare_majorities: u64,
+    /// Starts that a foreign folder has held up.
+    pub(crate) foreign_folders: u64,
     /// Membership changes that the meta group accepted.
     pub(crate) changes: u64,
     /// Raft configuration changes that groups committed: every step of adding or removing a replica.
@@ -196,6 +201,9 @@ impl Report {
             ("snapshots_sent", self.snapshots),
             ("packets_late", self.late),
             ("folders_lost", self.wipes),
+            ("folders_put_back", self.put_backs),
+            ("bare_majorities", self.bare_majorities),
+            ("foreign_folders", self.foreign_folders),
             ("folders_damaged", self.damages),
             ("member_changes", self.changes),
             ("member_steps", self.member_steps),
@@ -309,6 +317,9 @@ impl Report {
         self.snapshots += other.snapshots;
         self.restarts += other.restarts;
         self.wipes += other.wipes;
+        self.put_backs += other.put_backs;
+        self.bare_majorities += other.bare_majorities;
+        self.foreign_folders += other.foreign_folders;
         self.changes += other.changes;
         self.busy_changes += other.busy_changes;
         self.replay_appends += other.replay_appends;

@@ -4,6 +4,7 @@
 use crate::membership::split::split;
 use crate::support::client::{Client, json_at};
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::note::remove_note;
 use crate::support::tool::{ringfort, stdout_of};
 use crate::support::wait::{equals, eventually};
 use ringfort_wire::{FEATURE_LEVEL, level};
@@ -63,6 +64,13 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
+/// Copies stored data as if to a new machine. An earlier test has run on it, so it would count as put back.
+pub(super) fn copy_stored(from: &Path, to: &Path) {
+    copy(from, to);
+    let folders = entries(from).into_iter().chain([from.to_owned()]);
+    folders.filter(|folder| folder.join("node.json").exists()).for_each(|folder| remove_note(&folder));
+}
+
 /// Takes a machine-wide lock on the stored clusters' addresses. These are part of the data, so only one test run may
 /// use them at a time.
 fn claim_addresses() -> File {
@@ -100,7 +108,7 @@ fn open(folder: &Path) {
     println!("{}", folder.display());
     let mut cluster = Cluster::of_file(&folder.join("cluster.toml"));
     for n in 0..cluster.options.nodes {
-        copy(&folder.join(format!("n{}", n + 1)), &cluster.node_folder(n));
+        copy_stored(&folder.join(format!("n{}", n + 1)), &cluster.node_folder(n));
     }
     let contents = fs::read_to_string(folder.join("contents")).expect("the list of contents");
     cluster.start_all();
@@ -245,7 +253,7 @@ fn logs_replay_to_the_digests_that_released_versions_computed() {
         let folder = tests.join(name);
         let n = ["n1", "n2", "n3"].iter().position(|node| folder.ends_with(node)).expect("a node's folder");
         let mut cluster = Cluster::of_file(&folder.with_file_name("cluster.toml"));
-        copy(&folder, &cluster.node_folder(n));
+        copy_stored(&folder, &cluster.node_folder(n));
         cluster.start_node(n);
         eventually(name, START, || match digests(&cluster, n)? {
             found if found == expected => Ok(()),
@@ -258,7 +266,7 @@ fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(OLDEST);
     let cluster = Cluster::of_file(&folder.join("cluster.toml"));
     let data = cluster.folder.0.join("up");
-    copy(&folder, &data);
+    copy_stored(&folder, &data);
     let text = fs::read_to_string(cluster.config_path()).expect("the config file");
     fs::write(
         cluster.config_path(),

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::data::{copy, entries};
+use super::data::{copy_stored, entries};
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::feed::Feed;
@@ -22,7 +22,7 @@ fn stored_versions() -> Vec<PathBuf> {
 
 fn start_site(stored: &Path) -> Cluster {
     let mut cluster = Cluster::of_file(&stored.join("cluster.toml"));
-    copy(stored, &cluster.folder.0);
+    copy_stored(stored, &cluster.folder.0);
     cluster.start_node(0);
     cluster.start_proxy();
     cluster
@@ -71,7 +71,7 @@ fn a_single_server_keeps_its_data() {
 fn open_single_server(version: &Path) {
     let place = Cluster::prepare(Options::default());
     let (folder, address) = (&place.folder.0, place.proxy_address);
-    copy(&version.join("single"), folder);
+    copy_stored(&version.join("single"), folder);
     let mut command = Command::new(Process::binary());
     command.arg0("redis-server").args(["--appendonly", "yes"]).current_dir(folder);
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);

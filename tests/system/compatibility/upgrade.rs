@@ -63,7 +63,7 @@ fn a_peer_and_a_folder_of_another_draft_are_refused_by_name() {
     let draft = |number| format!(r#""feature_level_draft":{number},"#);
     let map =
         map.replace(&draft(level::DRAFT), "").replace(r#""cluster_id""#, &(draft(other) + r#""cluster_id""#));
-    fs::write(&file, map).expect("the map is written");
+    fs::write(&file, map.trim_end()).expect("the map is written");
     assert_names_both(&cluster.node_with(0, &cluster.config_path(), &cluster.node_folder(0)).refusal()[0]);
     assert_names_both(&cluster.start_up(&cluster.data).refusal()[0]);
 }

@@ -8,6 +8,7 @@ mod failover;
 #[cfg(debug_assertions)]
 mod failpoints;
 pub(crate) mod faults;
+mod folders;
 mod last_node;
 mod lost_partitions;
 mod outages;

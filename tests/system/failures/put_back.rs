@@ -1,9 +1,10 @@
-//! The data folder of one node is put back from an older copy.
+//! The data folder of one node is put back from an older copy, and its machine has rebooted.
 
 use crate::compatibility::data::copy;
 use crate::membership::split::split;
 use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::note::remove_note;
 use crate::support::tool::{stdout_of, subcommand};
 use crate::support::wait::{contains, equals, eventually};
 use ringfort_wire::ClusterMap;
@@ -24,6 +25,7 @@ fn put_back_folder_of_n3(cluster: &mut Cluster) {
     cluster.stop_all();
     fs::remove_dir_all(cluster.node_folder(2)).expect("the folder is removed");
     copy(&cluster.folder.0.join("copy"), &cluster.node_folder(2));
+    remove_note(&cluster.node_folder(2));
 }
 
 /// Starts n3 and one other node, and has them execute `lines`.
@@ -66,7 +68,7 @@ fn a_node_refuses_the_folder_of_another_cluster_with_the_same_name() {
     put_back_folder_of_n3(&mut cluster);
     // At first n3 has no peer that could show the mistake.
     cluster.start_node(2);
-    eventually("a running n3", START, || equals(cluster.groups_on(2)?.is_empty(), false));
+    cluster.node(2).wait_until_it_says("all peer addresses in the config file are new");
     cluster.start_node(0);
     cluster.node(2).fails_with("belongs to another cluster");
     cluster.start_node(2);

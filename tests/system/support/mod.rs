@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod contents;
 pub(crate) mod feed;
 pub(crate) mod machine;
+pub(crate) mod note;
 pub(crate) mod pausing_relay;
 pub(crate) mod process;
 mod timers;

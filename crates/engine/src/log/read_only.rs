@@ -3,8 +3,7 @@
 //! Opening a log or its snapshots repairs them: it cuts off a torn tail, writes the last bytes again, and removes obsolete
 //! files. None of that alters what is read afterwards, so this [`Disk`] ignores those repairs.
 
-use super::record::SEGMENT_HEADER_BYTES;
-use super::{Disk, DiskFile, DynDisk, Log, LogError, LogOptions, names};
+use super::{Disk, DiskFile, DynDisk, LastStop, LogError, Recovered, names, recover};
 use crate::files::{self, PathContext as _};
 use std::fs::File;
 use std::io;
@@ -34,15 +33,15 @@ impl ReadOnlyDisk {
         files::list(&self.path, names::is_segment)?.iter().map(|name| self.open(name)?.bytes()).sum()
     }
 
-    /// Reads the whole log, and returns the number of its last write; 0 if it is empty or damaged.
-    pub fn last_write(self) -> anyhow::Result<u64> {
-        if self.segments_bytes()? <= SEGMENT_HEADER_BYTES as u64 {
-            return Ok(0);
+    /// Reads the whole log, and returns the number of its last write and its groups. A missing log counts as empty.
+    pub fn read_log(self, last_stop: LastStop) -> Result<(u64, Vec<Recovered>), LogError> {
+        if matches!(self.path.try_exists(), Ok(false)) {
+            return Ok((0, Vec::new()));
         }
-        match Log::open(DynDisk::new(self), LogOptions::default()) {
-            Err(LogError::Damaged { .. }) => Ok(0),
-            opened => Ok(opened?.0.written()),
-        }
+        let log = recover::inspect(&DynDisk::new(self), last_stop)?;
+        Ok(log.map_or((0, Vec::new()), |log| {
+            (log.written, log.index.groups.iter_from(0).map(|(id, group)| group.recovered(id)).collect())
+        }))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::failpoint::{self, Point};
 /// Size of the pieces in which the tail of the log is rewritten.
 const COPY_BYTES: usize = 1 << 20;
 
-/// The result of [`recover`]. Everything in it is durable.
+/// What a log holds. After [`recover`], all of it is durable.
 pub(super) struct Recovery<D: Disk> {
     pub(super) segments: BTreeMap<u32, Segment<D::File>>,
     pub(super) index: Index,
@@ -44,12 +44,45 @@ pub(super) fn recover<D: Disk>(
     last_stop: LastStop,
     feature_level: u16,
 ) -> Result<Recovery<D>, LogError> {
+    let sequences = list_or_create(disk, feature_level)?;
+    let (scan, stop) = scan(disk, &sequences, last_stop)?;
+    // Truncate only after every segment has been searched: if this is damage, the files must stay untouched.
+    if let Some(stop) = stop {
+        failpoint::pass(Point::LogCut);
+        truncate_tail(disk, &sequences, &stop, &scan)?;
+        failpoint::pass(Point::LogCutDone);
+    }
+    // What was just read may exist only in the page cache. Make it durable before the node acts on it, or a power loss
+    // could take back entries that it has acknowledged.
+    rewrite_tail(&scan)?;
+    for (&sequence, segment) in &scan.segments {
+        segment.file.sync().map_err(|error| LogError::io("sync", segment_name(sequence), error))?;
+    }
+    disk.sync_folder().map_err(|error| LogError::io("sync the folder of", "the log", error))?;
+    failpoint::pass(Point::LogRecovered);
+    finish(scan)
+}
+
+/// Like [`recover`], but changes nothing. Returns `None` if the log has no write.
+pub(super) fn inspect<D: Disk>(disk: &D, last_stop: LastStop) -> Result<Option<Recovery<D>>, LogError> {
+    let sequences = list_segments(disk)?;
+    if !has_begun(disk, &sequences)? {
+        return Ok(None);
+    }
+    finish(scan(disk, &sequences, last_stop)?.0).map(Some)
+}
+
+/// Replays the segments, and returns where a torn tail starts.
+fn scan<D: Disk>(
+    disk: &D,
+    sequences: &[u32],
+    last_stop: LastStop,
+) -> Result<(Scan<D>, Option<Stop>), LogError> {
     let mut scan =
         Scan::<D> { segments: BTreeMap::new(), replay: Replay::default(), written: 0, tail: VecDeque::new() };
-    let sequences = list_or_create(disk, feature_level)?;
     // Replay up to the first bad write. After that, only search the remaining bytes for proof that it was durable.
     let mut stop: Option<Stop> = None;
-    for &sequence in &sequences {
+    for &sequence in sequences {
         let name = segment_name(sequence);
         let (file, bytes) = read_segment(disk, &name)?;
         if stop.is_none() {
@@ -65,21 +98,10 @@ pub(super) fn recover<D: Disk>(
             check_torn(stop, sequence, stop.offset, rest, scan.written, last_stop)?;
         }
     }
-    // Truncate only after every segment has been searched: if this is damage, the files must stay untouched.
-    if let Some(stop) = stop {
-        failpoint::pass(Point::LogCut);
-        truncate_tail(disk, &sequences, &stop, &scan)?;
-        failpoint::pass(Point::LogCutDone);
-    }
-    // What was just read may exist only in the page cache. Make it durable before the node acts on it, or a power loss
-    // could take back entries that it has acknowledged.
-    rewrite_tail(&scan)?;
-    for (&sequence, segment) in &scan.segments {
-        segment.file.sync().map_err(|error| LogError::io("sync", segment_name(sequence), error))?;
-    }
-    disk.sync_folder().map_err(|error| LogError::io("sync the folder of", "the log", error))?;
-    failpoint::pass(Point::LogRecovered);
+    Ok((scan, stop))
+}
 
+fn finish<D: Disk>(scan: Scan<D>) -> Result<Recovery<D>, LogError> {
     let last = scan.segments.last_key_value().map(|(&sequence, segment)| (sequence, segment.bytes));
     // Gaps can be detected only now, because moved entries are replayed after the entries that follow them.
     let index = scan.replay.finish().map_err(|_missing| {
@@ -100,24 +122,28 @@ fn list_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, LogError> {
     Ok(sequences)
 }
 
-/// Returns the sequences of all segments. If the log is new, creates the first segment, which [`recover`] then syncs.
-fn list_or_create<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogError> {
-    let sequences = list_segments(disk)?;
-    let name = segment_name(1);
-    let exists = match sequences[..] {
+/// Whether the log's creation was completed.
+fn has_begun<D: Disk>(disk: &D, sequences: &[u32]) -> Result<bool, LogError> {
+    Ok(match sequences {
         [] => false,
         // A crash or a failed sync may have interrupted the log's creation. The file then holds at most a header, so it
         // is safe to create it again, unless a later release wrote it.
         [1] => {
-            let (_, bytes) = read_segment(disk, &name)?;
+            let (_, bytes) = read_segment(disk, &segment_name(1))?;
             let header = SegmentHeader::decode(&bytes);
             SEGMENT_HEADER_BYTES < bytes.len() || matches!(header, Err(HeaderFault::Version(_)))
         }
         _ => true,
-    };
-    if exists {
+    })
+}
+
+/// Returns the sequences of all segments. If the log is new, creates the first segment, which [`recover`] then syncs.
+fn list_or_create<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogError> {
+    let sequences = list_segments(disk)?;
+    if has_begun(disk, &sequences)? {
         return Ok(sequences);
     }
+    let name = segment_name(1);
     let header = SegmentHeader { feature_level, sequence: 1, first_write: 1 }.encode();
     let file = disk.create(&name).map_err(|error| LogError::io("create", &name, error))?;
     let written = failpoint::hit(Point::LogBegin).and_then(|()| file.write_at(0, &header));

@@ -44,6 +44,7 @@
 //! | `slow_node_leads_nothing`, `few_useless_moves`, `rarer_relapses`, `no_ignored_transfer` | our own: `docs/internals/slow-nodes.md` |
 //! | `one_owner`, `whole_children`, `durable_child`, `split_ends` | our own: `docs/internals/splits.md` |
 //! | `one_incarnation_serves`, `no_old_value`, `tokens_outlast_a_loss` | leases (Gray and Cheriton 1989): `docs/internals/lost-partitions.md` |
+//! | `no_forgotten_replica`, `own_folder` | our own: `docs/internals/folders.md` |
 //! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`], `one_moment` | our own: `docs/internals/distributed-transactions.md` |
@@ -56,6 +57,7 @@ mod consensus;
 mod distributed;
 mod durability;
 mod fitness;
+mod folders;
 mod following;
 mod leaders;
 mod locks;
@@ -107,6 +109,7 @@ pub mod internal {
     pub use super::fitness::{
         few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing,
     };
+    pub use super::folders::{no_forgotten_replica, own_folder};
     pub use super::following::{
         complete_import, known_history, one_side_writes, source_resumes, whole_batches,
     };

@@ -761,6 +761,7 @@ impl Core {
             published_us: now.boot_us,
             log_bytes: log.disk_bytes(),
             log_segments: log.segments_len() as u64,
+            synced_write: log.synced(),
             links: links.len() as u64,
             proxy_level: links.values().map(|link| link.level).min(),
             link_requests: links.values().map(|link| link.unanswered as u64).sum(),

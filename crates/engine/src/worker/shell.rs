@@ -134,7 +134,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     if result.is_ok() {
         shell.core.borrow_mut().save_recordings(&disk);
     }
-    let inbox = Arc::clone(&shell.inbox);
+    let (inbox, shared) = (Arc::clone(&shell.inbox), Arc::clone(&shell.shared));
     // Drop the shell, and the tasks that hold it, before joining: the job threads end when their senders are gone.
     drop(shell);
     drop(runtime);
@@ -143,7 +143,12 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     // Check for a failed sync before the final one, which might succeed although data was lost.
     late_failure(&inbox)?;
     failpoint::hit(Point::StopSync)?;
-    last_sync.run().map_err(|error| first_cause(error.into(), &inbox))
+    let synced_write = last_sync.through();
+    last_sync.run().map_err(|error| first_cause(error.into(), &inbox))?;
+    // The record of a planned stop says where each log ends.
+    let status = shared.worker_statuses().swap_remove(worker.into());
+    shared.publish_worker(worker, super::status::WorkerStatus { synced_write, ..status });
+    Ok(())
 }
 
 /// Replaces [`LogError::Failed`] with its cause. After a failed sync the log refuses everything, and the log thread's

@@ -57,6 +57,8 @@ pub struct WorkerStatus {
     pub log_bytes: u64,
     /// Number of log segments.
     pub log_segments: u64,
+    /// The number of the log's last write that is durable.
+    pub synced_write: u64,
     /// Number of open proxy links.
     pub links: u64,
     /// The newest feature level that all linked proxies know; `None` without any.

@@ -120,6 +120,8 @@ frame_kinds! {
     Events = 52,
     /// What keeps a node from leading, in words; or the request to send that every second.
     Condition = 53,
+    /// How far a node's data folder has got, or what another node remembers of that.
+    FolderReport = 58,
 }
 
 /// A frame at the start of a link's input.

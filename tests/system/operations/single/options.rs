@@ -235,6 +235,8 @@ fn a_start_raises_an_older_folder_to_the_newest_final_level() {
     place.serve("").0.stop();
     // Without its logs, the folder is that of a server which has only just formed at the level of its map.
     fs::remove_dir_all(place.path("dump.ringfort/logs-1")).unwrap();
+    fs::remove_file(place.path("dump.ringfort/boot")).unwrap();
+    crate::support::note::remove_note(&place.path("dump.ringfort"));
     for (name, key, value) in [
         ("cluster.json", "feature_level", serde_json::json!(level - 1)),
         ("node.json", "has_run", false.into()),

@@ -142,19 +142,19 @@ impl Quarantine {
 }
 
 impl Core {
-    /// Marks the partition replicas found in the log as suspect, since they may have lost unsynced records. Durable
+    /// Marks the partition replicas found in the log as suspect, since they may have lost records. Durable
     /// with the next write and sync.
     pub(super) fn mark_suspect(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
         for r in recovered {
             let is_running = r.identity != Identity::default() && r.identity.standing == Standing::Active;
-            // The meta group is never suspect, because it always waits for the sync.
+            // The meta group is never suspect: it always waits for the sync, and a folder that has gone back waits for it.
             if r.group != GroupId::META.0 && is_running {
                 r.identity.standing = Standing::Suspect;
                 self.log.borrow_mut().stage_identity(self.stored_id(r.group), &r.identity)?;
                 ringfort_net::event!(WARN,
                     group = %GroupId(r.group), replica = r.identity.replica,
-                    "the machine stopped unplanned: up to a second of acknowledged writes may be missing here, so this replica \
-                     is quarantined until the other replicas or the meta group decide how its group continues"
+                    "acknowledged writes may be missing here, so this replica is quarantined until the other replicas or the \
+                     meta group decide how its group continues"
                 );
             }
         }
