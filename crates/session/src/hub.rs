@@ -266,6 +266,7 @@ impl Hub {
             HubEvent::Message { partition, publisher, number, ids, channel, payload }
                 if self.deliveries.is_new(partition, publisher, number) =>
             {
+                self.subscribed_names.record_message(ids, channel);
                 match self.received_stamps.is_late(publisher, number) {
                     true => self.refuse_message(partition, ids, clients),
                     false => self.take_message(partition, ids, channel, payload, clients),

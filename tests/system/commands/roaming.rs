@@ -232,7 +232,7 @@ fn subscribers_are_counted(cluster: &Cluster) {
                      redis.call('PUBSUB', 'CHANNELS', '{cart}*')}";
     assert_eq!(eval(client, questions, "1 a"), "*3 *2 $11 {cart}:gone :2 :1 *1 $11 {cart}:gone");
     assert_eq!(client.call("SELECT 16"), OK);
-    assert_eq!(eval(client, announce, "1 {cart} PUBLISH"), ":0");
+    assert!(eval(client, announce, "1 {cart} PUBLISH").contains("cannot use the reply"));
 }
 
 fn the_server_answers_questions(client: &mut Client) {

@@ -7,7 +7,8 @@
 //! - a whole term was missed;
 //! - nothing was received from any leader for [`LAPSE_US`];
 //! - a term ends without `Farewell`. Its leader may have acknowledged messages that it never sent, and their publishers may
-//!   have failed with it.
+//!   have failed with it;
+//! - a publisher has a [receipt](super::pubsub::publications) for a message that never arrived.
 
 use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
 use super::split::Factor;
@@ -217,10 +218,14 @@ impl Hub {
             // A term that goes on under a new link says by itself whether it has published meanwhile.
             let is_end_known =
                 last.as_ref().is_some_and(|last| last.is_complete || last.office == next.office);
-            // From any other partition, a name that is subscribed everywhere gets only keyspace events, whose gaps show.
+            // Keyspace events show their gaps by themselves, and other partitions send nothing else to a name that is subscribed
+            // everywhere.
             let serves_channels = partition == self.last_partition()
                 || self.routing.is_by_slot()
                 || self.routing.is_unaware(partition);
+            let had_messages = |subscribed: &SubscribedName| {
+                !subscribed.is_everywhere() || serves_channels && !subscribed.has_only_events
+            };
             if last.is_some_and(|last| last.is_open) {
                 self.term_ended(partition);
             }
@@ -228,9 +233,7 @@ impl Hub {
             self.disconnect_subscribers(
                 partition,
                 |subscribed| {
-                    !is_seamless
-                        || !is_end_known && (serves_channels || !subscribed.is_everywhere())
-                        || !next.has_covered(subscribed)
+                    !is_seamless || !is_end_known && had_messages(subscribed) || !next.has_covered(subscribed)
                 },
                 clients,
             );

@@ -288,6 +288,19 @@ fn the_crash_of_a_leader_spares_the_subscribers_for_which_it_published_nothing()
 }
 
 #[test]
+fn a_subscriber_of_keyspace_events_survives_a_crash_unless_it_gets_messages_too() {
+    let (ids, channel) = (&[(1u64 << 32 | 1).to_le_bytes()], b"__keyevent@0__:del");
+    let message = HubEvent::Message { partition: LAST, publisher: 5, number: 1, ids, channel, payload: b"m" };
+    for (event, is_cut) in [(HubEvent::Beat {}, false), (message, true)] {
+        let (mut bench, client) = Bench::with("SUBSCRIBE __keyevent@0__:del");
+        bench.send_events(1, &[event]);
+        bench.send_events(0, &[new_term(LAST, 3, 2, false)]);
+        bench.wait(1_100_000, &[0, 1]);
+        assert_eq!(bench.read(client).ends_with("cut"), is_cut);
+    }
+}
+
+#[test]
 fn subscriptions_are_sent_again_when_a_node_has_forgotten_them() {
     let mut bench = Bench::new();
     bench.send_events(1, &[HubEvent::Forgot {}]);

@@ -1,9 +1,9 @@
 //! PUBLISH: each message is numbered, queued for its partition, and resent to each new leader until one answers.
 //!
 //! No publisher ever waits for a subscriber, so a leader may fail after it has acknowledged a message and before it has
-//! delivered it. A subscriber's hub [notices that](crate::hub::terms) by itself, unless it is of version 0.5 or older. Such a
-//! hub needs *receipts*: the answer names the hubs that should get the message, and the publisher sends the last number for
-//! each of them to the next leader.
+//! delivered it. A subscriber's hub [notices that](crate::hub::terms) by itself, except for the channels of keyspace events and
+//! up to version 0.5. For those there are *receipts*: the answer names the hubs that should get the message, and the publisher
+//! sends the last number for each of them to the next leader.
 
 use crate::Ticket;
 use crate::commands::pubsub::{Message, Stamped, Stamper};

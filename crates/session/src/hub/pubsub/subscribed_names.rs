@@ -4,12 +4,15 @@ use crate::hub::Hub;
 use crate::hub::split::Factor;
 use crate::slab::Slab;
 use core::ops::RangeInclusive;
-use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
+use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, Numbers, SUBSCRIPTIONS_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Stands in for the partition of a name for which any partition may send messages, such as keyspace events.
 pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
+
+/// How the channels and patterns for keyspace events begin.
+const EVENT_PREFIXES: [&[u8]; 3] = [b"__keyspace@", b"__keyevent@", b"__key*"];
 
 /// The partitions at which a name is subscribed, or [`EVERYWHERE`]. The two differ only for a channel that was
 /// subscribed to while PUBLISH could still [go by slot](super::routing).
@@ -33,6 +36,8 @@ pub(in crate::hub) struct SubscribedName {
     pub(in crate::hub) serial: u64,
     /// When that was, µs.
     pub(in crate::hub) since_us: u64,
+    /// Whether the name is meant for keyspace events, and no PUBLISH has reached it so far.
+    pub(in crate::hub) has_only_events: bool,
     /// The clients whose subscription is confirmed.
     pub(in crate::hub) members: BTreeSet<u64>,
     /// Number of subscribers, including those that still wait for their confirmation.
@@ -65,6 +70,15 @@ pub(in crate::hub) struct SubscribedNames {
 }
 
 impl SubscribedNames {
+    /// Records that a message of PUBLISH has come for the names in `ids`.
+    pub(in crate::hub) fn record_message(&mut self, ids: Numbers<'_>, channel: &[u8]) {
+        for id in ids.iter().filter(|_| Topic::Channel.may_receive_events(channel)) {
+            if let Some(subscribed) = self.by_id.get_mut(u64::from_le_bytes(*id)) {
+                subscribed.has_only_events = false;
+            }
+        }
+    }
+
     pub(in crate::hub) fn at(&self, place: u16) -> impl Iterator<Item = (u64, &SubscribedName)> {
         let ids = self.by_partition.range((place, 0)..=(place, u64::MAX));
         ids.filter_map(|&(_, id)| Some((id, self.by_id.get(id)?)))
@@ -133,12 +147,15 @@ impl Hub {
         let places = self.places_of(topic, name);
         let (subscribed_names, name, serial) =
             (&mut self.subscribed_names, Arc::<[u8]>::from(name), self.links.serial());
+        let has_only_events =
+            topic != Topic::Shard && EVENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
         let subscribed = SubscribedName {
             topic,
             name: Arc::clone(&name),
             places,
             serial,
             since_us: self.now_us,
+            has_only_events,
             members: BTreeSet::new(),
             subscribers: 0,
         };
