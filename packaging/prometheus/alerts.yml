@@ -98,6 +98,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is slow because of its {{ $labels.reason }}. Check the machine, or replace the node."
 
+      - alert: RingfortClockWrong
+        expr: abs(ringfort_clock_error_seconds) > 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the cluster's time by {{ $value | humanizeDuration }}. Set it before another one fails."
+
       - alert: RingfortWritesNotSynced
         expr: ringfort_unsynced_age_seconds > 10
         labels: {severity: warning}

@@ -114,10 +114,15 @@ tests:
       - {series: 'ringfort_disk_full{cluster="c", instance="good"}', values: 0x12}
       - {series: 'ringfort_node_slow{cluster="c", instance="bad", reason="cpu"}', values: 1x12}
       - {series: 'ringfort_node_slow{cluster="c", instance="good", reason="cpu"}', values: 0x9 1x2}
+      - {series: 'ringfort_clock_error_seconds{cluster="c", instance="bad"}', values: -2x12}
+      - {series: 'ringfort_clock_error_seconds{cluster="c", instance="good"}', values: 0.1x11 2}
       - {series: 'ringfort_unsynced_age_seconds{cluster="c", instance="bad"}', values: 1x11 15}
       - {series: 'ringfort_unsynced_age_seconds{cluster="c", instance="good"}', values: 1x12}
     promql_expr_test:
       - expr: count by (cluster, instance) (ALERTS{alertname="RingfortNodeSlow", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortClockWrong", alertstate="firing"})
         eval_time: 12m
         exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
       - expr: count by (cluster, instance) (ALERTS{alertname="RingfortWritesNotSynced", alertstate="firing"})

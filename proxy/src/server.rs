@@ -11,6 +11,7 @@
 
 mod builder;
 mod client;
+mod clock;
 mod control;
 mod first_map;
 mod handover;
@@ -46,7 +47,7 @@ use ringfort_net::http::{self, Request, Response};
 use ringfort_net::internal::{LeaderContact, Registration, serve_cluster_queries};
 use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
-use ringfort_net::system::{now, random, wall_us};
+use ringfort_net::system::{now, random};
 use ringfort_net::tls::{self, Tls};
 use ringfort_session::advertised::Advertised;
 use ringfort_session::clients::{Clients, ConnectionPermit};
@@ -150,6 +151,7 @@ struct Shared {
     addr: SocketAddr,
     tls_addr: Option<SocketAddr>,
     started: Instant,
+    clock: clock::ProxyClock,
     run_id: String,
     clients: Arc<Clients>,
     /// See [`ProxyBuilder::started_with`].

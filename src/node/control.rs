@@ -24,6 +24,7 @@ use ringfort_net::{faults, meta, peer, system};
 use ringfort_ring::NodeId;
 use ringfort_session::internal::journal;
 use ringfort_session::open_files;
+use ringfort_wire::frame::clock::ClockRequest;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
 use ringfort_wire::internal::{FrameKind, MetaChange, SettingsReport, put_frame};
@@ -262,6 +263,11 @@ impl Control {
                     // Read the count first, so that the leaders of parents never pass for those of children.
                     let splits = self.shared.leaders.splits();
                     self.shared.leaders.own_leads().encode_after(splits, &mut out);
+                }
+                FrameKind::ClockRequest => {
+                    self.shared
+                        .clock_reply(&ClockRequest::decode(&body)?, SystemClock.now())
+                        .encode(&mut out);
                 }
                 FrameKind::PageReport => self.metrics.put_report(&mut out),
                 FrameKind::ProxyReady => {

@@ -2,6 +2,7 @@
 //!
 //! All of this runs on the main thread, and reads only what the workers publish anyway.
 
+mod clock;
 mod divergence;
 mod file;
 mod leaders;
@@ -105,6 +106,7 @@ async fn observe(control: Rc<Control>) {
     let Some(mut map) = shared.map() else { return };
     let (mut peers, mut leaders) = (Peers::default(), LeaderChanges::default());
     let mut checked = Instant::now();
+    let mut is_clock_wrong = false;
     let mut current_from = Instant::now();
     peers.follow(&map, &control);
     loop {
@@ -123,6 +125,7 @@ async fn observe(control: Rc<Control>) {
             map = newer;
             peers.follow(&map, &control);
         }
+        clock::record_change(shared, &mut is_clock_wrong);
         if has_missed_some {
             leaders = LeaderChanges::default();
         }

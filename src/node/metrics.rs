@@ -7,10 +7,10 @@ use crate::shard::GroupStatus;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
 use parking_lot::Mutex;
+use ringfort_engine::internal::SlowReason;
 use ringfort_engine::internal::feed_reports::FeedStatus;
 use ringfort_engine::internal::import_reports::ImportStatus;
 use ringfort_engine::internal::totals::Totals;
-use ringfort_engine::internal::{NodeHealth, SlowReason};
 use ringfort_net::http::{Response, health};
 use ringfort_net::internal::LeaderContact;
 use ringfort_net::tls::{self, Tls};
@@ -151,7 +151,7 @@ impl Metrics {
             u8::from(shared.is_out_of_memory()),
         );
         write_workers(&shared.worker_statuses(), &mut out);
-        write_health(&shared.health, &mut out);
+        write_health(shared, &mut out);
         out.family(
             "ringfort_snapshot_bytes_total",
             Kind::Counter,
@@ -382,7 +382,14 @@ fn write_transactions(stats: &PartitionStats, out: &mut Exposition) {
     );
 }
 
-fn write_health(health: &NodeHealth, out: &mut Exposition) {
+fn write_health(shared: &Shared, out: &mut Exposition) {
+    let health = &shared.health;
+    out.single(
+        "ringfort_clock_error_seconds",
+        Kind::Gauge,
+        "How far the node's clock is ahead of the cluster's time; negative if it is behind.",
+        shared.clock.lock().map_or(0.0, |clock| clock.error_ms as f64 / 1e3),
+    );
     out.family(
         "ringfort_node_slow",
         Kind::Gauge,

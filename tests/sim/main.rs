@@ -443,6 +443,16 @@ fn changing_leaders() {
     );
 }
 
+/// Wall clocks are wrong, in each scenario of `world/clocks.rs` in turn.
+#[test]
+fn wrong_clocks() {
+    let events: [Event; 2] = [
+        ("a time that returned", |report| report.time_returns),
+        ("a wrong clock", |report| report.wrong_clocks),
+    ];
+    run_until_seen(seeds_of_mode(options::WRONG_CLOCKS_BIT, 0), 18, &events);
+}
+
 /// Nodes are slow, in each scenario of `world/slow_nodes.rs` in turn.
 #[test]
 fn slow_nodes() {

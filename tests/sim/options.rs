@@ -39,6 +39,8 @@ pub(crate) const LEADERS_BIT: u64 = 1 << 28;
 pub(crate) const SPLIT_BIT: u64 = 1 << 27;
 /// The bit by which a seed of any range but that of upgrades has a feed.
 pub(crate) const FEED_BIT: u64 = 1 << 26;
+/// The bit by which a seed of the first range has a right time, and wall clocks that are far from it.
+pub(crate) const WRONG_CLOCKS_BIT: u64 = 1 << 18;
 /// The bit by which a seed of the first range has slow nodes, and workers that count their lost time.
 pub(crate) const SLOW_NODES_BIT: u64 = 1 << 23;
 /// The bit by which a seed of the first range is a cache whose lost partitions restart empty.
@@ -244,6 +246,9 @@ impl Options {
         if options.has_five() {
             options.use_five_replicas();
         }
+        if crate::world::clocks::is_in(seed) {
+            return crate::world::clocks::adjust(options);
+        }
         if crate::world::slow_nodes::has_scenario(seed) {
             return crate::world::slow_nodes::adjust(options);
         }
@@ -288,6 +293,7 @@ impl Options {
             is_faultless: true,
             fault_every_us: u64::MAX / 4,
             stall_one_in: 0,
+            skew_ms: self.skew_ms.min(100),
             latency_us: (100, 1_000),
             sync_us: 2_000,
             reconnect_us: 2_000,

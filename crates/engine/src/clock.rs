@@ -2,6 +2,7 @@
 //!
 //! Sans-I/O cores take [`Now`] as an argument, and the shells around them hold a [`Clock`].
 
+use ringfort_wire::frame::clock::corrected_ms;
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 /// One reading of both clocks.
@@ -10,9 +11,44 @@ pub struct Now {
     /// Microseconds since the machine booted, for timers and leases. It never goes back and includes
     /// time in suspend, so a lease cannot outlive a suspend of the machine.
     pub boot_us: u64,
-    /// Milliseconds since 1970 (`CLOCK_REALTIME`), which may jump in either direction. Used only for expiry times, for
-    /// log time, and to choose when idle workers wake, on which nothing relies.
+    /// Milliseconds since 1970 (`CLOCK_REALTIME`), which may jump in either direction. Expiry and log time go by
+    /// [`ClusterTime`] instead.
     pub wall_ms: u64,
+}
+
+/// The time of day by the clocks of the majority, as far as a node knows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClusterTime {
+    /// How far it is ahead of [`Now::boot_us`]; `None` if the node goes by its own wall clock.
+    pub offset_ms: Option<i64>,
+    /// What it rests on.
+    pub trust: Trust,
+}
+
+/// What a node's [`ClusterTime`] rests on, from worst to best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Trust {
+    /// The node has just started, and waits for the clocks of the others. None of its replicas leads.
+    Unknown,
+    /// It has waited in vain. Only a replica that is its group's sole voter leads.
+    Alone,
+    /// No majority has confirmed the time, or the feature level is too low to ask. No partition's time returns to it.
+    Guessed,
+    /// It is the time of the majority.
+    Agreed,
+}
+
+impl ClusterTime {
+    /// The node's own wall clock.
+    pub const fn own(trust: Trust) -> Self {
+        Self { offset_ms: None, trust }
+    }
+
+    /// The time at `now`, in ms since 1970.
+    #[inline]
+    pub fn ms(&self, now: Now) -> u64 {
+        self.offset_ms.map_or(now.wall_ms, |offset_ms| corrected_ms(now.wall_ms, now.boot_us, offset_ms))
+    }
 }
 
 /// A source of the current time.
@@ -27,7 +63,8 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Now {
-        Now { boot_us: boot_us(), wall_ms: scaled(clock_gettime(ClockId::Realtime), 1_000) }
+        let wall_ms = scaled(clock_gettime(ClockId::Realtime), 1_000);
+        Now { boot_us: boot_us(), wall_ms: wall_ms + crate::failpoint::limit("clock_ahead_ms", 0) }
     }
 }
 

@@ -15,6 +15,7 @@
 //! | `limit.return_ticks=N` | leadership returns to the preferred replica after N ticks |
 //! | `limit.request_deadline_ms=N` | a standalone proxy gives up on a request after N ms; read only at startup |
 //! | `limit.slow_sync_ticks=N` | a disk counts as slow if a sync takes over N ticks |
+//! | `limit.clock_ahead_ms=N` | the wall clock of the node's workers is N ms ahead |
 //! | `limit.poll_ms=N` | the control file is read every N ms |
 //! | `limit.fatal_command=N` | applying the command with that number panics |
 //! | `limit.refuse.STEP=1` | a leader refuses that step of distributed transactions, such as `Commit`, as on a full disk |

@@ -7,6 +7,7 @@ pub use crate::platform::preallocate;
 pub use crate::shard::divergence::Diverged;
 pub use crate::shard::invariants::succession::separate_successor;
 pub use crate::shard::transactions::announced::ProxyScript;
+pub use crate::worker::cluster_clock::ClockStatus;
 pub use crate::worker::core::bulk::largest_window;
 pub use crate::worker::core::disk_space::RESERVE_END_DIVISOR;
 pub use crate::worker::core::flushes::FlushKeeper;

@@ -24,7 +24,7 @@ const RECLAIM_ARG_BYTES: usize = 64;
 /// The inputs that a log entry provides in addition to its commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ApplyContext {
-    /// Log time in milliseconds since 1970. The leader stamps it, and it never decreases.
+    /// Log time in milliseconds since 1970. It decreases only when nothing is left that has expired by it.
     pub log_time_ms: u64,
     /// A random number that is unique to the operation. It drives commands with a random result, and becomes the
     /// version of the large collections that the operation changes.

@@ -3,7 +3,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 2 | [feature level](crate::level), with its draft ([`level::encode`]): how it is executed |
-//! | 2 | 8 | log time, ms since 1970: the leader's wall clock, never below the previous entry's |
+//! | 2 | 8 | the leader's time, ms since 1970, to which the log time rises |
 //! | 10 | 8 | seed for commands that draw random values |
 //! | 18 | 4 | count of operations |
 //! | 22 | .. | operations |
@@ -39,6 +39,9 @@ pub enum OpKind {
     /// Turns on the recording of key changes for a while, for WATCH. Needs [`crate::level::TRANSACTIONS`]. From
     /// [`crate::level::BOUNDS`] on, it does so only for the names in its body.
     Track = 7,
+    /// Sets the log time back to the entry's time, after clocks that were ahead. Needs
+    /// [`MAJORITY_CLOCK`](level::internal::MAJORITY_CLOCK).
+    TimeReturn = 8,
 }
 
 /// One operation of an entry.
@@ -189,7 +192,7 @@ impl EntryBuilder {
 pub struct Entry<'a> {
     /// The feature level whose rules apply to this entry.
     pub feature_level: u16,
-    /// The leader's wall clock in ms since 1970, never below that of the previous entry.
+    /// The leader's time in ms since 1970. The log time rises to it, and falls only by [`OpKind::TimeReturn`].
     pub log_time_ms: u64,
     /// The seed for commands that use random values.
     pub seed: u64,
@@ -249,6 +252,7 @@ fn read_op<'a>(bytes: &mut &'a [u8]) -> Option<Op<'a>> {
         5 => OpKind::Limit,
         6 => OpKind::Evict,
         7 => OpKind::Track,
+        8 => OpKind::TimeReturn,
         _ => return None,
     };
     let word = |at: usize| head[at..].first_chunk().copied().map(u64::from_le_bytes);

@@ -1,5 +1,6 @@
 //! Framing: every message between Ringfort's processes is a length, a kind and a body.
 
+pub mod clock;
 pub(crate) mod kind;
 
 /// Largest frame: one command of the largest size with its headers, or one batch of log entries.

@@ -182,6 +182,7 @@ impl ProxyBuilder {
             map_source,
             maps: watch::Sender::new(first_map.clone()),
             map_wanted: Notify::new(),
+            clock: Default::default(),
             directory: Directory::default(),
             contact: LeaderContact::default(),
             has_unconfirmed: (0..options.workers.max(1)).map(|_| false.into()).collect(),

@@ -151,6 +151,9 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     let mut wait_ms = 0;
     let mut quiet = 0;
     while quiet < QUIET_ANSWERS_MAX {
+        if timeout(MAP_TIMEOUT, super::clock::read_if_due(&mut stream, shared)).await?? {
+            wait_ms = 0;
+        }
         let known = shared.maps.borrow().clone();
         let epoch = known.as_ref().map_or(0, |map| map.epoch);
         let asked = Instant::now();

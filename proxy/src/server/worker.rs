@@ -2,7 +2,7 @@
 
 use super::internal::POPS_GRACE;
 use super::link::{self, NodeLink};
-use super::{Accepted, STOP_GRACE, Shared, control, random, wall_us};
+use super::{Accepted, STOP_GRACE, Shared, control, random};
 use crate::{Proxy, WantedLink};
 use core::cell::{Cell, RefCell, RefMut};
 use core::pin::Pin;
@@ -350,7 +350,7 @@ impl Worker {
         let shared = &self.shared;
         let clients = shared.clients.worker(usize::from(self.number));
         clients.set_now(now_us);
-        clients.set_wall(wall_us());
+        clients.set_wall(shared.clock.time_us(shared.now_us()));
         core.set_process_info(ProcessInfo {
             run_id: shared.run_id.clone(),
             process_id: std::process::id(),

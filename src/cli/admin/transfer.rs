@@ -109,6 +109,7 @@ fn obstacle(status: &Status, node: &str) -> String {
     match status.nodes.iter().find(|known| known.id.0 == node) {
         Some(NodeStatus { is_disk_full: true, .. }) => "its disk is full".to_owned(),
         Some(NodeStatus { is_disk_slow: true, .. }) => "its disk is slow".to_owned(),
+        Some(NodeStatus { clock_error_ms: Some(_), .. }) => "its clock is wrong".to_owned(),
         Some(NodeStatus { slow_reason: Some(reason), .. }) => format!("its {reason} is slow"),
         _ => "see `ringfort status`".to_owned(),
     }

@@ -7,7 +7,7 @@ use super::merge::{NodeState, NodeStatus, PartitionStatus};
 use crate::cli::terminal::output::counted;
 use crate::meta::partitions_named;
 use crate::shard::scripts::LongScript;
-use ringfort_engine::internal::UNSYNCED_MS_MAX;
+use ringfort_engine::internal::{ClockStatus, UNSYNCED_MS_MAX};
 use ringfort_ring::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
@@ -245,6 +245,12 @@ pub(super) fn problems(
                 other => other,
             };
             problems.push(format!("{} is slow: {cause}, {SLOW_NODE}", node.id));
+        }
+        if let Some(error) = node.clock_error_ms.map(ClockStatus::describe_error) {
+            problems.push(format!(
+                "the clock of {} is {error}: it leads only what no other node can lead; set its clock",
+                node.id
+            ));
         }
         if let Some(ms) = node.unsynced_ms.filter(|ms| *ms >= UNSYNCED_MS_MAX) {
             problems.push(format!(

@@ -75,7 +75,11 @@ impl Leadership {
 fn can_lead(node: &NodeStatus) -> bool {
     (node.state == NodeState::Up || node.state == NodeState::Down && node.leaders > 0)
         && !node.drained
-        && (node.leaders > 0 || !(node.is_disk_full || node.is_disk_slow || node.slow_reason.is_some()))
+        && (node.leaders > 0
+            || !(node.is_disk_full
+                || node.is_disk_slow
+                || node.slow_reason.is_some()
+                || node.clock_error_ms.is_some()))
 }
 
 /// Names the busiest of the leading nodes and the cures, if it is too busy.

@@ -149,6 +149,8 @@ pub(super) struct NodeAnswer {
     #[serde(default)]
     slow_reason: Option<String>,
     #[serde(default)]
+    clock_error_ms: Option<i64>,
+    #[serde(default)]
     uptime_s: Option<u64>,
     #[serde(default)]
     last_trouble: Option<ringfort_session::internal::Event>,
@@ -348,6 +350,9 @@ pub(in crate::cli) struct NodeStatus {
     /// What the node waits for, if it is slow: `cpu`, `disk` or `network`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::cli) slow_reason: Option<String>,
+    /// How far the node's clock is ahead of the cluster's time, if it is wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::cli) clock_error_ms: Option<i64>,
     /// The time since the start of the process. An older node does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) uptime_s: Option<u64>,
@@ -530,6 +535,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             is_disk_full: answer.as_ref().is_ok_and(|answer| answer.is_disk_full),
             is_disk_slow: answer.as_ref().is_ok_and(|answer| answer.is_disk_slow),
             slow_reason: answer.as_ref().ok().and_then(|answer| answer.slow_reason.clone()),
+            clock_error_ms: answer.as_ref().ok().and_then(|answer| answer.clock_error_ms),
             uptime_s: answer.as_ref().ok().and_then(|answer| answer.uptime_s),
             unsynced_ms: answer.as_ref().ok().and_then(|answer| answer.unsynced_ms),
             version: answer.as_ref().ok().map(|answer| answer.version.clone()),

@@ -190,6 +190,9 @@ impl Control {
         match self.shared.health.slow_reason() {
             _ if *self.events.is_stopping.borrow() => STOPPING.to_owned(),
             _ if workers.iter().any(|worker| worker.is_disk_full) => "has a full disk".to_owned(),
+            _ if self.shared.clock.lock().is_some_and(|clock| clock.is_wrong) => {
+                "has a wrong clock".to_owned()
+            }
             _ if workers.iter().any(|worker| worker.is_disk_slow) => "has a slow disk".to_owned(),
             Some(reason) => format!("has a slow {}", reason.as_str()),
             None => String::new(),

@@ -32,6 +32,7 @@ type Noted = (BTreeMap<u16, Flushed>, Arc<ClusterMap>);
 
 #[derive(Debug)]
 struct Keeper {
+    shared: Weak<Shared>,
     folder: PathBuf,
     workers: Vec<PathBuf>,
     /// What the folder had at the start. A replay applies those flushes again.
@@ -66,6 +67,7 @@ impl Folder {
         let flushes = found.chunk_by(|a, b| a.flush_ms == b.flush_ms).map(<[_]>::to_vec).collect();
         let (wake, woken) = bounded(1);
         let keeper = Arc::new(Keeper {
+            shared: Arc::downgrade(shared),
             folder: self.path.clone(),
             workers: (0..self.identity.workers).map(|worker| self.worker_path(worker)).collect(),
             noted: Mutex::default(),
@@ -75,15 +77,15 @@ impl Folder {
             found,
             wake,
         });
-        let (weak_keeper, weak_shared) = (Arc::downgrade(&keeper), Arc::downgrade(shared));
+        let weak_keeper = Arc::downgrade(&keeper);
         shared.flush_keeper.get_or_init(|| keeper);
         let thread = std::thread::Builder::new().name("before-flush".to_owned());
-        thread.spawn(move || run(&weak_keeper, &weak_shared, &woken)).map(drop)
+        thread.spawn(move || run(&weak_keeper, &woken)).map(drop)
     }
 }
 
 /// Returns when the node has stopped.
-fn run(keeper: &Weak<Keeper>, shared: &Weak<Shared>, woken: &Receiver<()>) -> Option<()> {
+fn run(keeper: &Weak<Keeper>, woken: &Receiver<()>) -> Option<()> {
     loop {
         if !keeper.upgrade()?.has_files.load(Relaxed) {
             woken.recv().ok()?;
@@ -94,13 +96,21 @@ fn run(keeper: &Weak<Keeper>, shared: &Weak<Shared>, woken: &Receiver<()>) -> Op
         if has_noted {
             keeper.keep_noted();
         }
-        keeper.delete_and_sync(shared.upgrade()?.map().map_or(u64::MAX, |map| period_ms(&map)));
+        keeper.delete_and_sync(keeper.shared.upgrade()?.map().map_or(u64::MAX, |map| period_ms(&map)));
     }
 }
 
 impl Keeper {
+    /// The cluster's time, if the node knows it. By its own clock, the node could delete the files too early.
+    fn time_ms(&self) -> Option<u64> {
+        self.shared.upgrade()?.time_ms(SystemClock.now())
+    }
+
     fn delete_and_sync(&self, period_ms: u64) {
-        let mut unwanted = self.state.lock().take_unwanted(SystemClock.now().wall_ms, period_ms);
+        let mut unwanted = self
+            .time_ms()
+            .map(|now_ms| self.state.lock().take_unwanted(now_ms, period_ms))
+            .unwrap_or_default();
         if unwanted.is_empty() && self.is_space_short.load(Relaxed) {
             unwanted = self.state.lock().take_for_space();
             if !unwanted.is_empty() {
@@ -139,7 +149,8 @@ impl FlushKeeper for Keeper {
         // Lock the state first, so that no snapshot begins while another thread is still linking.
         let mut state = self.state.lock();
         let Some((flushed, map)) = self.noted.lock().take() else { return };
-        let Some(new) = state.admit(flushed, SystemClock.now().wall_ms) else { return };
+        let now_ms = self.time_ms().unwrap_or_else(|| SystemClock.now().wall_ms);
+        let Some(new) = state.admit(flushed, now_ms) else { return };
         let created = match self.is_space_short.load(Relaxed) {
             true => Err(std::io::Error::other("disk space is short")),
             false => new.create(&self.folder, &self.workers, &map),

@@ -12,7 +12,7 @@ use ringfort_resp::{Command, Keys, Protocol};
 use ringfort_ring::{PartitionId, slot_of};
 use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};
 use ringfort_wire::distributed::{AttemptId, Decision, Step, Write, WriteSource, Writes, step_of};
-use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::internal::HoldName;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
@@ -91,8 +91,10 @@ pub fn apply_script(machine: &mut PartitionMachine, input: &mut Input<'_>) {
 fn apply(machine: &mut PartitionMachine, index: u64, entry: &[u8]) -> Vec<String> {
     let mut answers = Vec::new();
     let log_time = machine.log_time_ms();
+    let may_return =
+        Entry::decode(entry).is_ok_and(|it| it.ops().flatten().any(|op| op.kind == OpKind::TimeReturn));
     let done = machine.apply(index, entry, |position, status| answers.push(format!("{position} {status:?}")));
-    assert!(log_time <= machine.log_time_ms(), "log time never goes back");
+    assert!(may_return || log_time <= machine.log_time_ms(), "log time goes back only by a return");
     answers.push(format!("{done:?}"));
     answers
 }

@@ -7,7 +7,9 @@ use ringfort_engine::shard::invariants as laws;
 use ringfort_engine::shard::raft::Message;
 use ringfort_engine::worker::WorkerCore;
 use ringfort_wire::GroupId;
-use ringfort_wire::frame::{self, Kind, Reader};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::{FrameKind, next_frame};
 use std::collections::BTreeMap;
 
 /// One batch of Raft messages in this many is checked against the disk, because each check reads a whole log.
@@ -29,10 +31,10 @@ impl Invariants {
         }
         let mut images: [Option<BTreeMap<u16, Recovered>>; 2] = [None, None];
         for mut rest in batches {
-            while let Ok(Some(f)) = frame::next(rest) {
+            while let Ok(Some(f)) = next_frame(rest, Channel::Raft) {
                 rest = &rest[f.consumed..];
                 let mut r = Reader::new(f.body, "Raft frame");
-                if f.kind != Kind::Raft {
+                if f.kind != FrameKind::Raft {
                     continue;
                 }
                 let (Ok(id), Ok(incarnation)) = (r.u16(), r.u32()) else { continue };

@@ -113,6 +113,8 @@ pub(super) enum Event {
     LeaderCheck,
     /// The slow nodes lose more time, and their leaders are checked.
     SlowNodes,
+    /// Wall clocks may jump, and the times of the partitions are checked.
+    WrongClocks,
     /// A cache may lose a node, and its operator acts.
     LostPartitions,
     /// A data folder may be copied, put back or mistaken for another.

@@ -42,6 +42,7 @@ impl World {
             self.give_room(node);
             self.nodes[node].paused_until = 0;
             self.nodes[node].slow_until = 0;
+            self.nodes[node].clocks.wall_error_ms = 0;
             if let Some(death) = self.nodes[node].doom {
                 self.die(node, death);
             }

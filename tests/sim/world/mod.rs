@@ -8,6 +8,7 @@ mod busy;
 mod caches;
 mod channels;
 mod clients;
+pub(crate) mod clocks;
 mod distributed;
 mod durability;
 mod event;
@@ -147,6 +148,7 @@ pub(crate) struct World {
     checks: u32,
     leader_check: leaders::LeaderCheck,
     slow_nodes: slow_nodes::SlowNodes,
+    wrong_clocks: clocks::WrongClocks,
     report: Report,
     pub(crate) trace: Trace,
 }
@@ -253,6 +255,7 @@ impl World {
             checks: 0,
             leader_check: Default::default(),
             slow_nodes: Default::default(),
+            wrong_clocks: Default::default(),
             report: Report::default(),
             trace: Trace::new(is_traced),
             options,
@@ -262,6 +265,9 @@ impl World {
     }
 
     fn build(&mut self) {
+        if clocks::is_in(self.options.seed) {
+            self.after(0, Event::WrongClocks);
+        }
         for n in 0..self.nodes.len() {
             let after = self.rng.below(50_000);
             self.after(after, Event::Start { node: n });
@@ -427,6 +433,7 @@ impl World {
             self.handle(event)?;
         }
         self.losses.check()?;
+        self.check_corrected_clocks()?;
         self.report.undecided = self.history.check()?;
         self.report.ordered = self.pipelines.check()?;
         self.report.numbered_messages = self.numbered.check()?;
@@ -516,6 +523,7 @@ impl World {
             | Event::Grow
             | Event::LeaderCheck
             | Event::SlowNodes
+            | Event::WrongClocks
             | Event::LostPartitions
             | Event::Folders
             | Event::PowerLoss { .. }
@@ -637,6 +645,7 @@ impl World {
                 self.mistake_folders();
                 Ok(())
             }
+            Event::WrongClocks => self.set_clocks_wrong(),
             Event::LostPartitions => {
                 self.lose_partitions();
                 Ok(())

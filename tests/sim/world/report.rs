@@ -96,6 +96,9 @@ pub(crate) struct Report {
     pub(crate) refused: u64,
     /// Follower reads answered by the processes still running at the end.
     pub(crate) follower_reads: u64,
+    /// Steps of `clocks.rs` with a wrong clock, and runs in which a partition's time has returned.
+    pub(crate) wrong_clocks: u64,
+    pub(crate) time_returns: u64,
     /// Reads of a proxy that its node answered as a follower, that another worker answered, and that were declined.
     pub(crate) local_follower_reads: u64,
     pub(crate) local_reads_crossed: u64,
@@ -222,6 +225,8 @@ impl Report {
             ("blackouts", self.blackouts),
             ("sole_leaders_lost", self.sole_leaders_lost),
             ("follower_reads", self.follower_reads),
+            ("wrong_clocks", self.wrong_clocks),
+            ("time_returns", self.time_returns),
             ("local_follower_reads", self.local_follower_reads),
             ("local_reads_crossed", self.local_reads_crossed),
             ("local_reads_declined", self.local_reads_declined),
@@ -350,6 +355,8 @@ impl Report {
         self.evicted += other.evicted;
         self.refused += other.refused;
         self.follower_reads += other.follower_reads;
+        self.wrong_clocks += other.wrong_clocks;
+        self.time_returns += other.time_returns;
         self.local_follower_reads += other.local_follower_reads;
         self.local_reads_crossed += other.local_reads_crossed;
         self.local_reads_declined += other.local_reads_declined;

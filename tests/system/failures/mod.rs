@@ -2,6 +2,8 @@
 
 mod acknowledge;
 #[cfg(debug_assertions)]
+mod clocks;
+#[cfg(debug_assertions)]
 mod disk_errors;
 mod disk_full;
 mod failover;

@@ -58,7 +58,7 @@ pub(super) struct Expiry {
 /// The part of an entry that expiry decides.
 #[derive(Debug)]
 pub(super) struct Deletions {
-    /// The `Expire` operations; there may be none.
+    /// The `Expire` operations, or the return of the time; there may be none.
     pub(super) builder: EntryBuilder,
     /// Whether the queued writes must wait for a later entry.
     pub(super) holds_writes: bool,
@@ -120,6 +120,11 @@ impl Group {
     /// writes may follow them. Returns `None` if nothing has expired.
     #[inline]
     pub(super) fn prepare_expiry(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
+        if self.is_time_ahead(now)
+            && let Some(deletions) = self.prepare_return(now, change)
+        {
+            return Some(deletions);
+        }
         let Some(now_ms) = self.expired_time_ms(now) else {
             self.expiry = Expiry::default();
             return None;
@@ -128,6 +133,12 @@ impl Group {
         let holds_writes = self.queue.front().is_some_and(|writes| self.must_wait(writes, now_ms, change));
         self.expiry.held_at = holds_writes.then(|| self.raft.applied_index());
         Some(Deletions { builder, holds_writes })
+    }
+
+    /// Makes the queued writes wait, and lets the operations of `builder` go alone.
+    pub(super) fn hold_writes_behind(&mut self, builder: EntryBuilder) -> Deletions {
+        self.expiry.held_at = Some(self.raft.applied_index());
+        Deletions { builder, holds_writes: true }
     }
 
     /// Whether `writes`, together with large writes in flight, may exceed the quota. They must then wait until those
@@ -145,7 +156,7 @@ impl Group {
     #[inline]
     fn expired_time_ms(&self, now: Now) -> Option<u64> {
         let Machine::Partition(machine) = &self.machine else { return None };
-        let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
+        let now_ms = self.time_ms(now);
         machine.store().may_have_expired(now_ms).then_some(now_ms)
     }
 
@@ -156,7 +167,7 @@ impl Group {
     }
 
     /// Searches for a batch if one is allowed or the next writes need one, and returns its operations.
-    fn search(&mut self, now_ms: u64, change: &mut Change) -> EntryBuilder {
+    pub(super) fn search(&mut self, now_ms: u64, change: &mut Change) -> EntryBuilder {
         let mut builder = EntryBuilder::default();
         let (true, Machine::Partition(machine)) = (self.can_search(), &self.machine) else { return builder };
         let len = std::mem::take(&mut self.expiry.allowed).max(self.batch_len_for_writes());

@@ -92,6 +92,7 @@ impl Group {
             let context =
                 ReadContext { now_ms, is_use: true, is_replica: false, steps: self.limits.turn_steps };
             store.read_at(location, &context, command, &args.collect::<Args<'_>>(), reply)
+                && !self.has_hidden_unlogged_expiry(now_ms)
         };
         let bytes = reply.len() - start;
         executed.count(store.take_spent() + bytes / BYTES_PER_STEP);

@@ -11,28 +11,43 @@ const CALM_TICKS: u64 = 20_000 / TICK_MS;
 /// Longest that a leader doubts the recovery of its followers (10 minutes).
 const DOUBT_TICKS_MAX: u64 = 600_000 / TICK_MS;
 
-/// What a replica reports to its leader, from worst to best. The numbers travel in heartbeat responses.
+/// What a replica reports to its leader, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fitness {
     /// The replica would ignore a transfer: it has just restarted, replays its log or installs a snapshot.
-    Starting = 1,
+    Starting,
     /// The node's disk is full, or the replica is behind in applying its log.
-    CannotWrite = 2,
+    CannotWrite,
+    /// The node's wall clock is off the cluster's time.
+    WrongClock,
     /// A single sync or append of the log has lately taken over half a second.
-    DiskStalls = 3,
+    DiskStalls,
     /// The node has lately waited too long for a CPU, its disk or lost packets.
-    Slow = 4,
+    Slow,
     /// The replica is fit, but its node is losing time or has long turns, so that a slow leader would gain little by it.
-    NearlySlow = 5,
-    Fit = 6,
+    NearlySlow,
+    Fit,
 }
 
 impl Fitness {
+    /// The number that travels in heartbeat responses.
+    pub(super) fn number(self) -> u64 {
+        match self {
+            Self::Starting => 1,
+            Self::CannotWrite => 2,
+            Self::DiskStalls => 3,
+            Self::Slow => 4,
+            Self::NearlySlow => 5,
+            Self::Fit => 6,
+            Self::WrongClock => 7,
+        }
+    }
+
     /// Version 0.4.0 sends only `is_fit`, and 0 as the `number`.
     pub(super) fn decode(is_fit: bool, number: u64) -> Self {
-        let named = [Self::Starting, Self::DiskStalls, Self::Slow, Self::NearlySlow]
+        let named = [Self::Starting, Self::WrongClock, Self::DiskStalls, Self::Slow, Self::NearlySlow]
             .into_iter()
-            .find(|it| *it as u64 == number);
+            .find(|it| it.number() == number);
         named.unwrap_or(if is_fit { Self::Fit } else { Self::CannotWrite })
     }
 

@@ -1,5 +1,5 @@
 //! Leadership transfer (Ongaro's thesis, 3.10). A leader transfers when an operator asks, when it must leave or stop,
-//! when its node is slow, cannot write or is drained, or when another replica is preferred.
+//! when its node is slow, has a wrong clock, cannot write or is drained, or when another replica is preferred.
 
 use super::fitness::{Fitness, SlowPredecessors};
 use super::memory::Change;
@@ -125,6 +125,7 @@ impl Group {
         let follows_drained =
             || !self.raft.is_leader() && self.leadership.is_drained(self.leadership.known_leader);
         let fitness = match of_node {
+            _ if !self.knows_time() => Fitness::Starting,
             _ if self.is_lagging() => Fitness::CannotWrite,
             // A drained leader hands over only to a fit replica, also in version 0.4.0. Slowness must not hold up its upgrade.
             Fitness::Slow if follows_drained() && !self.leadership.is_drained(self.raft.replica()) => {
@@ -186,7 +187,10 @@ impl Group {
     pub(super) fn transfer_to_fitter(&mut self) {
         if !self.raft.fitness().can_write() && !self.is_lagging() {
             self.transfer_unless_recent(|group, transferee| group.raft.fitness_of(transferee).can_write());
-        } else if self.is_lagging() || self.leadership.stalled_ticks > STALLED_TICKS {
+        } else if self.is_lagging()
+            || self.leadership.stalled_ticks > STALLED_TICKS
+            || self.raft.fitness() == Fitness::WrongClock
+        {
             self.transfer_to_healthy();
         } else if !(1..=REPORT_TICKS).contains(&self.leadership.stalled_ticks)
             && !self.leadership.is_recovering

@@ -31,7 +31,7 @@ impl Group {
     pub(crate) fn settled_store(&self, now: Now) -> Option<(&Store, u64)> {
         let Machine::Partition(machine) = &self.machine else { return None };
         (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy() && !self.is_sealed())
-            .then(|| (machine.store(), self.floor.time_ms(machine.log_time_ms(), now)))
+            .then(|| (machine.store(), self.time_ms(now)))
     }
 
     /// The runs up to log index `index` whose messages no hub has confirmed.

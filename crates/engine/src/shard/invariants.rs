@@ -15,7 +15,7 @@
 //! | [`legal_change`] | Ongaro's thesis, 4.1 and 4.3; our own rule of epochs ([`super::membership`]) |
 //! | [`exclusive_lease`] | Ongaro's thesis, 6.4.1; [`super::lease`] |
 //! | [`current_read`] | Ongaro's thesis, 6.4: reads on a follower |
-//! | [`growing_log_time`] | our own: expiry never runs backwards |
+//! | [`growing_log_time`] | our own: sessions age by a time that never falls |
 //! | [`whole_entries`] | our own: [`super::long`] |
 //! | [`replay_before_leading`] | our own: a leader that replays would hold writes that another replica can serve |
 //! | [`expired_keys_removed`] | our own: expired keys go although nobody reads them |
@@ -40,6 +40,7 @@
 //! | [`growing_map`], [`minted_once`], `separate_successor` | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
+//! | `no_early_expiry`, `right_time`, `wrong_clock_leads_nothing` | our own: `docs/internals/clocks.md` |
 //! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
 //! | `slow_node_leads_nothing`, `few_useless_moves`, `rarer_relapses`, `no_ignored_transfer` | our own: `docs/internals/slow-nodes.md` |
 //! | `one_owner`, `whole_children`, `durable_child`, `split_ends` | our own: `docs/internals/splits.md` |
@@ -52,6 +53,7 @@
 mod acceptance;
 mod backups;
 mod bulk;
+mod clocks;
 mod commands;
 mod consensus;
 mod distributed;
@@ -103,6 +105,7 @@ pub use sessions::{answered_request, bounded_replies, growing_session, stable_re
 #[doc(hidden)]
 pub mod internal {
     pub use super::bulk::{steady_terms, within_window};
+    pub use super::clocks::{no_early_expiry, right_time, wrong_clock_leads_nothing};
     pub use super::commands::{busy_behind_a_script, has_overdue_script};
     pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
     pub use super::durability::written_before_acknowledged;
@@ -163,6 +166,8 @@ pub struct View {
     pub last: u64,
     /// Time of the last applied entry, ms since 1970.
     pub log_time_ms: u64,
+    /// The clock by which sessions age, ms.
+    pub idle_clock_ms: u64,
     /// Feature level of the state, and the newest that the process knows.
     pub levels: (u16, u16),
     /// Whether the entry after `applied` is partly applied.
@@ -185,8 +190,9 @@ impl View {
             commit: raft.commit_index(),
             applied: raft.applied_index(),
             last: raft.last_index(),
-            log_time_ms: match group.machine() {
-                Machine::Partition(m) => m.log_time_ms(),
+            log_time_ms: group.log_time_ms(),
+            idle_clock_ms: match group.machine() {
+                Machine::Partition(m) => m.idle_clock_ms(),
                 Machine::Meta(_) => 0,
             },
             levels: (group.machine().level(), group.known_level()),
@@ -213,6 +219,7 @@ mod tests {
         applied: 18,
         last: 22,
         log_time_ms: 1000,
+        idle_clock_ms: 500,
         levels: (2, 3),
         is_busy: false,
         snapshot: None,

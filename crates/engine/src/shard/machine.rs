@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //! - `apply` is a function of (state, index, entry) alone: no clock, no randomness, no memory pressure.
-//! - Log time never goes back, whatever an entry says.
+//! - Log time goes back only by [`OpKind::TimeReturn`]. The ages of sessions and holds never do.
 //! - A session's commands run at most once each, in sequence-number order (RIFL, Lee et al. 2015).
 
 mod deferred;
@@ -84,8 +84,10 @@ pub struct PartitionMachine {
     level: u16,
     /// The cluster's feature level, which an idle partition has not applied yet. Not replicated: only reads follow it.
     cluster_level: u16,
-    /// The part of log time that is due to clock jumps, and does not count as idle time of sessions.
+    /// The part of log time that is due to clock jumps, and does not count as idle time of sessions. A return may wrap it.
     clock_jumps_ms: u64,
+    /// The latest log time from which the partition has returned; 0 if it never has.
+    returned_from_ms: u64,
     /// Index of the last non-empty entry. Stored in snapshots from [`level::TRANSACTIONS`] on.
     index: u64,
     /// Log time after which the store's watch versions are dropped; 0 if it has none.
@@ -220,6 +222,7 @@ impl PartitionMachine {
             level: level::FIRST,
             cluster_level: level::FIRST,
             clock_jumps_ms: 0,
+            returned_from_ms: 0,
             index: 0,
             tracked_until_ms: 0,
             scripts: Scripts::default(),
@@ -312,8 +315,24 @@ impl PartitionMachine {
     }
 
     /// The clock that measures how long sessions are idle: log time without its jumps.
-    fn idle_clock_ms(&self) -> u64 {
-        self.log_time_ms - self.clock_jumps_ms
+    pub(crate) fn idle_clock_ms(&self) -> u64 {
+        self.log_time_ms.wrapping_sub(self.clock_jumps_ms)
+    }
+
+    pub(crate) fn returned_from_ms(&self) -> u64 {
+        self.returned_from_ms
+    }
+
+    /// Sets the log time back to `time_ms`. The leader has deleted all that had expired, so no key is alive again.
+    #[cold]
+    fn return_time(&mut self, time_ms: u64) {
+        let step_ms = self.log_time_ms.saturating_sub(time_ms);
+        self.returned_from_ms = self.returned_from_ms.max(self.log_time_ms);
+        self.log_time_ms -= step_ms;
+        self.store.set_log_time(self.log_time_ms);
+        self.clock_jumps_ms = self.clock_jumps_ms.wrapping_sub(step_ms);
+        self.queues.keep_ages_over_return(step_ms);
+        self.scripts.forget_exhausted();
     }
 
     /// Advances index, feature level and log time to those of an entry. Level and time never go back.
@@ -330,7 +349,8 @@ impl PartitionMachine {
         self.log_time_ms += passed_ms;
         self.store.set_log_time(self.log_time_ms);
         if level::QUIET_LEAPS <= self.level {
-            self.clock_jumps_ms += passed_ms.saturating_sub(IDLE_CLOCK_STEP_MS);
+            self.clock_jumps_ms =
+                self.clock_jumps_ms.wrapping_add(passed_ms.saturating_sub(IDLE_CLOCK_STEP_MS));
         }
         if !self.queues.is_empty() {
             self.queues.dismiss_behind_stuck(self.log_time_ms);
@@ -414,6 +434,9 @@ impl PartitionMachine {
             if op.kind == OpKind::Limit && decode_limit(&op, entry.feature_level).is_none() {
                 return Err(WireError::Malformed("memory limit"));
             }
+            if op.kind == OpKind::TimeReturn && entry.feature_level < level::internal::MAJORITY_CLOCK {
+                return Err(WireError::Malformed("log operation"));
+            }
         }
         if (self.seal().is_some() || SealStep::is_step(last_body))
             && self.apply_at_seal(index, &entry, answers)
@@ -472,13 +495,17 @@ impl PartitionMachine {
                         // A transaction sees its keys as they were at its grant, so only what had expired by then may go.
                         let name = Name { key, database: self.database_of(&op) };
                         self.record_expiry(name);
-                        self.store.expire(
-                            name,
-                            u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX)),
-                        );
+                        let mut at_ms =
+                            u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX));
+                        // A read may have queued the deletion before the time returned.
+                        if self.level >= level::internal::MAJORITY_CLOCK {
+                            at_ms = at_ms.min(self.log_time_ms);
+                        }
+                        self.store.expire(name, at_ms);
                         turns.spent += self.store.take_spent();
                     }
                 }
+                OpKind::TimeReturn => self.return_time(entry.log_time_ms),
                 OpKind::Track => turns.spent += self.apply_track(op.body),
                 OpKind::Limit => {
                     if let Some((limit, node)) = decode_limit(&op, entry.feature_level) {

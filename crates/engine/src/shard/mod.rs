@@ -12,7 +12,7 @@
 //! [`Group::resume`] runs one slice of a command that spans several turns; see [`long`].
 //!
 //! # Invariants
-//! - `applied <= committed <= last`; log time never goes back.
+//! - `applied <= committed <= last`; log time goes back only when nothing is left that has expired by it.
 //! - Each [`Origin`] gets at most one reply, and a write gets it only after its entry is applied. Under
 //!   `acknowledge leader` the write may be [accepted](Ports::accept) before that.
 //! - A leader's read sees the state at a moment after it arrived, at which no other replica could lead.
@@ -58,7 +58,7 @@ pub(crate) mod transactions;
 mod write_queue;
 mod writes;
 
-use crate::clock::Now;
+use crate::clock::{ClusterTime, Now, Trust};
 use crate::log::LogEntry;
 use fitness::Fitness;
 use lease::Lease;
@@ -338,6 +338,7 @@ pub struct Group {
     machine: Machine,
     /// Boot-clock time of the last turn.
     now_us: u64,
+    cluster_time: ClusterTime,
     floor: time::Floor,
     /// What the entries that this replica proposed have expired.
     expired: status::ExpiredCounts,
@@ -398,6 +399,7 @@ impl Group {
             leadership: handover::Leadership::new(start.seats.tiers()),
             seats: start.seats,
             now_us: 0,
+            cluster_time: ClusterTime::own(Trust::Guessed),
             floor: time::Floor::NONE,
             expired: Default::default(),
             raft,
@@ -556,8 +558,12 @@ impl Group {
     pub(crate) fn set_node_lease(&mut self, until_us: Option<u64>, now_us: u64) -> bool {
         let was_leader = self.raft.is_leader();
         self.lease.limit(until_us.filter(|_| self.id != GroupId::META).unwrap_or(u64::MAX));
-        self.raft.allow_leading(self.lease.covers_node(now_us));
+        self.raft.allow_leading(self.may_lead(now_us));
         was_leader && !self.raft.is_leader()
+    }
+
+    fn may_lead(&self, now_us: u64) -> bool {
+        self.lease.covers_node(now_us) && self.knows_time()
     }
 
     /// Lets the replica of a partition log entries only before the time `limit_ms`, if that is `Some`.

@@ -31,6 +31,7 @@ use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier
 use super::{Access, Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections};
+use ringfort_store::Task;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::Status;
@@ -306,7 +307,9 @@ impl Group {
         // A follower that has seen no leader since it started has nobody to ask for a read index.
         let is_new = self.leadership.known_leader() == 0 && self.raft.leader().is_none();
         // Redirect at once if waiting for a round would probably time out.
-        if !is_leader && (self.reads.is_behind || is_new || self.is_replaying()) && !is_covered {
+        if !is_leader
+            && ((self.reads.is_behind || is_new || self.is_replaying()) && !is_covered || !self.knows_time())
+        {
             self.answer_not_leader(s.origin, ports);
             return;
         }
@@ -427,8 +430,9 @@ impl Group {
                 return park(self.id, read, value_bytes, ports, executed);
             }
         }
-        let (now_ms, lookups) = (self.floor.time_ms(machine.log_time_ms(), now), self.lookups());
-        let mut read_ms = read.time_ms.unwrap_or(now_ms).max(machine.log_time_ms());
+        let (now_ms, lookups) = (self.time_ms(now), self.lookups());
+        // The time may have returned since the read's first attempt, or since the grant of a hold.
+        let mut read_ms = read.time_ms.map_or(now_ms, |ms| ms.clamp(machine.log_time_ms(), now_ms));
         // The client's writes are applied by now, so the read's place in the queues is behind them.
         if !is_followers && self.slot_waits_of(read.body).has_queue {
             let mut noted = None;
@@ -436,7 +440,7 @@ impl Group {
             let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
             match machine.read_turn(queued, after, now_ms) {
                 ReadTurn::Now => {}
-                ReadTurn::At(granted_ms) => read_ms = granted_ms,
+                ReadTurn::At(granted_ms) => read_ms = granted_ms.min(now_ms),
                 ReadTurn::Wait => {
                     return noted
                         .map_or(Attempt::After(read.after_batch), |noted| Attempt::Queued(Box::new(noted)));
@@ -477,7 +481,21 @@ impl Group {
             _ => machine.read_beside_holds(read_ms, is_followers, self.limits.turn_steps, read.body, scratch),
         };
         executed.steps += machine.store().take_spent();
+        // A task cannot wait for an entry later, and may meet any key.
+        let must_log_time = self.has_hidden_unlogged_expiry(read_ms)
+            || task.as_ref().is_some_and(Task::needs_keyspace)
+                && read_ms > machine.log_time_ms()
+                && machine.store().is_anything_due(read_ms);
         let value = match outcome {
+            ReadOutcome::Done | ReadOutcome::Large(_) if must_log_time => {
+                executed.bytes.truncate(start);
+                self.restore_lookup_counts(lookups);
+                // A follower waits for the entry with which its leader deletes the key.
+                if !is_followers && self.queue.is_empty() {
+                    self.queue.start_batch();
+                }
+                return Attempt::Expired(self.queue.last_batch(), read_ms);
+            }
             ReadOutcome::AwaitsWrite => return Attempt::After(read.after_batch),
             ReadOutcome::Expired(keys) => {
                 // Expiry goes through the log, so that no replica can show the key again later. The retry counts its

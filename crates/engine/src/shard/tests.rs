@@ -17,6 +17,7 @@ mod read_paths;
 mod reads;
 mod scripts;
 mod split;
+mod time;
 mod transactions;
 mod watch;
 mod writes;

@@ -1,11 +1,20 @@
 //! A partition's clock, used for entry timestamps, reads and expiry.
 //!
-//! Log time must never go back, but the wall clock can. So the partition's time is the wall clock, but at least an
-//! entry's time plus 90 % of the CLOCK_BOOTTIME elapsed since. After a clock that was ahead, it runs 10 % slow until
-//! the wall clock catches up. Keys keep expiring meanwhile, and a jump is absorbed in ten times its length.
+//! It follows the [cluster's time](crate::worker::cluster_clock), but does not go back with it, because a key that has
+//! expired would be alive again. So the partition's time is at least an entry's time plus 90 % of the CLOCK_BOOTTIME
+//! elapsed since. Keys keep expiring after a small step back, which is absorbed in ten times its length.
+//!
+//! After a larger step of the majority's time, the partition *returns*. Its leader holds back the writes, deletes all that
+//! has expired by the log time, and then logs a [`TimeReturn`](OpKind::TimeReturn). No reply shows anything as expired that
+//! has not expired by the log time, so nothing comes back.
 
+use super::expiry::{Deletions, Expiry};
+use super::memory::Change;
 use super::{Group, Machine};
-use crate::clock::Now;
+use crate::clock::{ClusterTime, Now, Trust};
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::frame::clock::AHEAD_MS_MAX;
+use ringfort_wire::level;
 
 /// The lower bound on the partition's time that follows from the entries seen so far.
 #[derive(Debug)]
@@ -24,11 +33,10 @@ impl Floor {
         self.at_boot_ms = self.at_boot_ms.max(log_time_ms.cast_signed().saturating_sub(slow_ms(now)));
     }
 
-    /// The partition's time in ms since 1970. `log_time_ms` is the time of the last applied entry.
+    /// The later of `time_ms` and the bound, in ms since 1970.
     #[inline]
-    pub(super) fn time_ms(&self, log_time_ms: u64, now: Now) -> u64 {
-        let floor_ms = self.at_boot_ms.wrapping_add(slow_ms(now));
-        floor_ms.max(now.wall_ms.cast_signed()).cast_unsigned().max(log_time_ms)
+    fn max(&self, time_ms: u64, now: Now) -> u64 {
+        self.at_boot_ms.wrapping_add(slow_ms(now)).max(time_ms.cast_signed()).cast_unsigned()
     }
 }
 
@@ -39,27 +47,99 @@ fn slow_ms(now: Now) -> i64 {
 }
 
 impl Group {
-    /// Advances the time floor to the last applied entry. Followers do this too, in case they become leader.
-    pub(super) fn follow_time(&mut self, now: Now) {
-        if let Machine::Partition(machine) = &self.machine {
-            self.floor.raise(machine.log_time_ms(), now);
+    /// Sets the cluster's time. A replica that has waited for it may lead from now on.
+    pub(crate) fn set_cluster_time(&mut self, time: ClusterTime, now_us: u64) {
+        self.cluster_time = time;
+        if self.may_lead(now_us) {
+            self.raft.allow_leading(true);
+        }
+    }
+
+    /// Whether the node knows the time well enough for this replica to lead. One that needs no other node to be elected must
+    /// in the end trust its own clock.
+    pub(super) fn knows_time(&self) -> bool {
+        self.cluster_time.trust > Trust::Alone
+            || self.cluster_time.trust == Trust::Alone && self.raft.is_singleton()
+    }
+
+    /// The time of the last applied entry, in ms since 1970; 0 for the meta group.
+    #[inline]
+    pub(crate) fn log_time_ms(&self) -> u64 {
+        match &self.machine {
+            Machine::Partition(machine) => machine.log_time_ms(),
+            Machine::Meta(_) => 0,
         }
     }
 
     /// The partition's time in ms since 1970.
     #[inline]
-    pub(crate) fn time_ms(&self, now: Now) -> u64 {
-        let Machine::Partition(machine) = &self.machine else { return now.wall_ms };
-        self.floor.time_ms(machine.log_time_ms(), now)
+    pub fn time_ms(&self, now: Now) -> u64 {
+        self.floor.max(self.cluster_time.ms(now), now).max(self.log_time_ms())
+    }
+
+    /// Advances the time floor to the last applied entry, or starts a return. Followers do the former too, in case they become
+    /// leader.
+    pub(super) fn follow_time(&mut self, now: Now) {
+        if !self.is_time_ahead(now) {
+            self.floor.raise(self.log_time_ms(), now);
+        } else if self.raft.is_leader() && self.queue.is_empty() {
+            self.queue.start_batch();
+        }
     }
 
     /// The time of an entry that is proposed now.
     #[inline]
     pub(super) fn stamp(&mut self, now: Now) -> u64 {
-        let Machine::Partition(machine) = &self.machine else { return now.wall_ms };
-        let time_ms = self.floor.time_ms(machine.log_time_ms(), now);
+        // An entry may follow a return that is not applied yet, and would take the log time ahead again.
+        if matches!(self.machine, Machine::Meta(_)) || self.is_time_ahead(now) {
+            return self.cluster_time.ms(now);
+        }
+        let time_ms = self.time_ms(now);
         self.floor.raise(time_ms, now);
         time_ms
+    }
+
+    /// Whether the partition's time must return, or a new leader's log may hold a return that it has not applied.
+    #[inline]
+    pub(super) fn is_time_ahead(&self, now: Now) -> bool {
+        self.time_ms(now) > self.cluster_time.ms(now) + AHEAD_MS_MAX
+            && self.seats.level >= level::internal::MAJORITY_CLOCK
+            && matches!(self.machine, Machine::Partition(_))
+            && (self.cluster_time.trust == Trust::Agreed || !self.raft.is_own_term_applied())
+    }
+
+    /// Chooses the next entry of a partition whose time is ahead: deletions, the return, or nothing yet. Returns `None` if
+    /// the log time needs no return.
+    #[cold]
+    pub(super) fn prepare_return(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
+        let log_time_ms = self.log_time_ms();
+        let may_have_expired =
+            |group: &Self| group.store().is_some_and(|it| it.may_have_expired(log_time_ms));
+        let mut builder = EntryBuilder::default();
+        if self.raft.is_own_term_applied() && may_have_expired(self) {
+            self.request_expiry_search();
+            builder = self.search(log_time_ms, change);
+        } else {
+            self.expiry = Expiry::default();
+        }
+        // An entry in flight could still raise the log time, or create a key that has expired by then.
+        let is_settled = self.raft.is_own_term_applied() && self.inflight.is_empty() && !self.is_busy();
+        if is_settled && builder.is_empty() && !may_have_expired(self) {
+            self.floor = Floor::NONE;
+            if !self.is_time_ahead(now) {
+                return None;
+            }
+            let op = Op { kind: OpKind::TimeReturn, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
+            builder.push(&op);
+        }
+        Some(self.hold_writes_behind(builder))
+    }
+
+    /// Whether the read that has just been executed at `read_ms` treats something as expired that only a later entry
+    /// would. Its reply must wait for that entry, or a slower clock could bring the key back.
+    #[inline]
+    pub(super) fn has_hidden_unlogged_expiry(&self, read_ms: u64) -> bool {
+        self.store().is_some_and(|store| store.take_hid_expiry()) && read_ms > self.log_time_ms()
     }
 }
 
@@ -73,7 +153,7 @@ mod tests {
         for every_us in [100, 1_000, 1_000_000] {
             let (mut floor, mut last_ms) = (Floor::NONE, at(0).wall_ms + 1_000);
             for us in (0..=12_000_000).step_by(every_us) {
-                last_ms = floor.time_ms(last_ms, at(us));
+                last_ms = floor.max(at(us).wall_ms, at(us)).max(last_ms);
                 floor.raise(last_ms, at(us));
                 let ahead_ms = last_ms - at(us).wall_ms;
                 assert!(ahead_ms.abs_diff(1_000_u64.saturating_sub(us / 10_000)) <= 5, "{ahead_ms} at {us}");

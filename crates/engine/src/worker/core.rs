@@ -41,6 +41,7 @@ mod announcements;
 mod backups;
 pub(crate) mod bulk;
 mod clients;
+mod clocks;
 mod commit_records;
 mod compaction;
 mod digests;
@@ -209,6 +210,7 @@ struct Core {
     ports: PortTable,
     random: Random,
     time: time::Time,
+    clocks: clocks::Clocks,
 
     // Replicas.
     groups: Groups,
@@ -281,6 +283,7 @@ impl Core {
     fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
         self.time.mark_active();
         self.ports.peers.mark_linked(node, workers, level);
+        self.clocks.ask_soon();
         // The node may have missed announcements while it was unreachable.
         self.announcements.request();
     }
@@ -309,6 +312,8 @@ impl Core {
         self.pass_time(now);
         match kind {
             FrameKind::Raft => self.raft_frame(body, now),
+            FrameKind::ClockRequest => self.handle_clock_request(body, now),
+            FrameKind::ClockReply => self.handle_clock_reply(body, now),
             FrameKind::ReadIndex => self.read_index_request(body, now),
             FrameKind::ReadIndexReply => {
                 self.local_reads.read_index_reply(body, &mut self.groups, &mut self.run_queue)
@@ -603,6 +608,7 @@ impl Core {
         self.time.advance(ticks);
         self.libraries_allowance = Default::default();
         let is_beat = self.time.is_beat();
+        let by_clock = self.tick_clocks(now);
         self.tick_leases(now)?;
         self.unpark_all(now);
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
@@ -616,7 +622,7 @@ impl Core {
         let lacks_space = self.disk_space.is_low() || self.log_writer.is_failing();
         let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
         let by_speed = self.update_health(ticks, now);
-        let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed };
+        let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed.min(by_clock) };
         self.partitions.reclaim.tick(self.time.is_every(EXPIRE_TICKS));
         let is_recovering = fitness == Fitness::Slow && self.shared.health.is_recovering();
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.

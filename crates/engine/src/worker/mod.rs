@@ -3,6 +3,7 @@
 //! [`WorkerCore`] is the state machine, which the simulator also runs. [`shell`] gives it a thread, sockets and a
 //! clock.
 
+pub(crate) mod cluster_clock;
 pub mod core;
 mod deferred;
 mod exchange;

@@ -1,6 +1,7 @@
 //! State that the workers of one node share: the cluster map, the known leaders, and counters. It is written rarely and
 //! read by all.
 
+use super::cluster_clock::ClockStatus;
 use super::largest_keys::Searches;
 use super::leaders::Leaders;
 use super::meta_vote::MetaVote;
@@ -174,6 +175,8 @@ pub struct Shared {
     pub(super) busy_percents: Vec<AtomicU8>,
     #[doc(hidden)]
     pub health: NodeHealth,
+    /// What the first worker has last concluded from the nodes' clocks; `None` while it has not compared them.
+    pub clock: Mutex<Option<ClockStatus>>,
     /// The newest event that was trouble, as the main thread has published it.
     #[doc(hidden)]
     pub last_trouble: Mutex<Option<ringfort_session::internal::Event>>,
@@ -275,6 +278,7 @@ impl Shared {
             feeds: super::recording::SharedFeeds::new(workers),
             commands_per_s: AtomicU64::new(0),
             health: NodeHealth::new(workers),
+            clock: Mutex::new(None),
             last_trouble: Mutex::default(),
             busy_percents: (0..workers).map(|_| AtomicU8::new(0)).collect(),
             uptime_s: AtomicU64::new(0),
@@ -840,6 +844,9 @@ impl View {
         json["unsynced_ms"] = self.shared.health.unsynced_ms(now_us).into();
         if let Some(reason) = self.shared.health.slow_reason() {
             json["slow_reason"] = reason.as_str().into();
+        }
+        if let Some(clock) = self.shared.clock.lock().filter(|clock| clock.is_wrong) {
+            json["clock_error_ms"] = clock.error_ms.into();
         }
         if let Some(map) = &self.map {
             json["cluster_id"] = format!("{:032x}", map.cluster_id).into();

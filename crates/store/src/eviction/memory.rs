@@ -213,7 +213,7 @@ impl Usage {
 
     /// Whether a key was evicted in the last second of the log.
     pub(crate) fn is_evicting(&self) -> bool {
-        self.evicted_at_ms.is_some_and(|at_ms| self.log_time_ms.saturating_sub(at_ms) < 1000)
+        self.evicted_at_ms.is_some_and(|at_ms| self.log_time_ms.abs_diff(at_ms) < 1000)
     }
 
     /// Forgets the evicted keys and that a hand has turned, once the store is no longer a full cache.

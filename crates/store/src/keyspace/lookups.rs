@@ -28,6 +28,8 @@ pub(crate) struct Counters {
     hits: Cell<u64>,
     misses: Cell<u64>,
     evicted_misses: Cell<u64>,
+    /// See [`Store::take_hid_expiry`].
+    pub(super) hid_expiry: Cell<bool>,
     pub(crate) expired: u64,
     pub(crate) expired_fields: u64,
     /// Fields that got an expiry, or came with one in a copied or restored hash.

@@ -25,6 +25,14 @@ pub(crate) struct Reader<'a> {
     pub(crate) task: Option<Task>,
 }
 
+impl Store {
+    /// Whether a read since the last call has hidden a key or field that expires after the log time, without reporting it.
+    #[inline]
+    pub fn take_hid_expiry(&self) -> bool {
+        self.counters.hid_expiry.take()
+    }
+}
+
 impl<'a> Reader<'a> {
     /// Creates a view of one database at `now_ms`. `is_use`: finding a key counts as a use of it.
     pub(crate) fn new(store: &'a Store, database: u8, now_ms: u64, is_use: bool) -> Self {
@@ -97,6 +105,32 @@ impl<'a> Reader<'a> {
         self.now_ms
     }
 
+    /// Whether a key has expired that the read will not report.
+    #[inline]
+    pub(crate) fn hides(&self, record: Record<'_>) -> bool {
+        let is_expired = record.is_expired(self.now_ms);
+        if is_expired {
+            self.note_hidden(record);
+        }
+        is_expired
+    }
+
+    /// Notes if more of a record has expired by the time of the read than by the log time. In a following database, the
+    /// import's source decides what has expired.
+    #[cold]
+    fn note_hidden(&self, record: Record<'_>) {
+        let (store, now_ms) = (self.store, self.now_ms);
+        let log_time_ms = store.usage.log_time_ms;
+        let has_due_field =
+            record.timed_hash().is_some_and(|it| it.due_len(now_ms) > it.due_len(log_time_ms));
+        if (record.is_expired(now_ms) || has_due_field)
+            && !record.is_expired(log_time_ms)
+            && !store.is_following(self.database)
+        {
+            store.counters.hid_expiry.set(true);
+        }
+    }
+
     /// Whether a hash with expired fields must be hidden from this read: either all its fields have expired, or it is
     /// reported as expired because the log time must first catch up with the time of the read.
     #[cold]
@@ -104,6 +138,8 @@ impl<'a> Reader<'a> {
         let is_reported = !self.hides_expired && self.store.usage.log_time_ms < self.now_ms;
         if is_reported {
             self.expired.push(ExpiredKey::new(name, self.now_ms));
+        } else {
+            self.note_hidden(record);
         }
         is_reported || record.is_expired(self.now_ms)
     }
@@ -130,7 +166,9 @@ impl<'a> Reader<'a> {
         match record.expires_at_ms() {
             Some(expires_at_ms) if expires_at_ms <= self.now_ms => {
                 self.store.count_lookup(place, false);
-                if !self.hides_expired {
+                if self.hides_expired {
+                    self.note_hidden(record);
+                } else {
                     self.expired.push(ExpiredKey::new(name, expires_at_ms));
                 }
                 Ok(None)

@@ -97,6 +97,10 @@ frame_kinds! {
     SnapshotEnd = 33,
     /// A node's report to the meta group.
     MetaReport = 34,
+    /// Asks a node for its [clock](super::clock).
+    ClockRequest = 70,
+    /// A reading of a node's clock.
+    ClockReply = 71,
     /// Asks a node for its state before a cluster exists.
     Probe = 40,
     /// The answer to a probe.

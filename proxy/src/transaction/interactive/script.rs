@@ -19,6 +19,7 @@ use ringfort_script::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Po
 use ringfort_session::internal::ScriptPermissions;
 use ringfort_session::script_client::{self, ScriptClient};
 use ringfort_session::{ClientCommand, Slots, Ticket};
+use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 use ringfort_wire::functions::NOT_FOUND;
 use ringfort_wire::internal::reports;
 use ringfort_wire::monitored::ListBuilder;
@@ -221,7 +222,9 @@ impl Run {
         }
         engine.set_turn_units(script_client::STEPS_PER_UNIT as u8);
         // Scripts of one turn get distinct times, because rate limiters name their requests by them.
-        let time_us = context.shared.clients.wall_us().max(context.shared.time_us.load(Relaxed) + 1);
+        let (wall_us, last_us) = (context.shared.clients.wall_us(), context.shared.time_us.load(Relaxed));
+        let has_returned = last_us.saturating_sub(wall_us) > 1000 * AHEAD_MS_MAX;
+        let time_us = if has_returned { wall_us } else { wall_us.max(last_us + 1) };
         context.shared.time_us.store(time_us, Relaxed);
         context.script_time_us = time_us;
         let may_write = permissions.may_write();

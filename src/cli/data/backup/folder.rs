@@ -239,6 +239,7 @@ impl<'a> Reader<'a> {
         let found = StoredReplica::find(self.logs, &self.folder.map, &self.folder.node, group)?;
         let Some(mut replica) = found else { return Ok(None) };
         replica.skips = &self.folder.skips;
+        replica.now_ms = SystemClock.now().wall_ms;
         let stored = stored_id(group.0, self.folder.map.splits());
         if let Some(flushed) = self.folder.kept.as_ref().and_then(|kept| kept.flushed.get(&stored)) {
             replica.commit_index = replica.commit_index.max(flushed.index.min(replica.last_index));

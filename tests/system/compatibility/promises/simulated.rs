@@ -16,7 +16,8 @@ use ringfort::worker::shared::NodeState;
 use ringfort::worker::status::{DatabaseSizes, WorkerStatus};
 use ringfort::worker::{Shared, View};
 use ringfort_cluster::internal::StartKeys;
-use ringfort_engine::internal::{SlowReason, WorkerHealth};
+use ringfort_engine::clock::{ClusterTime, Trust};
+use ringfort_engine::internal::{ClockStatus, SlowReason, WorkerHealth};
 use ringfort_net::http::health;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
@@ -240,6 +241,8 @@ fn full_node(map: &ClusterMap, config: &Config) -> View {
     let mut slow = WorkerHealth::default();
     slow.reason = Some(SlowReason::Cpu);
     node.health.publish(0, slow);
+    *node.clock.lock() =
+        Some(ClockStatus { time: ClusterTime::own(Trust::Agreed), error_ms: 900, is_wrong: true });
     let offices = vec![(PartitionId(0), LeaderTerm::default())];
     node.leaders
         .receive(&Leads { node: map.nodes[0].id.clone(), worker: 0, workers: 1, offices }, map.splits());

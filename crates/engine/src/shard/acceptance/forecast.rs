@@ -104,7 +104,7 @@ impl EntryForecast<'_> {
             OpKind::Limit => {
                 self.forecast.limit = decode_limit(op, level::internal::BUDGETS).map(|(limit, _)| limit)
             }
-            OpKind::Expire | OpKind::Evict | OpKind::Track => {}
+            OpKind::Expire | OpKind::Evict | OpKind::Track | OpKind::TimeReturn => {}
         }
         false
     }

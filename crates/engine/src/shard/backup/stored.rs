@@ -8,6 +8,7 @@ mod cut;
 mod history;
 mod order;
 mod replica;
+mod returns;
 #[cfg(test)]
 mod tests;
 mod until;

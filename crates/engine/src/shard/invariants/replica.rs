@@ -35,13 +35,15 @@ pub fn one_vote(before: &View, now: &View) -> CheckResult {
     require("one vote in each term (Raft figure 2, votedFor)", holds, || format!("{before:?} -> {now:?}"))
 }
 
-/// The log time of a replica never goes back.
+/// The clock of a replica's sessions never goes back, and its log time only at a feature level that has returns.
 ///
 /// # Errors
-/// Log time decreased.
+/// One of them decreased.
 pub fn growing_log_time(before: &View, now: &View) -> CheckResult {
-    let holds = before.log_time_ms <= now.log_time_ms;
-    require("log time never goes back", holds, || format!("{before:?} -> {now:?}"))
+    let may_return = now.levels.0 >= ringfort_wire::level::internal::MAJORITY_CLOCK;
+    let holds =
+        before.idle_clock_ms <= now.idle_clock_ms && (may_return || before.log_time_ms <= now.log_time_ms);
+    require("the time of sessions never goes back", holds, || format!("{before:?} -> {now:?}"))
 }
 
 /// The feature level of a replica never falls, and its process knows it.
@@ -171,7 +173,8 @@ mod tests {
 
     #[test]
     fn growing_log_time_refuses_an_earlier_time() {
-        let earlier = View { log_time_ms: 999, ..SEEN };
-        refuses(growing_log_time(&SEEN, &SEEN), &[growing_log_time(&SEEN, &earlier)]);
+        let returned = View { log_time_ms: 999, levels: (10, 10), ..SEEN };
+        let wrong = [View { levels: (9, 10), ..returned }, View { idle_clock_ms: 499, ..returned }];
+        refuses(growing_log_time(&SEEN, &returned), &wrong.map(|now| growing_log_time(&SEEN, &now)));
     }
 }

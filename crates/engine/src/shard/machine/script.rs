@@ -34,6 +34,7 @@ use ringfort_script::{Engine, Flags, Input, Limits, Pool, Script};
 use ringfort_session::internal::ScriptPermissions;
 use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient};
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
+use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::level;
 use ringfort_wire::monitored::{LIST_BYTES_MAX, ListBuilder};
@@ -105,6 +106,8 @@ struct State {
 #[derive(Debug, Clone, Copy)]
 struct ScriptContext {
     now_ms: u64,
+    /// The partition's log time. A transaction executes at that of its grant instead.
+    log_time_ms: u64,
     seed: u64,
     /// Steps per slice.
     steps: usize,
@@ -338,6 +341,7 @@ impl PartitionMachine {
     fn script_context(&self, now_ms: u64, level: u16, growth: GrowthLimit, steps: usize) -> ScriptContext {
         ScriptContext {
             now_ms,
+            log_time_ms: self.log_time_ms,
             seed: 0,
             steps,
             level,
@@ -475,6 +479,13 @@ impl<'a> Invocation<'a> {
 }
 
 impl Scripts {
+    /// Gives all scripts their whole budget back. After a return of the time, a reduced one would last for too long.
+    pub(super) fn forget_exhausted(&self) {
+        let mut state = self.0.lock();
+        state.exhausted = Exhausted::default();
+        state.exhausted_reads = Exhausted::default();
+    }
+
     /// Executes a command [about scripts](Command::is_about_scripts). The ones that write are only ever applied from
     /// the log.
     #[cold]
@@ -603,7 +614,10 @@ impl Scripts {
         }
         let may_write = !is_read && permissions.may_write();
         // Scripts of one millisecond get distinct times, because rate limiters name their requests by them.
-        let last_us = state.time_us.max(script_context.dry_time_us.unwrap_or(0));
+        let has_returned = script_context.level >= level::internal::MAJORITY_CLOCK
+            && (state.time_us / 1000).saturating_sub(script_context.log_time_ms) > AHEAD_MS_MAX;
+        let last_us =
+            if has_returned { 0 } else { state.time_us }.max(script_context.dry_time_us.unwrap_or(0));
         let earliest_us =
             if script_context.level >= level::internal::SCRIPT_TIME { last_us.saturating_add(1) } else { 0 };
         let time_us = script_context.now_ms.saturating_mul(1000).max(earliest_us);

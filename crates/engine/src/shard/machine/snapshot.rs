@@ -66,6 +66,7 @@ impl PartitionMachine {
     /// - from [`level::BOUNDS`] on, the length (4) and the bytes of the waiting writes and of the decisions;
     /// - log time (8 bytes);
     /// - from [`level::QUIET_LEAPS`] on, the part of it that is due to clock jumps (8);
+    /// - from [`level::internal::MAJORITY_CLOCK`] on, the latest log time from which the partition has returned (8);
     /// - the sessions ([`Sessions::encode`]);
     /// - from [`level::TRANSACTIONS`] on, the last index (8), the time until which watch versions are kept (8),
     ///   their length (4) and the watch versions;
@@ -84,6 +85,9 @@ impl PartitionMachine {
         out.extend_from_slice(&self.log_time_ms.to_le_bytes());
         if level::QUIET_LEAPS <= self.level {
             out.extend_from_slice(&self.clock_jumps_ms.to_le_bytes());
+        }
+        if self.level >= level::internal::MAJORITY_CLOCK {
+            out.extend_from_slice(&self.returned_from_ms.to_le_bytes());
         }
         self.sessions.encode(self.level, purpose, out);
         if level::TRANSACTIONS <= self.level {
@@ -135,9 +139,13 @@ impl PartitionMachine {
         self.log_time_ms = r.u64()?;
         if level::QUIET_LEAPS <= self.level {
             self.clock_jumps_ms = r.u64()?;
-            if self.log_time_ms < self.clock_jumps_ms {
-                return Err(r.malformed());
-            }
+        }
+        if self.level >= level::internal::MAJORITY_CLOCK {
+            self.returned_from_ms = r.u64()?;
+        }
+        // The idle clock of sessions is ahead of the log time only after a return.
+        if self.returned_from_ms == 0 && self.idle_clock_ms() > self.log_time_ms {
+            return Err(r.malformed());
         }
         self.sessions = Sessions::decode(&mut r, self.level)?;
         let mut watch_versions = &[][..];

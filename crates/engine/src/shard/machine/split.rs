@@ -111,6 +111,7 @@ impl PartitionMachine {
                 level: self.level,
                 cluster_level: self.cluster_level,
                 clock_jumps_ms: self.clock_jumps_ms,
+                returned_from_ms: self.returned_from_ms,
                 index,
                 run_index: index,
                 tracked_until_ms: self.tracked_until_ms,

@@ -258,7 +258,7 @@ pub(super) fn set_reports(
         MessageType::MsgAppendResponse => message.commit_term = as_follower,
         MessageType::MsgHeartbeatResponse => {
             message.reject = !fitness.is_fit();
-            message.reject_hint = fitness as u64;
+            message.reject_hint = fitness.number();
             message.commit_term = as_follower;
         }
         _ => {}

@@ -31,7 +31,7 @@ impl Group {
             return PartRead::Declined;
         }
         let (start, lookups) = (out.len(), self.lookups());
-        let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
+        let now_ms = self.time_ms(now);
         if machine.prepare_watch(self.seats.level, now_ms, false, body).is_some() {
             return PartRead::Declined;
         }
@@ -39,7 +39,9 @@ impl Group {
         // Discard the step count, or it would be charged to the next write. A bundle's size already bounds its work.
         machine.store().take_spent();
         match begun {
-            (ReadOutcome::Done, None) if out.len() - start <= room => {
+            (ReadOutcome::Done, None)
+                if !self.has_hidden_unlogged_expiry(now_ms) && out.len() - start <= room =>
+            {
                 PartRead::Executed { term: self.raft.term(), applied_index: self.raft.applied_index() }
             }
             _ => {

@@ -141,7 +141,7 @@ impl Group {
         }
 
         // Only an entry tells the replicas that a hold has become stuck, and an idle partition has none.
-        let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
+        let now_ms = self.time_ms(now);
         if machine.queues().gets_stuck_by(now_ms) && self.queue.is_empty() && self.inflight.is_empty() {
             self.queue.start_batch();
         }

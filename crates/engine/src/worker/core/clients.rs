@@ -95,7 +95,7 @@ impl Core {
     pub(super) fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
         self.time.mark_active();
         self.clients.set_now(now.boot_us);
-        self.clients.set_wall(now.wall_ms.saturating_mul(1000));
+        self.clients.set_wall(self.clocks.time.ms(now).saturating_mul(1000));
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.push_input(bytes);
         }

@@ -120,7 +120,7 @@ impl Core {
             // Nothing is granted on a map that may be old. The nodes repeat their requests.
             self.lease_requests = LeaseRequests::default();
             let is_idle = meta.raft().is_own_term_applied() && !meta.has_inflight() && !meta.has_proposable();
-            if is_idle && let Some(change) = restart_all(map, epoch_min, now.wall_ms) {
+            if is_idle && let Some(change) = restart_all(map, epoch_min, self.clocks.time.ms(now)) {
                 ringfort_net::cluster_event!(
                     WARN,
                     Node,

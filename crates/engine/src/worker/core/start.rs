@@ -92,6 +92,7 @@ impl Core {
             local_reads: super::local_reads::LocalReads::new(options.seed),
             local_hub: super::local_hub::LocalHub::new(&options, &shared, map),
             time: Time::default(),
+            clocks: super::clocks::Clocks::new(map, &options.node),
             stats: Default::default(),
             read_age_us_max: read_age_us_max(map),
             leaving: None,
@@ -401,6 +402,7 @@ impl Core {
         let reader = Rc::new(LogReader { log: Rc::clone(&self.log), stored_id });
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         group.set_tiers(tiers);
+        group.set_cluster_time(self.clocks.time, self.ports.now_us);
         group.limit_time(map.node_leases().and_then(|leases| leases.time_limit_ms()));
         group.set_node_lease(self.lease.until_us(), self.ports.now_us);
         // A change of the map must not wait behind clients' values.

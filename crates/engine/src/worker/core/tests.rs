@@ -3,6 +3,7 @@
 mod bounds;
 mod bulk;
 mod clients;
+mod clocks;
 mod disk_space;
 mod divergence;
 mod durability;
@@ -27,6 +28,8 @@ use crate::shard::{Origin, Submission};
 use ringfort_cluster::internal::samples::sample_map;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::next_frame;
 use ringfort_wire::{FEATURE_LEVEL, Kind, MetaAnswer, MetaWrite};
 use std::collections::BTreeSet;
 
@@ -82,9 +85,9 @@ fn deliver(from: &mut WorkerCore<MemDisk>, to: &mut WorkerCore<MemDisk>) {
     from.send_raft_output(|node, _, bytes| {
         let mut rest = bytes;
         while let Some(frame) =
-            ringfort_wire::frame::next(rest).unwrap().filter(|_| *node == to.inner.options.node)
+            next_frame(rest, Channel::Raft).unwrap().filter(|_| *node == to.inner.options.node)
         {
-            to.peer_frame(frame.kind, frame.body, Still.now()).unwrap();
+            to.handle_peer_frame(frame.kind, frame.body, Still.now()).unwrap();
             rest = &rest[frame.consumed..];
         }
     });
@@ -173,6 +176,8 @@ struct Cluster {
     now_us: u64,
     /// How far the wall clock is ahead of the time since boot.
     wall_ahead_ms: u64,
+    /// How far each node's wall clock is off that.
+    errors_ms: [i64; 3],
     /// How often each node has been woken.
     wakes: [u64; 3],
     /// A node whose disk is stalled, and the jobs that wait for it.
@@ -193,6 +198,7 @@ impl Cluster {
             nodes,
             now_us,
             wall_ahead_ms: 0,
+            errors_ms: [0; 3],
             wakes: [0; 3],
             stalled: None,
             job_us: [0; 3],
@@ -201,13 +207,19 @@ impl Cluster {
         }
     }
 
+    /// What the clocks of node `n` show.
+    fn now(&self, n: usize) -> Now {
+        let wall_ms = (self.now_us / 1000 + self.wall_ahead_ms).saturating_add_signed(self.errors_ms[n]);
+        Now { boot_us: self.now_us, wall_ms }
+    }
+
     /// Advances time by `us`. Nodes for which `is_off` holds neither run nor receive messages.
     fn run(&mut self, us: u64, is_off: impl Fn(usize) -> bool) {
         let until_us = self.now_us + us;
         while self.now_us < until_us {
             self.now_us += 1_000;
-            let now = Now { wall_ms: self.now_us / 1000 + self.wall_ahead_ms, ..at(self.now_us) };
             for n in (0..3).filter(|n| !is_off(*n)) {
+                let now = self.now(n);
                 if self.nodes[n].next_tick_us() <= self.now_us {
                     self.nodes[n].pass_time(now);
                     self.wakes[n] += 1;
@@ -222,9 +234,9 @@ impl Cluster {
                 self.nodes[from].send_raft_output(|to, _, bytes| sent.push((number(to), bytes.to_vec())));
                 for (to, bytes) in sent.into_iter().filter(|(to, _)| !is_off(*to)) {
                     self.wakes[to] += 1;
-                    let mut rest = &bytes[..];
-                    while let Some(frame) = ringfort_wire::frame::next(rest).unwrap() {
-                        self.nodes[to].peer_frame(frame.kind, frame.body, now).unwrap();
+                    let (now, mut rest) = (self.now(to), &bytes[..]);
+                    while let Some(frame) = next_frame(rest, Channel::Raft).unwrap() {
+                        self.nodes[to].handle_peer_frame(frame.kind, frame.body, now).unwrap();
                         rest = &rest[frame.consumed..];
                     }
                     self.settle(to, now);

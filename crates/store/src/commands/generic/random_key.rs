@@ -38,7 +38,7 @@ fn of_slot(reader: &mut Reader<'_>, slot: u16, reply: &mut ReplyWriter<'_>) -> D
                 let found = first_of_slot(reader, slot, start, CANDIDATES);
                 start = found.get(CANDIDATES - 1).map_or(0, |(last, _)| last + 1);
                 let records = found.iter().take(unseen).map(|(_, record)| record);
-                let live = records.filter(|record| !record.is_expired(reader.now_ms()));
+                let live = records.filter(|record| !reader.hides(**record));
                 candidates.extend(live.map(|record| record.key().to_vec()));
                 unseen = unseen.saturating_sub(found.len());
                 fetch_steps(reader, slot, &found)
@@ -71,7 +71,7 @@ fn share(reader: &Reader<'_>, seed: &[u8], reply: &mut ReplyWriter<'_>) -> Done 
     reader.store().count_work(SEGMENT_STEPS / 4);
     let found = (0..RANDOM_TRIES).find_map(|_| {
         let record = database?.random_near(random().checked_rem(len)?, &mut random)?;
-        (!record.is_expired(reader.time_of_unnamed(record))).then(|| record.key())
+        (!reader.hides(record) && !record.is_expired(reader.time_of_unnamed(record))).then(|| record.key())
     });
     reply.array(2);
     reply.integer(if found.is_some() { len as i64 } else { 0 });

@@ -278,7 +278,7 @@ impl<'a> Filter<'a> {
 
     /// Whether a key is live and passes the filters. Adds the work of matching it to `steps`.
     fn takes(&self, record: Record<'_>, reader: &Reader<'_>, steps: &mut usize) -> bool {
-        !record.is_expired(reader.now_ms())
+        !reader.hides(record)
             && self
                 .type_name
                 .is_none_or(|name| name.eq_ignore_ascii_case(record.kind().type_name().as_bytes()))

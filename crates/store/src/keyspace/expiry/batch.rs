@@ -16,6 +16,8 @@ use crate::{
 
 /// Maximum bytes of key names in one batch. The last name may exceed the limit.
 const NAME_BYTES_MAX: usize = 256 << 10;
+/// Size of the batch by which a read looks for expired keys: a fraction of a millisecond of work.
+const SHORT_SEARCH_KEYS: usize = 128;
 
 /// Expired keys, and hashes with expired fields.
 #[derive(Debug, Default)]
@@ -79,6 +81,14 @@ impl Store {
     pub fn may_have_expired(&self, now_ms: u64) -> bool {
         (self.expires_len() != 0 || self.counters.timed_fields_added != 0)
             && self.databases().expiring().any(|(_, keys)| keys.tables.first_expiry_bound() <= now_ms)
+    }
+
+    /// Like [`Store::may_have_expired`], but rules most false alarms out with a short search.
+    pub fn is_anything_due(&self, now_ms: u64) -> bool {
+        self.may_have_expired(now_ms) && {
+            let batch = self.expired_batch(now_ms, SHORT_SEARCH_KEYS);
+            batch.has_more || !batch.keys.is_empty()
+        }
     }
 
     /// Collects about `deletions_max` keys and fields that have expired at `now_ms`, from all databases. O(`deletions_max`).

@@ -1,7 +1,7 @@
 //! Removes expired hash fields from the store, a few with each [`Store::expire`] of their key and with each write to
 //! it.
 //!
-//! No command has to wait for the removal. Log time never decreases, so a field that has expired by the log time is
+//! No command has to wait for the removal. Log time decreases only after it, so a field that has expired by the log time is
 //! absent under every future leader. Only a read at a later time must have an entry committed first.
 
 use crate::{

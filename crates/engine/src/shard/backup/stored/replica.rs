@@ -43,6 +43,8 @@ pub struct StoredReplica<'a> {
     pub last_index: u64,
     /// The first operation that a backup of an earlier time leaves out.
     pub(super) stop: Option<super::LogPlace>,
+    /// The present, in ms since 1970, by which the [returns](super::returns) of the log's time are judged.
+    pub now_ms: u64,
 }
 
 /// The replica from which a child inherits its first state.
@@ -98,6 +100,7 @@ impl StoredLog {
             commit_index: found.hard_state.commit.min(last_index).max(index),
             last_index,
             stop: None,
+            now_ms: u64::MAX,
         }))
     }
 }
@@ -153,6 +156,7 @@ impl<'a> StoredReplica<'a> {
             commit_index: found.map_or(index, |found| found.hard_state.commit.min(last_index).max(index)),
             last_index,
             stop: None,
+            now_ms: u64::MAX,
         }))
     }
 

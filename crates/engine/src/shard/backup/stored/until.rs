@@ -1,6 +1,7 @@
 //! Finds the place in a stored log at which a backup of an earlier time ends.
 
 use super::StoredReplica;
+use super::returns::Corrections;
 use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
 use crate::shard::machine::{Turns, parse};
 use ringfort_resp::Command;
@@ -82,7 +83,12 @@ impl StoredReplica<'_> {
 
     /// The first log time that is certainly after the snapshot. This restores the snapshot.
     pub fn earliest_ms(&self, map: &ClusterMap, partition: PartitionId) -> Result<u64, String> {
-        Ok(self.restore(map.implied_tags(), map.partitions, partition)?.log_time_ms() + 1)
+        let machine = self.restore(map.implied_tags(), map.partitions, partition)?;
+        let latest_ms = machine.log_time_ms().max(machine.returned_from_ms());
+        let mut corrections = Corrections::default();
+        corrections.push(0, latest_ms);
+        corrections.push(self.snapshot_index, machine.log_time_ms());
+        Ok(self.corrections_after(corrections)?.apply(0, latest_ms) + 1)
     }
 
     /// The log time of the partition's very first operation, if the log still has it.
@@ -120,12 +126,24 @@ impl StoredReplica<'_> {
         Ok(partial)
     }
 
+    /// Completes the corrections of the time up to the snapshot with those of the log.
+    fn corrections_after(&self, mut corrections: Corrections) -> Result<Corrections, String> {
+        self.for_each_entry(self.snapshot_index + 1..=self.last_index, |index, data| {
+            if let Ok(entry) = Entry::decode(data) {
+                corrections.push(index, entry.log_time_ms);
+            }
+            Ok(())
+        })?;
+        Ok(corrections.finish(self.now_ms))
+    }
+
     /// Passes the place and the log time of each operation after the snapshot to `take`.
     fn for_each_op(&self, mut take: impl FnMut(LogPlace, u64, &Op<'_>)) -> Result<(), String> {
+        let corrections = self.corrections_after(Corrections::default())?;
         self.for_each_entry(self.snapshot_index + 1..=self.last_index, |index, data| {
             if let Ok(entry) = Entry::decode(data) {
                 for (position, op) in entry.ops().map_while(Result::ok).enumerate() {
-                    take(LogPlace { index, position }, entry.log_time_ms, &op);
+                    take(LogPlace { index, position }, corrections.apply(index, entry.log_time_ms), &op);
                 }
             }
             Ok(())

@@ -485,6 +485,14 @@ impl Queues {
         ids.into_iter().for_each(|id| self.renew_hold(id, now_ms));
     }
 
+    /// Keeps the age of each granted hold while the log time goes back by `step_ms`.
+    pub(in crate::shard::machine) fn keep_ages_over_return(&mut self, step_ms: u64) {
+        let holds = self.members.iter().filter_map(|(id, member)| Some((*id, member.alive_ms()?)));
+        for (id, alive_ms) in holds.collect::<Vec<_>>() {
+            self.renew_hold(id, alive_ms.saturating_sub(step_ms));
+        }
+    }
+
     fn renew_hold(&mut self, id: OpId, now_ms: u64) {
         if let Some(member) = self.members.get_mut(&id)
             && let Some(alive_ms) = member.alive_ms()

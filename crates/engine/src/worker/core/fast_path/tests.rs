@@ -7,7 +7,9 @@ use ringfort_cluster::internal::samples::sample_map;
 use ringfort_resp::write_command;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::next_frame;
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL};
 
 /// A clock that always shows the given time, in µs.
 struct At(u64);
@@ -52,8 +54,8 @@ impl Trio {
             for (to, bytes) in sent {
                 let (node, mut rest) =
                     (self.nodes.iter_mut().find(|n| n.inner.options.node == to).unwrap(), &bytes[..]);
-                while let Some(frame) = frame::next(rest).unwrap() {
-                    node.inner.raft_frame(frame.body, self.clock.now()).unwrap_or_default();
+                while let Some(frame) = next_frame(rest, Channel::Raft).unwrap() {
+                    node.handle_peer_frame(frame.kind, frame.body, self.clock.now()).unwrap();
                     rest = &rest[frame.consumed..];
                 }
             }

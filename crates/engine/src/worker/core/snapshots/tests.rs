@@ -8,7 +8,8 @@ use ringfort_cluster::internal::samples::sample_map;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::frame;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::next_frame;
 use ringfort_wire::request::CommandBody;
 
 const GROUP: GroupId = GroupId(5);
@@ -83,9 +84,9 @@ impl Trio {
         core.send_raft_output(|to, _, bytes| sent.push((number(to), bytes.to_vec())));
         for (to, bytes) in sent {
             let mut start = 0;
-            while let Some(frame) = frame::next(&bytes[start..]).unwrap() {
+            while let Some(frame) = next_frame(&bytes[start..], Channel::Raft).unwrap() {
                 if ![Some(n), Some(to)].contains(&self.cut) {
-                    self.cores[to].peer_frame(frame.kind, frame.body, self.now).unwrap();
+                    self.cores[to].handle_peer_frame(frame.kind, frame.body, self.now).unwrap();
                 }
                 start += frame.consumed;
             }

@@ -13,19 +13,18 @@ impl Cluster {
     }
 
     /// The leader with the highest term in the partition of the hash tag `k`.
-    fn leader(&self) -> usize {
+    pub(super) fn leader(&self) -> usize {
         let raft = |n: &usize| self.nodes[*n].group(group()).unwrap().raft();
         (0..3).filter(|n| raft(n).is_leader()).max_by_key(|n| raft(n).term()).unwrap()
     }
 
     /// Sends `lines` to node `n` as a new client, and returns what it has answered after 20 ms.
     pub(super) fn call(&mut self, n: usize, lines: &str) -> String {
-        let now = |of: &Self| Now { wall_ms: of.now_us / 1000 + of.wall_ahead_ms, ..at(of.now_us) };
         let place = self.nodes[n].inner.shared.clients.accept(10).unwrap();
-        let (client, start) = (self.nodes[n].client_open(place, &Address::default()), now(self));
+        let (client, start) = (self.nodes[n].client_open(place, &Address::default()), self.now(n));
         self.nodes[n].client_data(client, format!("{lines}\r\n").as_bytes(), start);
         for _ in 0..20 {
-            let now = now(self);
+            let now = self.now(n);
             self.nodes[n].take_touched_clients(now);
             self.settle(n, now);
             self.run(1_000, |_| false);

@@ -26,6 +26,23 @@ fn a_renewed_hold_is_not_stuck_and_keeps_its_time() {
 }
 
 #[test]
+fn a_hold_and_the_clock_of_sessions_keep_their_age_when_the_time_returns() {
+    let mut p = Partition::new();
+    p.send(&hold(1, "b"));
+    assert_eq!(p.write("INCR b"), WAITS);
+    p.now_ms += PATIENCE_MS - 1;
+    p.log(&[]);
+    let idle_clock_ms = p.leader.idle_clock_ms();
+    p.now_ms -= 999_000;
+    p.log(&[op(OpKind::TimeReturn, &[])]);
+    assert_eq!((p.leader.log_time_ms(), p.leader.idle_clock_ms()), (p.now_ms, idle_clock_ms));
+    assert_eq!(p.late(), NONE);
+    p.now_ms += 1;
+    p.log(&[]);
+    assert_eq!(p.late(), [shown(SLOT_STUCK)]);
+}
+
+#[test]
 fn a_write_whose_seq_is_acknowledged_while_it_waits_is_executed_once_and_keeps_its_reply() {
     let (mut p, incr) = (Partition::new(), command("INCR b"));
     p.send(&hold(1, "b"));
