@@ -49,9 +49,14 @@ fn slow_ms(now: Now) -> i64 {
 impl Group {
     /// Sets the cluster's time. A replica that has waited for it may lead from now on.
     pub(crate) fn set_cluster_time(&mut self, time: ClusterTime, now_us: u64) {
+        let has_waited = !self.knows_time();
         self.cluster_time = time;
         if self.may_lead(now_us) {
             self.raft.allow_leading(true);
+            // A sole voter has no rival to wait for.
+            if has_waited && self.raft.is_singleton() {
+                self.raft.campaign();
+            }
         }
     }
 

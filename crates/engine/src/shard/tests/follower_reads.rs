@@ -106,7 +106,7 @@ fn a_leader_that_may_be_none_answers_no_follower() {
 }
 
 #[test]
-fn a_follower_hides_what_is_past_its_expiry() {
+fn a_follower_hides_what_has_expired_by_the_log_time() {
     let mut trio = Trio::new();
     trio.set_read_age_max(10_000);
     trio.write(1, 1, &[b"k", b"v", b"PX", b"50"], Command::Set);
@@ -114,8 +114,9 @@ fn a_follower_hides_what_is_past_its_expiry() {
     trio.read_as_replica(2, 2, b"k");
     trio.settle();
     assert_eq!(trio.answers(2), ["$1\r\nv"]);
-    trio.cut = vec![2];
     trio.tick(5);
+    trio.write(1, 4, &[b"other"], Command::Del);
+    trio.tick(HEARTBEAT_TICKS);
     trio.read_as_replica(2, 3, b"k");
     trio.settle();
     assert_eq!(trio.answers(3), ["$-1"]);

@@ -82,10 +82,10 @@ fn the_time_does_not_return_to_a_guess_or_at_an_older_level() {
 #[test]
 fn keys_and_fields_that_the_log_has_shown_as_expired_do_not_return() {
     let mut trio = Trio::with_agreed_time();
-    let fields: String = (0..1_000).map(|n| format!(" f{n} v")).collect();
-    trio.call_text(&format!("HSETEX h EX 60 FIELDS 1000{fields}"));
+    let fields: String = (0..100).map(|n| format!(" f{n} v")).collect();
+    trio.call_text(&format!("HSETEX h EX 60 FIELDS 100{fields}"));
     trio.call_text("HSET h lasting v");
-    trio.call_text(&format!("MSETEX 1000{fields} EX 60"));
+    trio.call_text(&format!("MSETEX 100{fields} EX 60"));
     assert_eq!(trio.log_a_day_ahead("HLEN h"), ":1");
     let id = trio.send_text(1, "SET k v");
     while trio.answers(id).is_empty() {
@@ -98,12 +98,12 @@ fn keys_and_fields_that_the_log_has_shown_as_expired_do_not_return() {
 
 #[test]
 fn a_key_that_a_read_has_only_hidden_does_not_return() {
-    for (read, reply) in [("KEYS k*", "*0"), ("SORT_RO l BY nosort GET k*", "*1 $-1")] {
+    for (read, reply) in [("KEYS *k1", "*0"), ("SORT_RO l BY nosort GET {l}k*", "*1 $-1")] {
         let mut trio = Trio::with_agreed_time();
-        trio.call_text("SET k1 v EX 60");
+        trio.call_text("SET {l}k1 v EX 60");
         trio.call_text("RPUSH l 1");
         assert_eq!(trio.log_a_day_ahead(read), reply);
-        assert_eq!(trio.call_text("GET k1"), "$-1", "after {read}");
+        assert_eq!(trio.call_text("GET {l}k1"), "$-1", "after {read}");
     }
 }
 

@@ -37,7 +37,7 @@ impl Trio {
             nodes[0].client_open(nodes[0].inner.shared.clients.accept(10).unwrap(), &Address::default());
         let mut trio = Self { nodes, client, clock: At(1_000_000) };
         for _ in 0..10 {
-            trio.nodes[0].tick(1, trio.clock.now()).unwrap();
+            trio.nodes.iter_mut().for_each(|node| node.tick(1, trio.clock.now()).unwrap());
             trio.settle();
         }
         assert_eq!(trio.ask("SET k old"), "+OK\r\n");

@@ -1,5 +1,6 @@
 use super::*;
 use crate::clock::Clock;
+use crate::clock::{ClusterTime, Trust};
 use crate::log::{LogOptions, MemDisk};
 use crate::worker::WorkerCore;
 use crate::worker::WorkerOptions;
@@ -394,6 +395,11 @@ fn a_group_restarts_with_all_that_the_recovery_source_holds_whenever_it_crashes(
             core = again(start_with(options, map, &disk), map, &disk, false);
         }
         follow(&mut core, &next);
+        core.inner
+            .groups
+            .iter_mut()
+            .for_each(|group| group.set_cluster_time(ClusterTime::own(Trust::Agreed), 0));
+        core.inner.schedule(GROUP.0);
         follow(&mut core, &ClusterMap { epoch: next.epoch + 1, ..next.clone() });
         let group = core.group(GROUP).expect("it runs");
         let founder = next.groups[4].replica_on(&n1()).unwrap();
