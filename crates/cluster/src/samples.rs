@@ -32,10 +32,11 @@ pub fn five_nodes() -> ClusterMap {
     map
 }
 
-/// [`LOCAL_TOML`] with the defaults of `partitions` and `leaders`, and without proxy ports on the nodes.
+/// [`LOCAL_TOML`] with the defaults of `partitions` and `leaders`, `buffered`, and without proxy ports on the nodes.
 pub fn spread_toml() -> String {
     LOCAL_TOML
         .replace("partitions = 16", "partitions = 64")
+        .replace("durability = \"fsync\"", "durability = \"buffered\"")
         .replace("\nimplied_tags =", "\n# implied_tags =")
         .replace("\nleaders =", "\n# leaders =")
         .replace("\nproxy =", "\n# proxy =")
