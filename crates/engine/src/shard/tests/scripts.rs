@@ -60,6 +60,18 @@ fn writes_wait_for_a_script_that_reads_until_it_is_killed() {
 }
 
 #[test]
+fn a_write_waits_for_a_script_that_is_below_the_busy_threshold() {
+    let mut trio = trio();
+    trio.write(1, 1, &[b"for i = 1, 80000 do end return 1", b"1", b"n"], Command::Eval);
+    trio.settle();
+    trio.tick(BUSY_TICKS / 2);
+    assert!(trio.groups[0].running_script().is_some());
+    trio.write(1, 2, &[b"n"], Command::Incr);
+    trio.work_off();
+    assert_eq!(trio.answers(2), [":1"]);
+}
+
+#[test]
 fn a_row_of_scripts_reaches_the_busy_threshold_although_none_of_them_does() {
     let mut trio = trio();
     for id in [1, 2] {
