@@ -42,12 +42,13 @@ use builder::ProxyBuilder;
 use core::net::SocketAddr;
 use core::time::Duration;
 use listen::serve_each;
+use ringfort_net::access_lease::{LeaseKeeper, LeasedPort};
 use ringfort_net::directory::Directory;
 use ringfort_net::http::{self, Request, Response};
 use ringfort_net::internal::{LeaderContact, Registration, serve_cluster_queries};
 use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
-use ringfort_net::system::{now, random};
+use ringfort_net::system::{boot_us, random};
 use ringfort_net::tls::{self, Tls};
 use ringfort_session::advertised::Advertised;
 use ringfort_session::clients::{Clients, ConnectionPermit};
@@ -58,7 +59,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
-use std::time::Instant;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -150,8 +150,9 @@ struct Shared {
     options: ProxyOptions,
     addr: SocketAddr,
     tls_addr: Option<SocketAddr>,
-    started: Instant,
     clock: clock::ProxyClock,
+    /// When the proxy started, µs since boot.
+    started_us: u64,
     run_id: String,
     clients: Arc<Clients>,
     /// See [`ProxyBuilder::started_with`].
@@ -188,9 +189,9 @@ impl page::Process for Shared {
 }
 
 impl Shared {
-    /// Monotonic time since the proxy started, in µs.
+    /// Monotonic time since the proxy started, in µs. It runs while the machine sleeps, which the access lease needs.
     fn now_us(&self) -> u64 {
-        u64::try_from((now() - self.started).as_micros()).unwrap_or(u64::MAX)
+        boot_us() - self.started_us
     }
 }
 
@@ -328,20 +329,28 @@ async fn accept_and_fetch(
             worker.closed().await;
         }
     };
+    let now_us = || shared.now_us();
     tokio::select! {
         () = serve => {}
-        never = serve_cluster_queries(shared) => match never {},
+        never = serve_cluster_queries(shared, &now_us) => match never {},
         () = control::fetch_maps(shared) => {}
         never = page::record_history(Arc::clone(&shared.clients)) => match never {},
     }
 }
 
-/// Answers the cluster queries of other processes until `work` ends.
+/// Answers the cluster queries of other processes, and keeps the access lease, until `work` ends.
 async fn stay_registered(shared: &Shared, work: impl Future<Output = ()>) {
-    let is_in_node = matches!(shared.map_source, first_map::MapSource::Node);
-    let registration =
-        Registration { process: shared, address: shared.addr, is_in_node, now_us: &|| shared.now_us() };
-    registration.during(shared.maps.subscribe(), work).await;
+    let (is_in_node, now_us) = (matches!(shared.map_source, first_map::MapSource::Node), || shared.now_us());
+    let registration = Registration { process: shared, address: shared.addr, is_in_node, now_us: &now_us };
+    // The keeper notices if the map is refused.
+    let take_map = |map| drop(control::take_map(map, &shared.maps));
+    let port =
+        LeasedPort { process: shared, take_map: &take_map, now_us: &now_us, wait: shared.options.deadline };
+    let (lease, mut maps) = (LeaseKeeper::new(None), shared.maps.subscribe());
+    tokio::select! {
+        () = registration.during(shared.maps.subscribe(), work) => {}
+        never = lease.keep(&port, async || drop(maps.changed().await)) => match never {},
+    }
 }
 
 /// An accepted socket, and the permit that counts it towards the connection limit.

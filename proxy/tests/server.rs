@@ -198,6 +198,14 @@ impl Node {
             {
                 return;
             }
+            // Its users never change, so one lease lasts for the whole test.
+            if frame::next(&input)
+                .is_err_and(|error| error == frame::WireError::UnknownKind(FrameKind::AccessLease.number()))
+            {
+                let grant = br#"{"epoch":0,"vouched_us":0,"lent_us":3600000000}"#;
+                ringfort_wire::internal::put_frame(&mut out, FrameKind::AccessLease, |out| out.extend(grant));
+                return drop(stream.write_all(&out));
+            }
             while let Some(frame) = frame::next(&input[consumed..]).unwrap() {
                 consumed += frame.consumed;
                 match (frame.kind, channel) {

@@ -92,6 +92,7 @@ pub(super) struct Control {
     /// Counts the open links that have completed their handshake.
     pub(super) links: Links,
     pub(super) proxies: ProxyRegistry,
+    pub(super) access_leases: super::access_leases::AccessLeases,
     pub(super) events: super::events::NodeEvents,
     /// The state that `/health/settled` reports.
     pub(super) unsettled: Unsettled,
@@ -320,6 +321,16 @@ impl Control {
                     let epoch = frame::Reader::new(&body, "question about the settings").u64()?;
                     let report = serde_json::to_vec(&self.report_settings(epoch).await?)?;
                     put_frame(&mut out, FrameKind::SettingsReport, |o| o.extend_from_slice(&report));
+                }
+                FrameKind::AccessLease => {
+                    let grant =
+                        serde_json::to_vec(&self.grant_access_lease(serde_json::from_slice(&body)?).await?)?;
+                    put_frame(&mut out, FrameKind::AccessLease, |o| o.extend_from_slice(&grant));
+                }
+                FrameKind::AccessReport => {
+                    let epoch = frame::Reader::new(&body, "question about a change").u64()?;
+                    let report = serde_json::to_vec(&self.report_access(epoch))?;
+                    put_frame(&mut out, FrameKind::AccessReport, |o| o.extend_from_slice(&report));
                 }
                 FrameKind::LogEnds => {
                     let ends = serde_json::to_vec(&self.log_ends())?;
@@ -710,7 +721,7 @@ impl Control {
     }
 
     /// Waits for a map that must be stored at once, because the next start depends on it: this node has left, the
-    /// password or the durability has changed, or the feature level has risen so that an older version must refuse to start.
+    /// users, the functions or the durability have changed, or the feature level has risen so that an older version must refuse to start.
     /// After a split, the children wait for it.
     async fn urgent_map(&self, kept: &ClusterMap) {
         let mut epoch = kept.epoch;
@@ -722,6 +733,7 @@ impl Control {
                         && map.feature_level == kept.feature_level
                         && (map.fsync, map.wants_fsync()) == (kept.fsync, kept.wants_fsync())
                         && map.splits() == kept.splits()
+                        && map.access_epoch() == kept.access_epoch()
                         && map.has_access_of(kept) =>
                 {
                     epoch = map.epoch;

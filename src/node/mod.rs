@@ -2,6 +2,7 @@
 //!
 //! The calling thread runs the listeners, the startup and the shutdown. Each worker has its own thread.
 
+mod access_leases;
 mod addresses;
 mod admissions;
 mod ballast;

@@ -52,7 +52,9 @@ impl Metrics {
     /// Returns this node's own answer to a cluster query.
     pub(super) fn answer_query(&self, QueryFrame { query, except_port, .. }: &QueryFrame) -> String {
         match query {
-            Query::ClientList | Query::ProxyActivity => String::new(),
+            Query::ClientList | Query::ProxyActivity | Query::Kill(_) | Query::Pause(_) | Query::Unpause => {
+                String::new()
+            }
             Query::Activity => self.activity(),
             Query::LargestKeys => self.largest_keys(),
             Query::Disconnect(user) => {

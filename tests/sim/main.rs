@@ -16,6 +16,7 @@
 //! that replicas are equal, and that the cluster serves again soon after the last fault.
 #![expect(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr, reason = "a test")]
 
+mod access_leases;
 mod check;
 mod client;
 mod cut_over;

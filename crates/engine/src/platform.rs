@@ -9,25 +9,8 @@ mod alarm;
 use std::fs::File;
 use std::io;
 
-use rustix::time::Timespec;
-
 pub(crate) use alarm::Alarm;
-
-/// The time since the machine booted. Leases need a clock that never goes back, and that runs while the machine sleeps.
-#[cfg(target_os = "linux")]
-#[inline]
-pub(crate) fn time_since_boot() -> Timespec {
-    rustix::time::clock_gettime(rustix::time::ClockId::Boottime)
-}
-
-/// The time since the machine booted, for leases. On macOS the clock of `Instant` stops during sleep, and `CLOCK_MONOTONIC`
-/// follows the time of day and can go back. POSIX has no suitable clock, so each further system needs its own form.
-#[cfg(target_os = "macos")]
-pub(crate) fn time_since_boot() -> Timespec {
-    let clock = nix::time::ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
-    let time = clock.now().expect("every macOS that Rust supports has this clock");
-    Timespec { tv_sec: time.tv_sec(), tv_nsec: time.tv_nsec() }
-}
+pub(crate) use ringfort_net::system::time_since_boot;
 
 /// Has a socket accept only about `bytes` that it cannot send at once. Elsewhere, or if this fails, it accepts more.
 pub(crate) fn limit_unsent(socket: &tokio::net::TcpStream, bytes: u32) {

@@ -23,7 +23,8 @@ use core::convert::Infallible;
 use core::future::poll_fn;
 use core::time::Duration;
 use ringfort_ring::NodeId;
-use ringfort_session::internal::{Answers, NodeFrame, Query, QueryBatch, QueryFrame};
+use ringfort_session::clients::{Clients, Drain};
+use ringfort_session::internal::{Answers, DRAINED, NodeFrame, Query, QueryBatch, QueryFrame};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, level};
@@ -34,6 +35,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a query that is only for proxies waits for the last nodes, which rarely know a further proxy.
 const MINORITY_WAIT: Duration = Duration::from_millis(100);
+/// How long CLIENT PAUSE waits for the writes in flight. It outlasts a failover, and the proxy still answers in time.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time between two heartbeats on a proxy's idle link.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Most different queries of one port in flight. Others wait.
@@ -44,13 +47,18 @@ const START_INTERVAL: Duration = Duration::from_millis(20);
 /// Longest pause before a query is repeated. One that took longer has waited rather than worked.
 const REPEAT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Carries out the queries of the clients of the process's main port, for as long as it is polled.
-pub async fn serve_cluster_queries(process: &dyn Process) -> Infallible {
+/// Carries out the queries of the clients of the process's main port, for as long as it is polled. `now_us` reads the
+/// clock of the port's workers.
+pub async fn serve_cluster_queries(process: &dyn Process, now_us: &dyn Fn() -> u64) -> Infallible {
     let clients = process.clients();
     let run = async |batch: QueryBatch| {
         let query = batch.query.clone();
         let started = Instant::now();
-        batch.finish(&ask_cluster(process, query.clone()).await, clients, wall_us() / 1000);
+        let mut answers = ask_cluster(process, query.clone()).await;
+        if let (Query::Pause(_), Some(port_id)) = (&query, clients.cluster_queries().port_id()) {
+            answers.add_own(port_id, drain(clients, now_us).await);
+        }
+        batch.finish(&answers, clients, wall_us() / 1000);
         // Long lists are work for the threads that accept connections. A client that asks in a loop gets half of their time.
         sleep(started.elapsed().min(REPEAT_PAUSE_MAX)).await;
         query
@@ -76,7 +84,8 @@ pub async fn serve_cluster_queries(process: &dyn Process) -> Infallible {
 /// Asks all nodes at once. Below the feature level of cluster queries, nobody is asked.
 pub async fn ask_cluster(process: &dyn Process, query: Query) -> Answers {
     let Some(map) = process.map().filter(|map| has_level(map)) else { return Answers::default() };
-    let is_for_proxies = matches!(query, Query::ClientList | Query::ProxyActivity);
+    let is_for_proxies =
+        matches!(query, Query::ClientList | Query::ProxyActivity) || query.controls_clients();
     let except_port = process.clients().cluster_queries().port_id().filter(|_| query != Query::Activity);
     let frame = QueryFrame { id: random(), except_port, query };
     let answers = RefCell::new(Answers::new(map.nodes.iter().map(|node| node.id.0.clone())));
@@ -105,6 +114,18 @@ pub async fn ask_cluster(process: &dyn Process, query: Query) -> Answers {
     answers.take()
 }
 
+/// Waits for the writes that a paused port has in flight, and returns its answer to the pause.
+async fn drain(clients: &Clients, now_us: &dyn Fn() -> u64) -> String {
+    let (mut drain, started) = (Drain::begin(clients), Instant::now());
+    while !drain.is_done(now_us()) {
+        if started.elapsed() >= DRAIN_TIMEOUT {
+            return String::new();
+        }
+        sleep((started.elapsed() / 4).max(Duration::from_millis(1))).await;
+    }
+    DRAINED.to_owned()
+}
+
 fn has_level(map: &ClusterMap) -> bool {
     map.feature_level >= level::internal::CLUSTER_QUERIES
 }
@@ -128,13 +149,13 @@ pub fn control_hello(map: &ClusterMap) -> Hello {
     }
 }
 
-async fn send(link: &mut Link, kind: FrameKind, body: &[u8]) -> io::Result<()> {
+pub(crate) async fn send(link: &mut Link, kind: FrameKind, body: &[u8]) -> io::Result<()> {
     let mut frame = Vec::new();
     put_frame(&mut frame, kind, |out| out.extend_from_slice(body));
     link.write_all(&frame).await
 }
 
-async fn receive(link: &mut Link, expected: FrameKind) -> io::Result<Vec<u8>> {
+pub(crate) async fn receive(link: &mut Link, expected: FrameKind) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
     let kind = link.read_control_frame(&mut body).await?;
     if kind == expected { Ok(body) } else { Err(io::Error::other("a frame of another kind")) }

@@ -5,6 +5,7 @@
 //! newest map that was seen is used: the process stays available, and revokes what it admits wrongly later.
 
 use crate::directory::Directory;
+use crate::link::Link;
 use crate::peer::invalid;
 use crate::{next_finished, resolver};
 use core::time::Duration;
@@ -97,6 +98,11 @@ async fn ask(
         let _ = resolver().resolve(&member.peer, WAIT_MAX).await;
     }
     let (mut stream, _) = directory.connect_within(ANSWER_TIMEOUT, known, node, hello, secret).await?;
+    fetch_newer(&mut stream, known).await
+}
+
+/// Fetches the map of the node at the other end of a control link. Returns `None` if it is not newer than `known`.
+pub(crate) async fn fetch_newer(stream: &mut Link, known: &ClusterMap) -> io::Result<Option<ClusterMap>> {
     let mut bytes = Vec::new();
     frame::put_map_get(&mut bytes, known.epoch, 0);
     stream.write_all(&bytes).await?;

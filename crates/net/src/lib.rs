@@ -16,6 +16,7 @@
 //!   the process's [`resolver()`].
 //! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
 //! - [`meta`], [`meta_request`]: sending a change of the cluster map to the meta group's leader.
+//! - [`access_lease`]: making sure that a port has missed no change of the users or functions.
 //! - `cluster_queries`: asking all nodes, and through them all proxies.
 //!
 //! The process: [`logging`], [`process`] (its use of memory and CPU), [`system`] (clocks and seeds), and [`faults`], which
@@ -24,6 +25,7 @@
 //! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
 //! offered to other programs, and may change in any release.
 
+pub mod access_lease;
 mod cluster_queries;
 mod compat;
 pub mod current_map;

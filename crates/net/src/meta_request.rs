@@ -1,7 +1,12 @@
 //! Carries out a client's request to the meta group, such as CONFIG SET, ACL SETUSER or FUNCTION LOAD.
 
+mod access;
+mod reports;
 mod settings;
 
+pub use access::wait_until_everywhere;
+
+use crate::access_lease::needs_lease;
 use crate::directory::Directory;
 use crate::meta::internal::submit;
 use crate::system::random;
@@ -20,8 +25,8 @@ const QUEUED: &str = "TRYAGAIN other changes of the functions are in progress; n
 const FORGOTTEN: &str =
     "ERR outcome unknown: too many changes of the functions were made at once; see FUNCTION LIST";
 
-/// How long the reply to a change of the password waits, so that the change has taken effect by every machine's clock. See
-/// `clients/admissions.rs`.
+/// How long the reply to a change of the password waits below the feature level of leases, so that the change has taken effect
+/// by every machine's clock. See `clients/admissions.rs`.
 const ACCESS_CHANGE_WAIT: Duration = Duration::from_millis(2 * CLOCK_SKEW_MAX_MS);
 
 /// Allows one change of the functions at a time per process, because each needs a thread, a Lua engine and megabytes of
@@ -40,16 +45,16 @@ pub async fn run(
     take: impl FnOnce(ClusterMap) -> Result<(), String>,
 ) -> Result<(), String> {
     let mut write = MetaChange::from(write);
-    let _turn;
+    let mut turn = None;
     if let MetaChange::Functions(change) = &mut write {
-        _turn = tokio::time::timeout(time, CHANGING_FUNCTIONS.lock()).await.map_err(|_| QUEUED)?;
+        turn = Some(tokio::time::timeout(time, CHANGING_FUNCTIONS.lock()).await.map_err(|_| QUEUED)?);
         prepare(change).await?;
     }
     let map = known().ok_or("LOADING Ringfort is starting: no cluster map yet")?;
     if let MetaChange::UserRequest(request) = &write {
         let (base_epoch, map) = change_users(request, map, (hello, secret), time).await?;
-        let has_changed_access = map.access_outdated_ms(base_epoch).is_some();
-        return install(map, take, has_changed_access).await;
+        take(map.clone())?;
+        return wait_for_access(&map, base_epoch, hello, secret).await;
     }
     if let MetaChange::Functions(change) = &mut write {
         change.known_epoch = map.epoch;
@@ -64,29 +69,35 @@ pub async fn run(
         _ => None,
     };
     let sets_access = matches!(&write, MetaChange::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));
-    let has_changed_access = sets_access && map.access_outdated_ms(known_epoch).is_some();
     let concerns_replicas =
         matches!(&write, MetaChange::Set(pairs) if pairs.keys().any(|name| is_read_by_replicas(name)));
-    let awaited = concerns_replicas.then(|| map.clone());
+    let changes_functions = matches!(&write, MetaChange::Functions(_));
     // Install the map even before an error: a client that is told that a library exists must be able to call it.
-    install(map, take, has_changed_access).await?;
-    if let Some(map) = awaited {
+    take(map.clone())?;
+    drop((turn, write));
+    if sets_access {
+        wait_for_access(&map, known_epoch, hello, secret).await?;
+    } else if changes_functions {
+        // The error "already exists" is the reply to a repetition, and must then promise as much as an OK.
+        wait_until_everywhere(&map, hello, secret).await?;
+    }
+    if concerns_replicas {
         settings::wait_until_followed(&map, hello, secret).await?;
     }
     error.map_or(Ok(()), Err)
 }
 
-/// Passes on the map with a change, and waits until a change of who is admitted has taken effect.
-async fn install(
-    map: ClusterMap,
-    take: impl FnOnce(ClusterMap) -> Result<(), String>,
-    has_changed_access: bool,
+/// Waits until a change of who is admitted has taken effect. `map` has the change, and that of `base_epoch` had not.
+async fn wait_for_access(
+    map: &ClusterMap,
+    base_epoch: u64,
+    hello: &Hello,
+    secret: Option<&PeerSecret>,
 ) -> Result<(), String> {
-    take(map)?;
-    if has_changed_access {
+    if !needs_lease(map) && map.access_outdated_ms(base_epoch).is_some() {
         tokio::time::sleep(ACCESS_CHANGE_WAIT).await;
     }
-    Ok(())
+    wait_until_everywhere(map, hello, secret).await
 }
 
 /// Applies a request to the users' current lines, again if somebody else changes one meanwhile. Returns the epoch of the

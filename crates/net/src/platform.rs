@@ -1,5 +1,6 @@
 //! What this crate does differently on Linux, each beside its portable form (`docs/internals/platforms.md`).
 
+pub(crate) mod boot_time;
 #[cfg_attr(not(target_os = "linux"), path = "platform/no_filters.rs")]
 mod filters;
 mod memory;

@@ -4,11 +4,20 @@ use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
 use std::time::Instant;
 
+pub use crate::platform::boot_time::time_since_boot;
+
 /// Reads the monotonic clock.
 #[inline]
 #[expect(clippy::disallowed_methods, reason = "shells read the monotonic clock here")]
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// [`time_since_boot`] in µs.
+#[inline]
+pub fn boot_us() -> u64 {
+    let time = time_since_boot();
+    time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec as u64 / 1000
 }
 
 /// The wall-clock time in µs since 1970; 0 if the clock is before that.

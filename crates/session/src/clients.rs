@@ -9,8 +9,10 @@ mod activity;
 mod admissions;
 mod blocking;
 mod bursts;
+mod drain;
 mod history;
 pub(crate) mod hot_keys;
+mod lease;
 mod load;
 pub(crate) mod memory;
 mod pause;
@@ -49,7 +51,9 @@ pub use activity::printable;
 pub use admissions::CLOCK_SKEW_MAX_MS;
 pub(crate) use admissions::Claim;
 pub(crate) use blocking::{Blocking, Unblock};
+pub use drain::Drain;
 pub use history::HISTORY_INTERVAL_S;
+pub use lease::{LeaseState, NO_LEASE_NEEDED};
 pub(crate) use pushes::{DisconnectReason, Pushes};
 pub use record::Address;
 pub(crate) use record::{Held, Kind, Record};
@@ -99,6 +103,7 @@ pub struct Clients {
     accepted_writes: AcceptedWrites,
     rate: Mutex<Rate>,
     admissions: Admissions,
+    lease: lease::PortLease,
     acl_log: Mutex<AclLog>,
     pause: Pause,
     pushes: Pushes,
@@ -154,6 +159,8 @@ struct Rate {
 struct Worker {
     /// The time of its last turn, µs of the host's clock.
     now_us: AtomicU64,
+    /// The end of the port's access lease, as of the signals that the worker has taken.
+    lease_until_us: AtomicU64,
     /// The Unix time at which that monotonic clock was zero, µs.
     zero_us: AtomicU64,
     stats: Stats,
@@ -258,7 +265,9 @@ impl Clients {
             held,
             held_max,
             memory: SharedMemory::default(),
-            workers: (0..workers).map(|_| Worker::default()).collect(),
+            workers: (0..workers)
+                .map(|_| Worker { lease_until_us: NO_LEASE_NEEDED.into(), ..Worker::default() })
+                .collect(),
             records: Mutex::default(),
             advertised: OnceLock::new(),
             standalone: OnceLock::new(),
@@ -275,6 +284,7 @@ impl Clients {
             accepted_writes: AcceptedWrites::default(),
             rate: Mutex::default(),
             admissions: Admissions::default(),
+            lease: lease::PortLease::default(),
             acl_log: Mutex::default(),
             pause: Pause::default(),
             pushes: Pushes::default(),
@@ -533,7 +543,7 @@ impl Clients {
     }
 
     /// Executes CLIENT UNPAUSE, and wakes all workers so that paused clients resume at once.
-    pub(crate) fn unpause(&self) {
+    pub fn unpause(&self) {
         self.pause.end();
         self.wake_workers();
     }
@@ -733,6 +743,8 @@ impl WorkerClients {
     /// called.
     pub fn take_signalled(&self) -> Vec<u64> {
         let me = self.me();
+        // Copy the lease first, so that the signals of the changes that it needs are among those taken.
+        me.lease_until_us.store(self.clients.lease.until_us(), Relaxed);
         if !me.has_signalled.load(Relaxed) {
             return Vec::new();
         }
@@ -814,7 +826,7 @@ impl WorkerClients {
         }
         self.clients.records.lock().insert(permit.id, Arc::clone(&record));
         if let Some(accepted_ms) = permit.accepted_ms {
-            self.clients.admit_if_open(&record, accepted_ms);
+            self.clients.admit_if_open(&record, accepted_ms, self.now_us());
         }
         record
     }

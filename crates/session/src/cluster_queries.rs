@@ -6,8 +6,9 @@
 mod answers;
 
 use crate::clients::Clients;
+use crate::commands::client_list::{KillFilter, PauseRequest};
 use crate::viewers::internal::Viewer;
-pub use answers::{Answers, NodeFrame, ProxyAnswer, ProxyIdentity};
+pub use answers::{Answers, DRAINED, NodeFrame, ProxyAnswer, ProxyIdentity};
 use core::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 use ringfort_wire::acl::Rights;
@@ -34,6 +35,19 @@ pub enum Query {
     LargestKeys,
     /// Closes the connections of this user, and counts them.
     Disconnect(String),
+    /// CLIENT KILL on every proxy, which counts the connections.
+    Kill(KillFilter),
+    /// CLIENT PAUSE on every proxy, which answers [`DRAINED`] once it has no write in flight.
+    Pause(PauseRequest),
+    /// CLIENT UNPAUSE on every proxy.
+    Unpause,
+}
+
+impl Query {
+    /// Whether this is a CLIENT KILL, PAUSE or UNPAUSE.
+    pub fn controls_clients(&self) -> bool {
+        matches!(self, Self::Kill(_) | Self::Pause(_) | Self::Unpause)
+    }
 }
 
 /// A query on a link.
@@ -139,7 +153,7 @@ fn for_viewer(query: &Query, joined: Arc<str>, viewer: Viewer, now_ms: u64) -> Q
     let json = match query {
         Query::Activity => crate::viewers::top_json(&joined, viewer, now_ms),
         Query::LargestKeys => crate::viewers::restrict_largest(&joined, viewer),
-        Query::ClientList | Query::ProxyActivity | Query::Disconnect(_) => return Ok(joined),
+        _ => return Ok(joined),
     };
     json.map(Arc::from).map_err(|error| format!("ERR a process has sent an invalid report: {error}"))
 }

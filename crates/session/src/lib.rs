@@ -44,6 +44,7 @@
 //! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
 //! offered to other programs, and may change in any release.
 
+pub mod access_lease;
 pub mod acknowledge;
 pub mod advertised;
 mod client_command;
@@ -94,8 +95,10 @@ pub mod internal {
     pub use crate::clients::memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
     pub use crate::clients::role::SentinelRole;
     pub use crate::cluster_queries::{
-        Answers, ClusterQueries, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryBatch, QueryFrame,
+        Answers, ClusterQueries, DRAINED, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryBatch,
+        QueryFrame,
     };
+    pub use crate::commands::client_list::{KillFilter, PauseRequest};
     pub use crate::commands::info::REDIS_VERSION;
     pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
     pub use crate::events::{Episode, Event, EventKind, Journal, Sender, journal};

@@ -130,6 +130,7 @@ impl Session {
             && self.connection.tracks_script(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
         let args = Args { wants_report, ..roaming::mark(spec, args, host) };
         let args = self.flush.attach(spec, args);
+        multi.calls_functions |= spec.command.is_function_call();
         let is_about_replies =
             matches!(spec.command, Command::Hello | Command::Monitor) || spec.name == "client|reply";
         let mut queued = match dispatch {
@@ -159,6 +160,7 @@ impl Session {
             _ if spec.command == Command::LockAcquire => Err(NOT_ALLOWED.to_owned()),
             // EXEC cannot wait for other processes.
             _ if matches!(spec.name, "ringfort|top" | "ringfort|disconnect") => Err(NOT_ALLOWED.to_owned()),
+            _ if self.connection.controls_all_proxies(self.mode, spec, host) => Err(NOT_ALLOWED.to_owned()),
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
             // Reads queued after CLIENT TRACKING ON would not be tracked.
             _ if crate::commands::tracking::is_start(spec, args) => Err(NOT_ALLOWED.to_owned()),
@@ -227,6 +229,9 @@ impl Session {
         let ticket = self.expect(multi.spec(), start);
         if multi.returns_data {
             self.replies.expect_data();
+        }
+        if multi.calls_functions {
+            multi.set_functions_version(host.map().map_or(0, |map| map.functions().version));
         }
         let restricted = match self.connection.rights.as_deref().filter(|_| !multi.is_aborted) {
             Some(rights) => self.connection.restrict(&mut multi, rights).map_err(|why| aborted(&why)),

@@ -271,6 +271,12 @@ impl ReplyQueue {
         self.waiting.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?.asked
     }
 
+    /// The commands without a reply, oldest first.
+    pub(crate) fn unanswered_commands(&self) -> impl Iterator<Item = (Ticket, &'static CommandSpec)> {
+        let open = (self.first..).zip(&self.waiting).filter(|(_, waiting)| waiting.reply.is_none());
+        open.filter_map(|(number, waiting)| Some((Ticket(number), waiting.asked?.spec)))
+    }
+
     /// Sets [`CommandInfo::ask_slot`] of the newest ticket.
     pub(crate) fn set_last_ask_slot(&mut self, slot: Option<Slot>) {
         if let Some(Waiting { asked: Some(asked), .. }) = self.waiting.back_mut() {

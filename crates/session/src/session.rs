@@ -22,6 +22,7 @@ pub(crate) mod fast_path;
 mod flush;
 mod host;
 pub(crate) mod hub_ops;
+pub(crate) mod lease;
 pub(crate) mod pending_reads;
 mod redirection;
 
@@ -165,8 +166,9 @@ pub struct Session {
     pops: blocked::PopsInFlight,
     pub(crate) hub_ops: hub_ops::HubOps,
     pub(crate) pushes: pushes::Pushes,
-    /// Whether the next command is waiting for the end of CLIENT PAUSE.
+    /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the access lease.
     pub(crate) is_paused: bool,
+    pub(crate) lease_wait: lease::LeaseWait,
     /// Whether the next command is an EVALSHA whose flags were already requested during CLIENT PAUSE.
     pub(crate) has_probed: bool,
     /// Whether the next command is a SHUTDOWN SAVE that has already requested its save.
@@ -226,6 +228,7 @@ impl Session {
             hub_ops: Default::default(),
             pushes: Default::default(),
             is_paused: false,
+            lease_wait: Default::default(),
             has_probed: false,
             awaits_final_save: false,
             is_put_back: false,
@@ -384,6 +387,8 @@ impl Session {
         if self.connection.record.admission.take_changed() {
             self.handle_new_rights();
         }
+        self.check_held_output();
+        self.report_writes_in_flight();
         self.push_redirected();
         let lines = self.connection.take_lines();
         if !lines.is_empty() && self.takes_push(lines.len()) {
@@ -391,6 +396,11 @@ impl Session {
             self.replies.write_raw(|out| out.extend_from_slice(&lines));
             self.count_held();
         }
+    }
+
+    /// Ends a wait for a cluster query or for the access lease, after a signal. Returns whether decoding may resume.
+    pub fn finish_wait(&mut self) -> bool {
+        self.finish_cluster_query() || self.release_held_command()
     }
 
     /// Ends the session if the client has been idle for longer than the `timeout` setting, or if client and session
@@ -488,14 +498,14 @@ impl Session {
 
     /// Returns the bytes to send to the client. More may follow once these are sent.
     pub fn output(&self) -> &[u8] {
-        if self.is_disconnected { &[] } else { self.replies.output() }
+        if self.is_disconnected || self.lease_wait.holds_output { &[] } else { self.replies.output() }
     }
 
     /// Whether the output is paced as a large reply: true from when it reaches [`BULK_BYTES`] until it is empty.
     pub fn is_bulk(&mut self) -> bool {
         let bytes = self.replies.output_bytes();
         self.is_bulk = BULK_BYTES <= bytes || self.is_bulk && bytes > 0;
-        self.is_bulk && !self.is_disconnected
+        self.is_bulk && !self.output().is_empty()
     }
 
     /// Drops `count` sent bytes from the front of the output.

@@ -116,14 +116,14 @@ impl Proxy {
         for id in self.shared.take_signalled() {
             if let Some(client) = self.clients.get_mut(id) {
                 client.session.process_signals();
-                let is_answered = client.session.finish_cluster_query();
+                let may_decode = client.session.finish_wait();
                 // The hub checks the subscriptions of a client whose user has changed.
                 if client.session.has_hub_ops() {
                     self.hub.schedule(id);
                 }
                 self.hub.wake_waiter(id);
                 self.touch(id);
-                if is_answered {
+                if may_decode {
                     self.plan_decode(id);
                 }
             }

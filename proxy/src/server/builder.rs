@@ -11,7 +11,7 @@ use super::{
 use ringfort_net::directory::Directory;
 use ringfort_net::internal::{EventPublisher, LeaderContact, host_name};
 use ringfort_net::page::Page;
-use ringfort_net::system::{now, random, runtime, wall_us};
+use ringfort_net::system::{boot_us, random, runtime, wall_us};
 use ringfort_session::clients::Clients;
 use ringfort_session::internal::journal;
 use ringfort_wire::ClusterMap;
@@ -175,7 +175,7 @@ impl ProxyBuilder {
         let shared = Arc::new(Shared {
             addr,
             tls_addr: tls.as_ref().map(|(_, (_, addr))| *addr),
-            started: now(),
+            started_us: boot_us(),
             run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
             clients,
             started_with,
@@ -196,6 +196,7 @@ impl ProxyBuilder {
         let has_other_proxies = first_map.is_none();
         if has_other_proxies {
             shared.clients.start_ids_at(random());
+            shared.clients.require_lease();
         }
         shared.clients.join_cluster_view(random(), wall_us() / 1000);
         shared.clients.set_advertised(front.face);

@@ -13,6 +13,8 @@ impl Worker {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, "client is gone already"),
         };
+        // The connection may be admitted at once, and the last turn may precede a pause that has ended the access lease.
+        self.shared.clients.worker(usize::from(self.number)).set_now(self.shared.now_us());
         let id = self.core.borrow_mut().client_open(permit, &Address::of(stream.tcp()));
         if stream.is_tls() {
             self.core.borrow_mut().client_set_tls(id);

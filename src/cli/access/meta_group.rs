@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
+use ringfort_net::meta_request::wait_until_everywhere;
 use ringfort_net::{meta, peer};
 use ringfort_wire::hello::{Channel, Hello};
+use ringfort_wire::map::ACCESS_SETTINGS;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, PeerSecret, level};
 
 use super::find::{Answer, choose, in_parallel};
@@ -121,7 +123,7 @@ impl MetaGroup {
         Prober { hello: self.hello.clone(), secret: self.secret.as_ref(), level, timeout: REQUEST_TIMEOUT }
     }
 
-    /// Submits a change, and returns a map that includes it.
+    /// Submits a change, and returns a map that includes it. A change of who is admitted then holds everywhere.
     ///
     /// # Errors
     /// The text of the error reply: the change was refused, or was not confirmed in time.
@@ -135,6 +137,15 @@ impl MetaGroup {
             change,
             REQUEST_TIMEOUT,
         );
-        self.runtime.block_on(answer)
+        let map = self.runtime.block_on(answer)?;
+        let changes_access = match change {
+            MetaChange::Users(change) => !change.is_empty(),
+            MetaChange::Set(pairs) => ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)),
+            _ => false,
+        };
+        if changes_access {
+            self.runtime.block_on(wait_until_everywhere(&map, &self.hello, self.secret.as_ref()))?;
+        }
+        Ok(map)
     }
 }

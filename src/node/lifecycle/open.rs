@@ -3,6 +3,7 @@
 use super::{ClientPorts, Node, put_back, stale};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint;
+use crate::node::access_leases::AccessLeases;
 use crate::node::control::Control;
 use crate::node::folder::progress::{Contents, FoundFolder};
 use crate::node::folder::{self, Folder};
@@ -45,6 +46,7 @@ pub(super) async fn open(
     drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
+    let is_single = single.is_some();
     let has_disk = single.as_ref().is_none_or(|single| single.has_disk);
     // Each start of a single server takes another peer port.
     let place = if single.is_some() { data_dir.display().to_string() } else { node.advertised_peer() };
@@ -127,6 +129,7 @@ pub(super) async fn open(
     }
 
     let control = Rc::new(Control {
+        access_leases: AccessLeases::new(&id, !is_single && folder.has_run()),
         config,
         node: id,
         store_id,
@@ -149,7 +152,7 @@ pub(super) async fn open(
     // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
     spawn_local(Rc::clone(&control).serve(peer_listener));
     let process = Arc::clone(&control.metrics);
-    spawn_local(async move { serve_cluster_queries(&*process).await });
+    spawn_local(async move { serve_cluster_queries(&*process, &ringfort_net::system::boot_us).await });
     events::start(&control, has_disk.then_some(data_dir.as_path()));
     spawn_local(Rc::clone(&control).keep_seen_folders());
     spawn_local(keep_ballast(Rc::clone(&control)));

@@ -42,6 +42,8 @@ pub(super) async fn serve(
     spawn_local(Rc::clone(control).watch_readiness());
     spawn_local(Rc::clone(control).report_worker_ports());
     spawn_local(Rc::clone(control).report_sentinel());
+    spawn_local(Rc::clone(control).await_level_of_leases());
+    control.start_access_lease();
     let services = Services {
         _tls_thread: accept_clients(node, ports, &workers.inboxes)?,
         proxy: start_proxy(node, &workers.inboxes)?,

@@ -55,14 +55,11 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     // This client connects before the change but sends no command until after it.
     let mut before = cluster.node_client(0);
     set_password(&mut admin, "secret");
-    let commands = ["PING", "MULTI", "MONITOR", "SUBSCRIBE channel"];
-    let [mut after, mut queuing, mut monitor, mut subscriber] = commands.map(|command| {
-        let mut client = cluster.node_client(0);
-        client.send(format!("{command}\r\n").as_bytes()).expect("sent");
-        // SUBSCRIBE has no reply yet, because the isolated node cannot reach the channel's leader.
-        assert!(command.starts_with("SUBSCRIBE") || !client.reply().starts_with('-'), "{command}");
-        client
-    });
+    let mut after = cluster.node_client(0);
+    assert_eq!(after.call("PING"), "+PONG\r\n");
+    for command in ["MULTI", "MONITOR", "SUBSCRIBE channel"] {
+        assert!(after.call(command).starts_with("-CLUSTERDOWN "), "{command}");
+    }
 
     // A new proxy asks the first node of the config file first, and that node still has the old map.
     cluster.stop_proxy();
@@ -73,12 +70,6 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     eventually("the password", START, || equals(cluster.node_client(0).call("PING"), NOAUTH));
     assert_eq!([before.call("PING"), after.call("SET k v")], ["+PONG\r\n", NOAUTH]);
     assert_eq!([after.call("AUTH secret"), after.call("PING")], ["+OK\r\n", "+PONG\r\n"]);
-    assert!(queuing.call("EXEC").contains("NOAUTH"));
-    assert!(!monitor.rest().contains("AUTH"));
-    assert!(!operator[1].call("PUBLISH channel news").contains("NOAUTH"));
-    // If the subscription has failed for lack of a leader, the connection is still open.
-    let _ = subscriber.send(b"QUIT\r\n");
-    assert!(!subscriber.rest().contains("news"));
 }
 
 #[test]
@@ -95,14 +86,11 @@ fn a_proxy_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     let mut before = cluster.client();
     (1..=3).for_each(|n| assert!(before.call(&format!("RINGFORT FAULT CUT n{n} 60000")).starts_with('$')));
     set_password(&mut cluster.node_client(0), "secret");
-    let (mut after, mut blocked) = (cluster.client(), cluster.client());
-    assert_eq!([after.call("PING"), blocked.call("PING")], ["+PONG\r\n"; 2]);
-    blocked.send(b"BLPOP list 0\r\nQUIT\r\n").expect("sent");
+    let mut after = cluster.client();
+    assert_eq!(after.call("PING"), "+PONG\r\n");
 
     assert!(before.call("RINGFORT FAULT HEAL").starts_with('$'));
     eventually("a revoked connection", START, || equals(after.call("PING"), NOAUTH));
     assert_eq!(after.call("SET k v"), NOAUTH);
-    // This reads until the connection closes, which would never happen if the client were still blocked.
-    assert!(!blocked.rest().starts_with('*'));
     eventually("a connection that still writes", START, || equals(before.call("SET k v"), "+OK\r\n"));
 }

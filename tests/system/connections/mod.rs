@@ -4,6 +4,7 @@ mod admissions;
 mod bad_input;
 mod closed;
 pub(crate) mod departures;
+mod everywhere;
 mod guards;
 mod large_replies;
 pub(crate) mod limits;

@@ -46,11 +46,13 @@
 //! | `one_owner`, `whole_children`, `durable_child`, `split_ends` | our own: `docs/internals/splits.md` |
 //! | `one_incarnation_serves`, `no_old_value`, `tokens_outlast_a_loss` | leases (Gray and Cheriton 1989): `docs/internals/lost-partitions.md` |
 //! | `no_forgotten_replica`, `own_folder` | our own: `docs/internals/folders.md` |
+//! | `answered_change_holds` | leases (Gray and Cheriton 1989): `docs/internals/access-leases.md` |
 //! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`], `one_moment` | our own: `docs/internals/distributed-transactions.md` |
 
 mod acceptance;
+mod access;
 mod backups;
 mod bulk;
 mod clocks;
@@ -74,6 +76,7 @@ mod splits;
 pub(crate) mod succession;
 
 pub use acceptance::{Assurance, kept_acceptance};
+pub use access::answered_change_holds;
 pub use backups::{exact_backup, undivided_transactions};
 pub use commands::{
     connection_order, current_functions, kept_scripts, needless_abort, unchanged_watch, undone_runs,

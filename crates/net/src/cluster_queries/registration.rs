@@ -1,6 +1,6 @@
 //! A proxy's end of its links to all nodes, on which it answers cluster queries.
 
-use super::{HEARTBEAT_INTERVAL, connect, has_level, receive, send};
+use super::{HEARTBEAT_INTERVAL, connect, drain, has_level, receive, send};
 use crate::link::Link;
 use crate::next_finished;
 use crate::page::Process;
@@ -109,20 +109,22 @@ impl Registration<'_> {
         loop {
             let mut body = timeout(LINK_TIMEOUT, receive(link, FrameKind::ClusterQuery)).await??;
             if !body.is_empty() {
-                body = serde_json::to_vec(
-                    &self.answer(serde_json::from_slice(&body)?, &mut answered.borrow_mut()),
-                )?;
+                body = serde_json::to_vec(&self.answer(serde_json::from_slice(&body)?, answered).await)?;
             }
             timeout(LINK_TIMEOUT, send(link, FrameKind::ClusterAnswer, &body)).await??;
         }
     }
 
-    fn answer(&self, QueryFrame { id, query, .. }: QueryFrame, answered: &mut VecDeque<u64>) -> ProxyAnswer {
-        if answered.contains(&id) {
+    async fn answer(
+        &self,
+        QueryFrame { id, query, .. }: QueryFrame,
+        answered: &RefCell<VecDeque<u64>>,
+    ) -> ProxyAnswer {
+        if answered.borrow().contains(&id) {
             return ProxyAnswer::Elsewhere;
         }
-        answered.push_front(id);
-        answered.truncate(ANSWERED_MAX);
+        answered.borrow_mut().push_front(id);
+        answered.borrow_mut().truncate(ANSWERED_MAX);
         let clients = self.process.clients();
         ProxyAnswer::Text(match query {
             Query::ClientList => clients.list_for_others((self.now_us)()),
@@ -130,6 +132,15 @@ impl Registration<'_> {
                 clients.activity_json_under(self.process.map().as_deref(), wall_us() / 1000)
             }
             Query::Disconnect(user) => clients.disconnect(&user, None).to_string(),
+            Query::Kill(filter) => filter.kill(clients, (self.now_us)()).to_string(),
+            Query::Pause(pause) => {
+                pause.begin(clients, (self.now_us)());
+                drain(clients, self.now_us).await
+            }
+            Query::Unpause => {
+                clients.unpause();
+                String::new()
+            }
             Query::LargestKeys => String::new(),
         })
     }

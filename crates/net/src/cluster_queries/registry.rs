@@ -14,6 +14,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 /// How long a query waits for a proxy. Later queries do not wait for it at all until it has answered.
 const PROXY_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long a running proxy may take to register again: twice its pause between two attempts.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(1);
 /// How long the link of a silent proxy stays open.
 const SILENCE_MAX: Duration = Duration::from_secs(3600);
 /// How long after its last answer a proxy is named whose link has ended without an announced stop, s.
@@ -31,12 +33,13 @@ type Request = (Rc<[u8]>, oneshot::Sender<ProxyAnswer>);
 #[derive(Debug)]
 pub struct ProxyRegistry {
     proxies: RefCell<Vec<Rc<KnownProxy>>>,
-    started: Instant,
+    /// When this node started, or a proxy last lost its link. A proxy that lives registers soon after.
+    incomplete_at: Cell<Instant>,
 }
 
 impl Default for ProxyRegistry {
     fn default() -> Self {
-        Self { proxies: RefCell::default(), started: Instant::now() }
+        Self { proxies: RefCell::default(), incomplete_at: Instant::now().into() }
     }
 }
 
@@ -62,7 +65,7 @@ impl ProxyRegistry {
         let proxy =
             Rc::new(KnownProxy { identity, requests, heard_s: now_s().into(), asked_at: None.into() });
         self.insert(&proxy)?;
-        proxy.relay(link, queue).await?;
+        proxy.relay(link, queue).await.inspect_err(|_| self.incomplete_at.set(Instant::now()))?;
         self.proxies.borrow_mut().retain(|known| !Rc::ptr_eq(known, &proxy));
         Ok(())
     }
@@ -92,9 +95,9 @@ impl ProxyRegistry {
         own: impl FnOnce(&QueryFrame) -> String,
     ) -> io::Result<()> {
         let frame: QueryFrame = serde_json::from_slice(body)?;
-        if matches!(frame.query, Query::Disconnect(_)) {
-            // A node that has just started knows no proxy yet, and would report success without having asked them.
-            sleep_until(self.started + PROXY_TIMEOUT).await;
+        if matches!(frame.query, Query::Disconnect(_)) || frame.query.controls_clients() {
+            // The node would report success without having asked a proxy that is about to register.
+            sleep_until(self.incomplete_at.get() + REGISTRATION_WAIT).await;
         }
         let own = own(&frame);
         let deadline = Instant::now() + PROXY_TIMEOUT;
@@ -125,6 +128,8 @@ impl ProxyRegistry {
             // CLIENT LIST does not wait for every node, so it reaches the nodes' proxy ports like other proxies.
             Query::ClientList => true,
             Query::Activity | Query::ProxyActivity | Query::Disconnect(_) => !proxy.identity.is_in_node,
+            // A proxy that has lost its link for good has died, and CLIENT LIST does not show it.
+            Query::Kill(_) | Query::Pause(_) | Query::Unpause => !proxy.requests.is_closed(),
             Query::LargestKeys => false,
         };
         let ask = |proxy: &Rc<KnownProxy>| {

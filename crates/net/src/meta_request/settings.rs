@@ -4,25 +4,13 @@
 //! change what a command does. So the client's process polls all nodes. It waits for the followers too, because they
 //! serve READONLY clients, and one with an old map would log the old settings again after an election.
 
-use crate::directory::Directory;
-use crate::next_finished;
-use crate::peer::invalid;
-use core::convert::Infallible;
+use super::reports::{NodeProgress, Poll, Verdict};
 use core::time::Duration;
-use ringfort_ring::NodeId;
 use ringfort_wire::hello::Hello;
-use ringfort_wire::internal::{FrameKind, SettingsReport, put_frame};
+use ringfort_wire::internal::{FrameKind, SettingsReport};
 use ringfort_wire::{ClusterMap, PeerSecret, level};
 use std::collections::BTreeSet;
-use std::io;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
 
-/// Pause after a node's first report. It doubles up to [`POLL_MAX`].
-const POLL_MIN: Duration = Duration::from_millis(1);
-const POLL_MAX: Duration = Duration::from_millis(16);
-/// Pause before a node is tried again whose link has failed.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// How long a silent node is awaited if other nodes lead all partitions. Longer than two heartbeats, which bring it the map.
 const SILENCE_WAIT: Duration = Duration::from_millis(250);
 /// How long followers are awaited, and leaders that may be too old to report. That is enough for several elections.
@@ -33,17 +21,6 @@ const LEADER_WAIT: Duration = Duration::from_secs(5);
 const NOT_FOLLOWED: &str = "ERR outcome unknown: the settings are stored, but some partitions have not confirmed them in \
                             time, and may use the old ones for now. Asking for the same again does no harm";
 
-/// What is known about one node.
-#[derive(Debug, Clone)]
-enum NodeProgress {
-    Connecting,
-    /// The node is down, cut off, or too old to report.
-    Unreachable,
-    /// The node has accepted the link, and has not reported yet.
-    Asked,
-    Reported(SettingsReport),
-}
-
 /// Waits until the partitions follow the settings of `map`, or later ones.
 ///
 /// # Errors
@@ -53,40 +30,13 @@ pub(super) async fn wait_until_followed(
     hello: &Hello,
     secret: Option<&PeerSecret>,
 ) -> Result<(), String> {
-    let (progress, mut changes) = watch::channel(vec![NodeProgress::Connecting; map.nodes.len()]);
-    let progress = &progress;
-    let polls = map.nodes.iter().enumerate().map(|(n, node)| {
-        Box::pin(async move {
-            let record = |state| progress.send_modify(|nodes| nodes[n] = state);
-            loop {
-                let Err(error) = poll(map, &node.id, hello, secret, &record).await;
-                tracing::debug!(node = %node.id, %error, "this node does not report on the settings");
-                record(NodeProgress::Unreachable);
-                sleep(RECONNECT_PAUSE).await;
-            }
-        })
-    });
-    let mut polls: Vec<_> = polls.collect();
     let first_slots = map.partitions.iter().map(|partition| map.partitions.slots(partition).0.0).collect();
-    let started = Instant::now();
-    loop {
-        tokio::select! {
-            Some(()) = next_finished(&mut polls) => {}
-            _ = timeout(POLL_MAX, changes.changed()) => {}
-        }
-        let (wait, outcome) = judge(&changes.borrow_and_update(), &first_slots, map.feature_level);
-        if started.elapsed() >= wait {
-            return outcome.map_err(str::to_owned);
-        }
-    }
+    let (kind, level) = (FrameKind::SettingsReport, level::internal::SETTINGS_REPORTS);
+    let poll = Poll { map, hello, secret, kind, level, epoch: map.epoch };
+    poll.run(|nodes| judge(nodes, &first_slots, map.feature_level)).await
 }
 
-/// Returns how long to wait in all if nothing changes any more, and the outcome after that time.
-fn judge(
-    nodes: &[NodeProgress],
-    first_slots: &BTreeSet<u16>,
-    feature_level: u16,
-) -> (Duration, Result<(), &'static str>) {
+fn judge(nodes: &[NodeProgress<SettingsReport>], first_slots: &BTreeSet<u16>, feature_level: u16) -> Verdict {
     let mut sum = SettingsReport::default();
     let (mut is_any_connecting, mut is_any_asked) = (false, false);
     for node in nodes {
@@ -109,34 +59,6 @@ fn judge(
         (SILENCE_WAIT, Ok(()))
     } else {
         (Duration::ZERO, Ok(()))
-    }
-}
-
-/// Asks one node for its report again and again, since it may win or lose an election at any time.
-async fn poll(
-    map: &ClusterMap,
-    node: &NodeId,
-    hello: &Hello,
-    secret: Option<&PeerSecret>,
-    record: &impl Fn(NodeProgress),
-) -> io::Result<Infallible> {
-    let (mut link, ack) =
-        Directory::default().connect_within(ELECTION_WAIT, map, node, hello, secret).await?;
-    if ack.feature_level < level::internal::SETTINGS_REPORTS {
-        return Err(invalid("the node runs an older version"));
-    }
-    record(NodeProgress::Asked);
-    let (mut request, mut answer) = (Vec::new(), Vec::new());
-    put_frame(&mut request, FrameKind::SettingsReport, |out| out.extend(map.epoch.to_le_bytes()));
-    let mut pause = POLL_MIN;
-    loop {
-        link.write_all(&request).await?;
-        if link.read_control_frame(&mut answer).await? != FrameKind::SettingsReport {
-            return Err(invalid("the node did not answer with a report"));
-        }
-        record(NodeProgress::Reported(serde_json::from_slice(&answer)?));
-        sleep(pause).await;
-        pause = (pause * 2).min(POLL_MAX);
     }
 }
 

@@ -19,7 +19,10 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     ("asking", "does nothing, because slots do not migrate one by one"),
     ("bitfield", "writes only bits below 2^28, the largest value"),
-    ("client|kill", "only connections of the same port"),
+    (
+        "client|kill",
+        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients), and not inside MULTI; on a cluster port, only its own",
+    ),
     (
         "client|list",
         "on a proxy, [the clients of all proxies](../operate/monitor.md#clients) that answer; on a cluster port or inside MULTI, only connections of the same port; argv-mem and oll are 0, because there are no such buffers",
@@ -34,7 +37,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "client|pause",
-        "only clients of the same port; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
+        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients), and not inside MULTI; on a cluster port, only its own; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
     ),
     (
         "client|tracking",

@@ -1,19 +1,19 @@
 //! Knows as which user each connection is admitted, and revokes the connections that an outdated cluster map has admitted.
 //!
 //! As in Redis, a connection stays authenticated when its user's password changes. But a process that was down, paused or cut
-//! off learns of a change late, and admits by the old password meanwhile. So each connection records when it was admitted, the
-//! map records when passwords changed, and the process compares the two when it gets that map.
+//! off learns of a change late. So a login without an [access lease](crate::access_lease) is provisional: until the lease is
+//! back, each new map must accept it too.
 //!
-//! The two times come from different machines. A change therefore takes effect [`CLOCK_SKEW_MAX_MS`] after its log time, and
-//! CONFIG SET and ACL SETUSER answer only after as long again (Spanner's commit wait). If the clocks differ by less, every
-//! connection admitted before the command was sent stays, and every one admitted after its reply is revoked.
+//! Below the feature level of leases, each connection records when it was admitted, the map records when passwords changed,
+//! and the process compares the two when it gets that map. The times come from different machines. A change therefore takes
+//! effect [`CLOCK_SKEW_MAX_MS`] after its log time, and is answered only after as long again (Spanner's commit wait).
 //!
 //! # Invariants
 //! - Admissions and the check of all connections happen under one lock and by the process's newest map. So a worker whose own
 //!   map is a moment behind cannot admit a connection that the check has passed already.
 //! - A connection [is current](Admission::is_current) only while its session has its user's newest rights.
 
-use super::{Clients, Record};
+use super::{Clients, NO_LEASE_NEEDED, Record};
 use crate::protected_mode;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -45,6 +45,8 @@ struct Access {
     is_local_only: bool,
     /// The commands that no user may send.
     disabled: Arc<[String]>,
+    /// Whether some login may be [`Basis::Provisional`].
+    has_provisional: bool,
 }
 
 /// One version of a user. Its rules are compiled when a connection first needs them, because most processes serve few of
@@ -78,8 +80,29 @@ struct Login {
     account: Arc<Account>,
     /// `None` if the connection was admitted without AUTH.
     password: Option<PasswordHash>,
-    /// When it was admitted, ms since 1970.
-    since_ms: u64,
+    basis: Basis,
+}
+
+/// What shows whether a login has preceded a change of its password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Basis {
+    /// It has, because the port had a lease.
+    Confirmed,
+    /// Nothing does, because the port had none at this time of the workers' clock.
+    Provisional(u64),
+    /// The time of the login, ms since 1970, on a port that needs no lease.
+    Time(u64),
+}
+
+impl Basis {
+    /// Whether the login may have followed a change that took effect at `effective_ms`.
+    fn may_follow(self, effective_ms: u64) -> bool {
+        match self {
+            Self::Confirmed => false,
+            Self::Provisional(_) => true,
+            Self::Time(since_ms) => since_ms >= effective_ms,
+        }
+    }
 }
 
 /// What a connection asks to be admitted by.
@@ -114,10 +137,44 @@ impl Clients {
     }
 
     /// Admits a connection if its claim holds by `map`, or by the process's map if that is newer. Returns whether it does.
-    pub(crate) fn admit(&self, record: &Record, claim: Claim<'_>, map: &ClusterMap, now_ms: u64) -> bool {
+    pub(crate) fn admit(
+        &self,
+        record: &Record,
+        claim: Claim<'_>,
+        map: &ClusterMap,
+        now_ms: u64,
+        now_us: u64,
+    ) -> bool {
         // Hash before the lock is taken: a password may be long.
         let login = Login::parts(claim);
-        self.follow_access(map).admit(record, claim, login, now_ms)
+        let mut access = self.follow_access(map);
+        access.admit(record, claim, login, self.basis(now_ms, now_us))
+    }
+
+    /// The basis of a login at this time of day and of the workers' clock. The caller holds the lock of the admissions.
+    fn basis(&self, now_ms: u64, now_us: u64) -> Basis {
+        match self.lease.until_us() {
+            NO_LEASE_NEEDED => Basis::Time(now_ms),
+            until_us if now_us < until_us => Basis::Confirmed,
+            _ => Basis::Provisional(now_us),
+        }
+    }
+
+    /// Confirms the provisional logins from before the end of a new lease, whose map has accepted them.
+    pub(super) fn confirm_logins(&self, until_us: u64) {
+        let mut access = self.admissions.access.lock();
+        if !core::mem::take(&mut access.has_provisional) {
+            return;
+        }
+        for record in self.records() {
+            if let Some(Login { basis, .. }) = &mut *record.admission.login.lock() {
+                match *basis {
+                    Basis::Provisional(at_us) if at_us < until_us => *basis = Basis::Confirmed,
+                    Basis::Provisional(_) => access.has_provisional = true,
+                    Basis::Confirmed | Basis::Time(_) => {}
+                }
+            }
+        }
     }
 
     /// Whether [`Clients::admit`] would accept a user's password.
@@ -128,10 +185,10 @@ impl Clients {
 
     /// Authenticates a new connection if no password is set. As in Redis, it then stays authenticated even if a
     /// password is set before its first command.
-    pub(super) fn admit_if_open(&self, record: &Record, accepted_ms: u64) {
-        let access = self.admissions.access.lock();
+    pub(super) fn admit_if_open(&self, record: &Record, accepted_ms: u64, now_us: u64) {
+        let mut access = self.admissions.access.lock();
         if !self.are_admissions_suspended() {
-            access.admit(record, Claim::Open, Login::parts(Claim::Open), accepted_ms);
+            access.admit(record, Claim::Open, Login::parts(Claim::Open), self.basis(accepted_ms, now_us));
         }
     }
 
@@ -154,7 +211,7 @@ impl Clients {
         drop(self.follow_access(map));
     }
 
-    /// Gives each connection its user's new rights. Revokes those that were admitted from `effective_ms` on, and would not
+    /// Gives each connection its user's new rights. Revokes those that may have been admitted from `effective_ms` on, and would not
     /// be admitted now.
     fn check_connections(&self, access: &Access, effective_ms: u64) {
         let mut revoked = 0;
@@ -165,7 +222,7 @@ impl Clients {
             match account.filter(|account| account.created_epoch == login.account.created_epoch) {
                 None => admission.end(&mut slot, &admission.is_expelled),
                 Some(account)
-                    if login.since_ms >= effective_ms
+                    if login.basis.may_follow(effective_ms)
                         && !access.accepts(account, login.password, &record) =>
                 {
                     let is_default = account.name == DEFAULT_USER;
@@ -233,12 +290,13 @@ impl Access {
     }
 
     fn admit(
-        &self,
+        &mut self,
         record: &Record,
         claim: Claim<'_>,
         (name, password): LoginParts<'_>,
-        now_ms: u64,
+        basis: Basis,
     ) -> bool {
+        self.has_provisional |= matches!(basis, Basis::Provisional(_));
         let (admission, account) = (&record.admission, self.account(name));
         let Some(account) = account.filter(|account| self.accepts(account, password, record)) else {
             return false;
@@ -248,7 +306,7 @@ impl Access {
         if !admission.is_authenticated()
             || login.as_ref().is_none_or(|login| login.account.name != account.name)
         {
-            *login = Some(Login { account: Arc::clone(account), password, since_ms: now_ms });
+            *login = Some(Login { account: Arc::clone(account), password, basis });
             admission.is_authenticated.store(!matches!(claim, Claim::WhileOpen), Relaxed);
             admission.is_current.store(false, Relaxed);
         }
@@ -298,7 +356,7 @@ impl Admission {
     /// Admits the connection with all rights, whatever the users are.
     pub(super) fn grant_all(&self) {
         let account = Account::new(DEFAULT_USER, OPEN_LINE, 0, &Arc::default());
-        *self.login.lock() = Some(Login { account, password: None, since_ms: 0 });
+        *self.login.lock() = Some(Login { account, password: None, basis: Basis::Confirmed });
         self.is_authenticated.store(true, Relaxed);
     }
 

@@ -69,7 +69,7 @@ pub(crate) struct Held {
 }
 
 /// The kinds of connection that CLIENT LIST and CLIENT KILL tell apart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Kind {
     Normal,
     Subscriber,
@@ -125,6 +125,8 @@ pub(crate) struct Record {
     pub(crate) is_no_touch: AtomicBool,
     pub(crate) is_resp3: AtomicBool,
     pub(crate) is_killed: AtomicBool,
+    /// Set by a [`Drain`](super::Drain), and cleared by the session when it has no write in flight.
+    pub(crate) may_have_writes: AtomicBool,
     pub(crate) admission: super::admissions::Admission,
     input: AtomicU64,
     input_free: AtomicU64,
@@ -164,6 +166,7 @@ impl Record {
             is_no_touch: AtomicBool::new(false),
             is_resp3: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
+            may_have_writes: AtomicBool::new(false),
             admission: Default::default(),
             input: AtomicU64::new(0),
             input_free: AtomicU64::new(0),

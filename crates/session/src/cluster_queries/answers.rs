@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 /// Keys in the reply to RINGFORT BIGKEYS, as on a node.
 const LARGEST_KEYS: usize = 32;
 
+/// A proxy's answer to [`Query::Pause`] if its writes have ended in time.
+pub const DRAINED: &str = "drained";
+
 /// How a proxy introduces itself to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyIdentity {
@@ -67,6 +70,11 @@ impl Answers {
         }
     }
 
+    /// Adds the answer of the proxy that asks.
+    pub fn add_own(&mut self, port_id: u64, text: String) {
+        self.proxies.insert(port_id, ("that you have asked".to_owned(), ProxyAnswer::Text(text)));
+    }
+
     /// Whether a majority of the nodes has answered, and no other node holds a proxy's answer.
     pub fn has_all_proxies(&self) -> bool {
         2 * self.node_texts().count() > self.nodes.len()
@@ -96,6 +104,23 @@ impl Answers {
                 let counts = self.node_texts().chain(self.proxy_texts()).filter_map(|text| text.parse().ok());
                 Ok(counts.fold(0, u32::saturating_add).to_string())
             }
+            Query::Kill(filter) => {
+                let count =
+                    self.proxy_texts().filter_map(|text| text.parse().ok()).fold(0, u32::saturating_add);
+                if !filter.is_complete(count as usize) {
+                    self.check_proxies(
+                        |_| true,
+                        "clients may be left there; those of all others are killed",
+                    )?;
+                }
+                Ok(count.to_string())
+            }
+            Query::Pause(_) => self
+                .check_proxies(|text| text == DRAINED, "writes may go on there; all others are paused")
+                .map(|()| String::new()),
+            Query::Unpause => self
+                .check_proxies(|_| true, "clients may stay paused there; those of all others go on")
+                .map(|()| String::new()),
             _ if self.node_texts().next().is_none() => Err("CLUSTERDOWN no node answers".to_owned()),
             Query::LargestKeys => Ok(self.largest_keys().to_string()),
             Query::Activity | Query::ProxyActivity => {
@@ -108,6 +133,26 @@ impl Answers {
                     self.proxies_json()
                 ))
             }
+        }
+    }
+
+    /// Checks that every proxy has given an answer that `is_done` accepts. The error reply ends with `otherwise`.
+    fn check_proxies(&self, is_done: impl Fn(&str) -> bool, otherwise: &str) -> Result<(), String> {
+        // Each proxy registers with all nodes, so a minority may be silent.
+        let lacks_majority = 2 * self.node_texts().count() <= self.nodes.len();
+        let nodes = self.nodes.iter().filter(|(_, text)| lacks_majority && text.is_none());
+        let proxies = self
+            .proxies
+            .values()
+            .filter(|(_, answer)| !matches!(answer, ProxyAnswer::Text(text) if is_done(text)));
+        let missing: Vec<_> = nodes
+            .map(|(id, _)| format!("node {id}"))
+            .chain(proxies.map(|(name, _)| format!("proxy {name}")))
+            .collect();
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("ERR no confirmation from {}: {otherwise}", missing.join(", ")))
         }
     }
 

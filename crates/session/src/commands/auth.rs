@@ -114,8 +114,13 @@ impl Connection {
 
     /// Admits the connection and fetches its rights. Returns `false` if `map`, or a newer one of the process, refuses it.
     fn claim(&mut self, claim: Claim<'_>, map: &ClusterMap) -> bool {
-        self.clients.all().admit(&self.record, claim, map, self.clients.wall_us() / 1000)
-            && self.follow_user()
+        self.clients.all().admit(
+            &self.record,
+            claim,
+            map,
+            self.clients.wall_us() / 1000,
+            self.clients.now_us(),
+        ) && self.follow_user()
     }
 }
 
@@ -135,7 +140,7 @@ impl Session {
     }
 
     /// Whether the session waits for CONFIG SET or ACL, whose outcome the client must learn even if it locks itself out.
-    fn awaits_change_of_access(&self) -> bool {
+    pub(crate) fn awaits_change_of_access(&self) -> bool {
         let asked = self.awaited.and_then(|ticket| self.replies.asked(ticket));
         asked.is_some_and(|asked| matches!(asked.spec.command, Command::Config | Command::Acl))
     }
@@ -165,12 +170,17 @@ pub fn tool_login<'a>(user: &'a str, password: &'a str) -> [&'a str; 7] {
     ["HELLO", "2", "AUTH", user, password, "SETNAME", "ringfort-cli"]
 }
 
+/// Whether a command is a [`tool_login`], with any user and password.
+pub(crate) fn has_form_of_tool_login(args: Args<'_>) -> bool {
+    let words = tool_login("", "");
+    args.len() == words.len()
+        && words.iter().zip(args.iter()).all(|(word, arg)| word.is_empty() || arg == word.as_bytes())
+}
+
 impl Connection {
     /// Whether a command is a [`tool_login`] with the right password.
     pub(crate) fn is_tool_login(&self, args: Args<'_>, host: &dyn Host) -> bool {
-        let words = tool_login("", "");
-        args.len() == words.len()
-            && words.iter().zip(args.iter()).all(|(word, arg)| word.is_empty() || arg == word.as_bytes())
+        has_form_of_tool_login(args)
             && host
                 .map()
                 .is_some_and(|map| self.clients.all().is_password_right(args.get(3), args.get(4), map))

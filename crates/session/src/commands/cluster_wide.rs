@@ -1,9 +1,9 @@
-//! The commands that send a [cluster query](crate::cluster_queries): RINGFORT TOP and DISCONNECT, and on a proxy CLIENT LIST
-//! and RINGFORT BIGKEYS.
+//! The commands that send a [cluster query](crate::cluster_queries): RINGFORT TOP and DISCONNECT, and on a proxy RINGFORT
+//! BIGKEYS and CLIENT LIST, KILL, PAUSE and UNPAUSE.
 
-use super::client_list::ListFilter;
+use super::client_list::{KillFilter, ListFilter, PauseRequest};
 use crate::cluster_queries::{Query, QueryOutcome, Waiter};
-use crate::connection::text;
+use crate::connection::{Connection, text};
 use crate::events::{Event, EventKind, Sender, shortened};
 use crate::{Args, Host, Mode, Session, Ticket};
 use ringfort_resp::{CommandSpec, ReplyWriter, level};
@@ -23,6 +23,13 @@ enum ReplyForm {
     Lines(ListFilter),
     /// The sum of this port's count and that of the others.
     Count(usize),
+    /// The reply of CLIENT KILL, with this port's count. The client that asks is closed only after it.
+    Killed {
+        filter: KillFilter,
+        own: usize,
+        is_asker_among: bool,
+    },
+    Ok,
 }
 
 fn has_level(host: &dyn Host) -> bool {
@@ -39,6 +46,18 @@ pub(crate) fn refusal(args: Args<'_>, host: &dyn Host) -> String {
             format!("ERR No such user '{:.128}'", String::from_utf8_lossy(user))
         }
         _ => "LOADING Ringfort is starting".to_owned(),
+    }
+}
+
+impl Connection {
+    /// Whether a command is a CLIENT KILL, PAUSE or UNPAUSE that concerns the other proxies too.
+    pub(crate) fn controls_all_proxies(&self, mode: Mode, spec: &CommandSpec, host: &dyn Host) -> bool {
+        let clients = self.clients.all();
+        matches!(spec.name, "client|kill" | "client|pause" | "client|unpause")
+            && mode == Mode::Proxy
+            && clients.standalone.get().is_none()
+            && clients.cluster_queries().port_id().is_some()
+            && host.map().is_some_and(|map| map.feature_level >= level::internal::CLUSTER_CLIENTS)
     }
 }
 
@@ -70,7 +89,7 @@ impl Session {
         true
     }
 
-    /// Chooses the query for the other ports. RINGFORT DISCONNECT acts on this port here.
+    /// Chooses the query for the other ports. A command that acts on clients does so on this port here.
     fn prepare_cluster_query(
         &self,
         spec: &CommandSpec,
@@ -80,7 +99,25 @@ impl Session {
         let clients = self.connection.clients.all();
         clients.cluster_queries().port_id().filter(|_| has_level(host))?;
         let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let now_us = self.connection.clients.now_us();
+        let is_for_all = self.connection.controls_all_proxies(self.mode, spec, host);
         match spec.name {
+            "client|kill" if is_for_all => {
+                let filter = KillFilter::parse(args, self.id(), host)
+                    .ok()
+                    .filter(|filter| !filter.is_local(clients))?;
+                let (own, is_asker_among) = filter.kill_others(clients, now_us);
+                Some((Query::Kill(filter.clone()), ReplyForm::Killed { filter, own, is_asker_among }))
+            }
+            "client|pause" if is_for_all => {
+                let pause = PauseRequest::parse(args).ok()?;
+                pause.begin(clients, now_us);
+                Some((Query::Pause(pause), ReplyForm::Ok))
+            }
+            "client|unpause" if is_for_all => {
+                clients.unpause();
+                Some((Query::Unpause, ReplyForm::Ok))
+            }
             "client|list" if self.mode == Mode::Proxy && clients.standalone.get().is_none() => {
                 let filter = ListFilter::parse(args).ok().filter(|filter| !filter.is_local(clients))?;
                 Some((Query::ClientList, ReplyForm::Lines(filter)))
@@ -98,22 +135,32 @@ impl Session {
     }
 
     /// Call this after a signal. Returns whether it has answered a command, so that decoding may resume.
-    #[doc(hidden)]
-    pub fn finish_cluster_query(&mut self) -> bool {
+    pub(crate) fn finish_cluster_query(&mut self) -> bool {
         let outcome = self.cluster_query.as_ref().and_then(|query| query.outcome.get().cloned());
         let Some(outcome) = outcome else { return false };
         let Some(query) = self.cluster_query.take() else { return false };
         let mut reply = Vec::new();
         let out = &mut ReplyWriter::new(&mut reply, self.protocol());
+        let is_killed = matches!(query.reply, ReplyForm::Killed { is_asker_among: true, .. });
         match (outcome, query.reply) {
+            (Err(_), ReplyForm::Killed { filter, own, .. }) if filter.is_complete(own) => {
+                filter.write_reply(own, out).unwrap_or_else(|error| out.error(&error))
+            }
             (Err(error), _) => out.error(&error),
             (Ok(json), ReplyForm::Json) => out.bulk(json.as_bytes()),
             (Ok(others), ReplyForm::Lines(filter)) => {
                 text(out, &filter.lines(&self.connection.clients, &others))
             }
             (Ok(others), ReplyForm::Count(own)) => out.integer(own as i64 + others.parse().unwrap_or(0)),
+            (Ok(others), ReplyForm::Killed { filter, own, .. }) => filter
+                .write_reply(own + others.parse().unwrap_or(0), out)
+                .unwrap_or_else(|error| out.error(&error)),
+            (Ok(_), ReplyForm::Ok) => out.ok(),
         }
         self.answer(query.ticket, &reply);
+        if is_killed {
+            self.close();
+        }
         true
     }
 }

@@ -303,6 +303,10 @@ impl Session {
         {
             self.hold_pushes(exec);
         }
+        // The names of keys need the user's rights. A flush of the cache does not, and must not wait.
+        if !keys.is_empty() {
+            self.hold_output_without_lease();
+        }
         self.push(&[head, if keys.is_empty() { nil } else { keys }].concat());
     }
 }

@@ -111,7 +111,9 @@ impl Session {
     #[cold]
     pub(crate) fn handle_expulsion(&mut self) {
         self.handle_revocation();
-        // The replies to earlier commands are still sent, such as that of a user that has deleted itself.
+        // A read in flight could return what is written after the deletion.
+        self.is_disconnected |= self.replies.unanswered() > 0 && !self.awaits_change_of_access();
+        // The replies that are ready are still sent, and that of a user that has deleted itself.
         self.close();
     }
 

@@ -8,6 +8,7 @@ use crate::multi::transaction::{Step, Transaction};
 use crate::session::Next;
 use crate::{Args, Host, Session};
 use core::ops::ControlFlow;
+use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::request::CommandBody;
 
@@ -31,13 +32,29 @@ impl Session {
     /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the next turn. Call [`Session::resume`] in
     /// the first later turn without a pause.
     pub fn is_paused(&self) -> bool {
-        self.is_paused
+        self.is_paused && !self.lease_wait.holds_command
     }
 
     /// Resumes decoding after CLIENT PAUSE has ended.
     pub fn resume(&mut self) {
         self.is_paused = false;
         self.connection.set_paused(false);
+    }
+
+    /// Tells a [`Drain`](crate::clients::Drain) that waits for this session if no write is in flight.
+    pub(crate) fn report_writes_in_flight(&self) {
+        let may_have_writes = &self.connection.record.may_have_writes;
+        if may_have_writes.load(Relaxed) && !self.has_writes_in_flight() {
+            may_have_writes.store(false, Relaxed);
+        }
+    }
+
+    fn has_writes_in_flight(&self) -> bool {
+        // A blocked client writes only while it claims an element.
+        let is_waiting = |ticket| self.blocked == Some(ticket) && self.blocking().is_blocked();
+        let is_write = |spec: &CommandSpec| spec.is_write || pubsub::is_publication(spec);
+        self.has_pops_in_flight()
+            || self.replies.unanswered_commands().any(|(ticket, spec)| is_write(spec) && !is_waiting(ticket))
     }
 
     /// Whether a command needs the partitions, or to know their leaders. Others go on during a split, so that health

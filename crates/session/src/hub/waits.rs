@@ -315,6 +315,15 @@ impl Hub {
             if waiter.is_popping() {
                 return Next::Reply(POP_IN_FLIGHT.to_vec());
             }
+            // The user may have lost the right to this key unnoticed. The session's signal wakes the waiter.
+            if session.awaits_lease() && !waiter.has_stream_entries() {
+                let is_lost = self.shared.all().has_lost_lease();
+                return if is_lost {
+                    Next::error(crate::session::lease::NO_LEASE)
+                } else {
+                    Next::Until(u64::MAX)
+                };
+            }
             let is_paused = self.shared.is_paused_for_split()
                 || self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
             // The pause holds back only waiters that were already blocked, not a first attempt or a reply that is half

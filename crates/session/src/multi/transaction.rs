@@ -80,6 +80,8 @@ pub(crate) struct Transaction {
     pub(crate) stamper: Stamper,
     /// Whether a queued script may publish.
     pub(crate) may_script_publish: bool,
+    /// Whether an FCALL is queued.
+    pub(crate) calls_functions: bool,
     is_write: bool,
     evaluated: Evaluated,
 }
@@ -107,6 +109,7 @@ impl Transaction {
             publishes: None,
             stamper: Stamper::default(),
             may_script_publish: false,
+            calls_functions: false,
             is_write: false,
             evaluated: Evaluated::default(),
         }
@@ -126,6 +129,23 @@ impl Transaction {
         }
         self.held_bytes = held_bytes;
         Ok(())
+    }
+
+    /// Makes each queued FCALL demand this version of the functions, which may have changed since it was queued.
+    pub(crate) fn set_functions_version(&mut self, version: u64) {
+        let specs =
+            self.steps.iter().filter(|(_, step)| matches!(step, Step::Partition)).map(|(spec, _)| spec);
+        let (queued, mut updated) = (Commands(&self.bytes), Vec::with_capacity(self.bytes.len()));
+        for (spec, command) in specs.zip(queued) {
+            put_command(&mut updated, |out| match command.split_last_chunk::<8>() {
+                // The version is the last argument.
+                Some((call, _)) if spec.command.is_function_call() => {
+                    out.extend([call, &version.to_le_bytes()].concat())
+                }
+                _ => out.extend_from_slice(command),
+            });
+        }
+        self.set_commands(updated);
     }
 
     /// Adds a command for the partition.

@@ -60,6 +60,9 @@ impl Session {
     pub(crate) fn takes_push(&mut self, bytes: usize) -> bool {
         self.buffers = crate::session::Buffers::Used;
         self.disconnect_if_slow(bytes);
+        if !self.connection.clients.has_lease() && self.has_pubsub_limit() {
+            self.hold_output_without_lease();
+        }
         !self.is_closing && !self.is_disconnected
     }
 

@@ -43,6 +43,10 @@ impl Session {
         self.pops.overdue_us = self.connection.clients.now_us() + PUT_BACK_WAIT_US;
     }
 
+    pub(crate) fn has_pops_in_flight(&self) -> bool {
+        self.pops.count != 0
+    }
+
     /// Records that a pop took nothing, or that its element has reached the waiter or was put back.
     pub(crate) fn end_pop(&mut self) {
         self.pops.count = self.pops.count.saturating_sub(1);

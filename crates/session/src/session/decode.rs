@@ -196,9 +196,14 @@ impl Session {
         if self.yield_after_judging(start) {
             return None;
         }
+        let refusal = if self.is_map_confirmed(host) {
+            None
+        } else {
+            self.dispatch_without_lease(start).continue_value()?
+        };
         let database = self.database();
         let args = Args::new(&self.decoder, &self.input[start..], database);
-        let dispatch = classify(self.mode, args, &mut self.connection, host);
+        let dispatch = refusal.unwrap_or_else(|| classify(self.mode, args, &mut self.connection, host));
         let dispatch = self.allow_slots(dispatch, host);
         if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
             self.start = start;

@@ -49,6 +49,7 @@ impl Connection {
     pub(crate) fn can_use_fast_path(&self) -> bool {
         let all = self.clients.all();
         self.knows_password
+            && self.clients.has_lease()
             && self.record.admission.is_current()
             && self.silence == Silence::No
             && !self.is_monitor

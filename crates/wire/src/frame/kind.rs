@@ -126,6 +126,10 @@ frame_kinds! {
     Condition = 53,
     /// How far a node's data folder has got, or what another node remembers of that.
     FolderReport = 58,
+    /// A request for an access lease, or its grant.
+    AccessLease = 60,
+    /// Who may lack a change of the users or functions, or the request for that.
+    AccessReport = 61,
 }
 
 /// A frame at the start of a link's input.

@@ -46,6 +46,12 @@ impl ClusterMap {
         self
     }
 
+    /// The epoch of the last change of the users, the [`ACCESS_SETTINGS`] or the functions; 0 for never.
+    pub fn access_epoch(&self) -> u64 {
+        let settings_epoch = self.state().access_changes.last().map_or(0, |change| change.epoch);
+        settings_epoch.max(self.users_version()).max(self.functions().version)
+    }
+
     /// Whether both maps have the same [`ACCESS_SETTINGS`] and users.
     pub fn has_access_of(&self, other: &Self) -> bool {
         self.users_version() == other.users_version()

@@ -251,14 +251,14 @@ impl Core {
         for client in self.clients.take_signalled() {
             if let Some(state) = self.ports.clients.get_mut(client) {
                 state.session.process_signals();
-                let is_answered = state.session.finish_cluster_query();
+                let may_decode = state.session.finish_wait();
                 // The hub checks the subscriptions of a client whose user has changed.
                 if state.session.has_hub_ops() {
                     self.local_hub.schedule(client);
                 }
                 self.local_hub.hub.wake_waiter(client);
                 self.ports.touched_clients.push(client);
-                if is_answered {
+                if may_decode {
                     self.run_general_path(client, now);
                 }
             }

@@ -19,6 +19,8 @@ impl Shell {
                 return ringfort_net::event!(DEBUG, %error, "a client has disconnected already, or its socket cannot be polled");
             }
         };
+        // The connection may be admitted at once, and the last turn may precede a pause that has ended the access lease.
+        self.shared.clients.worker(usize::from(self.worker)).set_now(self.clock.now().boot_us);
         let client = self.core.borrow_mut().client_open(permit, &Address::of(stream.tcp()));
         if stream.is_tls() {
             self.core.borrow_mut().client_set_tls(client);

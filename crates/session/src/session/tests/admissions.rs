@@ -1,7 +1,8 @@
 //! Connections that an outdated map has admitted.
 
 use super::*;
-use crate::clients::CLOCK_SKEW_MAX_MS;
+use crate::clients::{CLOCK_SKEW_MAX_MS, Drain, LeaseState};
+use crate::session::lease::NO_LEASE;
 use std::sync::Arc;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
@@ -40,6 +41,28 @@ impl Process {
     fn catch_up(&mut self) {
         self.clients.follow(&self.current);
         self.host.map = Some(self.current.clone());
+    }
+
+    /// Publishes a lease that lasts `ms`, and lets the sessions take their signals.
+    fn lease(&self, ms: u64, is_lost: bool, sessions: &mut [&mut Session]) {
+        let state = LeaseState { until_us: (self.now_ms + ms) * 1000, is_lost, wait_us: 0 };
+        self.clients.publish_lease(self.host.map.as_ref().unwrap(), state, self.now_ms * 1000);
+        self.clients.worker(0).take_signalled();
+        for session in sessions {
+            session.process_signals();
+            session.finish_wait();
+        }
+    }
+
+    /// Deletes and creates the user `app`.
+    fn set_app(&mut self, rules: Option<&str>) {
+        let request = match rules {
+            Some(rules) => ringfort_wire::acl::Request::set(b"app", rules.split(' ').map(str::as_bytes)),
+            None => ringfort_wire::acl::Request::delete([&b"app"[..]].into_iter()),
+        };
+        let change = request.unwrap().to_change(&self.current).unwrap();
+        self.current.change_users(&change, self.now_ms).unwrap();
+        self.catch_up();
     }
 
     fn connect_from(&self, peer: &str) -> Session {
@@ -196,4 +219,86 @@ fn a_process_that_doubts_its_map_admits_nobody() {
     process.catch_up();
     process.clients.suspend_admissions(false);
     assert!(!process.writes(&mut session));
+}
+
+#[test]
+fn a_command_waits_for_the_lease_and_is_judged_by_its_map() {
+    let mut process = Process::new("");
+    process.set_app(Some("on nopass +@all ~*"));
+    let mut session = process.connect("AUTH app x");
+    process.lease(0, false, &mut []);
+    assert_eq!(process.call(&mut session, "GET k"), "");
+    process.set_app(Some("-get"));
+    process.lease(1, false, &mut [&mut session]);
+    assert!(process.call(&mut session, "").starts_with("-NOPERM "));
+}
+
+#[test]
+fn a_message_waits_for_the_lease_and_reaches_no_deleted_user() {
+    for (is_deleted, is_lost) in [(false, false), (true, false), (false, true)] {
+        let mut process = Process::new("");
+        process.set_app(Some("on nopass +@all &*"));
+        let mut session = process.connect("AUTH app x");
+        session.set_subscriptions([1, 0, 0]);
+        process.lease(0, false, &mut []);
+        session.push(b"+news\r\n");
+        assert_eq!(session.output(), b"");
+        if is_deleted {
+            process.set_app(None);
+        }
+        process.lease(u64::from(!is_lost), is_lost, &mut [&mut session]);
+        assert_eq!([session.is_over(), session.output().is_empty()], [is_deleted || is_lost; 2]);
+    }
+}
+
+#[test]
+fn a_port_that_has_lost_its_lease_serves_only_operators_and_checks_their_logins_again() {
+    let mut process = Process::new("old");
+    process.lease(1, false, &mut []);
+    let mut before = process.connect("AUTH old");
+    process.lease(0, true, &mut []);
+    let mut tool = process.connect(&crate::tool_login("default", "old").join(" "));
+    assert_eq!(process.call(&mut tool, "RINGFORT MAP\r\nPING"), "$2\r\n{}\r\n+PONG\r\n");
+    for command in [
+        "GET k",
+        "AUTH old",
+        "HELLO 2 AUTH default old",
+        "ACL LIST",
+        "FUNCTION LIST",
+        "CONFIG GET req*",
+        "MONITOR",
+    ] {
+        assert_eq!(process.call(&mut tool, command), format!("-{NO_LEASE}\r\n"), "{command}");
+    }
+    // No clock decides who stays.
+    process.set_with_skew("requirepass", "new", 60_000);
+    process.catch_up();
+    process.lease(1, false, &mut []);
+    assert!(process.writes(&mut before) && !process.writes(&mut tool));
+}
+
+#[test]
+fn a_worker_whose_map_is_older_than_the_lease_calls_no_function() {
+    let mut process = Process::new("");
+    let mut session = process.connect("PING");
+    process.current.epoch += 1;
+    process.current.functions_mut().version = process.current.epoch;
+    let state = LeaseState { until_us: u64::MAX - 1, is_lost: false, wait_us: 0 };
+    process.clients.publish_lease(&process.current, state, 0);
+    assert_eq!(process.call(&mut session, "FCALL f 0"), "");
+}
+
+#[test]
+fn a_pause_is_drained_when_the_writes_in_flight_are_answered() {
+    let process = Process::new("");
+    let mut session = process.connect("PING");
+    session.push_input(b"SET a v\r\nGET b\r\n");
+    let [write, _] = [(); 2].map(|()| session.next(&process.host).unwrap().ticket);
+    process.connect("CLIENT PAUSE 1000 WRITE");
+    let (mut drain, now_us) = (Drain::begin(&process.clients), process.now_ms * 1000);
+    session.process_signals();
+    assert!(!drain.is_done(now_us));
+    session.answer(write, b"+OK\r\n");
+    session.process_signals();
+    assert!(drain.is_done(now_us));
 }

@@ -1,0 +1,64 @@
+//! The sets of nodes that may vouch for a map together.
+//!
+//! The majority of any Raft group is a quorum, so a partition that can serve needs no node beyond its own. But one node
+//! alone is none, unless it is the whole meta group: if it were cut off, no change could be answered.
+
+use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
+use ringfort_wire::map::{MapGroup, MapSeat};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The voters of a group, as indices of the map's nodes.
+type Voters = BTreeSet<usize>;
+
+/// The quorums of one map.
+#[derive(Debug, Default)]
+pub(super) struct Quorums {
+    nodes: Vec<NodeId>,
+    meta: BTreeSet<Voters>,
+    partitions: BTreeSet<Voters>,
+}
+
+impl Quorums {
+    pub(super) fn of(map: &ClusterMap) -> Self {
+        let nodes: Vec<_> = map.nodes.iter().map(|node| node.id.clone()).collect();
+        let indices = map.nodes.iter().map(|node| &node.id).zip(0..).collect();
+        // Under node leases no partition serves without the meta group anyway.
+        let partitions = map.groups.iter().filter(|_| !map.empties_lost_partitions());
+        let partitions = partitions.flat_map(|group| voters(group, &indices)).collect();
+        Self { meta: voters(&map.meta, &indices).into(), partitions, nodes }
+    }
+
+    /// The latest time that all nodes of some quorum reach.
+    pub(super) fn latest(&self, time_of: impl Fn(&NodeId) -> u64) -> u64 {
+        let times: Vec<_> = self.nodes.iter().map(time_of).collect();
+        let of_majority = |voters: &Voters| {
+            reached_by(voters.len() / 2 + 1, voters.iter().map(|node| times[*node]).collect())
+        };
+        let of_any = |groups: &BTreeSet<Voters>| groups.iter().map(of_majority).max().unwrap_or(0);
+        of_any(&self.meta).max(of_any(&self.partitions).min(reached_by(2, times.clone())))
+    }
+
+    /// Whether the nodes that `is_member` accepts include a quorum.
+    pub(super) fn is_any_among(&self, is_member: impl Fn(&NodeId) -> bool) -> bool {
+        self.latest(|node| is_member(node).into()) > 0
+    }
+
+    /// Whether `node` is the only voter of some partition.
+    pub(super) fn has_only_copy(&self, node: &NodeId) -> bool {
+        self.partitions.iter().any(|voters| voters.iter().map(|n| &self.nodes[*n]).eq([node]))
+    }
+}
+
+/// The voters of a group before and after its current change. The map does not show how far that has got.
+fn voters(group: &MapGroup, indices: &BTreeMap<&NodeId, usize>) -> [Voters; 2] {
+    let index = |seat: &MapSeat| indices.get(&seat.node).copied();
+    let before = group.peers().filter(|seat| !group.joining.contains(&seat.replica));
+    [before.filter_map(index).collect(), group.seats.iter().filter_map(index).collect()]
+}
+
+/// The latest time that `count` of the `times` reach; 0 if there are fewer.
+fn reached_by(count: usize, mut times: Vec<u64>) -> u64 {
+    times.sort_unstable();
+    times.len().checked_sub(count).map_or(0, |index| times[index])
+}

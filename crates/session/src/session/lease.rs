@@ -1,0 +1,125 @@
+//! What a session does while its port has no [access lease](crate::access_lease), and so may have missed a change of the
+//! users or functions.
+//!
+//! It holds back commands and messages until the lease is renewed, which takes one round trip after a pause. If the lease
+//! is lost, only the commands with which an operator looks at the process go on.
+
+use crate::commands::auth::{concerns_only_itself, has_form_of_tool_login};
+use crate::dispatch::Dispatch;
+use crate::{Args, Host, Session};
+use core::ops::ControlFlow;
+use ringfort_resp::{Command, CommandSpec, Scope};
+
+/// The error of a command that needs the lease.
+pub(crate) const NO_LEASE: &str = "CLUSTERDOWN this process reaches too few nodes to confirm its users and functions; \
+                                   nothing was changed";
+
+/// What a session holds back for the lease.
+#[derive(Debug, Default)]
+pub(crate) struct LeaseWait {
+    /// Whether `Session::is_paused` is set for the lease.
+    pub(crate) holds_command: bool,
+    /// Since when the commands in the input have waited.
+    since_us: Option<u64>,
+    /// Whether the output has a message that the user may have lost the right to.
+    pub(crate) holds_output: bool,
+}
+
+impl Session {
+    /// Decides on the command at `start` without a lease. Either the input is rewound so that the command is decoded again,
+    /// or it goes on, with its refusal if there is one.
+    #[cold]
+    pub(super) fn dispatch_without_lease(&mut self, start: usize) -> ControlFlow<(), Option<Dispatch>> {
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        // An unknown or malformed command fails before any user is looked at.
+        let Some(spec) = self.connection.look_up(args.get(0)) else { return ControlFlow::Continue(None) };
+        let spec = spec.validate(args.rest()).unwrap_or(spec);
+        let clients = &self.connection.clients;
+        let is_lost = clients.all().has_lost_lease();
+        if is_for_status(spec, args) || is_lost && is_diagnostic(spec, args) {
+            return ControlFlow::Continue(None);
+        }
+        let since_us = *self.lease_wait.since_us.get_or_insert(clients.now_us());
+        if is_lost && since_us + clients.all().lease_wait_us() <= clients.now_us() {
+            // The rest of a pipeline has waited as long, and a later command has not.
+            if self.start == self.input.len() {
+                self.lease_wait.since_us = None;
+            }
+            return ControlFlow::Continue(Some(Dispatch::Error(Some(spec), NO_LEASE.to_owned())));
+        }
+        clients.await_lease(&self.connection.record);
+        (self.start, self.is_paused, self.lease_wait.holds_command) = (start, true, true);
+        ControlFlow::Break(())
+    }
+
+    /// Whether a command may be judged by the host's map. Without a map, it gets LOADING.
+    #[inline]
+    pub(super) fn is_map_confirmed(&self, host: &dyn Host) -> bool {
+        let clients = &self.connection.clients;
+        host.map().is_none_or(|map| clients.has_lease() && clients.may_use(map))
+    }
+
+    /// Whether the port has no lease. The session is then signalled when that may have changed.
+    #[inline]
+    pub(crate) fn awaits_lease(&self) -> bool {
+        let has_lease = self.connection.clients.has_lease();
+        if !has_lease {
+            self.connection.clients.await_lease(&self.connection.record);
+        }
+        !has_lease
+    }
+
+    /// Holds back the output if there is no lease. Call it before a message is pushed.
+    #[inline]
+    pub(crate) fn hold_output_without_lease(&mut self) {
+        if self.awaits_lease() {
+            self.lease_wait.holds_output = true;
+        }
+    }
+
+    /// Releases the held output under a lease, and disconnects the client if the lease is lost.
+    pub(super) fn check_held_output(&mut self) {
+        self.lease_wait.holds_output = self.lease_wait.holds_output && self.awaits_lease();
+        self.is_disconnected |=
+            self.lease_wait.holds_output && self.connection.clients.all().has_lost_lease();
+    }
+
+    /// Lets a command that waits for the lease be decoded again. Returns whether there is one.
+    pub(super) fn release_held_command(&mut self) -> bool {
+        if self.connection.clients.has_lease() {
+            self.lease_wait.since_us = None;
+        }
+        let was_held = core::mem::take(&mut self.lease_wait.holds_command);
+        self.is_paused &= !was_held;
+        was_held
+    }
+}
+
+/// Whether `ringfort status` needs the command. It shows no key, user or setting.
+fn is_for_status(spec: &CommandSpec, args: Args<'_>) -> bool {
+    matches!(spec.name, "ringfort|map" | "ringfort|node") || has_form_of_tool_login(args)
+}
+
+/// Whether a command serves to inspect or repair the process, and neither logs in nor touches keys, users or functions.
+fn is_diagnostic(spec: &CommandSpec, args: Args<'_>) -> bool {
+    match spec.command {
+        Command::Hello => !args.rest().any(|arg| arg.eq_ignore_ascii_case(b"auth")),
+        Command::Client => !matches!(spec.short_name(), "kill" | "pause" | "tracking"),
+        Command::Config => spec.short_name() == "get" && !may_show_password(args),
+        Command::Ringfort => matches!(spec.short_name(), "digest" | "events" | "fault" | "log" | "top"),
+        Command::Cluster => spec.scope == Scope::Connection && !spec.short_name().ends_with("keysinslot"),
+        Command::Info
+        | Command::Latency
+        | Command::Role
+        | Command::Time
+        | Command::Command
+        | Command::Discard => true,
+        _ => concerns_only_itself(spec),
+    }
+}
+
+/// Whether a CONFIG GET has an argument that is `requirepass`, or a pattern.
+fn may_show_password(args: Args<'_>) -> bool {
+    let is_pattern = |name: &[u8]| name.iter().any(|byte| b"*?[\\".contains(byte));
+    args.rest().any(|name| name.eq_ignore_ascii_case(b"requirepass") || is_pattern(name))
+}
