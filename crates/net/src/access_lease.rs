@@ -16,7 +16,7 @@ use core::cell::{Cell, RefCell};
 use core::convert::Infallible;
 use core::time::Duration;
 use ringfort_ring::NodeId;
-use ringfort_session::access_lease::{AccessLease, Grant, Holder, LEASE_US, RENEW_US};
+use ringfort_session::access_lease::{AccessLease, Grant, Holder, RENEW_US};
 use ringfort_session::clients::{LeaseState, NO_LEASE_NEEDED};
 use ringfort_wire::internal::FrameKind;
 use ringfort_wire::{ClusterMap, level};
@@ -31,7 +31,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// Ticks without a lease after which it is lost. The time in which the process was paused does not count.
 const LOST_TICKS: u32 = 20;
 /// How long a node may take for the handshake, and for an answer on top of its wait.
-const ANSWER_TIMEOUT: Duration = Duration::from_micros(LEASE_US);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 /// The port for which a lease is kept.

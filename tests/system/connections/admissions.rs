@@ -5,7 +5,7 @@ use crate::failures::faults::{cut_between, prepared, require_cuts};
 use crate::support::client::{Client, call_at};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::{equals, eventually};
+use crate::support::wait::{equals, eventually, starts_with};
 use std::net::SocketAddr;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
@@ -68,6 +68,8 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
 
     operator.iter_mut().for_each(|client| assert!(client.call("RINGFORT FAULT HEAL").starts_with('$')));
     eventually("the password", START, || equals(cluster.node_client(0).call("PING"), NOAUTH));
+    // The map may arrive before the lease.
+    eventually("the lease", START, || starts_with(before.call("ACL WHOAMI"), "$"));
     assert_eq!([before.call("PING"), after.call("SET k v")], ["+PONG\r\n", NOAUTH]);
     assert_eq!([after.call("AUTH secret"), after.call("PING")], ["+OK\r\n", "+PONG\r\n"]);
 }

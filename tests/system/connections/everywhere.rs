@@ -130,6 +130,23 @@ fn an_only_copy_is_served_after_the_other_nodes_have_died() {
 }
 
 #[test]
+fn a_partition_with_its_majority_is_served_without_that_of_the_meta_group() {
+    let mut cluster = Cluster::start(Options { nodes: 5, ..Options::default() });
+    let (key, mut client) = (cluster.key_in(0, "k"), cluster.client());
+    let has_replica = |n: &usize| cluster.groups_on(*n).unwrap().iter().any(|group| group["partition"] == 0);
+    let survivors: Vec<_> = (0..5).filter(has_replica).take(2).collect();
+    (0..5).filter(|n| !survivors.contains(n)).for_each(|n| cluster.node(n).signal(Signal::STOP));
+    confirmed(&mut client, &format!("SET {key} v"));
+    // This outlasts a lease.
+    assert_eq!(confirmed(&mut client, &format!("BLPOP {{{key}}}list 3")), "*-1\r\n");
+    assert_eq!(
+        confirmed(&mut Client::connect(cluster.addresses[survivors[0]].proxy), &format!("GETSET {key} w")),
+        "$1\r\nv\r\n"
+    );
+    assert_eq!(confirmed(&mut client, &format!("GET {key}")), "$1\r\nw\r\n");
+}
+
+#[test]
 fn kill_and_pause_reach_every_proxy_or_say_which_they_have_missed() {
     let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     let (ports, mut admin) = (proxies(&cluster), Client::connect(cluster.addresses[0].proxy));
