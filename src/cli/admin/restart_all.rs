@@ -55,9 +55,9 @@ fn template(text: &str) -> Result<String, &'static str> {
 
 pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let status = fetch_status(&args.target)?;
+    lock_out::check(&args.target, &status)?;
     let from = args.from.as_deref();
     from.map_or(Ok(()), |from| check_node_exists(&status.nodes, from))?;
-    lock_out::check(&args.target, &status)?;
     // Fill in all commands first, so that a refusal changes nothing.
     let commands = commands_for(&args.with, &status.nodes)?.into_iter();
     let commands: Vec<_> =

@@ -338,8 +338,8 @@ fn the_slow_log_shows_no_secret_setting_in_any_place_or_case() {
     ] {
         let mut pair = Pair::new();
         pair.set("slowlog-log-slower-than", "0");
-        pair.sessions[0].push_input(format!("CONFIG SET {pairs}\r\n").as_bytes());
-        if let Some(ticket) = pair.sessions[0].next(&pair.host).map(|request| request.ticket) {
+        pair.say(0, &format!("CONFIG SET {pairs}"));
+        if let Some((ticket, _)) = pair.sessions[0].take_meta_request() {
             pair.sessions[0].answer(ticket, b"+OK\r\n");
         }
         pair.go_on(0);
