@@ -3,7 +3,7 @@
 use crate::Args;
 use crate::replies::recent_args::REDACTED;
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_wire::internal::{is_secret, meaning};
+use ringfort_wire::internal::is_secret;
 
 /// Whether MONITOR shows a command. Administrative commands are hidden, and so is RINGFORT, with which Ringfort's own
 /// tools poll the cluster.
@@ -15,33 +15,17 @@ pub(crate) fn shows(spec: &CommandSpec) -> bool {
 /// Returns the arguments with the secret ones replaced by [`REDACTED`]: all of AUTH's, those after the word `auth` in
 /// HELLO, the passwords in CONFIG SET, the rules of ACL SETUSER, and the arguments that ACL DRYRUN judges.
 pub(crate) fn redacted<'a>(spec: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> {
-    let mut words: Vec<&[u8]> = args.iter().collect();
     let first_secret = match spec.command {
         Command::Auth => Some(1),
-        Command::Hello => words.iter().position(|word| word.eq_ignore_ascii_case(b"auth")).map(|i| i + 1),
+        Command::Hello => args.iter().position(|arg| arg.eq_ignore_ascii_case(b"auth")).map(|i| i + 1),
         Command::Acl if spec.short_name() == "setuser" => Some(3),
         Command::Acl if spec.short_name() == "dryrun" => Some(4),
-        Command::Config if spec.short_name() == "set" => redact_settings(&mut words),
         _ => None,
     };
-    words.iter_mut().skip(first_secret.unwrap_or(usize::MAX)).for_each(|word| *word = REDACTED);
-    words
-}
-
-/// Redacts the secret values of a CONFIG SET. Returns the index from which the words are no pairs of an option and its
-/// value: a misspelt name, a missing word or a password with a blank can put a secret anywhere behind it.
-fn redact_settings(words: &mut [&[u8]]) -> Option<usize> {
-    for name in (2..words.len()).step_by(2) {
-        if meaning(words[name]).is_none() || name + 1 == words.len() {
-            return Some(name);
-        }
-        if is_secret(words[name]) {
-            words[name + 1] = REDACTED;
-        } else if is_secret(words[name + 1]) {
-            return Some(name + 2);
-        }
-    }
-    None
+    // A CONFIG SET whose words are no pairs of a known name and a value is refused, and so is shown nowhere.
+    let is_secret_value = |i: usize| spec.name == "config|set" && i % 2 == 1 && is_secret(args.get(i - 1));
+    let is_hidden = |i| first_secret.is_some_and(|first| i >= first) || is_secret_value(i);
+    args.iter().enumerate().map(|(i, arg)| if is_hidden(i) { REDACTED } else { arg }).collect()
 }
 
 /// Builds a line in Redis's format, from a timestamp and the result of [`shown`].
