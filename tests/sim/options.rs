@@ -595,6 +595,7 @@ impl Options {
     /// them.
     pub(crate) fn follows_map(&self) -> bool {
         self.mix.loses_folders()
+            || self.mistakes_folders()
             || self.changes_members()
             || self.changes_durability()
             || self.changes_leaders()
