@@ -518,6 +518,14 @@ fn last_stop(path: &Path, identity: &Identity, boot_id: Option<&str>) -> LastSto
     if then.ends_with(CLEAN) || boot_id == Some(&then) { LastStop::Process } else { LastStop::Machine }
 }
 
+/// The number of each worker's last write, if the last process has recorded a planned stop with these logs.
+fn writes_at_planned_stop(path: &Path, identity: &Identity) -> Option<Vec<u64>> {
+    let boot = fs::read_to_string(path.join(BOOT_FILE)).ok()?;
+    let (_boot_id, record) = boot.strip_suffix(CLEAN)?.split_once(' ')?;
+    let (generation, writes): (u32, _) = serde_json::from_str(record).ok()?;
+    (generation == identity.generation).then_some(writes)
+}
+
 fn copy_snapshots(from: &Path, to: &Path, group: u16) -> anyhow::Result<()> {
     for name in files::list(from, |name| parse_snapshot_name(name).is_some_and(|(of, _)| of == group))? {
         let (source, target) = (from.join(&name), to.join(&name));

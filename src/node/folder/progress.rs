@@ -4,9 +4,11 @@
 //! [`Progress`] is compared with records outside it: the [note](super::note), and [what the peers
 //! remember](crate::node::witness). The record of a planned stop shows only that a log has lost its end.
 
-use super::layout::{self, BEHIND_FILE, BOOT_FILE, RUN_FILE};
+use super::layout::{self, BEHIND_FILE, RUN_FILE};
 use super::note::NoteFile;
-use super::{CLEAN, Folder, Identity, last_stop, lock, read_identity, rebuild, write_durably};
+use super::{
+    Folder, Identity, last_stop, lock, read_identity, rebuild, write_durably, writes_at_planned_stop,
+};
 use crate::clock::{Clock as _, SystemClock};
 use crate::log::{LastStop, LogError, Recovered};
 use crate::worker::Shared;
@@ -121,13 +123,9 @@ impl<'a> FoundFolder<'a> {
 
     /// Returns the folder of a log that is shorter than at the planned stop which the file `boot` records.
     pub(in crate::node) fn shortened_log(&self) -> Option<PathBuf> {
-        let boot = fs::read_to_string(self.path.join(BOOT_FILE)).ok()?;
-        let (_boot_id, record) = boot.strip_suffix(CLEAN)?.split_once(' ')?;
-        let (generation, writes): (u32, Vec<u64>) = serde_json::from_str(record).ok()?;
-        let own = &self.contents.progress;
+        let (own, writes) = (&self.contents.progress, writes_at_planned_stop(self.path, &self.identity)?);
         let (worker, _) = (0..).zip(own.writes.iter().zip(&writes)).find(|(_, (own, then))| own < then)?;
-        let logs = layout::generation_path(self.path, generation);
-        (generation == own.generation).then(|| layout::worker_path(&logs, worker))
+        Some(layout::worker_path(&layout::generation_path(self.path, own.generation), worker))
     }
 
     /// See [`Folder::mark_behind`].

@@ -2,7 +2,7 @@
 
 use super::kept::KeptFiles;
 use super::layout::{self, BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
-use super::{CLEAN, read_identity, read_map};
+use super::{CLEAN, read_identity, read_map, writes_at_planned_stop};
 use crate::log::LastStop;
 use anyhow::Context as _;
 use ringfort_engine::internal::ReadOnlyDisk;
@@ -25,6 +25,8 @@ pub(crate) struct StoppedFolder {
     pub(crate) skips: Vec<Skip>,
     pub(crate) last_stop: LastStop,
     pub(crate) is_stop_planned: bool,
+    /// The number of each worker's last write at that stop; empty if it is not recorded.
+    pub(crate) last_writes: Vec<u64>,
     /// `Some` if these are not the present files, but those from before a flush.
     pub(crate) kept: Option<KeptFiles>,
     /// Keeps a node from starting. `None` for a copy of a folder that lacks the lock file.
@@ -49,6 +51,7 @@ impl StoppedFolder {
         let is_same_boot = crate::platform::boot_id().is_some_and(|id| id.as_bytes() == boot);
         let logs = layout::generation_path(path, identity.generation);
         Ok(Self {
+            last_writes: writes_at_planned_stop(path, &identity).unwrap_or_default(),
             node: identity.node,
             map,
             disks: (0..identity.workers)
@@ -75,6 +78,7 @@ impl StoppedFolder {
                 skips: self.skips.clone(),
                 last_stop: LastStop::Machine,
                 is_stop_planned: false,
+                last_writes: Vec::new(),
                 kept: Some(kept),
                 _lock: None,
             })

@@ -1,6 +1,7 @@
 //! A node's data folder is a copy, has gone back, or is damaged, and the node has evidence of that.
 
 use crate::compatibility::data::copy;
+use crate::operations::backup::folder::back_up_folder;
 use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, Options, START, free_ports};
 use crate::support::note::remove_note;
@@ -191,6 +192,7 @@ fn a_sole_copy_with_a_short_log_or_a_damaged_small_file_is_refused_and_kept() {
     }
     let (segment, left) = cut_log(&cluster, 0);
     contains(refusal(&cluster), "shorter than at the node's planned stop").unwrap();
+    contains(back_up_folder(&folder, &[]).err().expect("a refusal"), "shorter than at").unwrap();
     assert_eq!(fs::read(segment).ok(), Some(left));
     fs::remove_file(folder.join("boot")).expect("the advice is followed");
     cluster.start_node(0);

@@ -175,12 +175,14 @@ impl<'a> Reader<'a> {
         Ok(Content { partitions, cut, map: split_map.unwrap_or_else(|| self.map.clone()) })
     }
 
-    /// Reports the logs that end in an incomplete write. After a planned stop, that is damage.
+    /// Reports the logs that end early, or in an incomplete write. After a planned stop, that is damage.
     fn check_log_ends(&mut self) -> std::io::Result<()> {
-        for (disk, log) in self.folder.disks.iter().zip(self.logs) {
-            if let Ok(log) = log
-                && log.intact_bytes() < disk.segments_bytes()?
-            {
+        for (worker, (disk, log)) in self.folder.disks.iter().zip(self.logs).enumerate() {
+            let Ok(log) = log else { continue };
+            if self.folder.last_writes.get(worker).is_some_and(|then| log.last_write() < *then) {
+                let path = disk.path.display();
+                self.losses.push(format!("the log in {path} is shorter than at the node's planned stop"));
+            } else if log.intact_bytes() < disk.segments_bytes()? {
                 let text = format!("the log in {} ends in an incomplete write", disk.path.display());
                 match self.folder.is_stop_planned {
                     true => self.losses.push(format!("{text} despite a planned stop, so its end is lost")),

@@ -75,6 +75,11 @@ impl StoredLog {
         self.log.disk_bytes()
     }
 
+    /// The number of the last intact write.
+    pub fn last_write(&self) -> u64 {
+        self.log.written()
+    }
+
     /// Finds a replica by its id on disk. `None` if there is none, or it has not received anything yet.
     ///
     /// # Errors
