@@ -87,7 +87,9 @@ fn defaults_of_the_built_in_file_are_the_defaults_of_the_code() {
     let local = Config::parse(&spread_toml(), "local.toml").unwrap().cluster;
     let bare = good().cluster;
     assert!(bare.protected_mode);
-    assert_eq!(local, bare);
+    // `spread_toml` has changed the file's durability.
+    let durability = Config::parse(LOCAL_TOML, "local.toml").unwrap().cluster.durability;
+    assert_eq!(ClusterConfig { durability, ..local }, bare);
 }
 
 #[test]
@@ -348,7 +350,7 @@ fn hash_changes_with_each_membership_value() {
         |c| c.cluster.name.push('x'),
         |c| c.cluster.partitions = PartitionCount::new(128).unwrap(),
         |c| c.cluster.replicas = 1,
-        |c| c.cluster.durability = Durability::Fsync,
+        |c| c.cluster.durability = Durability::Buffered,
         |c| c.cluster.maxmemory_bytes = 0,
         |c| c.cluster.maxmemory_policy = Policy::AllKeysLru,
         |c| c.cluster.moving.at_once = 9,
@@ -375,8 +377,10 @@ fn hash_changes_with_each_membership_value() {
 
 #[test]
 fn hash_is_stable_across_builds() {
+    let mut config = good();
+    config.cluster.durability = Durability::Buffered;
     assert_eq!(
-        good().hash(),
+        config.hash(),
         11_795_873_530_895_261_658,
         "a change here stops nodes of two versions from forming a cluster"
     );
