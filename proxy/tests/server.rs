@@ -6,8 +6,9 @@ use ringfort_proxy::{ProxyOptions, Running, ServerError, start};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_testing::client::Client;
+use ringfort_wire::frame::clock::{ClockReply, ClockRequest};
 use ringfort_wire::hello::{Channel, HelloAck, Responder};
-use ringfort_wire::internal::FrameKind;
+use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
@@ -23,6 +24,8 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+/// What the clocks of the nodes show, in seconds since 1970. They stand still, years before the proxy's clock.
+const CLUSTER_TIME_S: u64 = 1_500_000_000;
 /// How long anything may take before the test fails.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// How long the fake node takes to change the map. This is longer than the timeout of a handshake.
@@ -205,6 +208,15 @@ impl Node {
                 let grant = br#"{"epoch":0,"vouched_us":0,"lent_us":3600000000}"#;
                 ringfort_wire::internal::put_frame(&mut out, FrameKind::AccessLease, |out| out.extend(grant));
                 return drop(stream.write_all(&out));
+            }
+            if let Ok(Some(frame)) = next_frame(&input, Channel::Control)
+                && frame.kind == FrameKind::ClockRequest
+            {
+                let (asked_us, wall_ms) =
+                    (ClockRequest::decode(frame.body).unwrap().sent_us, CLUSTER_TIME_S * 1000);
+                ClockReply { asked_us, wall_ms, agreed_ms: Some(wall_ms), node: NodeId(self.id.to_owned()) }
+                    .encode(&mut out);
+                consumed = frame.consumed;
             }
             while let Some(frame) = frame::next(&input[consumed..]).unwrap() {
                 consumed += frame.consumed;
@@ -401,6 +413,15 @@ fn pipelined_commands_in_odd_splits_are_answered_in_order() {
         }
     }
     running.stop();
+}
+
+#[test]
+fn time_is_that_of_the_nodes_from_the_first_command_on() {
+    let node = Node::start();
+    let running = proxy(&node);
+    let reply = Client::connect(running.addr()).call("TIME");
+    let seconds: u64 = reply.lines().nth(2).unwrap().parse().unwrap();
+    assert!(seconds.abs_diff(CLUSTER_TIME_S) < 3_600, "{reply}");
 }
 
 #[test]

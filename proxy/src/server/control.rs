@@ -2,7 +2,7 @@
 
 use super::identity::SeedAnswer;
 use super::link::hello;
-use super::{Shared, first_map};
+use super::{Shared, clock, first_map};
 use core::time::Duration;
 use ringfort_net::link::{self, PlainLimits};
 use ringfort_net::system::now;
@@ -129,6 +129,7 @@ pub(super) async fn fetch_whole(
     stream.write_all(&bytes).await?;
     timeout(MAP_TIMEOUT, stream.read_frame(&mut bytes)).await??;
     let map = ClusterMap::from_json(&bytes).map_err(io::Error::other)?;
+    clock::read_first(&mut stream, &map, shared).await?;
     Ok(SeedAnswer { address: address.to_owned(), node: NodeId(ack.node), map })
 }
 
@@ -151,9 +152,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     let mut wait_ms = 0;
     let mut quiet = 0;
     while quiet < QUIET_ANSWERS_MAX {
-        if timeout(MAP_TIMEOUT, super::clock::read_if_due(&mut stream, shared)).await?? {
-            wait_ms = 0;
-        }
+        clock::read_if_due(&mut stream, shared).await?;
         let known = shared.maps.borrow().clone();
         let epoch = known.as_ref().map_or(0, |map| map.epoch);
         let asked = Instant::now();

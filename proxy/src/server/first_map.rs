@@ -8,7 +8,9 @@ use core::time::Duration;
 use ringfort_net::current_map::survey;
 use ringfort_net::next_finished;
 use ringfort_wire::ClusterMap;
+use ringfort_wire::frame::clock::offset_ms;
 use ringfort_wire::hello::Channel;
+use ringfort_wire::level::internal::MAJORITY_CLOCK;
 use std::io;
 use tokio::time::{Instant, sleep};
 
@@ -28,8 +30,14 @@ pub enum MapSource {
     Node,
 }
 
-/// Gives a node's proxy the map of that node.
-pub fn give_map(proxy: &Running, map: ClusterMap) {
+/// Gives a node's proxy the map of that node, and the cluster's time in ms since 1970 if the node knows it.
+pub fn give_map(proxy: &Running, map: ClusterMap, time_ms: Option<u64>) {
+    let now_us = proxy.shared.now_us();
+    if let Some(offset) =
+        time_ms.filter(|_| map.feature_level >= MAJORITY_CLOCK).map(|time_ms| offset_ms(time_ms, now_us))
+    {
+        proxy.shared.clock.follow(offset..=offset, now_us);
+    }
     if let Err(error) = take_map(map, &proxy.shared.maps) {
         tracing::error!(%error, "the node's proxy refuses the node's map");
     }

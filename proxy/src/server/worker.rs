@@ -272,6 +272,10 @@ impl Worker {
     fn take_map(&self, map: &mut watch::Receiver<Option<Arc<ClusterMap>>>) {
         let newest = map.borrow_and_update().clone();
         if let Some(newest) = newest {
+            // The cluster's time has arrived just before the first map.
+            if self.core.borrow().map().is_none() {
+                self.process_info_due_us.set(0);
+            }
             self.core.borrow_mut().update_map(ClusterMap::clone(&newest));
         }
     }

@@ -3,6 +3,7 @@
 use super::stop::StopSignals;
 use super::workers::{Ended, Workers, end_error};
 use super::{ClientPorts, Node, put_back};
+use crate::clock::{Clock as _, SystemClock};
 use crate::node::control::Control;
 use crate::node::{listeners, memory};
 use crate::worker::shared::NodeState;
@@ -16,8 +17,13 @@ use ringfort_proxy::server::{ProxyOptions, Running, TlsOptions};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep};
+
+/// Longest that the node's proxy waits for the cluster's time. The other nodes may be down.
+const TIME_WAIT: Duration = Duration::from_millis(500);
 
 /// The threads that accept clients. They end when this is dropped.
 #[derive(Default)]
@@ -123,7 +129,12 @@ async fn give_proxy_its_map(control: &Control, proxy: Option<&Running>) {
     let (Some(proxy), Some(stored)) = (proxy, control.shared.map()) else { return };
     // The stored map is as old as the node's last stop, and the proxy admits clients by the password in its first map.
     let current = survey(&control.shared.directory, &stored, &control.hello(), control.secret.as_ref()).await;
-    give_map(proxy, current.map);
+    // TIME would show the node's own clock until the proxy has asked another node.
+    let (time_ms, end) = (|| control.shared.time_ms(SystemClock.now()), Instant::now() + TIME_WAIT);
+    while time_ms().is_none() && Instant::now() < end {
+        sleep(Duration::from_millis(5)).await;
+    }
+    give_map(proxy, current.map, time_ms());
 }
 
 pub(super) fn report_ready(Node { control, config, .. }: &Node) {
