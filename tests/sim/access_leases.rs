@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const STEP_US: u64 = 25_000;
 const STEPS: u64 = 2400;
+/// How long the process that asks keeps the report of a silent node.
+const REPORT_US: u64 = 1_000_000;
 const PROXIES: usize = 2;
 const SEEDS: u64 = 24;
 /// The time in which a change must be answered although one process is silent.
@@ -58,8 +60,8 @@ struct World {
     processes: Vec<Process>,
     /// The pairs of processes between which nothing arrives.
     cuts: BTreeSet<(usize, usize)>,
-    /// The latest reports on the newest change, which may be old.
-    reports: BTreeMap<usize, AccessReport>,
+    /// The latest report of each node on the newest change, with its time.
+    reports: BTreeMap<usize, (u64, AccessReport)>,
     changed_us: u64,
     answered_epoch: u64,
 }
@@ -234,13 +236,13 @@ impl World {
                 0 => node.epoch = epoch,
                 1 => node.stored_epoch = node.epoch,
                 _ => {
-                    _ = self
-                        .reports
-                        .insert(n, node.grants.report(node.lease.holder(), node.stored_epoch, epoch, now_us))
+                    let report = node.grants.report(node.lease.holder(), node.stored_epoch, epoch, now_us);
+                    self.reports.insert(n, (self.now_us, report));
                 }
             }
         }
-        let reports = self.reports.iter().map(|(n, report)| (&self.newest().nodes[*n].id, report));
+        self.reports.retain(|_, (at_us, _)| self.now_us < *at_us + REPORT_US);
+        let reports = self.reports.iter().map(|(n, (_, report))| (&self.newest().nodes[*n].id, report));
         if holds_everywhere(self.newest(), &reports.collect::<Vec<_>>()) {
             self.answered_epoch = epoch;
         }

@@ -112,7 +112,7 @@ fn stop_during_a_pop(is_of_proxy: bool, majority: Majority) -> bool {
     let leader = cluster.leader_of("jobs");
     let followers = [1, 2].map(|n| (leader + n) % 3);
     let connect = |to_proxy| if to_proxy { cluster.client() } else { cluster.node_client(leader) };
-    let (mut near, mut far) = (connect(is_of_proxy), connect(!is_of_proxy));
+    let [mut near, mut far, mut admin] = [is_of_proxy, !is_of_proxy, is_of_proxy].map(connect);
     // A first pop opens the lane's session. Without one, the second would not reach the log.
     assert_eq!(near.call("RPUSH jobs first"), ":1\r\n");
     assert!(near.call("BLPOP jobs 0").contains("first"));
@@ -125,7 +125,8 @@ fn stop_during_a_pop(is_of_proxy: bool, majority: Majority) -> bool {
         [":1\r\n"; 3]
     );
     followers.iter().for_each(|n| cluster.node(*n).signal(Signal::STOP));
-    assert_eq!(near.call("CLIENT UNPAUSE"), "+OK\r\n");
+    // A proxy acts at once, and answers only when it has given up on the proxy ports of the followers.
+    admin.send(b"CLIENT UNPAUSE\r\n").expect("sent");
     // The pop has begun by the time that a later write is answered.
     near.call("DEL {jobs}other");
     waiter.sender().shutdown(Shutdown::Write).expect("it is open");

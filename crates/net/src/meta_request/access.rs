@@ -10,6 +10,8 @@ use ringfort_wire::{ClusterMap, PeerSecret, level};
 
 /// How long the nodes may take to store the change, and the leases from before then to end.
 const WAIT_MAX: Duration = Duration::from_micros(2 * LEASE_US + 500_000);
+/// The last report of a node that has fallen silent would name its holders for ever.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NOT_EVERYWHERE: &str = "ERR outcome unknown: the change is stored, but so many nodes have not confirmed it that they \
                               could serve clients without it. Repeat it when they are back";
@@ -39,5 +41,5 @@ pub async fn wait_until_everywhere(
         }
     };
     let (kind, level) = (FrameKind::AccessReport, level::internal::ACCESS_LEASES);
-    Poll { map, hello, secret, kind, level, epoch }.run(judge).await
+    Poll { map, hello, secret, kind, level, epoch, report_timeout: REPORT_TIMEOUT }.run(judge).await
 }

@@ -47,6 +47,8 @@ pub(super) struct Poll<'a> {
     pub(super) level: u16,
     /// The epoch of the change.
     pub(super) epoch: u64,
+    /// How long a node may take for a report. Its last one is forgotten then.
+    pub(super) report_timeout: Duration,
 }
 
 impl Poll<'_> {
@@ -103,7 +105,7 @@ impl Poll<'_> {
         let mut pause = POLL_MIN;
         loop {
             link.write_all(&request).await?;
-            if link.read_control_frame(&mut answer).await? != self.kind {
+            if timeout(self.report_timeout, link.read_control_frame(&mut answer)).await?? != self.kind {
                 return Err(invalid("the node did not answer with a report"));
             }
             record(NodeProgress::Reported(serde_json::from_slice(&answer)?));

@@ -32,7 +32,7 @@ pub(super) async fn wait_until_followed(
 ) -> Result<(), String> {
     let first_slots = map.partitions.iter().map(|partition| map.partitions.slots(partition).0.0).collect();
     let (kind, level) = (FrameKind::SettingsReport, level::internal::SETTINGS_REPORTS);
-    let poll = Poll { map, hello, secret, kind, level, epoch: map.epoch };
+    let poll = Poll { map, hello, secret, kind, level, epoch: map.epoch, report_timeout: LEADER_WAIT };
     poll.run(|nodes| judge(nodes, &first_slots, map.feature_level)).await
 }
 
