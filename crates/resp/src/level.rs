@@ -22,7 +22,7 @@
 //! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; writes that a leader accepts before their commit; one partition for PUBLISH; DELEX, DIGEST, MSETEX, `XREAD +` and all conditions of SET; negative cursors are refused; transactions over any keys; locks; databases that follow an import; users and their rights; encrypted links; five replicas; changes of durability; the times of slow commands ([`BOUNDS`]) |
 //! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; Sentinel ports name replicas; imports claim their databases, answer probes and record or refuse their cut-over; imports store their place; the fence of a cut-over; a cluster can be recovered without a majority of its meta group; the key `leaders`; flushes, swaps and any patterns of SORT in transactions; holds by key; implied tags; the setting `repl-backlog-size`; holds are renewed; XDELEX, XACKDEL, XNACK, INCREX and the options of Redis 8; users' rules that name commands of newer servers; a transaction judges expiry at one moment; partitions split; a put-back restores its key's expiry |
 //! | 9 | 0.5.0 | messages follow the order of their commits; scripts report the keys that they have read; partitions keep their history; databases that are loading; a cut-over records what it has not checked; lost partitions restart on running nodes; RESTORE derives the lag of old streams; the setting `leave-slow-nodes`; the keys `lost_partitions` and `sharded`; flushes carry their time, and scripts report them; queries for the whole cluster; nodes without a plain port; the settings `flush-undo-seconds` and `tcp-keepalive`; larger batches for SCAN in scripts; errors name the options of newer servers; JSON documents and Bloom filters |
-//! | 10 | 0.6.0 | expiry follows the clocks of the majority |
+//! | 10 | 0.6.0 | expiry follows the clocks of the majority, and a partition's time can return; ports serve under access leases; CLIENT KILL and CLIENT PAUSE reach all proxies; partitions keep the runs whose messages are unconfirmed; functions cannot write to their library's variables; a script cannot use a count of PUBLISH that it does not get; powers and logarithms round as in glibc; JSON's largest integers, JSON.CLEAR and SORT in scripts follow Redis; a cache that empties lost partitions refuses locks |
 //!
 //! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
 //! level that it is given, and keep the old behaviour for lower levels.
@@ -271,7 +271,7 @@ pub mod internal {
     /// From this level on, expiry follows the clocks of the majority, and its time can return after a wrong clock.
     pub const MAJORITY_CLOCK: u16 = 10;
 
-    /// From this level on, the nodes keep evidence by which they recognise a folder that was put back.
+    /// Nodes that know this level report their folders' progress to each other, whatever the cluster's level.
     pub const FOLDER_EVIDENCE: u16 = 10;
 
     /// From this level on, a change of users or functions is answered only when no process can use the old state.
@@ -289,7 +289,8 @@ pub mod internal {
     /// From this level on, Lua's powers are rounded as the C library rounds them.
     pub const ROUNDED_POWERS: u16 = 10;
 
-    /// From this level on, JSON's largest integers, JSON.CLEAR and SORT in scripts give the results of Redis.
+    /// From this level on, JSON's largest integers and powers, JSON.CLEAR and SORT in scripts give the results of Redis, and a
+    /// cache that empties lost partitions refuses locks.
     pub const RESULT_CORRECTIONS: u16 = 10;
 }
 
