@@ -98,9 +98,11 @@ pub(in crate::cli) fn sentences(recoveries: &[Recovery], now_ms: u64) -> Vec<Str
             let lost = match (from, is_loss_accepted) {
                 (None, _) => "with nothing: all that they held is lost".to_owned(),
                 (Some(node), true) => format!("with what {node} held: what only lost replicas held is gone"),
-                (Some(node), false) => {
-                    format!("with what {node} held: up to a second of writes before it may be gone")
-                }
+                // The map does not record which of the two causes it was.
+                (Some(node), false) => format!(
+                    "with what {node} held: up to a second of writes before it may be gone, or all since the copy if \
+                     folders were put back"
+                ),
             };
             format!(
                 "{partitions} restarted {ago} ago {lost} ({heard} of {} reported)",
@@ -178,8 +180,8 @@ mod tests {
         assert_eq!(
             sentences(&recoveries, 241_000),
             [
-                "partitions 0-2 restarted 4 min ago with what n2 held: up to a second of writes before it may be gone \
-              (3 of 3 replicas reported)"
+                "partitions 0-2 restarted 4 min ago with what n2 held: up to a second of writes before it may be gone, \
+                 or all since the copy if folders were put back (3 of 3 replicas reported)"
             ]
         );
     }
