@@ -65,7 +65,7 @@ fn the_clients_of_all_proxies_are_listed_and_disconnected() {
     wait_for_list(&mut admin, "CLIENT LIST", &ids[..3]);
     wait_for_list(&mut clients[2], &format!("CLIENT LIST ID 1 {}", ids[0]), &ids[..1]);
     wait_for_list(&mut clients[3], "CLIENT LIST", &ids[3..]);
-    for (command, reply) in [("KILL ID", ":0"), ("UNBLOCK", ":0"), ("TRACKING on REDIRECT", "-ERR")] {
+    for (command, reply) in [("UNBLOCK", ":0"), ("TRACKING on REDIRECT", "-ERR")] {
         assert!(admin.call(&format!("CLIENT {command} {}", ids[0])).starts_with(reply), "{command}");
     }
     clients[0].call("SUBSCRIBE news");

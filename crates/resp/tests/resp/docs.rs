@@ -21,7 +21,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("bitfield", "writes only bits below 2^28, the largest value"),
     (
         "client|kill",
-        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients), and not inside MULTI; on a cluster port, only its own",
+        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients), and not inside MULTI, because it waits for them; on a cluster port, only its own",
     ),
     (
         "client|list",
@@ -37,7 +37,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "client|pause",
-        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients), and not inside MULTI; on a cluster port, only its own; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
+        "on a proxy, [the clients of all proxies](../operate/monitor.md#clients), and not inside MULTI, because it waits for them; on a cluster port, only its own; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
     ),
     (
         "client|tracking",

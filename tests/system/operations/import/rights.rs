@@ -92,7 +92,10 @@ fn users_are_not_compared_with_those_of_a_node_that_is_cut_off() {
     cluster.kill(1);
     cluster.kill(2);
     let at = cluster.addresses[0].client.to_string();
-    let tool =
+    let mut tool =
         Process::start(&["users", "/dev/null", "--prune", "--at", &at], &cluster.folder.0.join("users.log"));
-    ends(tool, false, "meta group");
+    let (status, output) = (tool.exit_status(START), tool.output());
+    // The cause depends on whether the node's access lease has ended yet.
+    let causes = ["meta group", "reaches too few nodes"];
+    assert!(!status.success() && causes.iter().any(|cause| output.contains(cause)), "{output}");
 }
