@@ -12,6 +12,9 @@ use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::worker_stats::KeyEvents;
 use std::collections::BTreeMap;
 
+/// The keys and the expiring keys of each database that has any.
+type KeysByDatabase = Vec<(u8, [u64; 2])>;
+
 /// The latest announcements of all nodes.
 #[derive(Debug, Default)]
 pub(super) struct Announcements {
@@ -21,7 +24,7 @@ pub(super) struct Announcements {
     bytes: Vec<u64>,
     peak_bytes: u64,
     /// For each partition, the keys and expiring keys of its databases as last reported by its leader.
-    key_counts: Vec<Option<Vec<(u8, [u64; 2])>>>,
+    key_counts: Vec<Option<KeysByDatabase>>,
     /// The last announcement on each link that is up, after the number of splits that its worker had followed.
     leads: BTreeMap<LinkId, (u8, Leads)>,
     reports: BTreeMap<LinkId, WorkerReport>,

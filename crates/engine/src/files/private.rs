@@ -61,7 +61,7 @@ fn restrict(path: &Path) -> io::Result<()> {
     };
     // The top of a mounted volume and its `lost+found` belong to root. It is enough that the files are private.
     let is_folder_of_root = metadata.is_dir() && metadata.uid() == 0;
-    let outcome =
-        if metadata.is_dir() { restricted.and(restrict_entries(path, &|_| true)) } else { restricted };
-    if is_folder_of_root { Ok(()) } else { outcome }
+    // The entries are restricted even if their folder could not be.
+    let entries = if metadata.is_dir() { restrict_entries(path, &|_| true) } else { Ok(()) };
+    if is_folder_of_root { Ok(()) } else { restricted.and(entries) }
 }

@@ -28,8 +28,8 @@ fn call(body: &str) -> (String, Option<Exceeded>) {
 
 fn call_in(mut engine: Engine, body: &str) -> (String, Option<Exceeded>) {
     let source = format!("{STATE} redis.register_function('f', function(keys, args) {body} end)");
-    let library = engine.compile_library(source.as_bytes()).unwrap();
-    engine.start_function(&library, b"f", &INPUT, LIMITS).unwrap();
+    let library = engine.compile_library(source.as_bytes()).expect("it compiles");
+    engine.start_function(&library, b"f", &INPUT, LIMITS).expect("it starts");
     (text(&finish(&mut engine, &mut Map::default())), engine.exceeded())
 }
 

@@ -39,7 +39,7 @@ impl Session {
         if is_for_status(spec, args) || is_lost && is_diagnostic(spec, args) {
             return ControlFlow::Continue(None);
         }
-        let since_us = *self.lease_wait.since_us.get_or_insert(clients.now_us());
+        let since_us = *self.lease_wait.since_us.get_or_insert_with(|| clients.now_us());
         if is_lost && since_us + clients.all().lease_wait_us() <= clients.now_us() {
             // The rest of a pipeline has waited as long, and a later command has not.
             if self.start == self.input.len() {
