@@ -19,6 +19,8 @@ pub(super) struct Restarts {
     needed: BTreeMap<String, Vec<String>>,
     /// The processes that do not say what they were started with.
     unknown: Vec<String>,
+    /// What a restart would change although the file does not ask for it.
+    surprises: Vec<String>,
 }
 
 /// The part of a separate proxy's reply to `RINGFORT MAP` that describes the proxy.
@@ -48,7 +50,27 @@ impl Restarts {
             };
             restarts.compare(name, found.as_ref(), &StartKeys::of(config, file, None));
         }
+        if restarts.changes("protected_mode")
+            && !config.names_protected_mode(file)
+            && settings::connect_without_password(status).next().is_some()
+        {
+            restarts.surprises.extend(config.lock_out_warning(file));
+        }
+        if restarts.changes("peer_secret_file")
+            && config.cluster.peer_secret_file.is_none()
+            && let Some(secret) = config.peer_secret_path()
+        {
+            restarts.surprises.push(format!(
+                "a restarted process would take the peer secret that `ringfort up` has made for this name and these \
+                 addresses, and could not reach the others: delete {} first, or restart all at once",
+                secret.display()
+            ));
+        }
         restarts
+    }
+
+    fn changes(&self, key: &str) -> bool {
+        self.needed.keys().any(|keys| keys.contains(key))
     }
 
     fn compare(&mut self, process: String, running: Option<&StartKeys>, wanted: &StartKeys) {
@@ -75,7 +97,7 @@ impl Restarts {
                 self.unknown.join(", ")
             )
         });
-        needed.chain(advice).chain(unknown).collect()
+        needed.chain(self.surprises.iter().cloned()).chain(advice).chain(unknown).collect()
     }
 }
 

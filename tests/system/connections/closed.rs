@@ -8,7 +8,7 @@ use ringfort_testing::TempFolder;
 use socket2::{Domain, Socket, Type};
 use std::fs::{self, Permissions};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -91,6 +91,20 @@ fn only_the_user_of_up_has_its_peer_secret() {
 }
 
 #[test]
+fn a_plan_names_the_secret_of_an_earlier_up_that_a_restart_would_take() {
+    let cluster = Cluster::one_node();
+    let (state, name) = (TempFolder::new(), &cluster.options.name);
+    fs::DirBuilder::new().mode(0o700).create(state.join("ringfort")).unwrap();
+    state.write(&format!("ringfort/{name}@{}", cluster.addresses[0].peer), "");
+    let secret = state.write(&format!("ringfort/{name}.secret"), "0123456789abcdef");
+    fs::set_permissions(&secret, Permissions::from_mode(0o600)).unwrap();
+    let mut plan = subcommand(["plan", "--json"]);
+    let plan = plan.arg(cluster.config_path()).env(STATE_HOME, &state.0).output().unwrap();
+    let advice = format!("delete {} first", secret.display());
+    assert!(String::from_utf8_lossy(&plan.stdout).contains(&advice), "{plan:?}");
+}
+
+#[test]
 fn protected_mode_is_on_without_the_key() {
     let cluster = Cluster::one_node();
     for address in [cluster.proxy_address, cluster.addresses[0].proxy, cluster.addresses[0].client] {
@@ -119,6 +133,8 @@ fn restart_all_refuses_to_lock_clients_out_unannounced() {
     };
     let (refused, passed) = ("clients of other machines at 0.0.0.0:", "'none'");
     restart(&remote, refused);
+    let plan = subcommand(["plan"]).arg(cluster.config_path()).arg("--json").output().unwrap();
+    assert!(String::from_utf8_lossy(&plan.stdout).contains("protected mode refuses clients"), "{plan:?}");
     restart(&remote.replace("#KEY", "password_file = 'secret'"), refused);
     restart(&remote.replace("#KEY", "protected_mode = false"), passed);
     restart(&remote.replace("#KEY", "protected_mode = true"), passed);
