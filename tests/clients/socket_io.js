@@ -17,10 +17,13 @@ const connect = () => createClient({ socket: { host: "127.0.0.1", port: Number(p
 
 async function serve(adapter) {
   const [publisher, subscriber] = [await connect(), await connect()];
+  // A subscriber that may have missed a message is disconnected, and the client then subscribes again.
+  const errors = [];
+  subscriber.on("error", (error) => errors.push(error));
   const listener = http.createServer().listen(0, "127.0.0.1");
   await once(listener, "listening");
   const server = new Server(listener, { adapter: adapter(publisher, subscriber) });
-  return { server, publisher, subscriber, url: `http://127.0.0.1:${listener.address().port}` };
+  return { server, publisher, subscriber, errors, url: `http://127.0.0.1:${listener.address().port}` };
 }
 
 /** One server speaks, and a browser at the other is in all rooms. */
@@ -34,7 +37,7 @@ async function pair(adapter) {
   await socket.join(ROOMS);
   // Answered behind the subscriptions.
   await Promise.all([near.subscriber.ping(), far.subscriber.ping()]);
-  return { ...near, heard, id: socket.id };
+  return { ...near, far, heard, id: socket.id };
 }
 
 const pairs = [];
@@ -56,9 +59,16 @@ const steps = {
       // Several messages are under way when the node dies.
       if (i % 7 === 0) await Promise.all(pairs.map(({ publisher }) => publisher.ping()));
     });
-    for (const { heard } of pairs) {
-      await until("all messages", () => heard.flat().length >= 900);
-      assert.deepEqual(heard, ROOMS.map((_, room) => range(900).filter((i) => i % ROOMS.length === room)));
+    for (const { server, subscriber, far, heard } of pairs) {
+      await until("the subscribers", () => subscriber.isReady && far.subscriber.isReady);
+      const last = ROOMS.map((_, room) => 900 + room);
+      for (const i of last) server.to(ROOMS[i % ROOMS.length]).emit("number", i);
+      await until("the last messages", () => last.every((i, room) => heard[room].includes(i)));
+      for (const [room, numbers] of heard.entries()) {
+        const sent = range(900 + ROOMS.length).filter((i) => i % ROOMS.length === room);
+        // Only a subscriber that was disconnected may lack messages.
+        assert.deepEqual(numbers, far.errors.length === 0 ? sent : sent.filter((i) => numbers.includes(i)));
+      }
     }
     await steps.requests();
   },
