@@ -201,7 +201,7 @@ impl Node {
             {
                 return;
             }
-            // Its users never change, so one lease lasts for the whole test.
+            // The users of this fake node never change, so one lease lasts for the whole test.
             if frame::next(&input)
                 .is_err_and(|error| error == frame::WireError::UnknownKind(FrameKind::AccessLease.number()))
             {

@@ -20,7 +20,7 @@ pub struct IntegerArrays<'a> {
 }
 
 impl<'a> IntegerArrays<'a> {
-    /// Those of the document `root`.
+    /// Prepares to find the arrays of integers in the document `root`.
     pub fn new(root: Node<'a>) -> Self {
         Self { root, ranges: None }
     }

@@ -56,7 +56,7 @@ impl KeptFiles {
     /// Returns `None` if the folder is incomplete.
     ///
     /// # Errors
-    /// Its description is damaged. The linked files may be intact.
+    /// The folder's `kept.json` is damaged. The linked files may be intact.
     pub(super) fn read(path: &Path) -> anyhow::Result<Option<Self>> {
         let file = path.join(KEPT_FILE);
         // A power cut before the sync leaves the file empty.

@@ -48,7 +48,7 @@ pub(super) async fn check_folder(
     let file_has_key = config.keys().empties_lost_partitions;
     let age = match folder.contents.age {
         age if stored.empties_lost_partitions() => age,
-        // Its replicas will be quarantined, whatever the cluster's map says of the key.
+        // The replicas of a folder that has gone back are quarantined, whatever `lost_partitions` is in the cluster's map.
         FolderAge::Older => return Ok(false),
         // A run without the key cannot vouch that the folder has never had it.
         FolderAge::Latest | FolderAge::Unknown => FolderAge::Unknown,

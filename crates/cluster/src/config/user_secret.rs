@@ -1,7 +1,8 @@
 //! The peer secret that `ringfort up` makes if the config names none, so that other users of the machine cannot reach the
 //! peer ports.
 //!
-//! The same user's tools and nodes have only the config, or a copy of it, so the secret is kept in a folder of that user:
+//! Tools and nodes that the user of `up` starts have only the config, or a copy of it. So the secret is kept in a folder
+//! of that user:
 //!
 //! | file | content |
 //! | --- | --- |

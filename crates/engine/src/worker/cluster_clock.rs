@@ -60,7 +60,7 @@ struct Reading {
     asked_us: u64,
     /// The offsets that the node's wall clock can have.
     wall: RangeInclusive<i64>,
-    /// Those of the majority's time, if the node knows it.
+    /// The offsets that the majority's time can have, if the answering node knows that time.
     agreed: Option<RangeInclusive<i64>>,
 }
 

@@ -1,6 +1,6 @@
 //! Freezes what the top-level code of a function library has built, and names the variable that a function tries to change.
 //!
-//! Every call builds that state anew, so a write to it would be forgotten, where Redis keeps it. Top-level code has no
+//! Every call builds that state again, so a write to it would be forgotten, where Redis keeps it. Top-level code has no
 //! globals but `redis`, and so can build only variables, tables and the iterators of `gmatch`. Freezing needs no further
 //! check in the fast paths, which already leave read-only tables and upvalues without a cell to the general path.
 //!

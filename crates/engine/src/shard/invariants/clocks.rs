@@ -18,7 +18,7 @@ pub fn no_early_expiry(log_time_ms: u64, right_ms: u64) -> CheckResult {
 /// A leader goes by the right time if a majority of the clocks has always had it, or all have had it for some seconds.
 ///
 /// # Errors
-/// Its time is ahead or behind.
+/// The leader's `time_ms` is more than `ERROR_MS_MAX` ahead of `right_ms`, or behind it.
 pub fn right_time(time_ms: u64, right_ms: u64) -> CheckResult {
     require("a leader has the time of the majority", time_ms.abs_diff(right_ms) <= ERROR_MS_MAX, || {
         format!("it has {time_ms} at {right_ms}")

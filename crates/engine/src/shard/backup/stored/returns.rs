@@ -11,7 +11,7 @@ use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 /// The returns in a log that count as corrections, as far as it has been read.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Corrections {
-    /// Those whose `from_ms` the log has not reached again.
+    /// The returns of the log time whose `from_ms` the log has not reached again.
     open: Vec<Return>,
     closed: Vec<Return>,
     last_ms: u64,
