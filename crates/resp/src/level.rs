@@ -62,7 +62,7 @@ pub const NEWEST: u16 = 10;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 1;
+pub const DRAFT: u8 = 2;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
@@ -292,6 +292,18 @@ pub mod internal {
     /// From this level on, JSON's largest integers and powers, JSON.CLEAR and SORT in scripts give the results of Redis, and a
     /// cache that empties lost partitions refuses locks.
     pub const RESULT_CORRECTIONS: u16 = 10;
+
+    /// From this level on, the databases of a restore answer `LOADING` until it has ended.
+    pub const RESTORE_CLAIMS: u16 = 10;
+
+    /// From this level on, the readers of an import see the source's transactions whole.
+    pub const WHOLE_IMPORTS: u16 = 10;
+
+    /// From this level on, commands may have millions of arguments and keys of 1 MiB, and a Bloom filter its full size.
+    pub const LARGE_INPUTS: u16 = 10;
+
+    /// From this level on, JSON paths have the operators of Redis 8.10.
+    pub const JSON_OPERATORS: u16 = 10;
 }
 
 /// The number of databases at `level`. The unsharded databases, 16 to 31, come with [`BOUNDS`].
