@@ -84,17 +84,11 @@ impl Command {
 
 /// Parses a duration such as `30s`, `500ms`, `2m` or `1h`. A bare number means seconds.
 fn duration(text: &str) -> Result<Duration, String> {
-    let at = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
-    let (number, unit) = text.split_at(at);
-    let scale = match unit {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(format!("unknown unit {unit:?}: use ms, s, m or h")),
+    let duration = match text.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => text.parse::<jiff::SignedDuration>().and_then(Duration::try_from).ok(),
     };
-    let number: f64 = number.parse().map_err(|_| "expected a number and a unit, such as 30s".to_owned())?;
-    Duration::try_from_secs_f64(number * scale).map_err(|error| error.to_string())
+    duration.ok_or_else(|| "expected a number with ms, s, m or h, such as 30s".to_owned())
 }
 
 /// Checks that `text` has the form `host:port`. A URL is checked later, because clap would print its password.
@@ -139,6 +133,7 @@ mod tests {
         assert_eq!(duration("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!(duration("20ms"), Ok(Duration::from_millis(20)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!(duration("1h30m"), Ok(Duration::from_secs(5400)));
         assert_eq!(duration("3"), Ok(Duration::from_secs(3)));
         for bad in ["", "s", "1d", "1..2s", "-1s", "1e300h"] {
             assert!(duration(bad).is_err(), "{bad}");

@@ -22,13 +22,17 @@ fn a_trace_is_read_however_it_was_saved() {
         "\u{feff}a 1\r\n\r\nb 20\r\n\x1a",
         "# of 1 May\nKEY BYTES\n  a    1 \nb\t\t20\n",
         "key,value size\na, 1\n\u{feff}key,value size\nb, 20\n",
+        "\"a\", \"1\"\nb ,20\n",
         "sep=;\n\"a\";\"1\";;\n;;;\nb;20.0;;\n",
         "0,a,1,1,7,get,0\n0,b,1,20,7,SET,60\n",
         "timestamp;anonymized key;key size;value size;client id;operation;TTL\n0;a;1;1;7;get;0\n0;b;1;20;;get;0",
     ] {
         assert_eq!(read(text).expect(text), ["a=1", "b=20"], "{text:?}");
         for encode in [u16::to_le_bytes, u16::to_be_bytes] {
-            let utf16: Vec<u8> = text.encode_utf16().flat_map(encode).collect();
+            let utf16: Vec<u8> = format!("\u{feff}{}", text.trim_start_matches('\u{feff}'))
+                .encode_utf16()
+                .flat_map(encode)
+                .collect();
             assert_eq!(read(utf16).expect(text), ["a=1", "b=20"], "{text:?}");
         }
     }
@@ -70,16 +74,33 @@ fn an_error_names_the_line_and_its_fault() {
         ("1,0,a,1,1,7,get,0", "expected KEY BYTES or TIME,"),
         ("time,client,key size,size,key,op,ttl", "line 1"),
         ("PK\x03\x04\x14\0", "line 1: this is not text"),
-        (&"a".repeat(70_000), "line 1: it has over 65536 characters"),
+        ("a\0 \x001\0", "line 1: this is not text: unpack it, or save it as CSV in UTF-8"),
+        (&"a".repeat(3 << 20), "line 1: it has over 2097152 bytes"),
     ] {
         let error = read(text).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
 
+// The line `a 1`, as `gzip`, `xz` and `zstd` write it.
+const GZIP: &[u8] =
+    b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x4b\x54\x30\xe4\x02\x00\x36\xe7\x1b\xbc\x04\x00\x00\x00";
+const XZ: &[u8] =
+    b"\xfd\x37\x7a\x58\x5a\x00\x00\x04\xe6\xd6\xb4\x46\x02\x00\x21\x01\x16\x00\x00\x00\x74\x2f\xe5\xa3\
+        \x01\x00\x03\x61\x20\x31\x0a\x00\x1f\xe3\x29\xfb\x8a\xe3\xf5\xdc\x00\x01\x1c\x04\x6f\x2c\x9c\xc1\
+        \x1f\xb6\xf3\x7d\x01\x00\x00\x00\x00\x04\x59\x5a";
+const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd\x04\x58\x21\x00\x00\x61\x20\x31\x0a\x91\x72\xc4\x35";
+
 #[test]
 fn a_compressed_trace_must_be_complete() {
-    let gzip = std::process::Command::new("sh").args(["-c", "echo a 1 | gzip"]).output().unwrap().stdout;
-    assert_eq!(read(&gzip[..]).unwrap(), ["a=1"]);
-    assert!(read(&gzip[..gzip.len() - 4]).unwrap_err().to_string().contains("damaged or incomplete"));
+    for file in [GZIP, XZ, ZSTD] {
+        assert_eq!(read(file).unwrap(), ["a=1"]);
+        assert_eq!(read(file.repeat(2)).unwrap(), ["a=1", "a=1"], "two files that were joined");
+        let changed = file.iter().map(|&byte| if byte == b'1' { b'2' } else { byte }).collect::<Vec<u8>>();
+        let cut = (4..file.len()).map(|length| file[..length].to_vec());
+        for damaged in cut.chain((changed != file).then_some(changed)) {
+            let error = read(&damaged[..]).expect_err("a damaged file").to_string();
+            assert!(error.contains("damaged or incomplete"), "{damaged:x?}: {error}");
+        }
+    }
 }

@@ -7,7 +7,10 @@
 //!
 //! The first request fixes the form and the separator, so that a damaged line cannot pass for one of another form.
 
+use std::collections::BTreeMap;
 use std::io;
+
+use csv_core::{Reader, ReaderBuilder};
 
 use super::lines::{Input, Lines};
 
@@ -47,7 +50,11 @@ pub(crate) struct Trace {
     lines: Lines,
     line_number: u64,
     layout: Option<Layout>,
+    readers: CsvReaders,
 }
+
+/// A reader for each separator. Building one takes far longer than reading a line.
+type CsvReaders = BTreeMap<u8, Reader>;
 
 #[derive(Debug, Clone, Copy)]
 struct Layout {
@@ -71,7 +78,7 @@ enum BadLine {
 
 impl Trace {
     pub(crate) fn new(input: Input) -> io::Result<Self> {
-        Ok(Self { lines: Lines::new(input)?, line_number: 0, layout: None })
+        Ok(Self { lines: Lines::new(input)?, line_number: 0, layout: None, readers: CsvReaders::new() })
     }
 
     /// Returns the next request, or `None` after the last one. An error names its line.
@@ -88,10 +95,16 @@ impl Trace {
             if line.starts_with(b"# ") || line.iter().all(|byte| b";|, \t\"\x1a".contains(byte)) {
                 continue;
             }
-            match self.layout.map_or_else(|| self.parse_first(line), |layout| layout.parse(line)) {
+            let parsed = match self.layout {
+                Some(layout) => layout.parse(line, &mut self.readers),
+                None => self.parse_first(line),
+            };
+            match parsed {
                 Ok(request) => return Ok(Some(request)),
                 // A key may start with #, so such a line is a comment only if it is no request.
-                Err(_) if line.starts_with(b"#") || Layout::all().any(|layout| layout.is_header(line)) => {}
+                Err(_)
+                    if line.starts_with(b"#")
+                        || Layout::all().any(|layout| layout.is_header(line, &mut self.readers)) => {}
                 Err(error) => return Err(io::Error::other(format!("{:?}: {error}", shown(line)))),
             }
         }
@@ -100,7 +113,7 @@ impl Trace {
     fn parse_first(&mut self, line: &[u8]) -> Result<Request, BadLine> {
         let mut problem = None;
         for layout in Layout::all() {
-            match layout.parse(line) {
+            match layout.parse(line, &mut self.readers) {
                 Ok(request) if !line.starts_with(b"\"") && layout.may_have_split_a_number(&request.key) => {}
                 Ok(request) => {
                     self.layout = Some(layout);
@@ -123,8 +136,8 @@ impl Layout {
             .flat_map(|is_twitter| SEPARATORS.map(|separator| Self { is_twitter, separator }))
     }
 
-    fn parse(self, line: &[u8]) -> Result<Request, BadLine> {
-        let request = match (self.is_twitter, &self.split(line)[..]) {
+    fn parse(self, line: &[u8], readers: &mut CsvReaders) -> Result<Request, BadLine> {
+        let request = match (self.is_twitter, &self.split(line, readers)[..]) {
             (false, [key, size]) => Request {
                 operation: Operation::GetOrSet,
                 key: key.clone(),
@@ -156,9 +169,9 @@ impl Layout {
     }
 
     /// Whether `line` names the columns in their right order, or is Excel's hint at the separator.
-    fn is_header(self, line: &[u8]) -> bool {
+    fn is_header(self, line: &[u8], readers: &mut CsvReaders) -> bool {
         let has = |field: &[u8], word: &str| shown(field).to_lowercase().contains(word);
-        match (self.is_twitter, &self.split(line)[..]) {
+        match (self.is_twitter, &self.split(line, readers)[..]) {
             (true, [_, key, _, _, _, _, _]) if !has(key, "key") && !has(key, "obj") => false,
             (false, [_, size]) | (true, [_, _, _, size, _, _, _]) => {
                 ["size", "bytes", "len"].iter().any(|word| has(size, word))
@@ -170,32 +183,22 @@ impl Layout {
     }
 
     /// Splits a line into trimmed fields, with the quoting of CSV. Empty fields at the end are dropped.
-    fn split(self, line: &[u8]) -> Vec<Vec<u8>> {
+    fn split(self, line: &[u8], readers: &mut CsvReaders) -> Vec<Vec<u8>> {
         let separator = if self.separator == b' ' && line.contains(&b'\t') { b'\t' } else { self.separator };
+        let reader =
+            readers.entry(separator).or_insert_with(|| ReaderBuilder::new().delimiter(separator).build());
+        reader.reset();
         let mut fields = Vec::new();
+        let mut buffer = vec![0; line.len()];
         let mut rest = line;
         while !rest.is_empty() {
-            let (mut field, after) = unquote(rest).unwrap_or_else(|| (Vec::new(), rest));
-            let end = memchr::memchr(separator, after).unwrap_or(after.len());
-            field.extend_from_slice(after[..end].trim_ascii_end());
-            fields.push(field);
-            rest = after.get(end + 1..).unwrap_or_default().trim_ascii_start();
+            let (_, read, written) = reader.read_field(rest, &mut buffer);
+            let field = &buffer[..written];
+            fields.push(if rest.starts_with(b"\"") { field } else { field.trim_ascii_end() }.to_vec());
+            rest = rest[read..].trim_ascii_start();
         }
         while fields.pop_if(|field| field.is_empty()).is_some() {}
         fields
-    }
-}
-
-/// Returns the content of the quoted field at the start of `text`, and what follows it. Two quotes stand for one.
-fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let mut rest = text.strip_prefix(b"\"")?;
-    let mut field = Vec::new();
-    loop {
-        let end = memchr::memchr(b'"', rest)?;
-        field.extend_from_slice(&rest[..end]);
-        let Some(more) = rest[end + 1..].strip_prefix(b"\"") else { return Some((field, &rest[end + 1..])) };
-        field.push(b'"');
-        rest = more;
     }
 }
 

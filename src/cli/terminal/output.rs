@@ -4,6 +4,7 @@ use std::io::IsTerminal as _;
 use std::os::fd::AsFd;
 
 use ringfort_client::terminal::escape;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::{program, waiting};
 
@@ -147,7 +148,7 @@ impl Cell {
     }
 
     fn width(&self) -> usize {
-        self.text.chars().count()
+        self.text.width()
     }
 }
 
@@ -216,12 +217,13 @@ pub(in crate::cli) fn fitted_table<T>(
     String::new()
 }
 
-/// Truncates a line to `width` characters. A truncated line ends with `...`.
+/// Truncates a line to `width` columns. A truncated line ends with `...`.
 pub(in crate::cli) fn cut(line: &str, width: usize) -> String {
-    if line.chars().count() <= width {
+    if line.width() <= width {
         return line.to_owned();
     }
-    let kept: String = line.chars().take(width.saturating_sub(3)).collect();
+    let starts = line.char_indices().map(|(end, _)| &line[..end]);
+    let kept = starts.take_while(|start| start.width() + 3 <= width).last().unwrap_or_default();
     format!("{kept}...")
 }
 
@@ -245,9 +247,7 @@ pub(in crate::cli) fn wrap(text: &str, indent: usize, width: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for word in words {
         match lines.last_mut() {
-            Some(line) if indent + line.chars().count() + word.chars().count() < width => {
-                line.extend([" ", word])
-            }
+            Some(line) if indent + line.width() + word.width() < width => line.extend([" ", word]),
             _ => lines.push(word.to_owned()),
         }
     }
@@ -313,6 +313,15 @@ mod tests {
         assert_eq!(table_width(&rows), 11);
         assert_eq!(cut("abcdef", 5), "ab...");
         assert_eq!(cut("abcdef", 6), "abcdef");
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns_and_accents_none() {
+        let row = |key| vec![Cell::plain(key), Cell::plain(1)];
+        let rows = [row("用户"), row("e\u{301}"), row("abc")];
+        assert_eq!(table(&rows, &[], Style::PLAIN), "用户  1\ne\u{301}     1\nabc   1");
+        assert_eq!(cut("用户用户", 6), "用...");
+        assert_eq!(wrap("用户 用户", 0, 8), "用户\n用户");
     }
 
     #[test]

@@ -193,7 +193,7 @@ fn one_clear_line_for_each_mistake() {
         ),
         (
             "replicas = 3",
-            "down_after = \"5 m\"",
+            "down_after = \"5 months\"",
             "x.toml:3: 'down_after' in [cluster] is not a duration from \"10s\" to \"30d\": write a number with s, m, h or d",
         ),
         (

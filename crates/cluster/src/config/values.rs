@@ -1,5 +1,6 @@
 //! Parses and checks single values of the config file. Each error continues a sentence that begins with the value's key.
 
+use jiff::{Span, SpanRelativeTo};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
@@ -240,12 +241,13 @@ pub(super) fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
     })
 }
 
-/// Converts a text such as `5m` to seconds.
+/// Converts a text such as `90`, `5m` or `1h30m` to whole seconds.
 pub(super) fn seconds(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let units = [("", 1), ("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
-    let factor = units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
-    factor.and_then(|factor: u64| number.parse::<u64>().ok()?.checked_mul(factor))
+    if let Ok(seconds) = text.parse() {
+        return Some(seconds);
+    }
+    let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    duration.as_secs().try_into().ok().filter(|_| duration.subsec_nanos() == 0)
 }
 
 pub(super) fn integer(value: &DeValue<'_>) -> Result<u64, String> {
