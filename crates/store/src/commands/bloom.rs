@@ -76,7 +76,7 @@ pub(super) fn read(
 }
 
 /// An upper bound on the bytes that a write adds to the filter `old`. `args` are the arguments after the key.
-pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]]) -> u64 {
+pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]], level: u16) -> u64 {
     let len_max = || match (command, old, args) {
         (Command::BfReserve, None, _) => Some(BlankFilter::new(parse_reserve(args).ok()?).ok()?.len),
         (Command::BfLoadChunk, None, [_, chunk]) => Some(BlankFilter::decode(chunk).ok()?.len),
@@ -86,7 +86,7 @@ pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]]) -> u6
                 Some(old) => Filter::new(old).last_layer(),
                 None => BlankFilter::new(addition.parameters?).ok()?.last_layer(),
             };
-            last.layers_for(addition.items.len()).flatten().last().map(LastLayer::end)
+            last.layers_for(addition.items.len(), level).flatten().last().map(LastLayer::end)
         }
     };
     len_max().map_or(0, |len| len - old.map_or(0, <[u8]>::len)) as u64

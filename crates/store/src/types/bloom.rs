@@ -1,7 +1,8 @@
 //! Scalable Bloom filters (Almeida et al. 2007), with the same bits as those of Redis.
 //!
 //! A filter is a list of layers. An item that no layer contains goes into the last one. If that is full, a layer with
-//! half its error rate is appended first.
+//! half its error rate is appended first. Unlike in Redis, a layer that would exceed the size limit gets only the capacity
+//! that fits. Redis reads such a filter, because each layer states its own sizes.
 //!
 //! The stored value is a [`Header`], and then each [`Layer`] followed by its bitmap. So an addition overwrites a few
 //! bytes or appends some, and never moves any.
@@ -14,6 +15,8 @@ mod build;
 mod layout;
 
 use core::{iter, ops::Range};
+
+use ringfort_resp::level;
 
 use crate::{VALUE_BYTES_MAX, types::hyperloglog::murmur};
 
@@ -143,17 +146,21 @@ impl LastLayer {
     ///
     /// # Errors
     /// The filter is full and does not scale, or has reached a limit.
-    pub(crate) fn with_room(self) -> Result<Self, BloomError> {
-        if self.layer.items < self.layer.capacity { Ok(self) } else { self.successor() }
+    pub(crate) fn with_room(self, level: u16) -> Result<Self, BloomError> {
+        if self.layer.items < self.layer.capacity { Ok(self) } else { self.successor(level) }
     }
 
     /// This layer, and those that so many new items would append. Ends with an error if the items do not all fit.
-    pub(crate) fn layers_for(self, items: usize) -> impl Iterator<Item = Result<Self, BloomError>> {
+    pub(crate) fn layers_for(
+        self,
+        items: usize,
+        level: u16,
+    ) -> impl Iterator<Item = Result<Self, BloomError>> {
         let mut left = items as u64;
         iter::successors(Some(Ok(self)), move |last| {
             let last = last.as_ref().ok()?;
             left = left.saturating_sub(last.layer.capacity.saturating_sub(last.layer.items));
-            (left > 0).then(|| last.successor())
+            (left > 0).then(|| last.successor(level))
         })
     }
 
@@ -185,7 +192,7 @@ impl LastLayer {
     }
 
     #[cold]
-    fn successor(self) -> Result<Self, BloomError> {
+    fn successor(self, level: u16) -> Result<Self, BloomError> {
         if !self.header.is_scaling() {
             return Err(BloomError::Full);
         }
@@ -193,7 +200,11 @@ impl LastLayer {
             return Err(BloomError::TooManyLayers);
         }
         let capacity = self.layer.capacity.saturating_mul(self.header.expansion);
-        let layer = Layer::new(capacity, self.layer.error / 2.0);
+        let error = self.layer.error / 2.0;
+        let layer = match level >= level::internal::LARGE_INPUTS {
+            true => Layer::fitting(capacity, error, self.end()),
+            false => Layer::new(capacity, error),
+        };
         layer.end_from(self.end())?;
         Ok(Self {
             header: Header { layers: self.header.layers + 1, ..self.header },

@@ -1,11 +1,11 @@
-use ringfort_resp::{Command, Protocol, ReplyWriter, commands::lookup, reply};
+use ringfort_resp::{Command, Protocol, ReplyWriter, commands::lookup, level, reply};
 
 use super::{STEPS_MAX, growth, spend};
 use crate::{
-    Limit, Name,
+    Limit, Name, VALUE_BYTES_MAX,
     commands::testing::{CONTEXT, Session},
     task::Pace,
-    types::bloom::{BloomError, Filter, FilterBuilder, is_valid},
+    types::bloom::{BlankFilter, BloomError, Filter, FilterBuilder, Parameters, is_valid},
 };
 
 fn numbers(range: core::ops::Range<usize>) -> String {
@@ -103,6 +103,8 @@ fn false_positives_are_those_of_redis_in_batches_of_any_size() {
 fn a_limit_refuses_all_items() {
     for (options, limit) in [("1 EXPANSION 1", Limit::Layers), ("1000 EXPANSION 32768", Limit::Value)] {
         let mut session = Session::of_tag();
+        // From the next level on, a layer that is too large gets less capacity instead.
+        session.store.set_level(level::internal::LARGE_INPUTS - 1);
         session.run(&format!("BF.RESERVE {{t}} 0.001 {options}"));
         let digest = session.store.digest();
         assert!(
@@ -114,6 +116,23 @@ fn a_limit_refuses_all_items() {
     let mut pace = Pace::UNLIMITED;
     assert!(spend(&mut pace, STEPS_MAX).is_ok());
     assert_eq!(spend(&mut pace, 1).err(), Some(BloomError::TooMuchWork));
+}
+
+#[test]
+fn a_filter_grows_until_it_has_its_full_size() {
+    for (error, capacity, expansion) in
+        [(0.01, 100, 2), (1e-7, 100_000, 10), (0.25, 1, 32_768), (1e-322, 9, 3)]
+    {
+        let filter =
+            BlankFilter::new(Parameters { error, capacity, expansion, is_nonscaling: false }).unwrap();
+        let layers: Vec<_> = filter.last_layer().layers_for(1 << 40, level::NEWEST).collect();
+        let [.., Ok(last), Err(BloomError::TooLarge)] = layers[..] else { panic!("{error}") };
+        assert!((VALUE_BYTES_MAX - 5000..VALUE_BYTES_MAX).contains(&last.end()), "{error}: {}", last.end());
+    }
+    let mut session = Session::of_tag();
+    session.run("BF.RESERVE {t} 0.001 1000 EXPANSION 32768");
+    assert!(session.run(&format!("BF.MADD {{t}} {}", numbers(0..1100))).starts_with("*1100|:1"));
+    assert!(stored(&session).is_some_and(|stored| is_valid(stored) && stored.len() > 31 << 20));
 }
 
 #[test]
@@ -171,7 +190,7 @@ fn growth_is_predicted() {
         for line in [first, "BF.ADD {t} c", "BF.ADD {t} d", &format!("BF.MADD {{t}} {}", numbers(0..150))] {
             let (command, args) = split(line);
             let old_len = stored(&session).map_or(0, <[u8]>::len);
-            let bound = growth(command, stored(&session), &args[1..]);
+            let bound = growth(command, stored(&session), &args[1..], level::NEWEST);
             session.run(line);
             let new = stored(&session).unwrap();
             assert_eq!((new.len() - old_len) as u64, bound, "{line}");

@@ -19,7 +19,9 @@ const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
 
 /// Maximum length of a stored filter. Its DUMP can be a little longer, and must still fit an argument of RESTORE.
 const FILTER_BYTES_MAX: usize = VALUE_BYTES_MAX - 4096;
-/// The probes that the smallest positive error rate, 2^-1074, can need.
+/// The smallest positive error rate, 2^-1074.
+const ERROR_MIN: f64 = f64::from_bits(1);
+/// The probes that [`ERROR_MIN`] can need.
 const PROBES_MAX: u64 = 1075;
 /// Maximum capacity and count of a layer. No bitmap holds that many items, and a sum over all layers fits an `i64`.
 const ITEMS_MAX: u64 = 1 << 48;
@@ -89,6 +91,15 @@ impl Layer {
         let bits = ((capacity as f64 * bits_per_item) as u64).div_ceil(64).saturating_mul(64);
         let probes = libm::ceil(LN_2 * bits_per_item) as u64;
         Self { capacity, error, probes, bits_per_item, bits, bytes: bits / 8, items: 0 }
+    }
+
+    /// Like [`Self::new`], with no more capacity than fits from `start` on. If nothing fits, [`Self::end_from`] refuses the layer.
+    pub(super) fn fitting(capacity: u64, error: f64, start: usize) -> Self {
+        let error = error.max(ERROR_MIN);
+        // A bitmap has whole words of 64 bits.
+        let free_bits = FILTER_BYTES_MAX.saturating_sub(start + Self::BYTES) / 8 * 64;
+        let capacity_max = (free_bits as f64 / Self::new(1, error).bits_per_item) as u64;
+        Self::new(capacity.min(capacity_max).max(1), error)
     }
 
     /// Where the bitmap ends if the layer is stored at `start`.
