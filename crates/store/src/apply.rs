@@ -133,7 +133,7 @@ impl Store {
         };
         let mut task = started.unwrap_or_else(|error| {
             self.note_refusal(error.limit());
-            error.write(reply);
+            error.write(self.level, reply);
             None
         });
         if let Some(task) = &mut task {
@@ -208,7 +208,7 @@ impl Store {
         expired: &mut Vec<ExpiredKey>,
     ) -> (Option<LargeValue>, Option<Task>) {
         if self.refuses_read(database, command) {
-            CommandError::Loading.write(reply);
+            CommandError::Loading.write(self.level, reply);
             return (None, None);
         }
         let reader = Reader::new(self, database, ctx.now_ms, Self::is_use(ctx.is_use, command))
@@ -260,7 +260,7 @@ impl Store {
     ) {
         match commands::read(reader, command, args, reply) {
             Ok(()) => expired.append(&mut reader.expired),
-            Err(error) => error.write(reply),
+            Err(error) => error.write(reader.store().level, reply),
         }
     }
 

@@ -3,7 +3,9 @@
 use core::fmt;
 
 use ringfort_rdb::{PayloadError, ReadError};
-use ringfort_resp::{ReplyWriter, ScanError, timeout::TimeoutError};
+use ringfort_resp::{
+    ReplyWriter, ScanError, level::internal::LARGE_INPUTS, reply::LINE_BYTES_MAX, timeout::TimeoutError,
+};
 
 use crate::{
     commands::{BitError, GeoError, StringError, json::JsonError, stream::StreamError},
@@ -11,13 +13,16 @@ use crate::{
     types::{bloom::BloomError, hyperloglog::SketchError},
 };
 
+/// Maximum length of an error that quotes a key. Proxies and scripts parse the error, and refuse a line that is too long.
+const QUOTING_BYTES_MAX: usize = LINE_BYTES_MAX / 2;
+
 /// A limit of Ringfort that refuses a command which Redis may execute. It displays as a noun phrase, such as "the largest
 /// reply (48 MiB)".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Limit {
-    /// [`KEY_BYTES_MAX`](crate::KEY_BYTES_MAX).
-    Key,
+    /// The longest key of the feature level, in bytes.
+    Key(usize),
     /// [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX), for a string, an element or an entry of a stream.
     Value,
     /// [`REPLY_BYTES_MAX`](crate::REPLY_BYTES_MAX), or the number of elements in one reply.
@@ -39,7 +44,7 @@ pub enum Limit {
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Key => write!(f, "the longest key ({} bytes)", crate::KEY_BYTES_MAX),
+            Self::Key(bytes) => write!(f, "the longest key ({bytes} bytes)"),
             Self::Value => write!(f, "the largest value ({} MiB)", crate::VALUE_BYTES_MAX >> 20),
             Self::Reply => write!(f, "the largest reply ({} MiB)", crate::REPLY_BYTES_MAX >> 20),
             Self::Expansion => f.write_str("the working memory of one command"),
@@ -142,9 +147,9 @@ pub(crate) enum CommandError {
     /// The resulting value is longer than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     ValueTooLong,
-    /// The key is longer than [`KEY_BYTES_MAX`](crate::KEY_BYTES_MAX); not in Redis, which allows 512 MiB.
-    #[error("ERR key exceeds maximum allowed size ({} bytes)", crate::KEY_BYTES_MAX)]
-    KeyTooLong,
+    /// The key is longer than this many bytes; not in Redis, which allows 512 MiB.
+    #[error("ERR key exceeds maximum allowed size ({0} bytes)")]
+    KeyTooLong(usize),
     /// The reply is longer than [`REPLY_BYTES_MAX`](crate::REPLY_BYTES_MAX); not in Redis, which disconnects the client
     /// instead.
     #[error("ERR the reply is too large; ask for fewer keys at once")]
@@ -368,7 +373,7 @@ impl CommandError {
     /// whole transaction or script, so changing the answer for an error needs a feature level.
     pub(crate) fn limit(&self) -> Option<Limit> {
         match self {
-            Self::KeyTooLong => Some(Limit::Key),
+            Self::KeyTooLong(bytes) => Some(Limit::Key(*bytes)),
             Self::ValueTooLong | Self::Stream(StreamError::EntryTooLarge) => Some(Limit::Value),
             Self::Json(error) => error.limit(),
             Self::Bloom(BloomError::TooLarge) => Some(Limit::Value),
@@ -400,8 +405,8 @@ impl CommandError {
         )
     }
 
-    /// Writes the error as the command's reply.
-    pub(crate) fn write(&self, reply: &mut ReplyWriter<'_>) {
+    /// Writes the error as the command's reply at a feature level.
+    pub(crate) fn write(&self, level: u16, reply: &mut ReplyWriter<'_>) {
         match self {
             // Redis echoes the option's own bytes, which need not be text.
             Self::UnsupportedOption(option) | Self::UnknownArgument(option) => {
@@ -414,6 +419,9 @@ impl CommandError {
                 line.extend(option[..end].iter().map(|b| if is_line_break(*b) { b' ' } else { *b }));
                 line.extend_from_slice(b"\r\n");
                 reply.raw(&line);
+            }
+            Self::Quoting(text) if level >= LARGE_INPUTS => {
+                reply.error_bytes(&text[..text.len().min(QUOTING_BYTES_MAX)]);
             }
             Self::Quoting(text) => reply.error_bytes(text),
             other => reply.error(&other.to_string()),

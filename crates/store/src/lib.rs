@@ -97,9 +97,12 @@ pub mod internal {
 }
 pub use types::stream::{GroupState, StreamId};
 
-/// Maximum length of a key that a write accepts, in bytes. The limit keeps a record's header small, and bounds an index
-/// or a reply of keys. Reads of longer keys find nothing.
-pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
+/// Maximum length of a key that a write accepts, in bytes. Hashing, matching and copying a key cannot pause. Reads of
+/// longer keys find nothing.
+pub const KEY_BYTES_MAX: usize = 1 << 20;
+
+/// The longest key that every feature level accepts, and whose length fits two bytes.
+pub const SHORT_KEY_BYTES_MAX: usize = u16::MAX as usize;
 
 /// Maximum size of one command's reply, in bytes. A larger reply would not fit into a frame between a node and a proxy.
 pub const REPLY_BYTES_MAX: usize = 48 << 20;

@@ -45,7 +45,7 @@ pub(crate) const LOGICAL_EXPIRY_BYTES: u64 = 8;
 /// Set when an expiry is stored.
 const FLAG_EXPIRY: u8 = 1;
 
-/// Set when the key's length takes two bytes.
+/// Set when the key's length takes three bytes.
 const FLAG_LONG_KEY: u8 = 2;
 
 /// Position of the four bits of the [`Kind`] in the flags.
@@ -69,7 +69,7 @@ pub(crate) const SHARED_BYTES_MIN: usize = 64 << 10;
 pub(crate) const SPARE_RATIO: usize = 8;
 
 /// Maximum size of the header that precedes the key in a body.
-const HEAD_BYTES_MAX: usize = 1 + 2 + 8;
+const HEAD_BYTES_MAX: usize = 1 + 3 + 8;
 
 /// The number of databases at the newest feature level: Redis's default of 16, and the 16 unsharded ones.
 pub const DATABASES: u8 = ringfort_resp::level::databases(ringfort_resp::level::NEWEST);
@@ -177,8 +177,8 @@ pub(crate) struct WrongType;
 ///
 /// | offset | size | field |
 /// | --- | --- | --- |
-/// | 0 | 1 | flags. Bit 0: has an expiry; 1: key length takes two bytes; 2 to 5: [`Kind`]; 6: large; 7: expiry field present |
-/// | 1 | 1 or 2 | length k of the key, little endian |
+/// | 0 | 1 | flags. Bit 0: has an expiry; 1: key length takes three bytes; 2 to 5: [`Kind`]; 6: large; 7: expiry field present |
+/// | 1 | 1 or 3 | length k of the key, little endian |
 /// | then | 0 or 8 | expiry, milliseconds since 1970, little endian |
 /// | then | k | key |
 /// | then | rest | value |
@@ -332,13 +332,13 @@ fn head(
     expires_at_ms: Option<u64>,
 ) -> ([u8; HEAD_BYTES_MAX], usize) {
     let mut head = [0; HEAD_BYTES_MAX];
-    let [low, high] = (key_len as u16).to_le_bytes();
+    let [low, middle, high, _] = (key_len as u32).to_le_bytes();
     let mut len = 2;
     (head[0], head[1]) = (kind, low);
     if key_len > usize::from(u8::MAX) {
         head[0] |= FLAG_LONG_KEY;
-        head[len] = high;
-        len += 1;
+        head[len..len + 2].copy_from_slice(&[middle, high]);
+        len += 2;
     }
     if let Some(ms) = expires_at_ms {
         head[0] |= FLAG_EXPIRY | FLAG_EXPIRY_FIELD;
@@ -368,7 +368,7 @@ impl Header {
         let (key_len, at) = if body[0] & FLAG_LONG_KEY == 0 {
             (usize::from(body[1]), 2)
         } else {
-            (usize::from(u16::from_le_bytes([body[1], body[2]])), 3)
+            (u32::from_le_bytes([body[1], body[2], body[3], 0]) as usize, 4)
         };
         if body[0] & FLAG_EXPIRY_FIELD == 0 {
             return Self { expires_at_ms: None, key_start: at, value_start: at + key_len };
@@ -678,7 +678,7 @@ mod tests {
 
     #[test]
     fn keeps_key_value_and_expiry_of_every_length() {
-        for key_len in [0, 1, 255, 256, KEY_BYTES_MAX] {
+        for key_len in [0, 1, 255, 256, 65_535, 65_536, KEY_BYTES_MAX] {
             for value_len in [0, 1, 300, KEPT_FIELD_VALUE_BYTES - 1, KEPT_FIELD_VALUE_BYTES] {
                 for expiry in [None, Some(0), Some(EXPIRY_MS_MAX)] {
                     let (key, value) = (vec![b'k'; key_len], vec![b'v'; value_len]);

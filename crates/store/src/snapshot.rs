@@ -16,10 +16,11 @@
 //! | block | 0 | 2 | slot |
 //! | | 2 | 4 | number n of its records, at least 1 |
 //! | | 6 | | n records, ordered by (hash of the name, key, database) |
-//! | record | 0 | 1 | [`Kind`](crate::record::Kind) in bits 0 to 3, and the flags [`IN_DATABASE`], [`IN_PARTS`], [`EXPIRES`] |
-//! | | 1 | 2 | length k of the key |
+//! | record | 0 | 1 | [`Kind`](crate::record::Kind) in bits 0 to 3, and the flags [`LONG_KEY`], [`IN_DATABASE`], [`IN_PARTS`], [`EXPIRES`] |
+//! | | 1 | 2 | length k of the key, or its low bytes |
 //! | | 3 | 4 | length v of the value; 0 for a large collection |
-//! | | 7 | 0 or 8 | expiry, milliseconds since 1970 |
+//! | | 7 | 0 or 1 | only with [`LONG_KEY`]: the third byte of k |
+//! | | then | 0 or 8 | expiry, milliseconds since 1970 |
 //! | | then | 0 or 1 | database, if it is not 0 |
 //! | | then | k | key |
 //! | | then | v | value: a flat one, or a [compact collection](crate::types::compact) |
@@ -63,6 +64,9 @@ pub(crate) const EXPIRES: u8 = 0x80;
 pub(crate) const IN_PARTS: u8 = 0x40;
 /// Flag in a record's first byte: a database number follows.
 pub(crate) const IN_DATABASE: u8 = 0x20;
+/// Flag in a record's first byte: the key's length has a third byte. Such keys exist from
+/// [`level::internal::LARGE_INPUTS`] on.
+pub(crate) const LONG_KEY: u8 = 0x10;
 /// A large collection with fewer bytes than this is serialised with its block, instead of part by part later.
 const LARGE_BYTES_MIN: u64 = 4096;
 /// The capacities with which a block starts. They suffice for a range of short keys.
@@ -372,14 +376,19 @@ pub(crate) fn write_record_head(name: Name<'_>, record: Record<'_>, out: &mut Ve
     let expiry = record.expires_at_ms();
     let value = if record.is_large() { &[][..] } else { record.stored() };
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+    let [low, middle, high, _] = (name.key.len() as u32).to_le_bytes();
     out.push(
         record.kind() as u8
+            | flag(high != 0, LONG_KEY)
             | flag(expiry.is_some(), EXPIRES)
             | flag(record.is_large(), IN_PARTS)
             | flag(name.database != 0, IN_DATABASE),
     );
-    out.extend_from_slice(&(name.key.len() as u16).to_le_bytes());
+    out.extend_from_slice(&[low, middle]);
     out.extend_from_slice(&(value.len() as u32).to_le_bytes());
+    if high != 0 {
+        out.push(high);
+    }
     if let Some(ms) = expiry {
         out.extend_from_slice(&ms.to_le_bytes());
     }

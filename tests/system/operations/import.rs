@@ -158,7 +158,7 @@ fn a_failed_import_leaves_its_databases_read_only_until_that_is_forced() {
     let import = pair.spawn("import URL --database 0:16 --json");
     import.wait_until_it_says(r#""databases":[16]"#);
     pair.write("SORT list BY weight_* STORE sorted; MOVE list 1");
-    pair.write(&format!("SET {} 1", "k".repeat(1 << 16)));
+    pair.write(&format!("SET {} 1", "k".repeat(2 << 20)));
     ends(import, false, "in database 16: ERR key exceeds");
 
     let mut client = pair.cluster.client();

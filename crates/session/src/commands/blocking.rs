@@ -24,8 +24,8 @@ const SYNC_COUNT_MS: i64 = 1000;
 
 /// Most keys of a blocking command.
 const WAIT_KEYS_MAX: usize = 4096;
-/// Most bytes of a blocking command's arguments.
-const WAIT_BYTES_MAX: usize = 1 << 20;
+/// Most bytes of a blocking command's arguments. BLMOVE needs room for two of the longest keys.
+const WAIT_BYTES_MAX: usize = 4 << 20;
 
 /// What a blocking command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

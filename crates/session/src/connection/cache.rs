@@ -14,7 +14,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_wire::frame::{Reader, put_bytes};
-use ringfort_wire::hub::{NAME_BYTES_MAX, key_hash};
+use ringfort_wire::hub::key_hash;
 use ringfort_wire::level;
 use std::collections::BTreeMap;
 
@@ -145,9 +145,7 @@ impl Connection {
         };
         if is_wanted && (spec.flags.contains(&"readonly") || spec.command.is_script()) {
             let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
-            // A longer key can never be written, so it needs no tracking.
-            keys.filter(|key| key.len() <= NAME_BYTES_MAX)
-                .for_each(|key| queued.push(self.tags.slot_in(args.database, key), key));
+            keys.for_each(|key| queued.push(self.tags.slot_in(args.database, key), key));
         }
         if options.is_broadcast
             && (spec.command.is_script()

@@ -8,6 +8,7 @@ use ringfort_resp::CommandSpec;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_wire::hub::NAME_BYTES_MAX;
 use ringfort_wire::internal::reports;
+use ringfort_wire::level;
 use std::collections::BTreeSet;
 
 /// Most bytes that one run lists, with [`ENTRY_BYTES`] more for each key. Beyond that the whole cache is invalidated.
@@ -43,8 +44,8 @@ impl ScriptClient {
     fn list_keys(&mut self, tags: &ImpliedTags, spec: &CommandSpec, words: &[&[u8]]) {
         let Some(reads) = &mut self.reads else { return };
         for key in spec.keys_among(words.len(), |i| words[i]).map(|i| words[i]) {
-            // A longer key can never be written.
-            if key.len() > NAME_BYTES_MAX || !reads.known.insert(key.into()) {
+            let cannot_exist = key.len() > NAME_BYTES_MAX && self.level < level::internal::LARGE_INPUTS;
+            if cannot_exist || !reads.known.insert(key.into()) {
                 continue;
             }
             reads.listed_bytes += ENTRY_BYTES + key.len();

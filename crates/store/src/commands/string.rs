@@ -332,7 +332,7 @@ mod tests {
     #[test]
     fn refuses_values_and_keys_above_their_limits() {
         const TOO_LONG: &[u8] = b"-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
-        const KEY_TOO_LONG: &[u8] = b"-ERR key exceeds maximum allowed size (65535 bytes)\r\n";
+        const KEY_TOO_LONG: &[u8] = b"-ERR key exceeds maximum allowed size (1048576 bytes)\r\n";
         let mut session = Session::new();
         let value = vec![b'v'; VALUE_BYTES_MAX + 1];
         assert_eq!(session.run_args(Command::Set, &[b"k", &value]), TOO_LONG);
@@ -351,6 +351,12 @@ mod tests {
         assert_eq!(session.run_args(Command::Del, &[&key]), b":0\r\n");
         assert_eq!(session.run_args(Command::Set, &[&key[1..], b"v"]), b"+OK\r\n");
         assert_eq!(session.run_args(Command::Get, &[&key[1..]]), b"$1\r\nv\r\n");
+        session.store.set_level(ringfort_resp::level::internal::LARGE_INPUTS - 1);
+        assert_eq!(session.run_args(Command::Set, &[&key[..65_535], b"v"]), b"+OK\r\n");
+        assert_eq!(
+            session.run_args(Command::Set, &[&key[..65_536], b"v"]),
+            b"-ERR key exceeds maximum allowed size (65535 bytes)\r\n"
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use super::{MOVED_BYTES_MAX, encode_change, encode_event, record::DecodedRecord};
 use crate::{
-    ApplyContext, KEY_BYTES_MAX, Name, Store, Task,
+    ApplyContext, Name, Store, Task,
     commands::CopyOptions,
     error::CommandError,
     keyspace::changes::recorded::RecordedChange,
@@ -96,7 +96,8 @@ impl<'a> Scratch<'a> {
 
     async fn add_guest(&mut self, guest: &[&'a [u8]; 3], pace: &mut Pace) -> Result<(), CommandError> {
         let &[&[database], key, record] = guest else { return Err(Malformed.into()) };
-        if !self.store.has_database(database) || key.len() > KEY_BYTES_MAX && !record.is_empty() {
+        if !self.store.has_database(database) || key.len() > self.store.key_bytes_max() && !record.is_empty()
+        {
             return Err(Malformed.into());
         }
         let name = Name { key, database };

@@ -237,7 +237,7 @@ fn a_limit_refuses_the_whole_command() {
     let record = pair.export("A:k");
     let answer = pair.with_guests(&words[1], Command::Rename, &slices(&words), &[&[0], &words[0], &record]);
     assert!(answer.starts_with(b"-ERR key exceeds"));
-    assert_eq!(pair.stores[1].take_refusal(), Some(Limit::Key));
+    assert_eq!(pair.stores[1].take_refusal(), Some(Limit::Key(KEY_BYTES_MAX)));
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Computes the place of a key, and looks up its record.
 
+use ringfort_resp::level;
+
 use super::{KeyLocation, KeyPlace, Store, slots::RecordPosition};
 use crate::{
-    KEY_BYTES_MAX,
+    KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX,
     error::CommandError,
     record::{Name, Record, hash_key},
 };
@@ -58,10 +60,15 @@ impl Store {
     /// The key is too long, or its slot belongs to another partition.
     #[inline]
     pub(crate) fn place_for_write(&self, key: &[u8]) -> Result<KeyPlace, CommandError> {
-        if key.len() > KEY_BYTES_MAX {
-            return Err(CommandError::KeyTooLong);
+        if key.len() > SHORT_KEY_BYTES_MAX && key.len() > self.key_bytes_max() {
+            return Err(CommandError::KeyTooLong(self.key_bytes_max()));
         }
         self.place(key)
+    }
+
+    /// The length of the longest key that a write may create at the store's feature level.
+    pub(crate) fn key_bytes_max(&self) -> usize {
+        if self.level >= level::internal::LARGE_INPUTS { KEY_BYTES_MAX } else { SHORT_KEY_BYTES_MAX }
     }
 
     /// Looks up the record of a key, even if it has expired.

@@ -6,7 +6,7 @@
 use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
-    ApplyContext, KEY_BYTES_MAX, KeyLocation, Name, ReadContext, Store, Task, VALUE_BYTES_MAX,
+    ApplyContext, KeyLocation, Name, ReadContext, SHORT_KEY_BYTES_MAX, Store, Task, VALUE_BYTES_MAX,
     keyspace::KeyPlace, record::Content,
 };
 
@@ -48,7 +48,7 @@ impl Store {
     }
 
     /// Applies a SET without options; the caller writes the OK. Returns `false`, and changes nothing, if the key or
-    /// value is too long.
+    /// value is so long that the general path must judge it.
     #[inline(always)]
     pub fn set_at(
         &mut self,
@@ -57,7 +57,7 @@ impl Store {
         [key, value]: [&[u8]; 2],
     ) -> bool {
         debug_assert_eq!(self.key_location(place.name(key)), Some(KeyLocation(place)));
-        if KEY_BYTES_MAX < key.len() || VALUE_BYTES_MAX < value.len() {
+        if SHORT_KEY_BYTES_MAX < key.len() || VALUE_BYTES_MAX < value.len() {
             return false;
         }
         self.prepare(ctx, Command::Set, &[key, value]);
@@ -77,7 +77,7 @@ impl Store {
         [key, value]: [&[u8]; 2],
     ) -> bool {
         debug_assert_eq!(self.key_location(place.name(key)), Some(KeyLocation(place)));
-        if KEY_BYTES_MAX < key.len() || VALUE_BYTES_MAX < value.len() {
+        if SHORT_KEY_BYTES_MAX < key.len() || VALUE_BYTES_MAX < value.len() {
             return false;
         }
         self.prepare(ctx, Command::MSet, &[key, value]);

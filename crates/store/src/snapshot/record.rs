@@ -1,8 +1,8 @@
 //! Parses one serialised record, up to the parts of a large collection. The format is described in `snapshot.rs`.
 
-use super::{EXPIRES, IN_DATABASE, IN_PARTS, RECORD_HEAD_BYTES};
+use super::{EXPIRES, IN_DATABASE, IN_PARTS, LONG_KEY, RECORD_HEAD_BYTES};
 use crate::{
-    Name, VALUE_BYTES_MAX,
+    KEY_BYTES_MAX, Name, VALUE_BYTES_MAX,
     record::{EXPIRY_MS_MAX, Kind},
     types::element::Malformed,
 };
@@ -33,18 +33,24 @@ impl<'a> ParsedRecord<'a> {
         let Some(&[flags, k0, k1, v0, v1, v2, v3]) = bytes.first_chunk::<RECORD_HEAD_BYTES>() else {
             return Ok(None);
         };
-        let key_len = usize::from(u16::from_le_bytes([k0, k1]));
+        let (k2, head_len) = match bytes.get(RECORD_HEAD_BYTES) {
+            _ if flags & LONG_KEY == 0 => (0, RECORD_HEAD_BYTES),
+            Some(&k2) => (k2, RECORD_HEAD_BYTES + 1),
+            None => return Ok(None),
+        };
+        let key_len = u32::from_le_bytes([k0, k1, k2, 0]) as usize;
         let value_len = u32::from_le_bytes([v0, v1, v2, v3]) as usize;
-        let kind = Kind::from_bits(flags & !(EXPIRES | IN_PARTS | IN_DATABASE)).ok_or(Malformed)?;
+        let kind =
+            Kind::from_bits(flags & !(EXPIRES | IN_PARTS | IN_DATABASE | LONG_KEY)).ok_or(Malformed)?;
         let is_in_parts = flags & IN_PARTS != 0;
-        if value_len > VALUE_BYTES_MAX || is_in_parts && value_len != 0 {
+        if key_len > KEY_BYTES_MAX || value_len > VALUE_BYTES_MAX || is_in_parts && value_len != 0 {
             return Err(Malformed);
         }
         let expiry_len = if flags & EXPIRES == 0 { 0 } else { 8 };
         let database_len = usize::from(flags & IN_DATABASE != 0);
         let stamp_len = if is_in_parts { STAMP_BYTES } else { 0 };
-        let len = RECORD_HEAD_BYTES + expiry_len + database_len + key_len + value_len + stamp_len;
-        let Some(body) = bytes.get(RECORD_HEAD_BYTES..len) else { return Ok(None) };
+        let len = head_len + expiry_len + database_len + key_len + value_len + stamp_len;
+        let Some(body) = bytes.get(head_len..len) else { return Ok(None) };
         let (expiry, body) = body.split_at(expiry_len);
         let (database, body) = body.split_at(database_len);
         let (key, body) = body.split_at(key_len);

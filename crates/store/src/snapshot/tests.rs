@@ -20,6 +20,20 @@ fn restore(bytes: &[u8]) -> Store {
 }
 
 #[test]
+fn the_longest_keys_are_restored() {
+    let mut session = Session::new();
+    for len in [65_535, 65_536, crate::KEY_BYTES_MAX] {
+        session.run_args(Command::SetEx, &[&vec![b's'; len], b"100", b"v"]);
+        session.run_args(Command::XAdd, &[&vec![b'x'; len], b"1-1", b"field", b"v"]);
+    }
+    let mut bytes = Vec::new();
+    session.store.snapshot_begin_at(3);
+    assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
+    let store = restore(&bytes);
+    assert_eq!((store.len(), store.digest()), (6, session.store.digest()));
+}
+
+#[test]
 fn flushall_freezes_tables_and_serialises_nothing() {
     let mut session = Session::new();
     for i in 0..1000 {

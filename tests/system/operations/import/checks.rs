@@ -84,7 +84,7 @@ fn counts_are_exact_while_keys_are_due_and_need_no_further_right() {
 fn merged_and_skipped_keys_raise_no_alarm_and_hide_no_loss() {
     let Some(mut pair) = Pair::start() else { return };
     assert_eq!(pair.cluster.client().call("MSET own 1 shared 5"), OK);
-    pair.write(&format!("SET a 1; SET {} 1", "k".repeat(1 << 16)));
+    pair.write(&format!("SET a 1; SET {} 1", "k".repeat(2 << 20)));
     for (flags, omission) in [("--merge", "--merge"), ("--replace --no-pause", "skipped")] {
         let import = follow(&mut pair, &format!("URL --skip-unsupported --hold 0 {flags}"));
         pair.write("CLIENT UNPAUSE; INCR shared");

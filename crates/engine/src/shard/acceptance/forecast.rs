@@ -18,7 +18,7 @@ use crate::shard::backpressure::may_return_data;
 use crate::shard::machine::out_of_memory::{decode_limit, may_amplify};
 use crate::shard::machine::{PartitionMachine, parse};
 use ringfort_resp::Command;
-use ringfort_store::{KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX};
+use ringfort_store::{MemoryLimit, Name, SHORT_KEY_BYTES_MAX, Store, VALUE_BYTES_MAX};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::level;
@@ -182,7 +182,7 @@ impl SessionState {
 /// not count.
 fn is_always_ok(command: &[u8], store: &Store) -> bool {
     let Some((body, command, args)) = parse(command) else { return false };
-    let fits = |key: &[u8], value: &[u8]| key.len() <= KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX;
+    let fits = |key: &[u8], value: &[u8]| key.len() <= SHORT_KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX;
     let is = |arg: &[u8], option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
     let is_expiry = |number: &[u8]| matches!(number, [b'1'..=b'9', rest @ ..] if rest.len() < EXPIRY_DIGITS_MAX && rest.iter().all(u8::is_ascii_digit));
     match (command, &args[..]) {

@@ -243,7 +243,7 @@ pub(crate) fn slot_keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Rep
     Ok(())
 }
 
-/// Maximum RESP framing bytes around one key in a reply.
+/// The RESP framing bytes that are counted for one key in a reply.
 const REPLY_KEY_BYTES: usize = "$65535\r\n\r\n".len();
 
 fn checked_slot(slot: i64) -> Option<u16> {

@@ -15,7 +15,7 @@ use ringfort_ring::Slot;
 use ringfort_ring::internal::ImpliedTags;
 
 use crate::{
-    KEY_BYTES_MAX, MADE_BYTES_MAX, Store,
+    MADE_BYTES_MAX, Store,
     commands::{
         Done,
         collection::write_optional,
@@ -86,10 +86,11 @@ fn follow<T>(
     let take = |found: Option<Element<'_>>, steps: usize| {
         (take(found), steps + found.map_or(0, |found| found.encoded_len()) / BYTES_PER_STEP)
     };
+    let fits_a_key = |len: usize| inputs.look(|reader| len <= reader.store().key_bytes_max());
     match pattern {
         Pattern::Own => take(Some(element), 1),
-        Pattern::Key { before, behind, field } if before.len() + behind.len() <= KEY_BYTES_MAX => inputs
-            .look(|reader| {
+        Pattern::Key { before, behind, field } if fits_a_key(before.len() + behind.len()) => {
+            inputs.look(|reader| {
                 let key = [before, element.text(&mut Digits::default()), behind].concat();
                 let mut steps = SEARCH;
                 let found = reader.get_unnamed(&key).map(|record| (record, reader.time_of_unnamed(record)));
@@ -103,7 +104,8 @@ fn follow<T>(
                     None => record.string().ok().map(Element::new),
                 });
                 take(found, steps + (key.len() + field.map_or(0, <[u8]>::len)) / BYTES_PER_STEP)
-            }),
+            })
+        }
         Pattern::Key { .. } | Pattern::Nothing => take(None, 1),
     }
 }

@@ -1,6 +1,6 @@
 //! The errors of stream commands, with Redis's texts.
 
-use crate::{KEY_BYTES_MAX, commands::c_str, error::CommandError};
+use crate::{SHORT_KEY_BYTES_MAX, commands::c_str, error::CommandError};
 
 /// Maximum number of bytes of a subcommand that an error quotes.
 const SUBCOMMAND_BYTES_MAX: usize = 128;
@@ -108,7 +108,7 @@ pub(crate) enum StreamError {
 
 /// Builds an error by replacing each `{}` in `text` with an argument.
 pub(super) fn quoting(text: &str, args: &[&[u8]]) -> CommandError {
-    let args = args.iter().map(|arg| c_str(&arg[..arg.len().min(KEY_BYTES_MAX)])).chain([&[][..]]);
+    let args = args.iter().map(|arg| c_str(&arg[..arg.len().min(SHORT_KEY_BYTES_MAX)])).chain([&[][..]]);
     let parts = text.split("{}").zip(args).flat_map(|(text, arg)| [text.as_bytes(), arg]);
     CommandError::Quoting(parts.flatten().copied().collect())
 }

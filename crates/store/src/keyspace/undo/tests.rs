@@ -310,7 +310,7 @@ fn a_refusal_names_its_limit_but_an_error_of_redis_does_not() {
     let mut store = Session::of_tag().store;
     apply(&mut store, "SADD {t}set a");
     for (line, limit) in [
-        (format!("SET {{t}}{} v", "k".repeat(KEY_BYTES_MAX)), Some(Limit::Key)),
+        (format!("SET {{t}}{} v", "k".repeat(KEY_BYTES_MAX)), Some(Limit::Key(KEY_BYTES_MAX))),
         (format!("SETRANGE {{t}} {VALUE_BYTES_MAX} v"), Some(Limit::Value)),
         ("SRANDMEMBER {t}set -100000000".into(), Some(Limit::Reply)),
         (format!("KEYS {}", "*".repeat(1 << 20)), Some(Limit::Pattern)),

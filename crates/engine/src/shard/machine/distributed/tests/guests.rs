@@ -55,7 +55,7 @@ fn a_long_rename_with_a_guest_runs_in_slices_on_every_replica() {
 fn a_limit_aborts_a_command_with_guests_as_it_aborts_the_command_itself() {
     let mut p = Partition::new();
     p.send(&hold(1, "b"));
-    let long = command(&format!("RENAME b {{b}}{}", "k".repeat(70_000)));
+    let long = command(&format!("RENAME b {{b}}{}", "k".repeat(ringfort_store::KEY_BYTES_MAX)));
     let (answer, _) = p.try_encoded(&[encode(Command::WithGuests, &[&long])]);
     assert!(answer.starts_with(b"-EXECABORT"));
     assert_eq!(answer, p.try_encoded(&[long]).0);

@@ -168,7 +168,7 @@ fn every_limit_ends_a_run_past_pcall_and_is_named() {
     partition.write(&budget(50_000_000, 20 << 20));
     for (statement, error, limit) in [
         ("redis.call('setrange', '{k}a', 4e7, 'v')", "-ERR string exceeds maximum", "32 MiB"),
-        ("redis.call('set', '{k}' .. ('x'):rep(7e4), 1)", "-ERR key exceeds maximum", "key"),
+        ("redis.call('set', '{k}' .. ('x'):rep(2^20), 1)", "-ERR key exceeds maximum", "key"),
         ("redis.call('publish', 'c', ('x'):rep(1024):rep(8192))", "-ERR a script publishes", "8 MiB"),
         ("return ('x'):rep(1024):rep(3e4)", "-ERR script exceeded its memory", "script-bytes"),
     ] {
