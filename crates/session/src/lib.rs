@@ -23,6 +23,7 @@
 //! - [`script_client`]: the state that the commands of a running script have in place of a connection.
 //! - `monitoring`, `paused`: when MONITOR shows a command, and which commands CLIENT PAUSE holds back.
 //! - [`acknowledge`]: which writes the leader alone may acknowledge, and what has become of them.
+//! - `divided`: commands that are too large for one request, and run in pieces.
 //! - `order`, `pending_reads`: which commands of a pipeline wait for earlier ones.
 //!
 //! One worker:
@@ -55,6 +56,7 @@ mod compat;
 mod connection;
 pub mod data_stats;
 mod dispatch;
+mod divided;
 #[doc(hidden)]
 mod events;
 pub mod functions;
@@ -101,6 +103,7 @@ pub mod internal {
     pub use crate::commands::client_list::{KillFilter, PauseRequest};
     pub use crate::commands::info::REDIS_VERSION;
     pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
+    pub use crate::divided::layout::Layout;
     pub use crate::events::{Episode, Event, EventKind, Journal, Sender, journal};
     pub use crate::platform::process_usage;
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};

@@ -35,6 +35,7 @@ use crate::commands::script;
 use crate::commands::script::publishers::Publishers;
 use crate::connection::Connection;
 use crate::connection::unauthenticated::Allowance;
+use crate::divided::Divided;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::multi::watched::Watched;
 use crate::replies::recent_args::RecentArgs;
@@ -103,6 +104,8 @@ pub(crate) enum Pending {
     /// The number of users that an ACL DELUSER deletes.
     Deletion(usize),
     Audit(Box<audit::Audit>),
+    /// A piece of the command in `Session::divided`.
+    Piece,
 }
 
 /// Work that must be done before anything more is decoded. Its ticket is already reserved, so the session's limits do
@@ -197,6 +200,8 @@ pub struct Session {
     pub(crate) collected: Vec<Ticket>,
     /// The commands queued since MULTI; `None` outside a transaction.
     pub(crate) multi: Option<Box<Transaction>>,
+    /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
+    pub(crate) divided: Option<Box<Divided>>,
     pub(crate) watched: Watched,
     pub(crate) flush: flush::TimedFlush,
     /// Bytes held by unanswered transactions and hub operations.
@@ -246,6 +251,7 @@ impl Session {
             publishers: Publishers::default(),
             collected: Vec::new(),
             multi: None,
+            divided: None,
             watched: Watched::default(),
             flush: Default::default(),
             executing_bytes: 0,
@@ -342,7 +348,8 @@ impl Session {
     pub(crate) fn count_held(&mut self) {
         let queued = self.multi.as_ref().map_or(0, |multi| multi.held_bytes);
         let commands = self.input.len() - self.start + queued + self.executing_bytes + self.watched.bytes;
-        let held = commands + self.replies.held_bytes() + self.room.host_bytes;
+        let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
+        let held = commands + divided + self.replies.held_bytes() + self.room.host_bytes;
         // Always report a drop to zero, or idle sessions would leave a remainder in the total.
         if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
             // Even a small reply may let the next read of a limited session go on.
@@ -462,6 +469,7 @@ impl Session {
     /// Stops decoding and drops unread input. The session ends once the outstanding replies are sent.
     pub fn close(&mut self) {
         self.is_closing = true;
+        self.divided = None;
         self.start = self.input.len();
         self.drop_decoded();
     }

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 fn malformed() -> Vec<(Vec<u8>, &'static str)> {
     let table: [(&[u8], &str); 9] = [
         (b"*x\r\n", "invalid multibulk length"),
-        (b"*1048577000\r\n", "invalid multibulk length"),
+        (b"*1048577000\r\n", "invalid multibulk length: a command has at most 16777216 arguments"),
         (b"*2\r\n$3\r\nGET\r\n:1\r\n", "expected '$', got ':'"),
         // Commands do not nest.
         (b"*1\r\n*1\r\n*1\r\n$4\r\nPING\r\n", "expected '$', got '*'"),
@@ -77,7 +77,7 @@ fn clients_are_refused(address: SocketAddr) {
         client.send(&encode(args)).expect("the command is taken to its end");
         client.try_reply().map(|reply| String::from_utf8_lossy(&reply).into_owned())
     };
-    let reply = reply_to(&[b"SET", &b"k".repeat(70_000), b"v"]).expect("a reply");
+    let reply = reply_to(&[b"SET", &b"k".repeat(2 << 20), b"v"]).expect("a reply");
     assert!(reply.starts_with("-ERR key exceeds maximum") || reply.starts_with("-MOVED"), "{reply}");
     let reply = reply_to(&[b"SET", b"k", &vec![b'v'; 65 << 20]]).expect("a reply");
     assert!(

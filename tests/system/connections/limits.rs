@@ -77,12 +77,8 @@ pub(crate) fn large_values_pass_and_too_large_ones_do_not() {
         let too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
         assert_eq!(call(&[b"APPEND", b"{t}a", &large[..2 * MIB]]), Ok(too_long.to_owned()));
         assert!(call(&[b"DEL", b"{t}a", b"{t}b"]).is_ok_and(|reply| reply.starts_with(':')));
-        // A command of more than 48 MiB is a protocol error, which closes only its own connection.
-        let address = if is_by_proxy { cluster.proxy_address } else { cluster.addresses[0].client };
-        let mut client = Client::connect(address);
-        let _ = client.send(&encode(&[b"MSET", b"{t}a", &large, b"{t}b", &large]));
-        let rest = client.rest();
-        assert!(rest.is_empty() || rest == "-ERR Protocol error: invalid bulk length\r\n", "{rest}");
+        let indivisible = "-ERR this command may have at most 1048576 arguments and 48 MiB\r\n";
+        assert_eq!(call(&[b"MSETNX", b"{t}a", &large, b"{t}b", &large]), Ok(indivisible.to_owned()));
         assert_eq!(call(&[b"EXISTS", b"{t}a"]), Ok(":0\r\n".to_owned()));
     }
     assert_eq!(insist(&cluster, true, &[b"SET", b"{t}kept", &large]), Ok("+OK\r\n".to_owned()));

@@ -6,6 +6,7 @@ mod closed;
 pub(crate) mod departures;
 mod everywhere;
 mod guards;
+mod large_inputs;
 mod large_replies;
 pub(crate) mod limits;
 mod node_proxy;

@@ -257,7 +257,8 @@ pub(crate) fn large_values_pass_by_tls() {
     for address in [tls.proxy, tls.nodes[0]] {
         let mut client = tls.connect(address);
         client.stream.write_all(&too_large).expect("the command is taken to its end");
-        assert_eq!(client.try_reply().expect("an error"), b"-ERR Protocol error: invalid bulk length\r\n");
+        let error = b"-ERR Protocol error: invalid bulk length: an argument has at most 32 MiB, and a command 512 MiB\r\n";
+        assert_eq!(client.try_reply().expect("an error"), error);
     }
 }
 

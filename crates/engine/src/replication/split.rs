@@ -1,7 +1,7 @@
 //! Replaces a write whose request or reply may exceed the limits for clients by smaller ones with the same effect.
 
-use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, Limits, parse_i64};
+use ringfort_session::internal::Layout;
 
 use super::Write;
 
@@ -29,7 +29,8 @@ impl Write {
         if request_bytes(&self.args) <= 2 * PIECE_BYTES {
             return None;
         }
-        let Elements { start, width, is_counted } = self.elements()?;
+        let Layout { start, width, is_counted, .. } =
+            Layout::of(self.spec, self.args.len(), |i| &self.args[i])?;
         let (head, mut rest) = self.args.split_at_checked(start)?;
         let mut pieces = Vec::new();
         while !rest.is_empty() {
@@ -69,45 +70,6 @@ impl Write {
         };
         Some(self.replaced(command, &[key, first.to_string().as_bytes(), last.to_string().as_bytes()]))
     }
-
-    fn elements(&self) -> Option<Elements> {
-        let args = &self.args;
-        let plain = |start, width| Some(Elements { start, width, is_counted: false });
-        let is_flag =
-            |arg: &&Vec<u8>| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|flag| is_option(arg, flag));
-        let after_flags = || 2 + args[2..].iter().take_while(is_flag).count();
-        let counted = |word: &str, width: usize| {
-            let start = 4 + args[2..].iter().position(|arg| is_option(arg, word))?;
-            let count = usize::try_from(parse_i64(args.get(start - 1)?)?).ok()?;
-            (count.checked_mul(width)? == args.len() - start).then_some(Elements {
-                start,
-                width,
-                is_counted: true,
-            })
-        };
-        match self.spec.name {
-            "sadd" | "srem" | "lpush" | "rpush" | "lpushx" | "rpushx" | "hdel" | "zrem" | "pfadd"
-            | "xdel" => plain(2, 1),
-            "hset" | "hmset" => plain(2, 2),
-            "xack" => plain(3, 1),
-            "zadd" => plain(after_flags(), 2),
-            "geoadd" => plain(after_flags(), 3),
-            "hsetex" => counted("fields", 2),
-            "hpexpireat" | "hpersist" | "hgetdel" => counted("fields", 1),
-            "xdelex" | "xackdel" | "xnack" => counted("ids", 1),
-            _ => None,
-        }
-    }
-}
-
-/// The last arguments of a command, which it treats one element after the other.
-struct Elements {
-    /// The index of the first one.
-    start: usize,
-    /// The arguments of one element.
-    width: usize,
-    /// Whether the argument before them is the number of elements.
-    is_counted: bool,
 }
 
 fn request_bytes(args: &[Vec<u8>]) -> usize {

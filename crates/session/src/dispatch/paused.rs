@@ -29,6 +29,11 @@ impl Session {
         true
     }
 
+    /// Makes [`Session::yield_after_judging`] hold the next command.
+    pub(crate) fn yield_before_next_command(&mut self) {
+        self.connection.judging_work = JUDGING_WORK_MAX;
+    }
+
     /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the next turn. Call [`Session::resume`] in
     /// the first later turn without a pause.
     pub fn is_paused(&self) -> bool {

@@ -143,6 +143,7 @@ impl Session {
             self.disconnect_for(DisconnectReason::Slow);
         }
         (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
+        self.divided = None;
         self.replies.drop_all();
         self.connection.clients.all().count_held(&mut self.counted, self.room.host_bytes);
     }

@@ -111,6 +111,7 @@ impl Session {
             Pending::Script(job) => self.answer_job(ticket, job, answer),
             Pending::Joined(joined) => self.answer_joined(ticket, *joined, &answer),
             Pending::Audit(audit) => self.answer_audited(ticket, *audit, answer),
+            Pending::Piece => self.answer_piece(ticket, &answer.bytes()),
             Pending::Load(name) => self.answer_load(ticket, &name, answer),
             Pending::Deletion(_) if answer.bytes().starts_with(b"-") => self.answer_with(ticket, answer),
             Pending::Deletion(count) => self.answer(ticket, format!(":{count}\r\n").as_bytes()),
@@ -149,7 +150,11 @@ impl Session {
         let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(spec, args);
         let ask_slot = self.ask_slot(spec, args);
-        self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ask_slot, ..asked })
+        let ticket = self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ask_slot, ..asked });
+        if self.divided.is_some() {
+            self.await_piece(ticket);
+        }
+        ticket
     }
 
     /// Answers a command with an error without executing it, and counts it as rejected.
@@ -159,6 +164,9 @@ impl Session {
             stats.rejected(spec);
         }
         stats.failed_with(error.as_bytes());
+        if let Some(divided) = self.divided.take() {
+            return self.refuse_piece(&divided, error);
+        }
         if !self.is_silent {
             self.replies.write(self.connection.protocol(), |w| w.error(error));
         }

@@ -4,6 +4,7 @@ use super::{Due, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
 use crate::commands::{auth, info, modules, pubsub, tracking};
 use crate::dispatch::{CROSSSLOT, Dispatch, classify, cross_slot};
+use crate::divided::fits_a_request;
 use crate::events::{Episode, Event, journal};
 use crate::standalone::ServerCommand;
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
@@ -115,8 +116,8 @@ impl Session {
         self.awaited = None;
         self.start = self.last_start;
         self.is_put_back = true;
-        // The command gets a new audit when it is decoded again.
-        if matches!(self.pending.get(&ticket), Some(Pending::Audit(_))) {
+        // The command gets a new entry when it is decoded again.
+        if matches!(self.pending.get(&ticket), Some(Pending::Audit(_) | Pending::Piece)) {
             self.pending.remove(&ticket);
         }
         self.replies.cancel_expected_reply();
@@ -151,6 +152,10 @@ impl Session {
                     continue;
                 }
             }
+            if !fits_a_request(self.decoder.args().len(), self.start - start) {
+                self.divide(start, host);
+                continue;
+            }
             // An empty command, such as a blank line, gets no reply.
             if !self.decoder.args().is_empty()
                 && let Some(next) = self.dispatch(start, host)
@@ -169,7 +174,8 @@ impl Session {
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        let can_use_fast_path = !self.is_put_back && self.connection.can_use_fast_path();
+        let can_use_fast_path =
+            !self.is_put_back && self.divided.is_none() && self.connection.can_use_fast_path();
         let fast = can_use_fast_path.then(|| self.connection.classify_fast(args)).flatten();
         let Some((spec, slot)) = fast.filter(|(spec, _)| !modules::is_unavailable(spec.command, args, host))
         else {

@@ -141,14 +141,15 @@ impl Session {
     #[inline]
     pub fn can_use_fast_path(&self) -> bool {
         let connection = &self.connection;
-        // The fast path does not handle NO-TOUCH, an import, a slow log that records every command, or a transaction. A
-        // command that was put back and due work must go through `next` first.
+        // The fast path does not handle NO-TOUCH, an import, a slow log that records every command, a transaction or a
+        // piece. A command that was put back and due work must go through `next` first.
         connection.can_use_fast_path()
             && !connection.is_no_touch()
             && connection.import_mark == 0
             && !connection.clients.is_slow(0)
             && !self.is_put_back
             && self.multi.is_none()
+            && self.divided.is_none()
             && self.due.is_none()
     }
 

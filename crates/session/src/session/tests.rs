@@ -5,6 +5,7 @@ mod clients;
 mod commands;
 mod databases;
 mod distributed;
+mod divided;
 mod events;
 mod flow;
 mod guards;
