@@ -13,7 +13,7 @@ use crate::{
 /// A JSON.SET that turns a document into its changed copy.
 #[derive(Debug)]
 pub struct Difference {
-    /// A path like `$["a"][0]`, which Redis reads as we do.
+    /// A path like `$["a"][0]`, which every version of Redis and Valkey reads as we do.
     pub path: Vec<u8>,
     /// The value, as a range of the changed copy's bytes.
     pub node: Range<usize>,
@@ -29,21 +29,28 @@ impl Edited {
         let root = Node::new(&self.bytes);
         let (mut old, mut new) = (original, root);
         let mut path = b"$".to_vec();
+        // The deepest node so far that a portable path reaches, and the length of that path.
+        let (mut sent, mut sent_len) = (root, path.len());
         // A node that was set to the value it had counts as changed. Otherwise no node but the root would be found.
         let is_edited =
             |node: Node<'_>| (node.offset_in(original)..node.end_in(original)).contains(&self.first_offset);
         while let Some((index, before, after)) = only_changed_child(old, new, is_edited, budget).await? {
             let index = index.to_string();
             let selector = if after.name.is_empty() { index.as_bytes() } else { after.name };
-            if path.len() + selector.len() + 2 > PATH_BYTES_MAX || !is_portable(after.name) {
+            if path.len() + selector.len() + 2 > PATH_BYTES_MAX || ends_search(after.name) {
                 break;
             }
+            let is_sendable = sent_len == path.len() && is_portable(after.name);
             path.push(b'[');
             path.extend_from_slice(selector);
             path.push(b']');
             (old, new) = (before, after.value);
+            if is_sendable {
+                (sent, sent_len) = (new, path.len());
+            }
         }
-        Ok((path != b"$").then(|| Difference { path, node: new.offset_in(root)..new.end_in(root) }))
+        path.truncate(sent_len);
+        Ok((path != b"$").then(|| Difference { path, node: sent.offset_in(root)..sent.end_in(root) }))
     }
 }
 
@@ -82,12 +89,19 @@ async fn only_changed_child<'a>(
     Ok(None)
 }
 
-/// Whether Redis reads a name's JSON text in a path correctly. It drops leading blanks, and knows few escapes.
+/// Whether all servers read a name's JSON text in a path correctly. Redis drops leading blanks, and before 8.6 keeps the
+/// backslash of an escape. Valkey reads a new name as a JSON Pointer.
 fn is_portable(name: &[u8]) -> bool {
+    !name.starts_with(b"\" ") && !name.iter().any(|byte| matches!(byte, b'\\' | b'/' | b'~'))
+}
+
+/// Whether the search ends at a name. It goes on below some that are not portable, because its count of work is replicated and
+/// must be that of earlier releases.
+fn ends_search(name: &[u8]) -> bool {
     let mut rest = unquoted(name);
     while let Some(backslash) = rest.iter().position(|byte| *byte == b'\\') {
-        let Some(('"' | '\\', after)) = split_escape(&rest[backslash..]) else { return false };
+        let Some(('"' | '\\', after)) = split_escape(&rest[backslash..]) else { return true };
         rest = after;
     }
-    !name.starts_with(b"\" ")
+    name.starts_with(b"\" ")
 }
