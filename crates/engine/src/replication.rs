@@ -38,7 +38,7 @@ pub mod internal {
     pub use super::append_only::{AppendOnlyError, AppendOnlyReader};
     pub use super::batches::{Batches, Place, Step};
     pub use super::info::{DELETIONS, Info};
-    pub use super::modules::SourceModules;
+    pub use super::modules::{Cause, Refusal, SourceModules};
     pub use super::reader::{Checkpoint, StreamCommand, StreamReader};
     pub use super::rewrite::FIELD_EXPIRY_MS_MAX;
     pub use super::schedule::{MoveHalf, Schedule};

@@ -30,6 +30,8 @@ pub enum Change<'a> {
     SetNumber(Number),
     /// Replaces a boolean.
     SetBoolean(bool),
+    /// Replaces a string by an empty one.
+    ClearString,
     /// Applies a patch by RFC 7396.
     Merge(&'a Document),
     /// Removes the node from its container. Not for the root.
@@ -88,7 +90,7 @@ impl<'a> Edits<'a> {
     /// Like [`Edits::new`], for changes at `path` that may give another result when they are repeated. Redis repeats them
     /// if the path names a node twice. An imported write then fails, so that it cannot leave other data than on its source.
     pub fn unrepeatable(root: Node<'a>, path: &Path) -> Self {
-        Self { refuses_repeats: path.options().has_redis_meaning, ..Self::new(root) }
+        Self { refuses_repeats: path.options().meaning.may_be_redis(), ..Self::new(root) }
     }
 
     /// Starts another part. If there are several, all changes must be [`Change::Set`] or [`Change::Add`].
@@ -171,6 +173,7 @@ impl<'a> Writer<'a, '_> {
         match own.first().map(|edit| &edit.change) {
             Some(Change::SetNumber(number)) => self.out.number(*number),
             Some(Change::SetBoolean(is_true)) => self.out.boolean(*is_true),
+            Some(Change::ClearString) => self.out.text(b"\"\""),
             Some(Change::Append(suffix)) => {
                 let start = self.out.begin_string();
                 for text in [node.body(), suffix.body()] {

@@ -43,6 +43,10 @@ pub enum Error {
     TooManyMatches,
     #[error("imported JSON path names a value twice: Redis changes it twice, and Ringfort cannot")]
     RepeatedMatch,
+    #[error("imported JSON write may have had another result on its source")]
+    OtherMeaning,
+    #[error("JSON number has more digits than a 64-bit integer or a double keeps: store it as a string")]
+    LongNumber,
     #[error("JSON command needs more than {STEPS_MAX} steps of work")]
     TooMuchWork,
 }

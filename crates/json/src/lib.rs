@@ -5,7 +5,7 @@
 //! | `node`, `builder` | the stored format: reading, checking and writing it |
 //! | `parse`, `print` | from and to JSON text |
 //! | `cbor` | from the format in which Redis 8.8 saves a document |
-//! | `string`, `number`, `integers` | escapes; the forms and the arithmetic of numbers |
+//! | `string`, `number`, `integers`, `digits` | escapes; the forms, the arithmetic and the precision of numbers |
 //! | `members`, `compare` | finding a member of a large object; equality |
 //! | `path` | parsing paths, and finding their matches |
 //! | `edit`, `merge`, `difference` | making a changed copy of a document, and telling where it differs |
@@ -22,6 +22,7 @@ mod builder;
 mod cbor;
 mod compare;
 mod difference;
+mod digits;
 mod edit;
 mod error;
 mod integers;
@@ -44,12 +45,17 @@ pub mod internal {
     pub use crate::cbor::parse_cbor;
     pub use crate::compare::{Numbers, is_equal};
     pub use crate::difference::Difference;
+    pub use crate::digits::for_long_numbers;
     pub use crate::edit::{Change, Edited, Edits};
     pub use crate::error::{DEPTH_MAX, DOCUMENT_BYTES_MAX, Error, MATCHES_MAX};
     pub use crate::integers::IntegerArrays;
     pub use crate::node::{Child, Node, Nodes, Type, check, check_paced};
     pub use crate::number::{Number, Operation};
     pub use crate::parse::{parse, parse_elements, stored_len_max};
-    pub use crate::path::{Path, PathOptions, select::Matcher};
+    pub use crate::path::{
+        Path, Syntax,
+        imported::{Meaning, PathOptions},
+        select::Matcher,
+    };
     pub use crate::print::{Format, Printer, print};
 }

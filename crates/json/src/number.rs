@@ -127,6 +127,23 @@ impl Number {
         })
     }
 
+    /// Computes as valkey-json does: in doubles, except for a sum that fits `i64`. A whole result is printed as an integer.
+    pub fn apply_as_valkey(self, operation: Operation, operand: Self) -> Result<Self, Error> {
+        if let (Operation::Add, Self::Integer(a), Self::Integer(b)) = (operation, self, operand)
+            && let Some(sum) = a.checked_add(b)
+        {
+            return Ok(Self::Integer(sum));
+        }
+        let (result, integers_end) = match operation {
+            // A sum is printed with 17 digits.
+            Operation::Add => (self.to_double() + operand.to_double(), 1e17),
+            Operation::Multiply => (self.to_double() * operand.to_double(), i64::MAX as f64),
+            Operation::Power => return Err(Error::OtherMeaning),
+        };
+        let is_integer = result.fract() == 0.0 && result.abs() < integers_end;
+        if is_integer { Ok(Self::Integer(result as i64)) } else { Self::from_double(result) }
+    }
+
     /// Computes with integers of `i64` and `u64`, as Redis does in an array of them. Returns `None` if an
     /// operand is a double.
     pub fn apply_exactly(self, operation: Operation, operand: Self) -> Option<Result<Self, Error>> {

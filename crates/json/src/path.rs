@@ -1,35 +1,34 @@
 //! Paths: JSONPath (RFC 9535), with the legacy paths and the further forms of Redis.
 //!
 //! `parse` makes the tree that is defined here. `select` finds its matches, with `filter` for the expressions, `pattern` for
-//! regular expressions, and `lookup` for children by name or index.
+//! regular expressions, and `lookup` for children by name or index. `imported` has the rules of other servers.
 
 mod filter;
+pub(crate) mod imported;
 mod lookup;
 mod parse;
 mod pattern;
 pub(crate) mod select;
 
 use crate::{builder::Document, error::Error};
-
-/// Starts a path that carries [`PathOptions`] in its second byte. No other path does, because it is not UTF-8.
-const OPTIONS_MARK: u8 = 0xff;
+use imported::PathOptions;
 
 /// A parsed path.
 #[derive(Debug)]
 pub struct Path {
     query: Query,
     is_legacy: bool,
+    syntax: Syntax,
     options: PathOptions,
 }
 
-/// Makes an imported write do what it did on its source.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PathOptions {
-    /// Follows Redis where it departs from the RFC: an index before the start means 0, two missing values are unequal,
-    /// `false` is less than `true`, and a quoted name loses its leading blanks.
-    pub has_redis_meaning: bool,
-    /// JSON.DEL keeps a root that it has emptied, as in Valkey, and in Redis before 8.0.
-    pub keeps_empty_root: bool,
+/// The paths that a feature level accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Syntax {
+    /// The RFC's, and those of Redis 8.8.
+    Basic,
+    /// Also `in`, `nin` and `size` of Redis 8.10, and the marks of all [meanings](imported::Meaning).
+    Extended,
 }
 
 #[derive(Debug)]
@@ -79,6 +78,10 @@ enum Relation {
     Equal,
     Less,
     LessOrEqual,
+    /// Valkey's `!=`.
+    LessOrGreater,
+    /// The right value is an array that has the left one.
+    In,
     Pattern(pattern::Mode),
 }
 
@@ -93,14 +96,10 @@ enum Operand {
 
 impl Path {
     /// Parses a modern or a legacy path, which may be [marked](PathOptions::mark).
-    pub fn parse(text: &[u8]) -> Result<Self, Error> {
-        match text {
-            [OPTIONS_MARK, flags @ 0..4, text @ ..] => parse::path(
-                text,
-                PathOptions { has_redis_meaning: flags & 1 != 0, keeps_empty_root: flags & 2 != 0 },
-            ),
-            _ => parse::path(text, PathOptions::default()),
-        }
+    pub fn parse(text: &[u8], syntax: Syntax) -> Result<Self, Error> {
+        let (options, text) = PathOptions::split(text, syntax).unwrap_or((PathOptions::default(), text));
+        let path = parse::path(text, syntax, options)?;
+        imported::check(&path, text).map(|()| path)
     }
 
     /// Whether a command answers with one value, instead of one for each match.
@@ -118,6 +117,11 @@ impl Path {
         self.query.is_singular
     }
 
+    /// Whether the path has a `..`.
+    pub fn has_descendants(&self) -> bool {
+        self.query.segments.iter().any(|segment| segment.is_descendant)
+    }
+
     /// The JSON text of the name in which the path ends, if it does.
     pub fn last_name(&self) -> Option<&[u8]> {
         match self.query.segments.last()?.selectors.as_slice() {
@@ -129,13 +133,5 @@ impl Path {
     /// The options with which the path was marked.
     pub fn options(&self) -> PathOptions {
         self.options
-    }
-}
-
-impl PathOptions {
-    /// Returns an argument that means `path` under these options.
-    pub fn mark(self, path: &[u8]) -> Vec<u8> {
-        [&[OPTIONS_MARK, u8::from(self.has_redis_meaning) | u8::from(self.keeps_empty_root) << 1], path]
-            .concat()
     }
 }

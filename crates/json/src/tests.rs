@@ -22,7 +22,7 @@ fn reprinted(text: &str) -> String {
 
 fn selected(document: &str, path: &[u8]) -> Result<String, Error> {
     let document = parsed(document)?;
-    let path = Path::parse(path)?;
+    let path = Path::parse(path, Syntax::Extended)?;
     let matches = at_once(async |budget| Matcher::new(document.root()).select(&path, budget).await)?;
     Ok(matches.iter().map(|node| printed(node.as_bytes())).collect::<Vec<_>>().join(" "))
 }
@@ -89,7 +89,7 @@ fn invalid_texts_and_paths_are_refused() {
     for path in
         " a. $...a $[] $[1.5] $[-0] $['a $[?1] $[?!@==1] $[?length(@.*)==1] $[?count(1)==1]".split(' ')
     {
-        assert!(matches!(Path::parse(path.as_bytes()), Err(Error::Path { .. })), "{path}");
+        assert!(matches!(Path::parse(path.as_bytes(), Syntax::Extended), Err(Error::Path { .. })), "{path}");
     }
 }
 
@@ -132,11 +132,48 @@ fn paths_find_their_matches() {
 #[test]
 fn an_import_gets_the_meaning_of_redis() {
     let document = r#"{"a":[false]}"#;
-    let options = PathOptions { has_redis_meaning: true, keeps_empty_root: false };
+    let options = PathOptions { meaning: Meaning::Redis, keeps_empty_root: false };
     for path in ["a[-2]", "a[?@.x != @.y]", "a[?@ < true]", "[' a'][0]"].map(str::as_bytes) {
         assert_eq!(selected(document, path).unwrap(), "");
         assert_eq!(selected(document, &options.mark(path)).unwrap(), "false");
     }
+}
+
+#[test]
+fn the_operators_of_redis_8_10_need_the_extended_syntax() {
+    let document = r#"{"a":[1,2.0,"né",[1,2],{"x":1}],"b":[2,[1,2],{"x":1.0}]}"#;
+    let lines = r#"a[?@ in [2, 'né']] -> 2.0 "né"
+        a[?(@ nin [1,2] && @.x nin [1])] -> "né" [1,2]
+        a[?@ in $.b] -> 2.0 [1,2]
+        a[?@ in [] || @ in $.a[0] || @.y in $.y] ->
+        a[?@ size 2] -> "né" [1,2]
+        a[?@ sizeof 1] -> {"x":1}"#;
+    for (path, wanted) in cases(lines) {
+        assert_eq!(selected(document, path.as_bytes()).unwrap(), wanted, "{path}");
+        assert!(Path::parse(path.as_bytes(), Syntax::Basic).is_err(), "{path}");
+    }
+    for path in ["a[?@ in $.*]", "a[?@.* size 1]", "a[?@ anyof [1]]", "a[?@ + 1 == 2]", "a.length()"] {
+        assert!(selected(document, path.as_bytes()).is_err(), "{path}");
+    }
+}
+
+#[test]
+fn a_number_is_long_unless_it_is_a_printed_integer_or_double() {
+    let long_numbers = |text: &str| {
+        let mut found = Vec::new();
+        let take = |number: &[u8]| {
+            found.push(String::from_utf8(number.to_vec()).unwrap());
+            Ok(())
+        };
+        at_once(async |budget| for_long_numbers(text.as_bytes(), budget, take).await).unwrap();
+        found.join(",")
+    };
+    let ordinary = "0.1,1.10,1e3,-0,0e999,0.10000000000000001,3.1415926535897931,5.684341886080802e-14,5e-324,\
+        4.9406564584124654e-324,1.7976931348623157E+308,18446744073709551615,1.500000000000000000000,1000000000000000000000";
+    assert_eq!(long_numbers(&format!(r#"[{ordinary},"\\","\"1e999",true]"#)), "");
+    let long = "18446744073709551616,-9223372036854775809,12345678901234567000001,0.100000000000000005,\
+        99999999999999.99,9007199254740993.0,1e-400,1e999";
+    assert_eq!(long_numbers(&format!(r#"{{"\\":[{long}]}}"#)), long);
 }
 
 fn is_match(pattern: &str, text: &str) -> Result<bool, Error> {
@@ -215,14 +252,19 @@ fn work_ends_with_its_budget() {
 
 #[test]
 fn a_difference_is_the_smallest_node_with_all_changes() {
-    let document = parsed(r#"{"a":[1,{"b\"":2," c":3}],"d":{"\n":4}}"#).unwrap();
+    let document = parsed(r#"{"a":[1,{"b\"":2," c":3}],"d":{"\n":4},"/":{"x":1}}"#).unwrap();
     let lines = r#"a[0] = 9 -> $["a"][0] = 9
         a[0] = 1 -> $["a"][0] = 1
         a.* = 9 -> $["a"] = [9,9]
-        a[1] = {"b\"":9} -> $["a"][1]["b\""] = 9
+        a[1] = {"b\"":9} -> $["a"][1] = {"b\"":9," c":3}
         a[1][' c'] = 9 -> $["a"][1] = {"b\"":2," c":9}
         d.* = 9 -> $["d"] = {"\n":9}
         $ = {"d":{"e":[9]}} -> $["d"]["e"] = [9]
+        d = {"it's é":9} -> $["d"]["it's é"] = 9
+        d = {"http://x":9} -> $["d"] = {"\n":4,"http://x":9}
+        d = {"~0":9} -> $["d"] = {"\n":4,"~0":9}
+        d = {"A\\B":9} -> $["d"] = {"\n":4,"A\\B":9}
+        ['/'] = {"x":9} ->
         $ = {"a":null} ->
         * = 9 ->"#;
     for (change, wanted) in cases(lines) {
@@ -230,7 +272,10 @@ fn a_difference_is_the_smallest_node_with_all_changes() {
         let found = at_once(async |budget| {
             let patch = parsed(patch)?;
             let mut edits = Edits::new(document.root());
-            for node in Matcher::new(document.root()).select(&Path::parse(path.as_bytes())?, budget).await? {
+            for node in Matcher::new(document.root())
+                .select(&Path::parse(path.as_bytes(), Syntax::Extended)?, budget)
+                .await?
+            {
                 edits.push(node, Change::Merge(&patch), budget).await?;
             }
             let edited = edits.apply(budget).await?.unwrap();

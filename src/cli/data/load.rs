@@ -131,7 +131,7 @@ pub(in crate::cli) struct Loader<'a> {
     expired: Expired,
     target: &'a Target,
     leaders: Arc<Leaders>,
-    feature_level: u16,
+    pub(in crate::cli) feature_level: u16,
     /// The databases that `--replace` may empty.
     announced: OnceLock<BTreeSet<u8>>,
 }

@@ -8,7 +8,7 @@
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use ringfort_json::internal::{Budget, Error, Matcher, Pace, Path, check, parse, parse_cbor, print};
+use ringfort_json::internal::{Budget, Error, Matcher, Pace, Path, Syntax, check, parse, parse_cbor, print};
 
 use super::input::Input;
 
@@ -29,7 +29,7 @@ pub fn run(data: &[u8]) {
     let mut input = Input(data);
     let format = input.u8();
     let mut parts = input.rest().splitn(2, |byte| *byte == b'\n');
-    let path = Path::parse(parts.next().unwrap_or_default());
+    let path = Path::parse(parts.next().unwrap_or_default(), Syntax::Extended);
     let bytes = parts.next().unwrap_or_default();
     let mut steps = Steps(0);
     let budget = &mut Budget::new(&mut steps);

@@ -1,6 +1,7 @@
 //! `up --single` as a stand-in for `redis-server`.
 
 mod data;
+mod json;
 mod options;
 
 use crate::support::client::Client;

@@ -1,72 +1,152 @@
 //! Gives a source's writes to JSON documents and Bloom filters the effect that they have had there.
 //!
 //! The modules replicate their commands as the client has sent them. What those do depends on the kind of server, its version
-//! and its settings.
+//! and its settings. A write whose effect is not certain is refused.
+
+mod json;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
-use ringfort_json::internal::PathOptions;
 use ringfort_resp::Command;
 use ringfort_resp::commands::is_option;
 use serde::{Deserialize, Serialize};
 
+use super::rewrite::describe;
 use super::{Action, Write};
 
-/// What the meaning of a source's module commands depends on. The default is Redis 8 with its default settings.
+/// The modules of Redis 8.0, which deletes an emptied root and limits a filter's error rate.
+const REDIS_8: u32 = 80000;
+/// That limit, which Ringfort has too.
+const BLOOM_ERROR_MAX: f64 = 0.25;
+
+/// What the meaning of a source's module commands depends on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceModules {
     pub is_valkey: bool,
-    /// Whether JSON.DEL keeps a root that it has emptied.
+    /// Whether JSON.DEL is known to keep a root that it has emptied.
     keeps_empty_root: bool,
+    #[serde(default)]
+    maker: Maker,
     /// The values of [`Self::BLOOM_SETTINGS`], if the source shows them.
     pub bloom_defaults: Option<[String; 3]>,
+}
+
+/// Whose modules a source has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Maker {
+    /// Valkey's on a Valkey, and otherwise any version of Redis's.
+    #[default]
+    Server,
+    /// Redis's of this version, such as 20803 for 2.8.3.
+    Redis(u32),
+    /// Nothing tells which server the source is.
+    Unknown,
+}
+
+/// A write that cannot be translated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// The command and its key, fit for printing.
+    pub write: String,
+    pub cause: Cause,
+}
+
+/// Why a write cannot be translated. The text continues [`Refusal::write`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Cause {
+    /// Only the write is in the way: a copy of its key would cross.
+    #[error("may have had another result on its source")]
+    OtherMeaning,
+    #[error("has a number with more digits than a 64-bit integer or a double keeps: store it as a string")]
+    LongNumber,
+    #[error("needs `ringfort upgrade --finish`")]
+    FeatureLevel,
 }
 
 impl SourceModules {
     /// Redis's settings for the error rate, the capacity and the expansion of a new filter.
     pub const BLOOM_SETTINGS: [&str; 3] = ["bf-error-rate", "bf-initial-size", "bf-expansion-factor"];
 
-    /// Describes a Redis or Valkey of a version such as `7.4.2`.
+    /// Describes a Redis or Valkey of a version such as `7.4.2`, with the modules that come with it. The version of an
+    /// unknown server is empty.
     pub fn new(is_valkey: bool, version: &str) -> Self {
-        let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
-        Self {
-            is_valkey,
-            keeps_empty_root: is_valkey || major.is_some_and(|major| major < 8),
-            bloom_defaults: None,
+        let mut numbers = version.split('.').map(|number| number.parse::<u8>().ok().map(u32::from));
+        match (numbers.next().flatten(), numbers.next().flatten()) {
+            _ if is_valkey => Self { is_valkey, keeps_empty_root: true, ..Self::default() },
+            (Some(major @ 8..), minor) => {
+                Self::default().with_redis_modules(10000 * major + 100 * minor.unwrap_or(0))
+            }
+            (Some(7), _) => Self::default().with_redis_modules(json::KNOWN_FILTERS),
+            (Some(_), _) => Self::default().with_redis_modules(0),
+            (None, _) => Self { maker: Maker::Unknown, ..Self::default() },
         }
     }
 
-    /// Rewrites the actions of one command, if it is a module's.
-    pub fn translate(&self, actions: &mut Vec<Action>) {
-        let [Action::Write(write)] = &mut actions[..] else { return };
-        match write.spec.command {
-            // Even BF.ADD must not pass: after a skipped filter it would create one that lacks the earlier items.
-            command if command.is_bloom() && self.is_valkey => {
-                let what =
-                    format!("{} for Valkey's Bloom filters (module type 'bloomfltr')", write.describe());
-                *actions = vec![Action::Unsupported(what)];
+    /// Notes the version that the source reports for Redis's modules.
+    #[must_use]
+    pub fn with_redis_modules(self, version: u32) -> Self {
+        Self { maker: Maker::Redis(version), keeps_empty_root: version < REDIS_8, ..self }
+    }
+
+    /// Rewrites the actions of one command for a cluster at `feature_level`, if the command is a module's.
+    ///
+    /// A refused write becomes the deletion of its key, so that an import that goes on keeps no outdated value.
+    pub fn translate(&self, actions: &mut Vec<Action>, feature_level: u16) -> Vec<Refusal> {
+        let is_of_module =
+            |action: &mut Action| matches!(action, Action::Write(write) if write.spec.command.is_of_module());
+        let Some(Action::Write(write)) = actions.pop_if(is_of_module) else { return Vec::new() };
+        // Even BF.ADD must not pass: after a skipped filter it would create one that lacks the earlier items.
+        if write.spec.command.is_bloom() && self.is_valkey {
+            let what = format!("{} for Valkey's Bloom filters (module type 'bloomfltr')", write.describe());
+            actions.push(Action::Unsupported(what));
+            return Vec::new();
+        }
+        let (name, mut refusals) = (write.spec.name, Vec::new());
+        for write in divide_by_key(write) {
+            let deletion = write.replaced(Command::Del, &[&write.args[1]]);
+            let translated = if write.spec.command.is_bloom() {
+                self.translate_bloom(write)
+            } else {
+                json::Translator::new(self, feature_level).translate(write)
+            };
+            match translated {
+                Ok(writes) => actions.extend(writes.into_iter().map(Action::Write)),
+                Err(cause) => {
+                    refusals
+                        .push(Refusal { write: describe(name.as_bytes(), deletion.keys().next()), cause });
+                    actions.push(Action::Write(deletion));
+                }
             }
-            command if command.is_bloom() => self.add_defaults(write),
-            Command::JsonMSet => {
-                write.args.iter_mut().skip(2).step_by(3).for_each(|path| self.mark(path));
-                *actions = divide_by_key(write);
-            }
-            // Valkey replaces the key, and so drops its expiry.
-            Command::JsonSet if self.is_valkey && replaces_root(&write.args) => {
-                let persist = write.replaced(Command::Persist, &[&write.args[1]]);
-                actions.push(Action::Write(persist));
-            }
-            // The only argument after the key is the string.
-            Command::JsonStrAppend if write.args.len() == 3 => {}
-            command if command.is_json() => {
-                write.args.get_mut(2).into_iter().for_each(|path| self.mark(path))
-            }
-            _ => {}
+        }
+        refusals
+    }
+
+    /// Whether the source may have Redis's modules of a version before this one.
+    fn may_be_before(&self, version: u32) -> bool {
+        match self.maker {
+            Maker::Server => !self.is_valkey,
+            Maker::Redis(known) => known < version,
+            Maker::Unknown => true,
         }
     }
 
-    fn mark(&self, path: &mut Vec<u8>) {
-        *path = PathOptions { has_redis_meaning: true, keeps_empty_root: self.keeps_empty_root }.mark(path);
+    fn translate_bloom(&self, mut write: Write) -> Result<Vec<Write>, Cause> {
+        let error_rate = match (write.spec.command, &write.args[2..]) {
+            (Command::BfReserve, args) => args.first(),
+            (Command::BfInsert, args) => {
+                let options = args.iter().take_while(|word| !is_option(word, "items"));
+                options.skip_while(|word| !is_option(word, "error")).nth(1)
+            }
+            _ => None,
+        };
+        let error_rate = error_rate.and_then(|text| str::from_utf8(text).ok()?.parse::<f64>().ok());
+        if error_rate > Some(BLOOM_ERROR_MAX) && self.may_be_before(REDIS_8) {
+            return Err(Cause::OtherMeaning);
+        }
+        self.add_defaults(&mut write);
+        Ok(vec![write])
     }
 
     fn add_defaults(&self, write: &mut Write) {
@@ -93,72 +173,15 @@ impl SourceModules {
     }
 }
 
-fn replaces_root(set: &[Vec<u8>]) -> bool {
-    matches!(set.get(2).map(Vec::as_slice), Some(b"." | b"$"))
-        && !set.iter().skip(4).any(|word| is_option(word, "nx"))
-}
-
 /// Divides a JSON.MSET so that it needs no transaction. The parts of one key stay together, because all their paths are matched
 /// before the first is written.
-fn divide_by_key(write: &Write) -> Vec<Action> {
+fn divide_by_key(write: Write) -> Vec<Write> {
+    if write.spec.command != Command::JsonMSet {
+        return vec![write];
+    }
     let mut by_key: BTreeMap<&[u8], Vec<&[u8]>> = BTreeMap::new();
     for part in write.args[1..].chunks(3) {
         by_key.entry(&part[0]).or_default().extend(part.iter().map(Vec::as_slice));
     }
-    by_key.values().map(|args| Action::Write(write.replaced(Command::JsonMSet, args))).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::rewrite::tests::actions;
-    use super::*;
-
-    /// `@` stands for the mark of a path.
-    fn check(source: &SourceModules, table: &str) {
-        let word = |word: &str| {
-            let mut bytes = Vec::from(word.trim_start_matches('@'));
-            if word.starts_with('@') {
-                source.mark(&mut bytes);
-            }
-            bytes
-        };
-        for (sent, expected) in table.lines().filter_map(|line| line.split_once(" -> ")) {
-            let mut all = actions(sent).unwrap();
-            source.translate(&mut all);
-            let words = all.into_iter().flat_map(|action| match action {
-                Action::Write(write) => write.args,
-                _ => vec![word("unsupported")],
-            });
-            let expected: Vec<_> = expected.replace(';', "").split(' ').map(word).collect();
-            assert_eq!(words.collect::<Vec<_>>(), expected, "{sent}");
-        }
-    }
-
-    #[test]
-    fn writes_of_redis_get_its_defaults_and_its_paths() {
-        let bloom_defaults = Some(["0.1", "5", "3"].map(str::to_owned));
-        let table = "
-            BF.ADD k a -> bf.insert k error 0.1 capacity 5 expansion 3 items a
-            BF.INSERT k CAPACITY 9 ITEMS a -> bf.insert k error 0.1 capacity 5 expansion 3 CAPACITY 9 ITEMS a
-            BF.RESERVE k 0.2 9 -> bf.reserve k 0.2 9 expansion 3
-            BF.RESERVE k 0.2 9 NONSCALING -> bf.reserve k 0.2 9 NONSCALING
-            JSON.SET k $ 1 -> json.set k @$ 1
-            JSON.DEL k -> json.del k
-            JSON.STRAPPEND k text -> json.strappend k text
-            JSON.MSET a x 1 b y 2 a z 3 -> json.mset a @x 1 a @z 3; json.mset b @y 2";
-        check(&SourceModules { bloom_defaults, ..SourceModules::default() }, table);
-        assert_eq!(
-            ["7.4.2", "8.0.0"].map(|version| SourceModules::new(false, version).keeps_empty_root),
-            [true, false]
-        );
-    }
-
-    #[test]
-    fn valkey_replaces_a_root_and_has_other_filters() {
-        let table = "
-            JSON.SET k . 1 -> json.set k . 1; persist k
-            JSON.SET k .a 1 -> json.set k @.a 1
-            BF.ADD k a -> unsupported";
-        check(&SourceModules::new(true, "9.0.0"), table);
-    }
+    by_key.values().map(|args| write.replaced(Command::JsonMSet, args)).collect()
 }

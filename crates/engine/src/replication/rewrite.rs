@@ -389,7 +389,7 @@ fn words(words: &[&[u8]]) -> Args {
     words.iter().map(|word| word.to_vec()).collect()
 }
 
-fn describe(name: &[u8], key: Option<&[u8]>) -> String {
+pub(super) fn describe(name: &[u8], key: Option<&[u8]>) -> String {
     let quoted = |bytes: &[u8]| bytes[..bytes.len().min(QUOTED_BYTES_MAX)].escape_ascii().to_string();
     let name = quoted(&name.to_ascii_uppercase());
     key.map_or_else(|| name.clone(), |key| format!("{name} '{}'", quoted(key)))

@@ -3,7 +3,7 @@
 use core::cmp::Ordering;
 use std::rc::Rc;
 
-use super::{Expression, Operand, Query, Relation, select::Evaluation};
+use super::{Expression, Operand, Query, Relation, Syntax, imported::Meaning, select::Evaluation};
 use crate::{
     budget::{TABLE_STEPS, boxed},
     builder::Document,
@@ -125,8 +125,9 @@ impl<'a> Evaluation<'a, '_, '_> {
         right: &Values<'_>,
     ) -> Result<bool, Error> {
         if let (Values::Single(None), Values::Single(None)) = (left, right) {
-            return Ok(matches!(relation, Relation::Equal | Relation::LessOrEqual)
-                && !self.options.has_redis_meaning);
+            return Ok(
+                matches!(relation, Relation::Equal | Relation::LessOrEqual) && !self.meaning.may_be_redis()
+            );
         }
         // The outer loop alone would count no work.
         if right.len() == 0 {
@@ -145,7 +146,10 @@ impl<'a> Evaluation<'a, '_, '_> {
     async fn holds(&mut self, a: Node<'_>, relation: Relation, b: Node<'_>) -> Result<bool, Error> {
         self.budget.spend(1).await?;
         match relation {
+            Relation::In => boxed(|| self.is_element(a, b)).await,
             _ if a.json_type() != b.json_type() => Ok(false),
+            Relation::LessOrEqual if self.is_unordered(a) => Ok(false),
+            Relation::LessOrGreater => Ok(self.is_less(a, b).await? || self.is_less(b, a).await?),
             Relation::Less | Relation::LessOrEqual if self.is_less(a, b).await? => Ok(true),
             Relation::Equal | Relation::LessOrEqual => is_equal(a, b, Numbers::ByValue, self.budget).await,
             Relation::Pattern(mode) if a.json_type() == Type::String => {
@@ -154,6 +158,28 @@ impl<'a> Evaluation<'a, '_, '_> {
                 self.patterns.is_match(&pattern, mode, &text, self.budget).await
             }
             Relation::Less | Relation::Pattern(_) => Ok(false),
+        }
+    }
+
+    async fn is_element(&mut self, value: Node<'_>, array: Node<'_>) -> Result<bool, Error> {
+        // As in Redis, 1 is in `[1.0]`, but `[1]` is not in `[[1.0]]`.
+        let numbers = if value.is_container() { Numbers::ByTypeAndValue } else { Numbers::ByValue };
+        if array.json_type() == Type::Array {
+            for element in array.nodes() {
+                if is_equal(value, element, numbers, self.budget).await? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether `value <= value` is false on the source of an import.
+    fn is_unordered(&self, value: Node<'_>) -> bool {
+        match self.meaning {
+            Meaning::Rfc => false,
+            Meaning::Valkey => value.json_type() == Type::Null,
+            _ => value.is_container() && self.syntax == Syntax::Extended,
         }
     }
 
@@ -166,7 +192,7 @@ impl<'a> Evaluation<'a, '_, '_> {
             }
             // The bytes of UTF-8 have the order of its code points.
             Type::String => a.string(self.budget).await? < b.string(self.budget).await?,
-            Type::Boolean => self.options.has_redis_meaning && !a.is_true() && b.is_true(),
+            Type::Boolean => self.meaning != Meaning::Rfc && !a.is_true() && b.is_true(),
             _ => false,
         })
     }

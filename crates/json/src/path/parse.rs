@@ -5,22 +5,23 @@
 //! quote of the other kind.
 
 use super::{
-    Expression, Operand, Path, PathOptions, Query, Relation, Segment, Selector, Slice, pattern::Mode,
+    Expression, Operand, Path, PathOptions, Query, Relation, Segment, Selector, Slice, Syntax,
+    imported::Meaning, pattern::Mode,
 };
 use crate::{
-    builder::Document,
+    builder::{Builder, Document},
     error::{Error, PATH_BYTES_MAX, PATH_DEPTH_MAX},
     number::{self, Number},
     parse::is_blank,
     string,
 };
 
-pub(super) fn path(text: &[u8], options: PathOptions) -> Result<Path, Error> {
+pub(super) fn path(text: &[u8], syntax: Syntax, options: PathOptions) -> Result<Path, Error> {
     if text.len() > PATH_BYTES_MAX {
         return Err(Error::PathTooLarge);
     }
     str::from_utf8(text).map_err(|error| Error::Path { expected: "UTF-8", offset: error.valid_up_to() })?;
-    let mut parser = Parser { rest: text, len: text.len(), depth: 0, options };
+    let mut parser = Parser { rest: text, len: text.len(), depth: 0, syntax, options };
     let is_modern = parser.take("$") && matches!(parser.peek(), None | Some(b'.' | b'['));
     let mut segments = Vec::new();
     if !is_modern {
@@ -31,8 +32,15 @@ pub(super) fn path(text: &[u8], options: PathOptions) -> Result<Path, Error> {
     }
     let query = parser.segments(segments, None)?;
     match parser.peek() {
-        None => Ok(Path { query, is_legacy: !is_modern, options }),
+        None => Ok(Path { query, is_legacy: !is_modern, syntax, options }),
         Some(_) => Err(parser.expected("'.', '[' or the end")),
+    }
+}
+
+fn is_in_bare_name(byte: u8, meaning: Meaning) -> bool {
+    match meaning {
+        Meaning::Valkey => !b".[]()<>=!'\" |&".contains(&byte),
+        _ => byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"_`-~+#%$^/:".contains(&byte),
     }
 }
 
@@ -41,6 +49,7 @@ struct Parser<'a> {
     /// The length of the whole path.
     len: usize,
     depth: usize,
+    syntax: Syntax,
     options: PathOptions,
 }
 
@@ -67,9 +76,8 @@ impl<'a> Parser<'a> {
         } else if self.take("*") {
             vec![Selector::Wildcard]
         } else {
-            match self.take_while(|byte| {
-                byte.is_ascii_alphanumeric() || !byte.is_ascii() || b"_`-~+#%$^/:".contains(&byte)
-            }) {
+            let meaning = self.options.meaning;
+            match self.take_while(|byte| is_in_bare_name(byte, meaning)) {
                 [] => return Err(self.expected("a name, '*' or '['")),
                 name => vec![Selector::Name(string::quoted(name))],
             }
@@ -79,9 +87,7 @@ impl<'a> Parser<'a> {
 
     fn selector(&mut self) -> Result<Selector, Error> {
         if let Some(name) = self.string()? {
-            let blanks =
-                name.iter().take_while(|byte| self.options.has_redis_meaning && **byte == b' ').count();
-            return Ok(Selector::Name(string::quoted(&name[blanks..])));
+            return Ok(Selector::Name(string::quoted(self.trimmed(&name))));
         }
         if self.token("*") {
             return Ok(Selector::Wildcard);
@@ -127,6 +133,11 @@ impl<'a> Parser<'a> {
     /// Parses a comparison, or a query alone.
     fn comparison(&mut self) -> Result<Expression, Error> {
         let left = self.operand()?;
+        if self.syntax == Syntax::Extended
+            && let Some(word) = ["in", "nin", "sizeof", "size"].into_iter().find(|word| self.token(word))
+        {
+            return self.word_comparison(left, word);
+        }
         let Some(operator) =
             ["==", "!=", "<=", ">=", "<", ">", "=~"].into_iter().find(|operator| self.token(operator))
         else {
@@ -136,6 +147,9 @@ impl<'a> Parser<'a> {
         let right = self.operand()?;
         Ok(match operator {
             "==" => Expression::Relation(left, Relation::Equal, right),
+            "!=" if self.options.meaning == Meaning::Valkey => {
+                Expression::Relation(left, Relation::LessOrGreater, right)
+            }
             "!=" => Expression::Not(Box::new(Expression::Relation(left, Relation::Equal, right))),
             "<=" => Expression::Relation(left, Relation::LessOrEqual, right),
             ">=" => Expression::Relation(right, Relation::LessOrEqual, left),
@@ -143,6 +157,31 @@ impl<'a> Parser<'a> {
             ">" => Expression::Relation(right, Relation::Less, left),
             _ => Expression::Relation(left, Relation::Pattern(Mode::Operator), right),
         })
+    }
+
+    /// Parses what follows `in`, `nin`, `size` or `sizeof`.
+    fn word_comparison(&mut self, left: Operand, word: &str) -> Result<Expression, Error> {
+        if word.starts_with("size") {
+            let size = self.integer()?.ok_or_else(|| self.expected("an integer"))?;
+            let size = Operand::Literal(Number::Integer(size).with_text(Document::scalar)?);
+            let length = Operand::Length(Box::new(self.single(left)?));
+            return Ok(Expression::Relation(length, Relation::Equal, size));
+        }
+        let array = if self.token("[") { Operand::Literal(self.array()?) } else { self.single_operand()? };
+        let is_in = Expression::Relation(self.single(left)?, Relation::In, array);
+        Ok(if word == "nin" { Expression::Not(Box::new(is_in)) } else { is_in })
+    }
+
+    /// Parses an array of scalars after its opening bracket.
+    fn array(&mut self) -> Result<Document, Error> {
+        let mut array = Builder::default();
+        array.begin_array()?;
+        if self.peek() != Some(b']') {
+            self.list(",", Self::literal)?.iter().try_for_each(|scalar| array.nodes(scalar.as_bytes(), 1))?;
+        }
+        self.expect("]")?;
+        array.end_distinct()?;
+        array.finish()
     }
 
     fn pattern_arguments(&mut self, mode: Mode) -> Result<Expression, Error> {
@@ -153,7 +192,12 @@ impl<'a> Parser<'a> {
 
     /// Parses a function's argument that must have at most one value.
     fn single_operand(&mut self) -> Result<Operand, Error> {
-        match self.operand()? {
+        let operand = self.operand()?;
+        self.single(operand)
+    }
+
+    fn single(&self, operand: Operand) -> Result<Operand, Error> {
+        match operand {
             Operand::Query(query) if !query.is_singular => {
                 Err(self.expected("a path of only names and indexes"))
             }
@@ -185,7 +229,8 @@ impl<'a> Parser<'a> {
 
     fn literal(&mut self) -> Result<Document, Error> {
         if let Some(raw) = self.string()? {
-            return Document::scalar(&string::quoted(&raw));
+            let raw = if self.syntax == Syntax::Extended { self.trimmed(&raw) } else { &raw };
+            return Document::scalar(&string::quoted(raw));
         }
         if let Some(word) = ["true", "false", "null"].into_iter().find(|word| self.take(word)) {
             return Document::scalar(word.as_bytes());
@@ -230,6 +275,11 @@ impl<'a> Parser<'a> {
             };
         }
         Ok(Some(raw))
+    }
+
+    /// Redis drops the leading blanks of a quoted string.
+    fn trimmed<'s>(&self, raw: &'s [u8]) -> &'s [u8] {
+        &raw[raw.iter().take_while(|byte| self.options.meaning.may_be_redis() && **byte == b' ').count()..]
     }
 
     fn list<T>(&mut self, separator: &str, item: fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {

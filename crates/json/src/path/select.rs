@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use super::{Path, PathOptions, Segment, Selector, Slice, lookup::Lookup, pattern::Patterns};
+use super::{Path, Segment, Selector, Slice, Syntax, imported::Meaning, lookup::Lookup, pattern::Patterns};
 use crate::{
     budget::{Budget, TABLE_STEPS},
     error::{Error, MATCHES_MAX},
@@ -23,7 +23,8 @@ pub(super) struct Evaluation<'a, 'e, 'b> {
     pub(super) lookup: &'e mut Lookup<'a>,
     pub(super) patterns: &'e mut Patterns,
     pub(super) budget: &'e mut Budget<'b>,
-    pub(super) options: PathOptions,
+    pub(super) syntax: Syntax,
+    pub(super) meaning: Meaning,
     /// The matches of the queries in filters that start at `$`, which are the same for every tested node.
     pub(super) absolute: BTreeMap<usize, Rc<Vec<Node<'a>>>>,
     /// The number of nodes in `absolute`.
@@ -63,6 +64,47 @@ impl<'a> Matcher<'a> {
         self.evaluation(path, budget).follow(root, segments).await
     }
 
+    /// Returns the objects that lack the name in which a path ends, among the matches of the path without that name.
+    pub async fn parents_without_name(
+        &mut self,
+        path: &Path,
+        budget: &mut Budget<'_>,
+    ) -> Result<Vec<Node<'a>>, Error> {
+        let Some((name, (_, segments))) = path.last_name().zip(path.query.segments.split_last()) else {
+            return Ok(Vec::new());
+        };
+        let root = self.lookup.root;
+        let mut lacking = Vec::new();
+        for parent in Box::pin(self.evaluation(path, budget).select(root, segments)).await? {
+            budget.spend(1).await?;
+            if parent.json_type() == Type::Object && self.lookup.member(parent, name, budget).await?.is_none()
+            {
+                lacking.push(parent);
+            }
+        }
+        Ok(lacking)
+    }
+
+    /// Fails if an imported write would change a node inside another one. Valkey and an older Redis change the outer node
+    /// first, and then whatever has taken the place of the inner one.
+    pub async fn check_disjoint(
+        &self,
+        path: &Path,
+        changed: impl Iterator<Item = Node<'a>>,
+        budget: &mut Budget<'_>,
+    ) -> Result<(), Error> {
+        if matches!(path.options.meaning, Meaning::Rfc | Meaning::Redis) || !path.has_descendants() {
+            return Ok(());
+        }
+        let mut ends = BTreeMap::new();
+        for node in changed {
+            budget.spend(TABLE_STEPS).await?;
+            ends.insert(node.offset_in(self.lookup.root), node.end_in(self.lookup.root));
+        }
+        let is_nested = ends.values().zip(ends.keys().skip(1)).any(|(end, next_start)| next_start < end);
+        if is_nested { Err(Error::OtherMeaning) } else { Ok(()) }
+    }
+
     /// Returns an element of one of the document's arrays.
     pub async fn element(
         &mut self,
@@ -79,7 +121,8 @@ impl<'a> Matcher<'a> {
             lookup,
             patterns,
             budget,
-            options: path.options,
+            syntax: path.syntax,
+            meaning: path.options.meaning,
             absolute: BTreeMap::new(),
             absolute_len: 0,
             held: 0,
@@ -133,7 +176,10 @@ impl<'a> Evaluation<'a, '_, '_> {
         loop {
             self.budget.spend(1).await?;
             match next {
-                Some(node) if node.count() > 0 => {
+                // Valkey's filters also test a scalar, unless the segment has descended to it.
+                Some(node)
+                    if node.count() > 0 || self.meaning == Meaning::Valkey && !segment.is_descendant =>
+                {
                     for selector in &segment.selectors {
                         self.selector(node, selector, found).await?;
                     }
@@ -168,6 +214,13 @@ impl<'a> Evaluation<'a, '_, '_> {
                     self.push(found, child.value)?;
                 }
             }
+            Selector::Filter(expression)
+                if self.meaning == Meaning::Valkey && node.json_type() != Type::Array =>
+            {
+                if self.test(node, expression).await? {
+                    self.push(found, node)?;
+                }
+            }
             Selector::Filter(expression) => {
                 for child in node.children() {
                     if self.test(child.value, expression).await? {
@@ -195,7 +248,7 @@ impl<'a> Evaluation<'a, '_, '_> {
             Selector::Index(index) => {
                 let index = match usize::try_from(from_start(*index, node.count() as i64)) {
                     Ok(index) => index,
-                    Err(_) if self.options.has_redis_meaning => 0,
+                    Err(_) if self.meaning.may_be_redis() => 0,
                     Err(_) => return Ok(None),
                 };
                 self.lookup.element(node, index, self.budget).await

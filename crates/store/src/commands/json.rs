@@ -12,7 +12,7 @@ mod tests;
 mod update;
 
 use ringfort_json::internal::{
-    self as json, Budget, Difference, Edited, Format, Node, Number, Path, Printer,
+    self as json, Budget, Difference, Edited, Format, Node, Number, Path, Printer, Syntax,
 };
 use ringfort_resp::{Command, ReplyWriter, level};
 
@@ -45,8 +45,9 @@ pub(crate) fn read(
         (Command::JsonMGet | Command::JsonDebug, _) | (_, []) => return Err(arity(command)),
         _ => args.split_at(1),
     };
+    let syntax = syntax_at(reader.store().level);
     reader.walk(keys, rest, reply, async move |inputs, call| {
-        let mut context = Context::new(command, call);
+        let mut context = Context::new(command, syntax, call);
         match command {
             Command::JsonGet => read::get(&mut context, document(inputs.first())?).await?,
             Command::JsonMGet => read::mget(&mut context, inputs.values).await?,
@@ -73,13 +74,12 @@ pub(crate) fn write(
     if command == Command::JsonClear && args.len() > 2 && is_corrected && !store.is_importing() {
         return Err(arity(command));
     }
+    let syntax = syntax_at(store.level);
     let body = async move |inputs: Inputs<'_>, call: &mut Call<'_>| {
-        let mut context = Context::new(command, call);
+        let mut context = Context::new(command, syntax, call);
         let outcome = match command {
             Command::JsonMSet => return Box::pin(set::mset(&mut context, inputs)).await,
-            Command::JsonSet | Command::JsonMerge => {
-                set::set(&mut context, document(inputs.first())?).await?
-            }
+            Command::JsonSet | Command::JsonMerge => set::set(&mut context, inputs).await?,
             Command::JsonDel | Command::JsonForget => {
                 update::delete(&mut context, document(inputs.first())?).await?
             }
@@ -146,6 +146,7 @@ impl json::Pace for Pace {
 /// A running command, with its budgets of work and of reply bytes.
 struct Context<'a> {
     command: Command,
+    syntax: Syntax,
     /// All arguments of a write; those after the keys of a read.
     args: &'a [&'a [u8]],
     budget: Budget<'a>,
@@ -154,9 +155,10 @@ struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    fn new(command: Command, call: &'a mut Call<'_>) -> Self {
+    fn new(command: Command, syntax: Syntax, call: &'a mut Call<'_>) -> Self {
         Self {
             command,
+            syntax,
             args: call.args,
             budget: Budget::new(&mut call.pace),
             reply: call.reply.reborrow(),
@@ -166,7 +168,7 @@ impl<'a> Context<'a> {
 
     /// Parses the argument at `index` as a path, which is `.` if it is omitted.
     async fn path(&mut self, index: usize) -> Result<Path, json::Error> {
-        parse_path(self.args.get(index).copied().unwrap_or(b"."), &mut self.budget).await
+        parse_path(self.args.get(index).copied().unwrap_or(b"."), self.syntax, &mut self.budget).await
     }
 
     /// Fails unless the reply has room for `bytes` more.
@@ -208,8 +210,12 @@ impl<'a> Context<'a> {
     }
 }
 
-async fn parse_path(text: &[u8], budget: &mut Budget<'_>) -> Result<Path, json::Error> {
-    let path = Path::parse(text)?;
+fn syntax_at(feature_level: u16) -> Syntax {
+    if feature_level >= level::internal::JSON_OPERATORS { Syntax::Extended } else { Syntax::Basic }
+}
+
+async fn parse_path(text: &[u8], syntax: Syntax, budget: &mut Budget<'_>) -> Result<Path, json::Error> {
+    let path = Path::parse(text, syntax)?;
     budget.spend(2 * text.len()).await?;
     Ok(path)
 }

@@ -4,12 +4,19 @@
 
 use std::fmt;
 
+use ringfort_json::internal::{at_once, for_long_numbers};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::digest::{Summary, hash};
 
 /// Adds the nodes of a document to `summary`. Returns `None` if the text is no JSON.
 pub(super) fn add(text: &[u8], summary: &mut Summary) -> Option<()> {
+    // Valkey keeps digits that a double lacks.
+    let add_digits = |number: &[u8]| {
+        summary.elements.add(&[b"digits", number]);
+        Ok(())
+    };
+    at_once(async |budget| for_long_numbers(text, budget, add_digits).await).ok()?;
     Node { path: 0, summary }.deserialize(&mut serde_json::Deserializer::from_slice(text)).ok()
 }
 
@@ -105,6 +112,9 @@ mod tests {
             (["[0.5]", "[0.5,0.5]"], false),
             (["[1,2]", "[2,1]"], false),
             (["1", "1.0"], false),
+            (["123456789012345678901234", "1.2345678901234569e23"], false),
+            (["0.1000000000000000000001", "0.1"], false),
+            (["[0.10000000000000001,1.10,1e3]", "[0.1,1.1,1000.0]"], true),
             (["-1", "18446744073709551615"], false),
             (["[[]]", "[{}]"], false),
             ([r#"{"a":{"b":null}}"#, r#"{"a":{},"b":null}"#], false),

@@ -51,7 +51,7 @@ pub(in crate::cli) fn load(
     let live = live::connect(&args, &source, None, progress)?;
 
     let mut truncation = None;
-    let mut modules = SourceModules::default();
+    let mut modules = SourceModules::new(false, "");
     for (nth, (path, file)) in parts.iter().zip(&files).enumerate() {
         if let Some(truncation) = truncation {
             anyhow::bail!("{truncation}, although further files follow it");

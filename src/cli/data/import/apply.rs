@@ -35,7 +35,9 @@ use crate::cli::data::load::Filter;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::internal::cut_over::Writes;
-use crate::replication::internal::{MoveHalf, Schedule, SourceModules, StreamCommand, StreamReader};
+use crate::replication::internal::{
+    Cause, MoveHalf, Refusal, Schedule, SourceModules, StreamCommand, StreamReader,
+};
 use crate::replication::{Action, Round, StreamError, Write};
 pub(super) use once::{Once, read_places};
 
@@ -177,7 +179,12 @@ impl<'a> Applier<'a> {
         for StreamCommand { database, actions, .. } in &mut commands {
             actions.retain(|action| is_imported(&live.filter, *database, action));
             if let Some(modules) = self.modules {
-                modules.translate(actions);
+                let refusals = modules.translate(actions, live.loader.feature_level);
+                // From the cut-over on, commands are only counted.
+                refusals
+                    .iter()
+                    .filter(|_| !live.is_promoted())
+                    .try_for_each(|refusal| self.refuse(refusal))?;
                 if modules.bloom_defaults.is_none() {
                     self.warn_of_filters(actions);
                 }
@@ -190,6 +197,28 @@ impl<'a> Applier<'a> {
         let outcome = self.apply_batch(commands, source_ms, once);
         live.with_writes(Writes::end_batch);
         outcome
+    }
+
+    /// Fails for a write that cannot be translated, unless its key may be left out.
+    fn refuse(&self, Refusal { write, cause }: &Refusal) -> anyhow::Result<()> {
+        match cause {
+            Cause::OtherMeaning => self.need_whole_value(&format!("{write} {cause}")),
+            Cause::LongNumber | Cause::FeatureLevel => self.live.skip(&format!("{write} {cause}")),
+        }
+    }
+
+    /// Like [`Self::copy_again`], for a write to a document or a filter. If this succeeds, the key must be deleted.
+    fn need_whole_value(&self, why: &str) -> anyhow::Result<()> {
+        let options = &self.live.args.load;
+        if options.skip_unsupported {
+            self.live.skip(&format!("a whole key, because {why}"))
+        } else if options.is_append_only {
+            self.live.skip(&format!("{why}: let its server run BGREWRITEAOF with `aof-use-rdb-preamble yes`"))
+        } else {
+            self.copy_again(format!(
+                "{why} (--scan needs no such write, and --skip-unsupported leaves its key out)"
+            ))
+        }
     }
 
     /// Warns at the first write that may create a Bloom filter with the source's defaults, which are unknown.
@@ -440,7 +469,17 @@ impl<'a> Applier<'a> {
             write.database,
             escape(error)
         );
-        self.live.skip_refused(&what, error)
+        if !write.spec.command.is_json()
+            || is_final(error)
+            || ErrorClass::of_cause(error) == ErrorClass::WrongType
+        {
+            return self.live.skip_refused(&what, error);
+        }
+        self.need_whole_value(&what)?;
+        self.live.with_connection(|connection| {
+            connection.call(&["SELECT", &write.database.to_string()])?;
+            repeat(connection, &[b"DEL", &write.args[1]]).map(drop)
+        })
     }
 
     /// Executes a write that the cluster has refused with `error` in another way, if there is one.

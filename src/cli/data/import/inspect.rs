@@ -171,6 +171,17 @@ pub(super) fn modules(mut connection: Client) -> anyhow::Result<SourceModules> {
     let info = try_info(&mut connection, "server")?.ok();
     let [valkey, redis] = ["valkey_version", "redis_version"].map(|field| info.as_ref()?.get(field));
     let mut modules = SourceModules::new(valkey.is_some(), redis.unwrap_or_default());
+    // A server may have modules of another version than its own. HELLO lists them without any right.
+    let hello = connection.try_call(&["HELLO", "2"])?.unwrap_or(Value::Null);
+    for module in field_of(&hello, "modules").and_then(Value::elements).unwrap_or_default() {
+        match (text_of(module, "name"), field_of(module, "ver")) {
+            (Some(b"ReJSON"), Some(Value::Integer(version))) => {
+                modules = modules.with_redis_modules(u32::try_from(*version).unwrap_or(0));
+            }
+            (Some(b"json"), _) => modules = SourceModules::new(true, ""),
+            _ => {}
+        }
+    }
     let settings = connection.try_call(&["CONFIG", "GET", "bf-*"])?.unwrap_or(Value::Null);
     let values = SourceModules::BLOOM_SETTINGS.iter().filter_map(|name| text_of(&settings, name));
     let values: Vec<String> = values.map(|value| String::from_utf8_lossy(value).into_owned()).collect();
@@ -224,6 +235,10 @@ fn is_rejection(error: &str, why: Rejection) -> bool {
 
 /// Looks up a text in a reply of alternating names and values.
 pub(in crate::cli) fn text_of<'a>(pairs: &'a Value, name: &str) -> Option<&'a [u8]> {
+    field_of(pairs, name)?.as_bytes()
+}
+
+fn field_of<'a>(pairs: &'a Value, name: &str) -> Option<&'a Value> {
     let mut pairs = pairs.elements()?.as_chunks().0.iter();
-    pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes()))?[1].as_bytes()
+    pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes())).map(|[_, value]| value)
 }

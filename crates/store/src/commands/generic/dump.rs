@@ -312,15 +312,16 @@ fn divisible(parts: Parts<'_>) -> Result<Parts<'_>, CommandError> {
 async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
-    if inputs.look(|reader| reader.store().level) < level::internal::RDB_LOADING {
+    let feature_level = inputs.look(|reader| reader.store().level);
+    if feature_level < level::internal::RDB_LOADING {
         return decode(Parts::new(payload, PART_BYTES_MAX)?, inputs, call).await;
     }
-    if inputs.look(|reader| reader.store().level) >= level::internal::JSON_AND_BLOOM
+    if feature_level >= level::internal::JSON_AND_BLOOM
         && let Ok(parts) = Parts::extended(payload, PART_BYTES_MAX)
         && let Some(fields) = FieldReader::of(&parts)
     {
         parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
-        let (kind, stored) = Box::pin(modules::deserialize(fields, &mut call.pace)).await?;
+        let (kind, stored) = Box::pin(modules::deserialize(fields, feature_level, &mut call.pace)).await?;
         call.reply.ok();
         return Ok(Restored::Flat(kind, stored));
     }

@@ -3,7 +3,7 @@
 //! Matches that take too long to count are only estimated: a bound for them is often the largest document, and would evict
 //! keys for nothing. If the write adds more, eviction catches up with the next entry, as it does after a script.
 
-use ringfort_json::internal::{DOCUMENT_BYTES_MAX, Matcher, Node, Path, at_once, stored_len_max};
+use ringfort_json::internal::{DOCUMENT_BYTES_MAX, Matcher, Node, Path, Syntax, at_once, stored_len_max};
 use ringfort_resp::Command;
 
 /// Most bytes by which a number grows.
@@ -71,7 +71,7 @@ fn growth_at(command: Command, text: &[u8], document: &[u8], added: usize) -> us
     if command == Command::JsonMSet || text.len() > COUNTING_STEPS / 2 {
         return estimate(0);
     }
-    let Ok(path) = Path::parse(text) else { return 0 };
+    let Ok(path) = Path::parse(text, Syntax::Extended) else { return 0 };
     let matches = at_once(async |budget| {
         budget.limit(COUNTING_STEPS);
         Matcher::new(Node::new(document)).select(&path, budget).await

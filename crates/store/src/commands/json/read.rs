@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringfort_json::internal::{
-    Budget, Document, Error, Format, Matcher, Node, Number, Numbers, Printer, Type, is_equal, parse,
+    Budget, Document, Error, Format, Matcher, Node, Number, Numbers, Printer, Syntax, Type, is_equal, parse,
 };
 use ringfort_resp::{Command, Protocol};
 
@@ -39,14 +39,15 @@ pub(super) async fn get(context: &mut Context<'_>, root: Option<Node<'_>>) -> Do
         context.reply.null();
         return Ok(());
     };
+    let syntax = context.syntax;
     let print = async |printer: &mut Printer<'_>, budget: &mut Budget<'_>| match paths[..] {
         [] => Ok(printer.node(root, budget).await?),
         [path] => {
-            let path = parse_path(path, budget).await?;
+            let path = parse_path(path, syntax, budget).await?;
             let matches = Matcher::new(root).select(&path, budget).await?;
             print_matches(printer, &matches, path.is_legacy(), budget).await
         }
-        _ => Box::pin(print_by_path(printer, root, &paths, budget)).await,
+        _ => Box::pin(print_by_path(printer, root, &paths, syntax, budget)).await,
     };
     context.reply_text(format, print).await
 }
@@ -55,18 +56,19 @@ async fn print_by_path(
     printer: &mut Printer<'_>,
     root: Node<'_>,
     paths: &[&[u8]],
+    syntax: Syntax,
     budget: &mut Budget<'_>,
 ) -> Done {
     // The paths are parsed twice, because all their trees together could take gigabytes.
     let mut are_legacy = true;
     for path in paths {
-        are_legacy = are_legacy && parse_path(path, budget).await?.is_legacy();
+        are_legacy = are_legacy && parse_path(path, syntax, budget).await?.is_legacy();
     }
     let mut matcher = Matcher::new(root);
     let mut seen = BTreeSet::new();
     printer.open(b'{')?;
     for text in paths {
-        let path = parse_path(text, budget).await?;
+        let path = parse_path(text, syntax, budget).await?;
         budget.spend(SEARCH).await?;
         if seen.insert(text) {
             printer.name(text)?;

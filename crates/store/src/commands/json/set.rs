@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_json::internal::{Budget, Change, Document, Edits, Matcher, Node, Path, Type, parse};
+use ringfort_json::internal::{
+    Budget, Change, Document, Edits, Error, Matcher, Meaning, Node, Path, Type, parse,
+};
 use ringfort_resp::Command;
 
 use super::{Context, JsonError, Outcome, Write, arity, document};
 use crate::{
+    Name,
     commands::{Done, is_option},
     error::CommandError,
     task::{CHANGE, Inputs},
@@ -28,15 +31,20 @@ enum Mode {
 /// `JSON.SET key path json [NX | XX] [FPHA type]` and `JSON.MERGE key path json`: OK, or nil if nothing was set.
 pub(super) async fn set(
     context: &mut Context<'_>,
-    root: Option<Node<'_>>,
+    inputs: Inputs<'_>,
 ) -> Result<Option<Outcome>, CommandError> {
-    let [_, _, text, options @ ..] = context.args else { return Err(arity(context.command)) };
+    let root = document(inputs.first())?;
+    let [key, _, text, options @ ..] = context.args else { return Err(arity(context.command)) };
     let mode = parse_options(context.command, options)?;
     let path = context.path(1).await?;
     let value = parse(text, &mut context.budget).await?;
     let outcome = match (root, mode) {
         (None, Mode::OnlyReplace) => None,
         (None, _) | (_, Mode::Set | Mode::OnlyReplace) if path.is_root() => {
+            // Valkey drops the key's expiry here, and Redis keeps it.
+            if path.options().meaning == Meaning::Unknown && has_expiry(inputs, key) {
+                return Err(Error::OtherMeaning.into());
+            }
             Some(Outcome::Stored(value.into_bytes(), None))
         }
         (None, _) => return Err(JsonError::NotAtRoot.into()),
@@ -51,6 +59,13 @@ pub(super) async fn set(
         None => context.reply.null(),
     }
     Ok(outcome)
+}
+
+fn has_expiry(inputs: Inputs<'_>, key: &[u8]) -> bool {
+    inputs.look(|reader| {
+        let record = reader.store().record_of(Name { key, database: reader.database });
+        record.is_some_and(|record| record.expires_at_ms().is_some())
+    })
 }
 
 fn parse_options(command: Command, options: &[&[u8]]) -> Result<Mode, CommandError> {
@@ -132,7 +147,12 @@ impl<'a> Plan<'a> {
     ) -> Done {
         self.edits.next_part();
         let matches = self.matcher.select(path, budget).await?;
-        if mode == Mode::OnlyReplace || mode != Mode::OnlyAdd && !matches.is_empty() {
+        self.matcher.check_disjoint(path, matches.iter().copied(), budget).await?;
+        let is_valkey = path.options().meaning == Meaning::Valkey;
+        if is_valkey {
+            Box::pin(self.add_missing_members(path, value, budget)).await?;
+        }
+        if is_valkey || mode == Mode::OnlyReplace || mode != Mode::OnlyAdd && !matches.is_empty() {
             for node in matches {
                 let change = if mode == Mode::Merge { Change::Merge(value) } else { Change::Set(value) };
                 self.edits.push(node, change, budget).await?;
@@ -146,6 +166,26 @@ impl<'a> Plan<'a> {
             {
                 self.edits.push(parent, Change::Add { name: name.into(), value }, budget).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Valkey adds the last name of any path without `..` to all objects that lack it. It passes a write on only if its NX or
+    /// XX has held.
+    async fn add_missing_members(
+        &mut self,
+        path: &Path,
+        value: &'a Document,
+        budget: &mut Budget<'_>,
+    ) -> Done {
+        let Some(name) = path.last_name().filter(|_| !path.has_descendants()) else { return Ok(()) };
+        for parent in self.matcher.parents_without_name(path, budget).await? {
+            // Valkey splits a new name into nested members at each slash.
+            if name.contains(&b'/') {
+                return Err(Error::OtherMeaning.into());
+            }
+            budget.spend(name.len()).await?;
+            self.edits.push(parent, Change::Add { name: name.into(), value }, budget).await?;
         }
         Ok(())
     }

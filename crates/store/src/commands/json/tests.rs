@@ -3,7 +3,7 @@
 mod limits;
 mod model;
 
-use ringfort_json::internal::PathOptions;
+use ringfort_json::internal::{Meaning, PathOptions};
 use ringfort_resp::{Command, Protocol, level::internal::RESULT_CORRECTIONS};
 
 use crate::commands::testing::Session;
@@ -180,7 +180,7 @@ fn a_document_keeps_its_expiry_and_its_type() {
 fn an_imported_deletion_can_keep_the_emptied_root() {
     let mut session = Session::of_tag();
     run(&mut session, "SET $ [1]");
-    let path = PathOptions { keeps_empty_root: true, has_redis_meaning: false }.mark(b"$[0]");
+    let path = PathOptions { keeps_empty_root: true, meaning: Meaning::Rfc }.mark(b"$[0]");
     assert_eq!(session.run_args(Command::JsonDel, &[b"{t}", &path]), b":1\r\n");
     assert_eq!(run(&mut session, "GET"), "[]");
 }
@@ -189,7 +189,7 @@ fn an_imported_deletion_can_keep_the_emptied_root() {
 fn an_imported_write_fails_where_redis_has_changed_a_value_twice() {
     let mut session = Session::of_tag();
     run(&mut session, "SET $ [1,2]");
-    let options = PathOptions { keeps_empty_root: false, has_redis_meaning: true };
+    let options = PathOptions { keeps_empty_root: false, meaning: Meaning::Redis };
     let twice = options.mark(b"$[0,1,-9]");
     for command in [Command::JsonNumIncrBy, Command::JsonDel] {
         assert!(session.run_args(command, &[b"{t}", &twice, b"1"]).starts_with(b"-ERR imported JSON path"));

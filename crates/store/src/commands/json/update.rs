@@ -1,8 +1,8 @@
 //! The JSON commands that change or remove existing values.
 
 use ringfort_json::internal::{
-    Budget, Change, Document, Edits, Error, Format, IntegerArrays, Matcher, Node, Number, Operation, Path,
-    Type, parse, parse_elements,
+    Budget, Change, Document, Edits, Error, Format, IntegerArrays, Matcher, Meaning, Node, Number, Operation,
+    Path, Type, parse, parse_elements,
 };
 use ringfort_resp::{Command, Protocol};
 
@@ -25,10 +25,13 @@ pub(super) async fn delete(
         context.reply.integer(root.is_some().into());
         return Ok(root.map(|_| Outcome::Deleted));
     };
-    Ok(match change_and_count(context, root, &path, |_| Some(Change::Remove)).await? {
+    Ok(match change_and_count(context, root, &path, |_| Ok(Some(Change::Remove))).await? {
         Some(Outcome::Stored(bytes, _))
             if Node::new(&bytes).count() == 0 && !path.options().keeps_empty_root =>
         {
+            if path.options().meaning == Meaning::Unknown {
+                return Err(Error::OtherMeaning.into());
+            }
             Some(Outcome::Deleted)
         }
         outcome => outcome,
@@ -41,24 +44,40 @@ pub(super) async fn clear(
     root: Option<Node<'_>>,
 ) -> Result<Option<Outcome>, CommandError> {
     let path = context.path(1).await?;
-    let change_of = |node: Node<'_>| match node.number() {
-        Some(number) => (number.to_double() != 0.0).then_some(Change::SetNumber(Number::Integer(0))),
-        None => (node.count() > 0).then_some(Change::Keep(0..0)),
+    change_and_count(context, root.ok_or(JsonError::NoKey)?, &path, |node| {
+        cleared(node, path.options().meaning)
+    })
+    .await
+}
+
+/// Valkey also clears booleans and strings, and keeps a double a double.
+fn cleared(node: Node<'_>, meaning: Meaning) -> Result<Option<Change<'static>>, Error> {
+    let valkeys = match (node.json_type(), node.number()) {
+        (_, Some(number)) if number.to_double() == 0.0 => return Ok(None),
+        (Type::Boolean, _) => Some(Change::SetBoolean(false)),
+        (Type::String, _) => Some(Change::ClearString),
+        (_, Some(Number::Double(_))) => Some(Change::SetNumber(Number::Double(0.0))),
+        _ => None,
     };
-    change_and_count(context, root.ok_or(JsonError::NoKey)?, &path, change_of).await
+    Ok(match meaning {
+        Meaning::Valkey if valkeys.is_some() => valkeys,
+        Meaning::Unknown if valkeys.is_some() => return Err(Error::OtherMeaning),
+        _ if node.json_type() == Type::Number => Some(Change::SetNumber(Number::Integer(0))),
+        _ => (node.count() > 0).then_some(Change::Keep(0..0)),
+    })
 }
 
 async fn change_and_count(
     context: &mut Context<'_>,
     root: Node<'_>,
     path: &Path,
-    change_of: fn(Node<'_>) -> Option<Change<'static>>,
+    change_of: impl Fn(Node<'_>) -> Result<Option<Change<'static>>, Error>,
 ) -> Result<Option<Outcome>, CommandError> {
     let budget = &mut context.budget;
     let mut edits = Edits::unrepeatable(root, path);
     for node in Matcher::new(root).select(path, budget).await? {
         budget.spend(MATCH_STEPS).await?;
-        if let Some(change) = change_of(node) {
+        if let Some(change) = change_of(node)? {
             edits.push(node, change, budget).await?;
         }
     }
@@ -76,7 +95,7 @@ pub(super) async fn update(
     is_corrected: bool,
 ) -> Result<Option<Outcome>, CommandError> {
     let path = match (context.command, context.args) {
-        (Command::JsonStrAppend, [_, _]) => Path::parse(b".")?,
+        (Command::JsonStrAppend, [_, _]) => Path::parse(b".", context.syntax)?,
         _ => context.path(1).await?,
     };
     let root = root.ok_or(JsonError::NoKey)?;
@@ -88,9 +107,16 @@ pub(super) async fn update(
 
     let mut matcher = Matcher::new(root);
     let mut edits = Edits::unrepeatable(root, &path);
-    let mut calculator = Calculator { is_corrected, integer_arrays: IntegerArrays::new(root) };
+    let mut calculator = Calculator {
+        is_corrected,
+        meaning: path.options().meaning,
+        integer_arrays: IntegerArrays::new(root),
+    };
     let mut answers = Vec::new();
-    for node in matcher.select(&path, &mut context.budget).await? {
+    let matches = matcher.select(&path, &mut context.budget).await?;
+    let changed = matches.iter().copied().filter(|node| node.json_type() == wanted);
+    matcher.check_disjoint(&path, changed, &mut context.budget).await?;
+    for node in matches {
         context.budget.spend(MATCH_STEPS).await?;
         if node.json_type() == wanted {
             answers.push(update.plan(node, &mut matcher, &mut calculator, &mut edits, context).await?);
@@ -206,9 +232,18 @@ impl Update {
             }
             Self::Toggle => (node, Change::SetBoolean(!node.is_true()), Answer::Boolean(!node.is_true())),
             Self::Append { suffix, len } => {
-                (node, Change::Append(suffix.root()), Answer::Length(node.string(budget).await?.len() + len))
+                let old = node.string(budget).await?;
+                // Valkey ends both strings at their first zero byte.
+                if matches!(calculator.meaning, Meaning::Valkey | Meaning::Unknown)
+                    && (old.contains(&0) || suffix.root().string(budget).await?.contains(&0))
+                {
+                    return Err(Error::OtherMeaning.into());
+                }
+                (node, Change::Append(suffix.root()), Answer::Length(old.len() + len))
             }
             Self::Insert { index, elements } => {
+                // Valkey takes any negative index for the start of an empty array.
+                let index = index.filter(|_| calculator.meaning != Meaning::Valkey || node.count() > 0);
                 let index =
                     index.map_or_else(|| Ok(node.count()), |index| usize::try_from(from_start(index, node)));
                 let index =
@@ -238,6 +273,7 @@ impl Update {
 /// Computes with the numbers of one document, whose place in it can matter.
 struct Calculator<'a> {
     is_corrected: bool,
+    meaning: Meaning,
     integer_arrays: IntegerArrays<'a>,
 }
 
@@ -253,8 +289,17 @@ impl<'a> Calculator<'a> {
         if !self.is_corrected {
             return number.apply(operation, operand, libm::pow);
         }
+        if self.meaning == Meaning::Valkey {
+            return number.apply_as_valkey(operation, operand);
+        }
         let usual = number.apply(operation, operand, ringfort_math::pow);
         match number.apply_exactly(operation, operand) {
+            // Only some of the earlier versions of Redis pack arrays.
+            Some(exact)
+                if exact != usual && matches!(self.meaning, Meaning::OlderRedis | Meaning::Unknown) =>
+            {
+                Err(Error::OtherMeaning)
+            }
             Some(exact) if exact != usual && self.integer_arrays.contain(node, budget).await? => exact,
             _ => usual,
         }

@@ -13,6 +13,7 @@ use std::borrow::Cow;
 use ringfort_json::internal::{self as json, Budget, Builder, Document};
 use ringfort_rdb::internal::{FieldReader, FieldWriter, ModuleType};
 use ringfort_rdb::{PayloadError, ReadError, payload::Parts};
+use ringfort_resp::level;
 
 use super::PART_BYTES_MAX;
 use crate::{
@@ -45,7 +46,7 @@ impl From<ReadError> for CommandError {
 pub fn restored_len(payload: &[u8]) -> Result<usize, String> {
     let restored = at_once(async {
         let fields = FieldReader::of(&Parts::extended(payload, PART_BYTES_MAX)?).ok_or(MALFORMED)?;
-        deserialize(fields, &mut { Pace::UNLIMITED }).await
+        deserialize(fields, level::NEWEST, &mut { Pace::UNLIMITED }).await
     });
     restored.map(|(_, stored)| stored.len()).map_err(|error| error.to_string())
 }
@@ -90,16 +91,19 @@ pub(super) async fn serialize_filter(stored: &[u8], pace: &mut Pace) -> Vec<u8> 
 /// Builds the value to store.
 pub(super) async fn deserialize(
     mut fields: FieldReader<'_>,
+    feature_level: u16,
     pace: &mut Pace,
 ) -> Result<(Kind, Vec<u8>), CommandError> {
     let read = match fields.module {
-        ModuleType::Json => {
-            read_document(&mut fields, &mut Budget::new(pace)).await.map(|it| (Kind::Json, it.into_bytes()))
-        }
+        ModuleType::Json => read_document(&mut fields, feature_level, &mut Budget::new(pace))
+            .await
+            .map(|it| (Kind::Json, it.into_bytes())),
         ModuleType::Bloom => read_filter(&mut fields, pace).await.map(|stored| (Kind::Bloom, stored)),
     };
-    // Only a limit has an error of its own. Tools recognise all other failures by Redis's text.
-    let value = read.map_err(|error| if error.limit().is_some() { error } else { MALFORMED })?;
+    // Only what Ringfort cannot hold has an error of its own. Tools recognise all other failures by Redis's text.
+    let is_unsupported =
+        |error: &CommandError| error.limit().is_some() || *error == json::Error::LongNumber.into();
+    let value = read.map_err(|error| if is_unsupported(&error) { error } else { MALFORMED })?;
     fields.end()?;
     Ok(value)
 }
@@ -116,6 +120,7 @@ async fn read_string<'a>(
 
 async fn read_document(
     fields: &mut FieldReader<'_>,
+    feature_level: u16,
     budget: &mut Budget<'_>,
 ) -> Result<Document, CommandError> {
     if fields.version == 0 {
@@ -126,10 +131,14 @@ async fn read_document(
         read_string(fields, budget).await?;
         read_string(fields, budget).await?;
     }
-    Ok(match fields.version {
-        4 => json::parse_cbor(&encoded, budget).await?,
-        _ => json::parse(&encoded, budget).await?,
-    })
+    if fields.version == 4 {
+        return Ok(json::parse_cbor(&encoded, budget).await?);
+    }
+    // Redis has rounded its numbers already, but Valkey saves them as its clients have written them.
+    if feature_level >= level::internal::JSON_OPERATORS {
+        json::for_long_numbers(&encoded, budget, |_| Err(json::Error::LongNumber)).await?;
+    }
+    Ok(json::parse(&encoded, budget).await?)
 }
 
 /// Reads the format of RedisJSON 1. A node is a type and a value, which for a container is a count and its children.

@@ -212,6 +212,15 @@ fn each_version_of_a_document_is_restored_and_dumped_as_text() {
 }
 
 #[test]
+fn a_number_of_valkey_is_refused_instead_of_rounded() {
+    let payload = sealed(9, b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x1418446744073709551617\0");
+    let reply = restore(&mut at_level(level::internal::JSON_OPERATORS), "0", &payload, "");
+    assert!(reply.starts_with("-ERR JSON number has more digits"), "{reply}");
+    assert_eq!(super::modules::restored_len(&payload), Err(reply[1..].to_owned()));
+    assert_eq!(restore(&mut at_level(level::internal::JSON_OPERATORS - 1), "0", &payload, ""), "+OK");
+}
+
+#[test]
 fn the_estimate_covers_a_short_document_that_grows_much() {
     use ringfort_rdb::{internal::FieldReader, payload::Parts};
 
