@@ -31,7 +31,9 @@ pub struct ProxyBuilder {
     page: Option<Page>,
     /// The registry of clients; `None` for one that shares nothing with another port.
     clients: Option<Arc<Clients>>,
-    /// The first map of a proxy that opens no port for clients.
+    /// Whether the proxy opens no port for clients.
+    is_private: bool,
+    /// The map by which clients are served from the start.
     first_map: Option<Arc<ClusterMap>>,
     map_source: MapSource,
     started_with: Option<String>,
@@ -45,6 +47,7 @@ impl ProxyBuilder {
             front: Front::default(),
             page: None,
             clients: None,
+            is_private: false,
             first_map: None,
             map_source: MapSource::AnySeed,
             started_with: None,
@@ -76,10 +79,15 @@ impl ProxyBuilder {
         Self { clients: Some(node.of_other_port(self.options.workers.max(1))), ..self }
     }
 
-    /// Leaves it to the caller to accept clients, who pass through a [`Handover`](super::handover::Handover). They are served
-    /// by `map` from the start.
+    /// Opens no port: all clients pass through a [`Handover`](super::handover::Handover). Such a proxy neither registers with
+    /// the nodes nor takes an access lease, so no query and no change of the users ever waits for it.
+    pub fn private(self) -> Self {
+        Self { is_private: true, ..self }
+    }
+
+    /// Like [`ProxyBuilder::private`], and serves clients by `map` from the start.
     pub fn without_listeners(self, map: Arc<ClusterMap>) -> Self {
-        Self { first_map: Some(map), ..self }
+        Self { first_map: Some(map), ..self.private() }
     }
 
     /// Starts the proxy, and blocks until a signal has stopped it, as [`run`](super::run) describes.
@@ -151,7 +159,7 @@ impl ProxyBuilder {
     /// # Errors
     /// The proxy cannot start; see [`ServerError`].
     pub fn start_hosted(self) -> Result<(Running, Vec<NewWorker>), ServerError> {
-        let Self { options, front, page, clients, first_map, map_source, started_with } = self;
+        let Self { options, front, page, clients, is_private, first_map, map_source, started_with } = self;
         if options.seeds.is_empty() {
             return Err(ServerError::NoSeeds);
         }
@@ -159,7 +167,7 @@ impl ProxyBuilder {
         let is_tls_only =
             options.tls.as_ref().is_some_and(|tls| tls.listen == options.listen && tls.listen.port() != 0);
         // Bind every port before starting a thread, so that a failure leaves nothing running.
-        let (listeners, addr) = if first_map.is_some() || is_tls_only {
+        let (listeners, addr) = if is_private || is_tls_only {
             (Vec::new(), options.listen)
         } else {
             listen(options.listen, &front.more_listen)?
@@ -192,9 +200,7 @@ impl ProxyBuilder {
         if let Some(map) = &first_map {
             shared.clients.follow(map);
         }
-        // A proxy without listeners is the only one of a standalone server.
-        let has_other_proxies = first_map.is_none();
-        if has_other_proxies {
+        if !is_private {
             shared.clients.start_ids_at(random());
             shared.clients.require_lease();
         }
@@ -232,10 +238,10 @@ impl ProxyBuilder {
         let runtime = runtime().map_err(ServerError::Start)?;
         running.threads.push(thread("proxy-accept".to_owned(), move || {
             let work = accept_and_fetch(&shared, listeners, &workers, stopped);
-            if has_other_proxies {
-                runtime.block_on(stay_registered(&shared, work));
-            } else {
+            if is_private {
                 runtime.block_on(work);
+            } else {
+                runtime.block_on(stay_registered(&shared, work));
             }
         })?);
         Ok((running, new_workers))

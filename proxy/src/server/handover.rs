@@ -2,6 +2,8 @@
 
 use super::{Accepted, Running, Shared, admit};
 use ringfort_net::stream::ClientSocket;
+use std::io;
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -22,5 +24,24 @@ impl Handover {
     pub async fn admit(&self, socket: ClientSocket) {
         drop(self.worker.reserve().await);
         admit(&self.shared, &self.worker, socket);
+    }
+
+    /// Opens a blocking connection from this process to the proxy.
+    ///
+    /// # Errors
+    /// The system refuses a socket.
+    pub fn connect(&self) -> io::Result<TcpStream> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let client = TcpStream::connect(listener.local_addr()?)?;
+        client.set_nodelay(true)?;
+        loop {
+            let (socket, peer) = listener.accept()?;
+            // Another process may have connected first.
+            if peer == client.local_addr()? {
+                socket.set_nonblocking(true)?;
+                admit(&self.shared, &self.worker, ClientSocket::plain(socket));
+                return Ok(client);
+            }
+        }
     }
 }

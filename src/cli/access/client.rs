@@ -163,7 +163,7 @@ impl Client {
         Self::over(Transport::connect(at, address, tls, limits.connect_timeout)?, limits)
     }
 
-    pub(super) fn over(stream: Transport, limits: Limits) -> std::io::Result<Self> {
+    pub(in crate::cli) fn over(stream: Transport, limits: Limits) -> std::io::Result<Self> {
         stream.socket().set_write_timeout(Some(limits.write_timeout))?;
         Ok(Self { stream, limits, uses_cluster_login: false, input: Vec::new(), taken: 0 })
     }

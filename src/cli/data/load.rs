@@ -53,7 +53,7 @@ use crate::cli::terminal::progress::{Progress, Total, duration};
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
 pub(in crate::cli) use filter::{Expired, Filter, Mapping, Slots, excess};
-pub(in crate::cli) use functions::{Codes, codes_in};
+pub(in crate::cli) use functions::{Codes, codes_in, other_code};
 pub(in crate::cli) use input::{no_room, spool_file};
 pub(in crate::cli) use key::{Content, KeyRecord};
 use leaders::{Connections, Leaders};
@@ -75,6 +75,9 @@ pub(in crate::cli) struct Options {
     /// Keep the existing keys, except those that are loaded again
     #[arg(long)]
     pub(in crate::cli) merge: bool,
+    /// Replace the cluster's function libraries that have the name of a loaded one, but other code
+    #[arg(long)]
+    pub(in crate::cli) replace_functions: bool,
     /// Leave out what Ringfort cannot hold, such as a module's values
     #[arg(long)]
     pub(in crate::cli) skip_unsupported: bool,

@@ -44,6 +44,7 @@ pub(in crate::cli) struct Args {
 pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     args.load.consent = args.load.consent.reading(&args.file);
     args.load.is_missing_only = args.missing;
+    args.load.replace_functions |= args.load.merge;
     args.load.merge |= args.missing;
     let progress = Progress::new(args.progress, Stdout::Text);
     if args.check {

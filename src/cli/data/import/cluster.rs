@@ -1,17 +1,21 @@
 //! The import's access to the cluster: a proxy in this process, and the state of the import in the cluster map.
 //!
 //! The proxy's lanes resend a write until it is answered, and the partitions execute it once. Since the proxy lives as long
-//! as the import and has a long deadline, a failover only delays the stream.
+//! as the import and has a long deadline, a failover only delays the stream. The proxy has no port, so the cluster need not
+//! know of it, and does not miss it when the import stops.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use parking_lot::Mutex;
-use ringfort_client::Login;
-use ringfort_proxy::server::{self, ProxyOptions, Running};
+use parking_lot::{Mutex, MutexGuard};
+use ringfort_client::{Login, Transport};
+use ringfort_proxy::server::internal::{Handover, ProxyBuilder};
+use ringfort_proxy::server::{ProxyOptions, Running};
 use ringfort_resp::internal::ErrorClass;
+use ringfort_ring::{PartitionCount, Slot};
 use ringfort_wire::following::databases_in;
 use ringfort_wire::{ClusterMap, level};
 
@@ -40,6 +44,11 @@ pub(super) struct Cluster {
     pub(super) id: u32,
     /// The databases that follow this import, with bit n for database n.
     databases: AtomicU32,
+    /// For each primary, the databases that have only a part of its copy or of one of its transactions.
+    loading: Mutex<BTreeMap<usize, u32>>,
+    /// The partitions at the import's start, and a lock for each. Later splits only divide them.
+    partitions: PartitionCount,
+    place_locks: Vec<Mutex<()>>,
     /// The connection for reading and changing the map.
     control: Mutex<Client>,
 }
@@ -61,11 +70,13 @@ impl Cluster {
             }
         };
         let options = ProxyOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), seeds);
-        let proxy = server::start(ProxyOptions { secret, deadline: DEADLINE, ..options })
+        let proxy = ProxyBuilder::new(ProxyOptions { secret, deadline: DEADLINE, ..options })
+            .private()
+            .start()
             .context("the import's proxy")?;
         let until_us = SystemClock.now().boot_us + START_US;
         let mut control = loop {
-            match open(proxy.addr(), id) {
+            match open(&proxy, id) {
                 Ok(connection) => break connection,
                 Err(_) if SystemClock.now().boot_us < until_us => pause(RETRY_PAUSE),
                 Err(error) => anyhow::bail!(
@@ -80,7 +91,15 @@ impl Cluster {
         for command in [&["SELECT", "0"][..], &["MULTI"], &["EXEC"]] {
             control.call(command).context("the cluster")?;
         }
-        Ok(Self { proxy, id, databases: AtomicU32::new(0), control: Mutex::new(control) })
+        Ok(Self {
+            proxy,
+            id,
+            databases: AtomicU32::new(0),
+            loading: Mutex::default(),
+            partitions: map.partitions,
+            place_locks: map.partitions.iter().map(|_| Mutex::new(())).collect(),
+            control: Mutex::new(control),
+        })
     }
 
     /// Opens a connection whose writes are those of the import.
@@ -88,7 +107,7 @@ impl Cluster {
     /// # Errors
     /// The system refuses the connection.
     pub(super) fn open(&self) -> anyhow::Result<Client> {
-        let mut connection = open(self.proxy.addr(), self.id)?;
+        let mut connection = open(&self.proxy, self.id)?;
         // A write behind a refused SELECT runs in the database that was selected before, which must not be another import's.
         if let Some(database) = databases_in(self.databases()).next() {
             connection.call(&["SELECT", &database.to_string()])?;
@@ -113,16 +132,37 @@ impl Cluster {
         updated.and_then(|()| self.sync())
     }
 
-    /// Makes exactly these of the import's databases refuse reads, and waits until every partition knows that.
+    /// The databases that refuse reads because of the primary with this index.
+    pub(super) fn loading(&self, primary: usize) -> u32 {
+        self.loading.lock().get(&primary).copied().unwrap_or(0)
+    }
+
+    /// Makes exactly `databases` refuse reads because of each of `primaries`, and waits until every partition knows that.
+    /// Apart from those of other primaries, all of the import's databases can then be read.
     ///
     /// # Errors
     /// The cluster fails for long.
-    pub(super) fn set_loading(&self, databases: u32) -> anyhow::Result<()> {
-        if self.map()?.feature_level < level::internal::LOADING_DATABASES {
+    pub(super) fn set_loading(
+        &self,
+        primaries: impl IntoIterator<Item = usize>,
+        databases: u32,
+    ) -> anyhow::Result<()> {
+        let mut loading = self.loading.lock();
+        loading.extend(primaries.into_iter().map(|primary| (primary, databases)));
+        let all = loading.values().fold(0, |all, databases| all | databases);
+        let map = self.map()?;
+        if map.feature_level < level::internal::LOADING_DATABASES
+            || map.following().loading() & self.databases() == all
+        {
             return Ok(());
         }
-        self.change(&["LOAD", &self.id.to_string(), &databases.to_string()])?;
+        self.change(&["LOAD", &self.id.to_string(), &all.to_string()])?;
         self.sync()
+    }
+
+    /// Keeps the other primaries' streams from storing a place in the partition of `slot`, which has one for each database.
+    pub(super) fn lock_place(&self, slot: Slot) -> MutexGuard<'_, ()> {
+        self.place_locks[usize::from(self.partitions.of(slot).0)].lock()
     }
 
     /// Answers probes and `ringfort promote`, to show that the import is alive. Returns the cut-over that has been
@@ -162,14 +202,6 @@ impl Cluster {
             self.map()?.following().import(self.id).filter(|import| !import.is_replaced).ok_or(TakenAway)?;
         }
         Ok(())
-    }
-
-    /// Whether no other import has a database.
-    ///
-    /// # Errors
-    /// The proxy does not answer.
-    pub(super) fn is_only_import(&self) -> anyhow::Result<bool> {
-        Ok(self.map()?.following().databases() & !self.databases() == 0)
     }
 
     /// Ends the state of the import's databases, and waits until every partition takes the writes of clients.
@@ -268,8 +300,9 @@ fn send(connection: &mut Client, action: &[&str]) -> anyhow::Result<()> {
     repeat(connection, &command).map(drop)
 }
 
-fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Client> {
-    let mut connection = Client::open_host(&proxy.to_string(), None, Limits::for_data(2 * DEADLINE))?;
+fn open(proxy: &Running, id: u32) -> anyhow::Result<Client> {
+    let socket = Transport::Plain(Handover::to(proxy).connect()?);
+    let mut connection = Client::over(socket, Limits::for_data(2 * DEADLINE))?;
     if let Some(Login { user, password, .. }) = Login::current() {
         connection.call(&ringfort_session::tool_login(&user, &password))?;
     }

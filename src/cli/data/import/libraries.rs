@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //! - The source's FUNCTION DELETE and FLUSH remove only libraries that this import has added.
-//! - Its FUNCTION LOAD and RESTORE change no library of others.
+//! - Its FUNCTION LOAD and RESTORE replace only those too, and only while the cluster has the code that this import gave
+//!   them. Any other needs `--replace-functions`.
 //! - At the cut-over, the cluster has each library of the source.
 
 use std::collections::BTreeSet;
@@ -14,20 +15,27 @@ use ringfort_wire::functions::Text;
 use super::apply::{repeat, try_repeat};
 use super::live::Live;
 use crate::cli::access::client::Client;
-use crate::cli::data::load::{Codes, codes_in};
+use crate::cli::data::load::{Codes, codes_in, other_code};
 
 /// The libraries of one import's source.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct Libraries {
     codes: Codes,
-    /// The names that the cluster did not have before this import.
+    /// The names that the cluster did not have before this import, and those whose code it has replaced.
     added: BTreeSet<Text>,
 }
 
 impl Libraries {
     /// Starts with the libraries of the copy, which were installed into a cluster that had those in `before`.
-    pub(super) fn new(codes: Codes, before: &Codes) -> Self {
-        Self { added: codes.keys().filter(|name| !before.contains_key(*name)).cloned().collect(), codes }
+    ///
+    /// # Errors
+    /// The folder of `--state` cannot be written.
+    pub(super) fn start(&mut self, live: &Live<'_>, codes: Codes, before: &Codes) -> anyhow::Result<()> {
+        // An earlier process with the same folder may have added some already.
+        self.added.retain(|name| codes.contains_key(name));
+        self.added.extend(differing(&codes, before).into_keys());
+        self.codes = codes;
+        self.save(live)
     }
 
     /// Learns what the cluster really has, after it or the folder has gone back. A second site has no libraries of others.
@@ -75,6 +83,15 @@ impl Libraries {
             return Ok(());
         }
         let present = fetch(live, connection)?;
+        let changed = differing(&differing(&wanted, &self.codes), &present);
+        // APPEND fails if another client has taken a name since the dump.
+        let mut policy = "APPEND";
+        for name in changed.keys().filter(|name| present.contains_key(*name)) {
+            let is_own = (self.added.contains(name) || live.is_second_site())
+                && present.get(name) == self.codes.get(name);
+            anyhow::ensure!(is_own || live.args.load.replace_functions, other_code(name));
+            policy = "REPLACE";
+        }
         // Delete first, because a new library may reuse the name of a function.
         for (name, code) in self.codes.extract_if(.., |name, _| !wanted.contains_key(name)) {
             if self.added.remove(&name) && present.get(&name) == Some(&code) {
@@ -85,26 +102,17 @@ impl Libraries {
                 ));
             }
         }
-        let changed: Codes =
-            wanted.into_iter().filter(|(name, code)| self.codes.get(name) != Some(code)).collect();
-        let is_alone = live.cluster.is_only_import()?;
-        for (name, code) in &changed {
-            let is_own = self.added.contains(name) || is_alone && self.codes.contains_key(name);
-            if !is_own && present.get(name).is_some_and(|other| other != code) {
-                return live.skip(&format!(
-                    "it has loaded the function library '{name}', which others have here with other code"
-                ));
-            }
-        }
         // After a restart, a library that is installed already would seem to be of others.
-        self.added.extend(changed.keys().filter(|name| !present.contains_key(*name)).cloned());
+        let added_before = self.added.clone();
+        self.added.extend(changed.keys().cloned());
         self.save(live)?;
-        if let Err(error) = install(connection, &changed)? {
-            self.added.retain(|name| self.codes.contains_key(name));
+        if let Err(error) = install(connection, &changed, policy)? {
+            self.added = added_before;
+            self.save(live)?;
             return live
                 .skip_refused(&format!("the cluster answers FUNCTION RESTORE: {}", escape(&error)), &error);
         }
-        self.codes.extend(changed);
+        self.codes = wanted;
         self.save(live)
     }
 
@@ -128,7 +136,7 @@ impl Libraries {
                 "another import or a client has changed the function library '{name}', so it differs from the source's"
             );
         }
-        install(connection, &missing)?
+        install(connection, &missing, "APPEND")?
             .map_err(|error| anyhow::anyhow!("cannot load the functions: {}", escape(&error)))
     }
 
@@ -148,17 +156,24 @@ impl Libraries {
     }
 }
 
+/// Returns those of `codes` that `others` lacks, or has with other code.
+fn differing(codes: &Codes, others: &Codes) -> Codes {
+    let mut codes = codes.clone();
+    codes.retain(|name, code| others.get(name) != Some(code));
+    codes
+}
+
 /// Returns the cluster's libraries.
 fn fetch(live: &Live<'_>, connection: &mut Client) -> anyhow::Result<Codes> {
     live.cluster.update_map()?;
     codes_in(repeat(connection, &[b"FUNCTION", b"DUMP"])?.as_bytes().unwrap_or_default())
 }
 
-/// Adds or replaces libraries. Returns the text of a refusal.
-fn install(connection: &mut Client, codes: &Codes) -> anyhow::Result<Result<(), String>> {
+/// Installs libraries by FUNCTION RESTORE with a `policy`. Returns the text of a refusal.
+fn install(connection: &mut Client, codes: &Codes, policy: &str) -> anyhow::Result<Result<(), String>> {
     if codes.is_empty() {
         return Ok(Ok(()));
     }
     let payload = dump(codes.values().map(|code| &code[..]));
-    Ok(try_repeat(connection, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"])?.map(drop))
+    Ok(try_repeat(connection, &[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()])?.map(drop))
 }

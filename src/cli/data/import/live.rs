@@ -269,7 +269,7 @@ impl<'a> Live<'a> {
         let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
         self.check_cluster()?;
         // This comes before the load is recorded, because only a load ends that state.
-        self.cluster.set_loading(0)?;
+        self.cluster.set_loading(copies.iter().map(|(feed, _)| self.index_of(feed)), 0)?;
         self.loader.finish_setup(&plan)?;
         for ((feed, copy), keys) in copies.into_iter().zip(&plan.survey.keys_by_file) {
             feed.keys.store(*keys, SeqCst);
@@ -317,8 +317,7 @@ impl<'a> Live<'a> {
         self.prepare(&sources, &mut self.sources.lock(), || {
             let scope = if self.is_second_site() { Scope::Cluster } else { Scope::Written };
             let before = self.loader.install_functions(&plan, &self.filter.databases(&sources), scope)?;
-            *self.libraries.lock() = Libraries::new(plan.codes(), &before);
-            self.libraries.lock().save(self)
+            self.libraries.lock().start(self, plan.codes(), &before)
         })?;
         Ok(plan)
     }
@@ -351,8 +350,8 @@ impl<'a> Live<'a> {
         self.cluster.follow(set_of(&databases))?;
         // Count again, since clients could write until now.
         let existing = self.loader.check_announced(&databases)?;
-        if sources.iter().all(Option::is_none) && self.args.load.replace && existing.keys() != 0 {
-            self.cluster.set_loading(set_of(&databases))?;
+        if sources.iter().all(Option::is_none) {
+            self.cluster.set_loading([0], set_of(&databases))?;
         }
         self.loader.delete_keys(&existing)?;
         *sources = prepared;
@@ -372,10 +371,7 @@ impl<'a> Live<'a> {
             self.prepare(&[source].into(), &mut sources, || Ok(()))
                 .with_context(|| format!("the source has begun to write database {source}"))?;
             // An import that has died may have left the database loading.
-            let loading = self.cluster.map()?.following().loading();
-            if loading >> database & 1 == 1 {
-                self.cluster.set_loading(loading & !(1 << database))?;
-            }
+            self.cluster.set_loading([], 0)?;
             self.progress.phase("following", Total::Unknown);
         }
         Ok(Some(database))

@@ -37,12 +37,12 @@ pub(super) fn prepare(
     if live.feeds[0].has_lost_writes.load(SeqCst) {
         live.with_connection(|connection| live.libraries.lock().refresh(live, connection))?;
     }
-    live.begin_load(copies, &plan)?;
-    live.cluster.set_loading(live.cluster.databases())?;
-    // Every primary of a cluster has the same functions.
+    // Every primary of a cluster has the same functions. They go first, because they may still be refused.
     if copies[0].0.primary == &live.source.primaries[0] {
         live.with_connection(|connection| live.libraries.lock().replace(live, connection, plan.codes()))?;
     }
+    live.begin_load(copies, &plan)?;
+    live.cluster.set_loading(copies.iter().map(|(feed, _)| live.index_of(feed)), live.cluster.databases())?;
     for (feed, _) in copies {
         databases_in(followed).try_for_each(|database| flush::run(live, database, &feed.primary.slots))?;
     }

@@ -25,9 +25,12 @@ impl Live<'_> {
         let own = self.cluster.map()?.following().import_with_state(saved.number);
         // From here on the previous process changes nothing, even if it was only stalled.
         self.cluster.follow(own.map_or(0, |own| own.databases))?;
+        // What the previous process has left half done stays hidden until this one has completed it.
+        self.cluster
+            .set_loading([0], self.cluster.map()?.following().loading() & self.cluster.databases())?;
+        *self.libraries.lock() = state.libraries()?;
         let Some(stream) = saved.stream else { return Ok(false) };
         *self.sources.lock() = saved.sources;
-        *self.libraries.lock() = state.libraries()?;
         let feed = &self.feeds[0];
         *feed.history.lock() = stream.source.clone();
         feed.has_lost_writes.store(stream.has_lost_writes, SeqCst);

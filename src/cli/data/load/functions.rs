@@ -42,17 +42,21 @@ impl Loader<'_> {
             return Ok(Codes::new());
         }
         let before = if is_flushed { Codes::new() } else { codes_in(&self.call(&[b"FUNCTION", b"DUMP"])?)? };
-        for (name, _) in codes.iter().filter(|(name, code)| before.get(*name).is_some_and(|old| old != *code))
-        {
+        let changed = codes.iter().filter(|(name, code)| before.get(*name) != Some(code));
+        // APPEND fails if another client has taken a name since the dump.
+        let mut policy = if is_flushed { "FLUSH" } else { "APPEND" };
+        for (name, _) in changed.clone().filter(|(name, _)| before.contains_key(*name)) {
+            anyhow::ensure!(self.options.replace_functions, other_code(name));
             anyhow::ensure!(
                 fetch_status(self.target)?.following.iter().all(|database| databases.contains(database)),
                 "the cluster has other code for the function library '{name}', which may be that of another import: rename \
                  the library, or remove the cluster's by FUNCTION DELETE"
             );
             self.progress.warn(&format!("the cluster's function library '{name}' is replaced by other code"));
+            policy = "REPLACE";
         }
-        let payload = dump(codes.values().map(|code| &code[..]));
-        self.call(&[b"FUNCTION", b"RESTORE", &payload, if is_flushed { b"FLUSH" } else { b"REPLACE" }])?;
+        let payload = dump(changed.map(|(_, code)| &code[..]));
+        self.call(&[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()])?;
         Ok(before)
     }
 
@@ -86,6 +90,14 @@ impl Loader<'_> {
         let replies = replies.context("cannot load the functions, so no key was changed")?;
         Ok(replies.first().and_then(|reply| reply.as_bytes()).unwrap_or_default().to_vec())
     }
+}
+
+/// The refusal to replace a library that other applications may use.
+pub(in crate::cli) fn other_code(name: &Text) -> String {
+    format!(
+        "the cluster has other code for the function library '{name}', which all its databases share: rename one of the \
+         two, or add --replace-functions"
+    )
 }
 
 /// Parses a payload of FUNCTION DUMP.
