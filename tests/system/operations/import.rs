@@ -8,6 +8,7 @@ mod rights;
 mod several;
 mod sources;
 mod state;
+mod transactions;
 
 use rustix::process::Signal;
 

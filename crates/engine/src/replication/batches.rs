@@ -1,145 +1,209 @@
-//! Collects the writes of a stream into transactions that store their *place*, and drops those that the cluster has.
+//! Collects the transactions of a source into *batches*, each of which the cluster executes as one transaction.
 //!
-//! No transaction may mix an unsharded database with another. So each of those has its own batch and place, and the sharded
-//! databases share one. The source's transactions obey the same rule if it is a feed.
+//! A single command of the source counts as a transaction too. No transaction of the cluster may mix an unsharded database
+//! with another, so each of those has its own batch, and the sharded databases share one.
+//!
+//! # Invariants
+//! - A transaction of the source lies in one batch, or its databases are hidden before any part of it is executed.
+//! - The changes of one database keep their order.
 
 use std::collections::BTreeMap;
 
 use ringfort_ring::UNSHARDED_DATABASES;
-use serde::{Deserialize, Serialize};
+use ringfort_wire::following::databases_in;
 
-use super::Write;
+use super::{Step, Write};
 
-/// Bytes of arguments from which the batches must be executed, even within a transaction of the source.
-const BYTES_MAX: usize = 4 << 20;
-
-/// One action of a stream. The same stream always yields the same steps.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Step {
-    /// The stream's offset after the step's command.
-    pub offset: u64,
-    /// The step's number within its command, from 1. A copy is step 0 at its offset.
-    pub number: u64,
+/// What the cluster must do for an [action](super::Action). Databases are those of the cluster, and a set of them has bit n
+/// for database n.
+#[derive(Debug)]
+pub enum Change {
+    Write(Write),
+    /// Empties a set of databases that [share a batch](sets_by_batch).
+    Flush(u32),
+    /// Removes the keys of one of several primaries from such a set.
+    FlushPrimary(u32),
+    /// Swaps two databases that share a batch.
+    Swap(u8, u8),
+    /// Executes FUNCTION with these arguments, its name first.
+    Function(Vec<Vec<u8>>),
 }
 
-/// What a partition stores for an import.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
-    pub stream: u64,
+/// One change of a stream.
+#[derive(Debug)]
+pub struct Entry {
     pub step: Step,
-    /// `false` while a step that takes several commands is under way.
-    pub is_done: bool,
-    /// The replication id to which the offset belongs. Release 0.4.0 cannot read a place that has one.
-    pub source: Option<[u8; 20]>,
+    /// See [`StreamCommand::transaction`](super::StreamCommand::transaction).
+    pub transaction: u64,
+    pub change: Change,
 }
 
-impl Place {
-    pub fn encode(self) -> Vec<u8> {
-        let mut bytes = [self.stream, self.step.offset, self.step.number, self.is_done.into()]
-            .map(u64::to_le_bytes)
-            .concat();
-        bytes.extend(self.source.into_iter().flatten());
-        bytes
-    }
-
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (bytes, source) = bytes.split_at_checked(32)?;
-        let words: [[u8; 8]; 4] = bytes.as_chunks::<8>().0.try_into().ok()?;
-        let [stream, offset, number, is_done] = words.map(u64::from_le_bytes);
-        Some(Self {
-            stream,
-            step: Step { offset, number },
-            is_done: is_done == 1,
-            source: source.try_into().ok(),
-        })
-    }
-
-    /// Packs a replication id, unless it has another form than 40 hexadecimal digits.
-    pub fn pack_id(id: &str) -> Option<[u8; 20]> {
-        let bytes = (0..id.len()).step_by(2).map(|at| u8::from_str_radix(id.get(at..at + 2)?, 16).ok());
-        bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
-    }
-
-    pub fn source_id(self) -> Option<String> {
-        self.source.map(|id| id.map(|byte| format!("{byte:02x}")).concat())
-    }
+/// One part of a [`plan`]. Each must be complete before the next one starts.
+#[derive(Debug)]
+pub enum Task<'a> {
+    /// Makes a set of databases refuse reads until the end of the plan.
+    Hide(u32),
+    Batch(Vec<&'a Entry>),
+    /// Executes a change that no transaction can hold.
+    Alone(&'a Entry),
 }
 
-/// The writes that wait for their transactions. Databases are those of the cluster.
-#[derive(Debug, Default)]
-pub struct Batches {
-    /// The last step of each batch that an earlier process has applied.
-    applied: BTreeMap<u64, Step>,
-    waiting: BTreeMap<u64, Vec<(Step, Write)>>,
-    bytes: usize,
-    step: Step,
+/// Two batches that replace one.
+#[derive(Debug)]
+pub struct Halves<'a> {
+    pub batches: [&'a [&'a Entry]; 2],
+    /// The databases to hide first, because the cut lies within a transaction of the source.
+    pub hidden: u32,
 }
 
-impl Batches {
-    /// Takes the place that the cluster has stored in a database.
-    pub fn note_applied(&mut self, database: u64, step: Step) {
-        let applied = self.applied.entry(batch_of(database)).or_default();
-        *applied = step.max(*applied);
-    }
-
-    /// Begins the steps of the command that ends at `offset`.
-    pub fn begin_command(&mut self, offset: u64) {
-        self.step = Step { offset, number: 0 };
-    }
-
-    /// Returns the next step, unless it is applied. A step without a `database` must run when no write waits, so any later
-    /// place shows that it is applied.
-    pub fn next_step(&mut self, database: Option<u64>) -> Option<Step> {
-        self.step.number += 1;
-        let applied = match database {
-            Some(database) => self.applied.get(&batch_of(database)),
-            None => self.applied.values().max(),
+/// Plans the execution of whole transactions.
+pub fn plan(entries: &[Entry]) -> Vec<Task<'_>> {
+    let mut tasks = Vec::new();
+    let mut waiting = BTreeMap::<u64, Vec<&Entry>>::new();
+    for transaction in entries.chunk_by(|one, next| one.transaction == next.transaction) {
+        let are_apart = |pair: &[Entry]| {
+            pair[0].change.batch().is_none() || pair[0].change.batch() != pair[1].change.batch()
         };
-        (Some(&self.step) > applied).then_some(self.step)
+        if transaction.windows(2).any(are_apart) {
+            tasks.push(Task::Hide(databases_of(transaction)));
+        }
+        for entry in transaction {
+            if let Some(batch) = entry.change.batch() {
+                waiting.entry(batch).or_default().push(entry);
+            } else {
+                tasks.extend(std::mem::take(&mut waiting).into_values().map(Task::Batch));
+                tasks.push(Task::Alone(entry));
+            }
+        }
     }
-
-    /// Adds a write, and returns whether the batches are full.
-    pub fn add(&mut self, step: Step, write: Write) -> bool {
-        self.bytes += write.args.iter().map(Vec::len).sum::<usize>();
-        self.waiting.entry(batch_of(write.database)).or_default().push((step, write));
-        self.bytes >= BYTES_MAX
-    }
-
-    /// Takes the batches, which may be executed in any order.
-    pub fn take(&mut self) -> Vec<Vec<(Step, Write)>> {
-        self.bytes = 0;
-        std::mem::take(&mut self.waiting).into_values().collect()
-    }
+    tasks.extend(waiting.into_values().map(Task::Batch));
+    tasks
 }
 
-fn batch_of(database: u64) -> u64 {
+/// Cuts a batch that the cluster refuses near its middle, between two transactions of the source if it has several. `None`
+/// if it has only one change.
+pub fn halve<'a>(batch: &'a [&'a Entry]) -> Option<Halves<'a>> {
+    let middle = Some(batch.len() / 2).filter(|middle| *middle != 0)?;
+    let boundary = (1..batch.len())
+        .filter(|at| batch[at - 1].transaction != batch[*at].transaction)
+        .min_by_key(|at| at.abs_diff(middle));
+    let hidden = if boundary.is_some() { 0 } else { databases_of(batch.iter().copied()) };
+    Some(Halves { batches: batch.split_at(boundary.unwrap_or(middle)).into(), hidden })
+}
+
+/// Divides databases into the sets that share a batch.
+pub fn sets_by_batch(databases: impl Iterator<Item = u8>) -> impl Iterator<Item = u32> {
+    let mut sets = BTreeMap::<u64, u32>::new();
+    databases.for_each(|database| *sets.entry(batch_of(database.into())).or_default() |= 1 << database);
+    sets.into_values()
+}
+
+/// Names the batch of a database.
+pub fn batch_of(database: u64) -> u64 {
     if UNSHARDED_DATABASES.contains(&(database as u8)) { database } else { 0 }
 }
 
+impl Change {
+    /// The database that stores the change's [place](super::Place); `None` for a change of the functions.
+    pub fn database(&self) -> Option<u64> {
+        match self {
+            Self::Write(write) => Some(write.database),
+            _ => databases_in(self.databases()).next().map(u64::from),
+        }
+    }
+
+    /// The set of all databases that change.
+    pub fn databases(&self) -> u32 {
+        match self {
+            Self::Write(write) => 1 << write.database | write.target().map_or(0, |target| 1 << target),
+            Self::Flush(databases) | Self::FlushPrimary(databases) => *databases,
+            Self::Swap(one, other) => 1 << one | 1 << other,
+            Self::Function(_) => 0,
+        }
+    }
+
+    /// `None` if no transaction can hold the change.
+    fn batch(&self) -> Option<u64> {
+        match self {
+            Self::Write(write) if !write.fits_a_request() || write.crosses_batches() => None,
+            Self::FlushPrimary(_) => None,
+            _ => self.database().map(batch_of),
+        }
+    }
+}
+
+impl Write {
+    /// Whether this is a MOVE or COPY between two databases of the cluster that no command may use together.
+    pub fn crosses_batches(&self) -> bool {
+        self.target().is_some_and(|target| batch_of(target) != batch_of(self.database))
+    }
+}
+
+fn databases_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u32 {
+    entries.into_iter().fold(0, |set, entry| set | entry.change.databases())
+}
+
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use super::super::{Action, Checkpoint, StreamReader};
     use super::*;
 
-    #[test]
-    fn exactly_the_steps_up_to_their_own_place_are_dropped() {
-        let mut batches = Batches::default();
-        for (database, offset, number) in [(0, 30, 2), (1, 5, 1), (16, 10, 1)] {
-            let place = Place {
-                stream: 1,
-                step: Step { offset, number },
-                is_done: true,
-                source: Place::pack_id(&"0f".repeat(20)),
-            };
-            assert_eq!(place.source_id(), Some("0f".repeat(20)));
-            assert_eq!(Place::decode(&place.encode()), Some(place));
-            batches.note_applied(database, place.step);
+    /// The entries for inline commands, which are separated by semicolons.
+    pub(in crate::replication) fn entries(lines: &str) -> Vec<Entry> {
+        let stream = format!("{lines}\n").replace(';', "\n");
+        let mut entries = Vec::new();
+        for command in StreamReader::new(Checkpoint::default()).read(stream.as_bytes(), 0).unwrap() {
+            for action in command.actions {
+                let change = match action {
+                    Action::Write(write) => Change::Write(write),
+                    Action::Flush(Some(database)) => Change::Flush(1 << database),
+                    Action::Function(args) => Change::Function(args),
+                    other => panic!("{other:?}"),
+                };
+                entries.push(Entry { step: Step::default(), transaction: command.transaction, change });
+            }
         }
-        let mut are_new = |offset, databases: [Option<u64>; 3]| {
-            batches.begin_command(offset);
-            databases.map(|database| batches.next_step(database).is_some())
+        entries
+    }
+
+    /// The first key of each change.
+    fn keys(batch: &[&Entry]) -> String {
+        let key = |entry: &&Entry| match &entry.change {
+            Change::Write(write) => char::from(write.args[1][0]),
+            _ => '*',
         };
-        assert_eq!(are_new(10, [Some(16), None, Some(16)]), [false, false, true]);
-        assert_eq!(are_new(30, [Some(1); 3]), [false, false, true]);
-        assert_eq!(are_new(40, [None, Some(0), Some(17)]), [true; 3]);
+        batch.iter().map(key).collect()
+    }
+
+    #[test]
+    fn a_transaction_is_in_one_batch_or_hidden() {
+        let table = "
+            INCR a; MSET b 1 c 1; MULTI; FLUSHDB; SELECT 1; MOVE d 2; EXEC -> abc*d
+            INCR a; SELECT 16; DEL b c; SELECT 0; INCR d -> ad, bc
+            INCR a; MULTI; INCR b; SELECT 16; INCR c; EXEC -> hide 0x10001, ab, c
+            INCR a; MOVE b 16; INCR c -> a, alone b, c
+            MULTI; MOVE a 16; MOVE b 16; EXEC -> hide 0x10001, alone a, alone b
+            SELECT 1; MULTI; INCR a; FUNCTION FLUSH; INCR b; EXEC -> hide 0x2, a, alone *, b";
+        let shown = |task: &Task<'_>| match task {
+            Task::Hide(databases) => format!("hide {databases:#x}"),
+            Task::Batch(batch) => keys(batch),
+            Task::Alone(entry) => format!("alone {}", keys(&[entry])),
+        };
+        for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+            let tasks: Vec<String> = plan(&entries(sent)).iter().map(shown).collect();
+            assert_eq!(tasks.join(", "), expected.trim(), "{sent}");
+        }
+    }
+
+    #[test]
+    fn only_a_lone_transaction_is_cut_and_then_hidden() {
+        let halves = |lines: &str| {
+            let entries = entries(lines);
+            let batch: Vec<&Entry> = entries.iter().collect();
+            halve(&batch).map(|halves| format!("{} {}", halves.batches.map(keys).join(" "), halves.hidden))
+        };
+        assert_eq!(halves("INCR a; INCR b; DEL c d e f g").unwrap(), "ab cdefg 0");
+        assert_eq!(halves("MULTI; DEL a b; SELECT 2; DEL c d; EXEC").unwrap(), "ab cd 5");
+        assert_eq!(halves("INCR a"), None);
     }
 }

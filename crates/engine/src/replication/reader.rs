@@ -25,6 +25,8 @@ pub struct StreamCommand {
     /// The source's selected database.
     pub database: u64,
     pub actions: Vec<Action>,
+    /// The offset at which the command's transaction begins, or outside MULTI the command itself.
+    pub transaction: u64,
     /// The replication offset after the command.
     pub offset: u64,
 }
@@ -72,7 +74,13 @@ impl StreamReader {
         self.rewriter.push(bytes);
         while let Some(actions) = self.rewriter.next_command(now_ms)? {
             let offset = self.start_offset + self.rewriter.decoded_bytes();
-            self.queued.push(StreamCommand { database: self.rewriter.database, actions, offset });
+            let transaction = self.checkpoint.offset;
+            self.queued.push(StreamCommand {
+                database: self.rewriter.database,
+                actions,
+                transaction,
+                offset,
+            });
             if !self.rewriter.is_in_multi {
                 complete.append(&mut self.queued);
                 let Rewriter { database, source_ms, .. } = self.rewriter;

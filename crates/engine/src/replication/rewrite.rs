@@ -5,8 +5,8 @@
 //!
 //! - Relative expiries, which Redis sends up to version 6.2, become absolute, because an import's commands run at the time 0.
 //! - Conditions that have held, and options that Ringfort lacks and that change no key, are dropped.
-//! - Commands that treat their keys one by one are divided, so that they need no transaction.
-//! - MULTI and EXEC are dropped. The final state depends only on the order of each key's commands.
+//! - Commands that treat their keys one by one are divided, so that each part needs only one partition.
+//! - MULTI and EXEC become no action. The [reader](super::StreamReader) notes which commands belong together.
 //!
 //! # Invariants
 //! - Whatever the source sends, an [`Action`] changes only keys or functions, and never blocks.
@@ -14,8 +14,6 @@
 use ringfort_resp::{
     Command, CommandDecoder, CommandSpec, Limits, ProtocolError, Status, commands, parse_i64,
 };
-
-use super::MoveHalf;
 
 /// Most bytes of a key or a name that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -47,7 +45,6 @@ type Args = Vec<Vec<u8>>;
 
 /// What the import must do for a command of the source. Databases have the source's numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Action {
     /// Executes a command on keys.
     Write(Write),
@@ -73,9 +70,6 @@ pub struct Write {
     pub target_at: Option<usize>,
     #[doc(hidden)]
     pub spec: &'static CommandSpec,
-    /// Which half of a divided move the write is, if any.
-    #[doc(hidden)]
-    pub half: Option<MoveHalf>,
 }
 
 /// Why a stream cannot be followed any further.
@@ -209,7 +203,7 @@ impl Rewriter {
             _ => None,
         };
         target_at.map(|at| database(&args[at])).transpose()?;
-        Ok(Action::Write(Write { database: self.database, args, target_at, spec, half: None }))
+        Ok(Action::Write(Write { database: self.database, args, target_at, spec }))
     }
 }
 

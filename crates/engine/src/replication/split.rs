@@ -17,7 +17,12 @@ impl Write {
         let limits = Limits::default();
         self.args.len() <= limits.args_max
             && self.args.iter().all(|arg| arg.len() <= limits.bulk_bytes_max)
-            && request_bytes(&self.args) <= limits.command_bytes_max
+            && self.request_bytes() <= limits.command_bytes_max
+    }
+
+    /// At least the bytes that the write takes in a request.
+    pub fn request_bytes(&self) -> usize {
+        request_bytes(&self.args)
     }
 
     /// Returns the writes to execute instead of this one; `None` if it is small or cannot be divided.
@@ -54,7 +59,7 @@ impl Write {
     pub fn replaced(&self, command: Command, args: &[&[u8]]) -> Self {
         let spec = command.spec();
         let args = [spec.name.as_bytes()].iter().chain(args).map(|arg| arg.to_vec()).collect();
-        Self { database: self.database, args, target_at: None, spec, half: None }
+        Self { database: self.database, args, target_at: None, spec }
     }
 
     /// Turns a pop of several elements into a command that removes them without returning them.

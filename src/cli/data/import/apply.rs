@@ -1,25 +1,21 @@
-//! Applies the spooled stream of one primary to the cluster, in [stages](Schedule) of [rounds](Round).
+//! Applies the spooled stream of one primary to the cluster: reads it, gives its actions the cluster's databases, and has
+//! them [executed](executor).
 //!
 //! # Invariants
-//! - A command is sent again only after an error that says that it was not executed.
-//! - A round is complete before the next one starts, and before a command that concerns whole databases.
+//! - A command is sent again only if it certainly was not executed.
 //! - The stream's applied offset passes a command only when the cluster has acknowledged it.
 
-mod once;
+mod executor;
+mod transactions;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use parking_lot::Mutex;
 use ringfort_client::terminal::escape;
-use ringfort_resp::commands::is_option;
+use ringfort_resp::Command;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
-use ringfort_resp::{Command, write_command};
-use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::following::databases_in;
 
 use super::cluster::{RETRY_PAUSE, may_pass};
@@ -28,33 +24,28 @@ use super::feed::{Feed, NeedsCopy, Stream};
 use super::live::{Live, MOMENT, uptime};
 use super::server::Server;
 use super::spool::is_damage;
-use super::{flush, large_keys};
 use crate::cli::access::client::Client;
-use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::Filter;
+use crate::cli::data::promote::databases_named;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::internal::cut_over::Writes;
 use crate::replication::internal::{
-    Cause, MoveHalf, Refusal, Schedule, SourceModules, StreamCommand, StreamReader,
+    Cause, Change, Entry, Refusal, SourceModules, Steps, StreamCommand, StreamReader, batch_of, sets_by_batch,
 };
-use crate::replication::{Action, Round, StreamError, Write};
-pub(super) use once::{Once, read_places};
+use crate::replication::{Action, StreamError, Write};
+use executor::Executor;
+pub(super) use transactions::{Transactions, read_places};
 
 /// Bytes of the stream that are read at once.
 const READ_BYTES: usize = 256 << 10;
 /// Longest wait for the stream, after which the thread checks whether the import has ended.
 const READ_WAIT: Duration = Duration::from_millis(100);
-/// Most connections for writes over several slots. A proxy runs one such write of a connection at a time.
-const CONNECTIONS_MAX: usize = 8;
 /// Most new copies in a row that commands may need, each within `STABLE` of the last. The source forks for every one.
 const COPIES_MAX: u64 = 10;
 const STABLE: Duration = Duration::from_secs(60);
 /// Time between two checkpoints of `--state`. A restart reads the stream again from the last one.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Writes that are executed wholly or not at all.
-type Group = Vec<Write>;
 
 /// The applying side of one stream.
 pub(super) struct Applier<'a> {
@@ -63,10 +54,8 @@ pub(super) struct Applier<'a> {
     /// `None` if the source is a feed, whose commands mean the same here.
     pub(super) modules: Option<&'a SourceModules>,
     has_warned_of_filters: bool,
-    schedule: Schedule,
-    round: Round,
-    /// The elements of the divided moves that are popped and not yet pushed, by the number of their move.
-    popped: Mutex<BTreeMap<usize, Vec<u8>>>,
+    steps: Steps,
+    executor: Executor<'a>,
     /// The writes so far to keys outside the primary's slots.
     misplaced: u64,
 }
@@ -78,9 +67,8 @@ impl<'a> Applier<'a> {
             feed,
             modules: (!live.source.is_feed()).then_some(&live.source.modules),
             has_warned_of_filters: false,
-            schedule: Schedule::new(live.loader.implied_tags()),
-            round: Round::new(live.loader.implied_tags()),
-            popped: Mutex::default(),
+            steps: Steps::default(),
+            executor: Executor::new(live, feed, None),
             misplaced: 0,
         }
     }
@@ -89,7 +77,7 @@ impl<'a> Applier<'a> {
     ///
     /// # Errors
     /// A command cannot be applied, so that the cluster would differ from the source.
-    pub(super) fn run(mut self, stream: &Stream) -> anyhow::Result<()> {
+    pub(super) fn run(mut self, stream: &'a Stream) -> anyhow::Result<()> {
         let started = uptime();
         match self.follow(stream) {
             Err(error) if error.is::<NeedsCopy>() && !self.live.is_promoted() => {
@@ -110,14 +98,21 @@ impl<'a> Applier<'a> {
                 stream.has_ended.store(true, SeqCst);
                 Ok(())
             }
+            Err(error) if self.executor.hidden() != 0 => anyhow::bail!(
+                "{error:#}; reads of {} get LOADING, because a transaction is applied in part",
+                databases_named(self.executor.hidden())
+            ),
             outcome => outcome,
         }
     }
 
-    fn follow(&mut self, stream: &Stream) -> anyhow::Result<()> {
+    fn follow(&mut self, stream: &'a Stream) -> anyhow::Result<()> {
         let (mut reader, mut buffer) = (StreamReader::new(stream.start), vec![0; READ_BYTES]);
         self.live.check_no_known_loss(self.feed)?;
-        let mut once = stream.kept.as_ref().map(|kept| Once::start(self.live, kept)).transpose()?;
+        if let Some(kept) = &stream.kept {
+            self.executor = Executor::new(self.live, self.feed, Some(kept));
+            kept.places.lock().iter().for_each(|(database, step)| self.steps.note_applied(*database, *step));
+        }
         self.feed.set_complete_until(stream.start.source_ms);
         let (mut saved, mut saved_at) = (stream.start, uptime());
         while !self.live.is_over() {
@@ -141,7 +136,7 @@ impl<'a> Applier<'a> {
             if !commands.is_empty() {
                 let last_write = commands.iter().rfind(|command| !command.actions.is_empty());
                 stream.written.fetch_max(last_write.map_or(0, |command| command.offset), SeqCst);
-                self.apply(commands, checkpoint.source_ms, once.as_mut())?;
+                self.apply(commands, checkpoint.source_ms)?;
                 stream.applied.store(checkpoint.offset, SeqCst);
             }
             *stream.examined.lock().get_or_insert(stream.start.offset) += len as u64;
@@ -166,15 +161,10 @@ impl<'a> Applier<'a> {
     /// # Errors
     /// See [`Applier::run`].
     pub(super) fn apply_all(&mut self, commands: Vec<StreamCommand>) -> anyhow::Result<()> {
-        self.apply(commands, 0, None)
+        self.apply(commands, 0)
     }
 
-    fn apply(
-        &mut self,
-        mut commands: Vec<StreamCommand>,
-        source_ms: u64,
-        once: Option<&mut Once<'_>>,
-    ) -> anyhow::Result<()> {
+    fn apply(&mut self, mut commands: Vec<StreamCommand>, source_ms: u64) -> anyhow::Result<()> {
         let live = self.live;
         for StreamCommand { database, actions, .. } in &mut commands {
             actions.retain(|action| is_imported(&live.filter, *database, action));
@@ -194,7 +184,7 @@ impl<'a> Applier<'a> {
         while !live.with_writes(Writes::begin_batch) {
             pause(MOMENT);
         }
-        let outcome = self.apply_batch(commands, source_ms, once);
+        let outcome = self.apply_batch(commands, source_ms);
         live.with_writes(Writes::end_batch);
         outcome
     }
@@ -202,22 +192,8 @@ impl<'a> Applier<'a> {
     /// Fails for a write that cannot be translated, unless its key may be left out.
     fn refuse(&self, Refusal { write, cause }: &Refusal) -> anyhow::Result<()> {
         match cause {
-            Cause::OtherMeaning => self.need_whole_value(&format!("{write} {cause}")),
+            Cause::OtherMeaning => self.live.need_whole_value(&format!("{write} {cause}")),
             Cause::LongNumber | Cause::FeatureLevel => self.live.skip(&format!("{write} {cause}")),
-        }
-    }
-
-    /// Like [`Self::copy_again`], for a write to a document or a filter. If this succeeds, the key must be deleted.
-    fn need_whole_value(&self, why: &str) -> anyhow::Result<()> {
-        let options = &self.live.args.load;
-        if options.skip_unsupported {
-            self.live.skip(&format!("a whole key, because {why}"))
-        } else if options.is_append_only {
-            self.live.skip(&format!("{why}: let its server run BGREWRITEAOF with `aof-use-rdb-preamble yes`"))
-        } else {
-            self.copy_again(format!(
-                "{why} (--scan needs no such write, and --skip-unsupported leaves its key out)"
-            ))
         }
     }
 
@@ -234,12 +210,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    fn apply_batch(
-        &mut self,
-        commands: Vec<StreamCommand>,
-        source_ms: u64,
-        once: Option<&mut Once<'_>>,
-    ) -> anyhow::Result<()> {
+    fn apply_batch(&mut self, commands: Vec<StreamCommand>, source_ms: u64) -> anyhow::Result<()> {
         let live = self.live;
         if live.with_writes(|writes| writes.is_counting()) {
             count_writes(live, self.feed, &commands)?;
@@ -249,126 +220,84 @@ impl<'a> Applier<'a> {
         }
         let len = commands.len() as u64;
         *self.feed.complete_until_ms.lock() = None;
-        if let Some(once) = once {
-            for command in commands {
-                once.batches.begin_command(command.offset);
-                command.actions.into_iter().try_for_each(|action| once.take(self, action))?;
-            }
-            once.finish(self)?;
-        } else {
-            commands
-                .into_iter()
-                .flat_map(|command| command.actions)
-                .try_for_each(|action| self.take(action))?;
-            self.end_schedule()?;
+        let mut entries = Vec::new();
+        let translated = commands.into_iter().try_for_each(|command| self.add(command, &mut entries));
+        // The transactions before one that cannot be applied still count.
+        self.executor.run(&entries)?;
+        // An earlier process may have applied the start of a transaction that this one has yet to read.
+        if self.steps.has_caught_up() {
+            self.executor.reveal()?;
         }
+        translated?;
         self.feed.set_complete_until(source_ms);
         live.commands.fetch_add(len, SeqCst);
         self.feed.keys.fetch_max(len.min(1), SeqCst);
         Ok(())
     }
 
-    fn take(&mut self, action: Action) -> anyhow::Result<()> {
-        match action {
-            Action::Write(write) => return self.pieces_of(write, Self::schedule),
-            Action::Unsupported(what) => {
-                return self.live.skip(&format!("Ringfort lacks the command of {what}"));
+    /// Adds the changes of a command that the cluster lacks. After an error, `entries` has none of its transaction.
+    fn add(&mut self, command: StreamCommand, entries: &mut Vec<Entry>) -> anyhow::Result<()> {
+        let transaction = command.transaction;
+        self.steps.begin_command(command.offset);
+        for action in command.actions {
+            let is_flush = matches!(action, Action::Flush(_));
+            let changes =
+                self.translate(action).inspect_err(|_| entries.retain(|it| it.transaction != transaction))?;
+            // A flush is one step, because the databases that follow can differ after a restart.
+            let shared_step = is_flush.then(|| self.steps.next_step());
+            for change in changes {
+                let step = shared_step.unwrap_or_else(|| self.steps.next_step());
+                if self.steps.is_new(step, change.database()) {
+                    entries.push(Entry { step, transaction, change });
+                }
             }
-            _ => self.end_schedule()?,
         }
-        let is_merged = self.live.args.load.merge;
-        match action {
-            // Every primary of a cluster gets the same functions.
-            Action::Function(_) if self.feed.primary != &self.live.source.primaries[0] => Ok(()),
-            Action::Function(args) => self
-                .live
-                .with_connection(|connection| self.live.libraries.lock().apply(self.live, connection, &args)),
-            _ if is_merged => {
-                anyhow::bail!("it has flushed or swapped a database, which with --merge has other keys too")
-            }
-            Action::Flush(database) => self
-                .live
-                .followed(database)
-                .try_for_each(|database| flush::run(self.live, database, &self.feed.primary.slots)),
-            Action::Swap(one, other) => self.swap(one, other),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
-    /// Gives a write the cluster's databases, and hands it to `take` in pieces that the cluster accepts.
-    fn pieces_of(
-        &mut self,
-        mut write: Write,
-        mut take: impl FnMut(&mut Self, Write) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    fn translate(&mut self, action: Action) -> anyhow::Result<Vec<Change>> {
+        let live = self.live;
+        Ok(match action {
+            Action::Write(write) => self.pieces_of(write)?.into_iter().map(Change::Write).collect(),
+            // Every primary of a cluster gets the same functions.
+            Action::Function(_) if self.feed.primary != &live.source.primaries[0] => Vec::new(),
+            Action::Function(args) => vec![Change::Function(args)],
+            Action::Flush(_) | Action::Swap(..) if live.args.load.merge => {
+                anyhow::bail!("it has flushed or swapped a database, which with --merge has other keys too")
+            }
+            Action::Flush(database) => {
+                let flush =
+                    if live.source.primaries.len() == 1 { Change::Flush } else { Change::FlushPrimary };
+                sets_by_batch(live.followed(database)).map(flush).collect()
+            }
+            Action::Swap(one, other) => vec![self.swap(one, other)?],
+            Action::Unsupported(what) => {
+                live.skip(&format!("Ringfort lacks the command of {what}"))?;
+                Vec::new()
+            }
+        })
+    }
+
+    /// Gives a write the cluster's databases, and returns it in pieces that the cluster accepts.
+    fn pieces_of(&mut self, mut write: Write) -> anyhow::Result<Vec<Write>> {
         // A server refuses a command whose keys are in several slots, except MSETEX, which is divided by now.
         if !write.keys().all(|key| self.feed.primary.slots.serves(key)) {
-            return self.leave_out(&write);
+            return self.leave_out(&write).map(|()| Vec::new());
         }
         if !self.live.filter.includes(write.database) {
-            return self.copy_again(format!(
-                "{} has brought a key from database {}",
-                write.describe(),
-                write.database
-            ));
+            let why = format!("{} has brought a key from database {}", write.describe(), write.database);
+            return self.live.copy_again(why).map(|()| Vec::new());
         }
         if write.target().is_some_and(|target| !self.live.filter.includes(target)) {
             write = write.replaced(Command::Del, &[&write.args[1]]);
         }
-        let Some(database) = self.live.database(write.database)? else { return Ok(()) };
+        let Some(database) = self.live.database(write.database)? else { return Ok(Vec::new()) };
         write.database = database.into();
         if let Some((at, target)) = write.target_at.zip(write.target()) {
-            let Some(target) = self.live.database(target)? else { return Ok(()) };
+            let Some(target) = self.live.database(target)? else { return Ok(Vec::new()) };
             write.args[at] = target.to_string().into_bytes();
         }
-        match write.split() {
-            Some(pieces) => pieces.into_iter().try_for_each(|piece| take(self, piece)),
-            None => take(self, write),
-        }
-    }
-
-    fn schedule(&mut self, write: Write) -> anyhow::Result<()> {
-        if is_plain(&write) {
-            self.schedule.add(write);
-            return if self.schedule.is_full() { self.end_schedule() } else { Ok(()) };
-        }
-        self.end_schedule()?;
-        if is_apart(&write) {
-            let refusal =
-                self.live.with_connection(|connection| large_keys::execute(self.live, connection, &write))?;
-            refusal.map_or(Ok(()), |error| self.check(&write, &Value::Error(error)))
-        } else if write.fits_a_request() {
-            self.live
-                .with_connection(|connection| self.execute(connection, vec![std::slice::from_ref(&write)]))
-        } else if write.spec.command == Command::Restore {
-            large_keys::restore(self.live, &write)
-        } else if write.args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) {
-            self.live.skip(&format!(
-                "{} has a value above {} MiB, which Ringfort cannot hold",
-                write.describe(),
-                VALUE_BYTES_MAX >> 20
-            ))
-        } else {
-            self.copy_again(format!("{} is too large for one request", write.describe()))
-        }
-    }
-
-    fn end_schedule(&mut self) -> anyhow::Result<()> {
-        for stage in self.schedule.take() {
-            for mut write in stage {
-                if let Some(MoveHalf::Push(number)) = write.half {
-                    // The list can be empty here only if an earlier command was skipped.
-                    let Some(element) = self.popped.get_mut().remove(&number) else { continue };
-                    write.args.push(element);
-                }
-                while let Err(refused) = self.round.add(write) {
-                    self.end_round()?;
-                    write = refused;
-                }
-            }
-            self.end_round()?;
-        }
-        Ok(())
+        Ok(write.split().unwrap_or_else(|| vec![write]))
     }
 
     /// Passes over a write outside the primary's slots. No client sees its result, unless the slot is moving here.
@@ -392,141 +321,15 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    fn end_round(&mut self) -> anyhow::Result<()> {
-        let [of_one_slot, others] = self.round.take();
-        let shares = others.chunks(others.len().div_ceil(CONNECTIONS_MAX).max(1));
-        let shares: Vec<&[Group]> =
-            shares.chain([&of_one_slot[..]]).filter(|share| !share.is_empty()).collect();
-        let execute = |share: &&[Group]| {
-            self.live.with_connection(|connection| {
-                self.execute(connection, share.iter().map(|group| &group[..]).collect())
-            })
-        };
-        match &shares[..] {
-            [share] => execute(share),
-            shares => in_parallel(shares, execute).into_iter().collect(),
-        }
-    }
-
-    /// Executes groups that share no slot, and repeats those that are refused for now.
-    fn execute(&self, connection: &mut Client, mut groups: Vec<&[Write]>) -> anyhow::Result<()> {
-        let started_us = SystemClock.now().boot_us;
-        loop {
-            let (mut commands, mut selected) = (Vec::new(), None);
-            let lens: Vec<usize> =
-                groups.iter().map(|group| encode(group, &mut selected, &mut commands)).collect();
-            let replies = connection.exchange(&commands, lens.iter().sum())?;
-            // Only the last reply of each group is judged below, and that is a success even behind a refused SELECT.
-            if let Some(error) = replies
-                .iter()
-                .filter_map(Value::as_error)
-                .find(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm)
-            {
-                anyhow::bail!("the cluster answers: {}", escape(error));
-            }
-            let mut replies = replies.into_iter();
-            let mut refused = Vec::new();
-            for (group, len) in groups.into_iter().zip(lens) {
-                match (replies.nth(len - 1).context("a reply is missing")?, group) {
-                    (Value::Error(error), _) if may_pass(&error, started_us) => refused.push(group),
-                    (Value::Error(error), [write]) => self.retry(connection, write, error)?,
-                    (reply, [write]) => self.check(write, &reply)?,
-                    // The transaction has met a limit or was not even queued, and so has changed nothing.
-                    (Value::Error(error), _) if ErrorClass::of_text(&error) == ErrorClass::ExecAbort => {
-                        group.chunks(1).try_for_each(|write| self.execute(connection, vec![write]))?;
-                    }
-                    (Value::Array(replies), _) => self.check_all(group, &replies)?,
-                    (reply, _) => {
-                        anyhow::bail!("the cluster answers a transaction: {}", escape(&format!("{reply:?}")))
-                    }
-                }
-            }
-            if refused.is_empty() {
-                return Ok(());
-            }
-            pause(RETRY_PAUSE);
-            groups = refused;
-        }
-    }
-
-    /// Checks the replies of a group's transaction, which has a SELECT wherever the database changes.
-    fn check_all(&self, group: &[Write], replies: &[Value]) -> anyhow::Result<()> {
-        let (mut replies, mut database) = (replies.iter(), group[0].database);
-        group.iter().try_for_each(|write| {
-            let selects = usize::from(std::mem::replace(&mut database, write.database) != write.database);
-            self.check(write, replies.nth(selects).context("a reply is missing")?)
-        })
-    }
-
-    fn check(&self, write: &Write, reply: &Value) -> anyhow::Result<()> {
-        if let (Some(MoveHalf::Pop(number)), Value::Bulk(element)) = (write.half, reply) {
-            self.popped.lock().insert(number, element.clone());
-        }
-        let Value::Error(error) = reply else { return Ok(()) };
-        let what = format!(
-            "the cluster answers {} in database {}: {}",
-            write.describe(),
-            write.database,
-            escape(error)
-        );
-        if !write.spec.command.is_json()
-            || is_final(error)
-            || ErrorClass::of_cause(error) == ErrorClass::WrongType
-        {
-            return self.live.skip_refused(&what, error);
-        }
-        self.need_whole_value(&what)?;
-        self.live.with_connection(|connection| {
-            connection.call(&["SELECT", &write.database.to_string()])?;
-            repeat(connection, &[b"DEL", &write.args[1]]).map(drop)
-        })
-    }
-
-    /// Executes a write that the cluster has refused with `error` in another way, if there is one.
-    fn retry(&self, connection: &mut Client, write: &Write, error: String) -> anyhow::Result<()> {
-        let is_invalid = |error: &str| {
-            matches!(
-                ErrorClass::of_cause(error),
-                ErrorClass::WrongType | ErrorClass::Rejected(Rejection::Syntax)
-            )
-        };
-        let may_be_too_large = self.schedule.spans_slots(write) && !is_final(&error) && !is_invalid(&error);
-        let refusal =
-            if may_be_too_large { large_keys::execute(self.live, connection, write)? } else { Some(error) };
-        match refusal {
-            None => Ok(()),
-            Some(error) if may_need_copy(write) && !is_final(&error) => {
-                self.copy_again(format!("the cluster answers {}: {}", write.describe(), escape(&error)))
-            }
-            Some(error) => self.check(write, &Value::Error(error)),
-        }
-    }
-
-    /// Gets the effect of a command that cannot be applied from a new copy, or with `--skip-unsupported` leaves it out.
-    fn copy_again(&self, why: String) -> anyhow::Result<()> {
-        if self.live.args.load.skip_unsupported { self.live.skip(&why) } else { Err(NeedsCopy(why).into()) }
-    }
-
-    /// The cluster's databases for two that the source has swapped.
-    fn swapped(&self, one: u64, other: u64) -> anyhow::Result<[u8; 2]> {
+    /// The change for two databases that the source has swapped.
+    fn swap(&self, one: u64, other: u64) -> anyhow::Result<Change> {
         let needs_copy = NeedsCopy(format!("it has swapped databases {one} and {other}"));
         anyhow::ensure!(self.live.filter.includes(one) && self.live.filter.includes(other), needs_copy);
         let (Some(one), Some(other)) = (self.live.database(one)?, self.live.database(other)?) else {
             anyhow::bail!("it has swapped a database that is not imported")
         };
-        anyhow::ensure!(!are_apart(one.into(), other.into()), needs_copy);
-        Ok([one, other])
-    }
-
-    fn swap(&self, one: u64, other: u64) -> anyhow::Result<()> {
-        let [one, other] = self.swapped(one, other)?;
-        // After an error the databases may be swapped, so the command cannot be sent again.
-        let swap =
-            |connection: &mut Client| connection.call(&["SWAPDB", &one.to_string(), &other.to_string()]);
-        self.live
-            .with_connection(swap)
-            .map(drop)
-            .with_context(|| format!("SWAPDB {one} {other} in the cluster"))
+        anyhow::ensure!(batch_of(one.into()) == batch_of(other.into()), needs_copy);
+        Ok(Change::Swap(one, other))
     }
 }
 
@@ -538,6 +341,25 @@ impl Live<'_> {
     pub(super) fn skip_refused(&self, what: &str, error: &str) -> anyhow::Result<()> {
         anyhow::ensure!(!is_final(error), "{what}");
         self.skip(what)
+    }
+
+    /// Gets the effect of a command that cannot be applied from a new copy, or with `--skip-unsupported` leaves it out.
+    fn copy_again(&self, why: String) -> anyhow::Result<()> {
+        if self.args.load.skip_unsupported { self.skip(&why) } else { Err(NeedsCopy(why).into()) }
+    }
+
+    /// Like [`Self::copy_again`], for a write to a document or a filter. If this succeeds, the key must be deleted.
+    fn need_whole_value(&self, why: &str) -> anyhow::Result<()> {
+        let options = &self.args.load;
+        if options.skip_unsupported {
+            self.skip(&format!("a whole key, because {why}"))
+        } else if options.is_append_only {
+            self.skip(&format!("{why}: let its server run BGREWRITEAOF with `aof-use-rdb-preamble yes`"))
+        } else {
+            self.copy_again(format!(
+                "{why} (--scan needs no such write, and --skip-unsupported leaves its key out)"
+            ))
+        }
     }
 
     /// The cluster's databases that a flush of one of the source's concerns, or with `None` a flush of all.
@@ -577,60 +399,12 @@ fn is_imported(filter: &Filter, selected: u64, action: &Action) -> bool {
     }
 }
 
-/// Whether a write can be sent as it is, together with others.
-fn is_plain(write: &Write) -> bool {
-    write.fits_a_request() && !is_apart(write) && !may_need_copy(write)
-}
-
-fn is_apart(write: &Write) -> bool {
-    write.target().is_some_and(|target| are_apart(write.database, target))
-}
-
-/// Whether no command may use both of these databases of the cluster.
-fn are_apart(one: u64, other: u64) -> bool {
-    one != other && [one, other].iter().any(|database| UNSHARDED_DATABASES.contains(&(*database as u8)))
-}
-
-/// Whether a write must run alone, and takes a new copy if the cluster refuses it. The patterns of SORT read keys that the
-/// command does not name, and Ringfort lacks Valkey's search in a polygon.
-fn may_need_copy(write: &Write) -> bool {
-    match write.spec.command {
-        Command::Sort => write.args[2..].iter().any(|arg| arg.contains(&b'*')),
-        Command::GeoSearchStore => write.args[3..].iter().any(|arg| is_option(arg, "bypolygon")),
-        _ => false,
-    }
-}
-
-/// Appends the commands of a group, and returns their number. `selected` is the connection's database, if that is certain.
-fn encode(group: &[Write], selected: &mut Option<u64>, out: &mut Vec<u8>) -> usize {
-    let (mut len, mut database, is_transaction) = (0, *selected, group.len() > 1);
-    let mut push = |args: &[&[u8]]| {
-        write_command(args, out);
-        len += 1;
-    };
-    for (n, write) in group.iter().enumerate() {
-        if database.replace(write.database) != Some(write.database) {
-            push(&[b"SELECT", write.database.to_string().as_bytes()]);
-            // A SELECT inside a transaction takes effect only if that is executed.
-            *selected = (n == 0).then_some(write.database);
-        }
-        if n == 0 && is_transaction {
-            push(&[b"MULTI"]);
-        }
-        push(&write.args.iter().map(Vec::as_slice).collect::<Vec<_>>());
-    }
-    if is_transaction {
-        push(&[b"EXEC"]);
-    }
-    len
-}
-
 /// Sends an idempotent command until it succeeds.
 pub(super) fn repeat(connection: &mut Client, args: &[&[u8]]) -> anyhow::Result<Value> {
     try_repeat(connection, args)?.map_err(|error| anyhow::anyhow!("the cluster answers: {}", escape(&error)))
 }
 
-/// Like [`repeat`], but returns the text of a lasting refusal.
+/// Sends a command again while the cluster refuses it for now. Returns the text of a lasting refusal.
 pub(super) fn try_repeat(connection: &mut Client, args: &[&[u8]]) -> anyhow::Result<Result<Value, String>> {
     let started_us = SystemClock.now().boot_us;
     loop {

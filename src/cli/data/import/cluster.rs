@@ -42,6 +42,8 @@ pub(super) struct Cluster {
     proxy: Running,
     /// The import's id in the map.
     pub(super) id: u32,
+    /// The cluster's feature level at the import's start.
+    pub(super) first_level: u16,
     /// The databases that follow this import, with bit n for database n.
     databases: AtomicU32,
     /// For each primary, the databases that have only a part of its copy or of one of its transactions.
@@ -94,6 +96,7 @@ impl Cluster {
         Ok(Self {
             proxy,
             id,
+            first_level: map.feature_level,
             databases: AtomicU32::new(0),
             loading: Mutex::default(),
             partitions: map.partitions,

@@ -1,6 +1,6 @@
 //! Executes the writes that would copy more between slots than a transaction may, such as the RENAME of a large key.
 //!
-//! The import is the only writer of its databases, so it needs no transaction. It reads each key in pieces, writes it under a
+//! The import is the only writer of its databases, which refuse reads meanwhile, so it needs no transaction. It reads each key in pieces, writes it under a
 //! temporary name into the slot of the destination, and executes the command there. One value at a time is in its memory.
 
 use anyhow::Context as _;
@@ -254,6 +254,6 @@ fn expiry_of(number: Option<i64>) -> Option<u64> {
     number.filter(|at_ms| *at_ms > 0).map(i64::cast_unsigned)
 }
 
-fn texts_of(reply: &Reply) -> anyhow::Result<Vec<&[u8]>> {
+pub(super) fn texts_of(reply: &Reply) -> anyhow::Result<Vec<&[u8]>> {
     reply.elements().and_then(|all| all.iter().map(Reply::as_bytes).collect()).context(MALFORMED)
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 
-use super::apply::{Once, read_places};
+use super::apply::{Transactions, read_places};
 use super::cluster_history::LOST_WRITES;
 use super::feed::{Feed, FullCopy, NeedsCopy, Stream};
 use super::live::Live;
@@ -101,7 +101,7 @@ impl Live<'_> {
             if let Some((state, kept)) = self.state.zip(stream.kept.as_ref()) {
                 self.cluster.update_map()?;
                 // Without these places, a folder that is put back could load this copy over a later one.
-                Once::start(self, kept)?.store_copy(stream.start.offset, false)?;
+                Transactions::new(self, Some(kept)).store_copy(stream.start.offset, false)?;
                 let history = feed.history.lock().clone();
                 state.begin_load(kept, stream.start, &self.cluster.map()?, history)?;
             }
@@ -114,7 +114,7 @@ impl Live<'_> {
         stream
             .kept
             .iter()
-            .try_for_each(|kept| Once::start(self, kept)?.store_copy(stream.start.offset, true))?;
+            .try_for_each(|kept| Transactions::new(self, Some(kept)).store_copy(stream.start.offset, true))?;
         self.save_source_history(feed)?;
         self.save_checkpoint(stream, stream.start)
     }

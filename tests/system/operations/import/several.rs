@@ -108,3 +108,52 @@ fn a_source_changes_only_its_own_functions() {
     wait_for(&mut client, "FCALL second 0", ":1\r\n");
     wait_for(&mut client, "FCALL shared 0", ":1\r\n");
 }
+
+#[test]
+fn a_library_of_others_is_replaced_only_on_request() {
+    let Some(mut pair) = Pair::start() else { return };
+    let mut client = pair.cluster.client();
+    let refusal = "function library 'shared', which all its databases share";
+    load_library(&mut client, "shared", 1);
+    load_library(&mut pair.source, "shared", 2);
+    pair.write("SET key 1");
+    for flags in ["--scan", "--scan --merge", "--replace --skip-unsupported"] {
+        pair.expect(&format!("import URL {flags}"), false, refusal);
+    }
+    assert_eq!(client.call("FCALL shared 0") + &client.call("DBSIZE"), ":1\r\n:0\r\n");
+
+    // The same code is no conflict, but does not make the library the import's own.
+    load_library(&mut pair.source, "shared", 1);
+    let import = follow(&mut pair, "URL");
+    for result in [1, 2] {
+        load_library(&mut pair.source, "own", result);
+        wait_for(&mut client, "FCALL own 0", &format!(":{result}\r\n"));
+    }
+    load_library(&mut pair.source, "shared", 2);
+    ends(import, false, refusal);
+    assert_eq!(client.call("FCALL shared 0"), ":1\r\n");
+
+    // A library is no longer the import's own once a client has replaced it.
+    let import = follow(&mut pair, "URL --replace --replace-functions");
+    assert_eq!(client.call("FCALL shared 0"), ":2\r\n");
+    drop(import);
+    pair.expect("promote --force", true, "clients can write");
+    assert_eq!(client.call("FUNCTION FLUSH"), "+OK\r\n");
+    let import = follow(&mut pair, "URL --replace");
+    load_library(&mut client, "shared", 3);
+    load_library(&mut pair.source, "shared", 4);
+    ends(import, false, refusal);
+    assert_eq!(client.call("FCALL shared 0"), ":3\r\n");
+}
+
+#[test]
+fn nothing_waits_for_a_stopped_import() {
+    let Some(mut pair) = Pair::start() else { return };
+    let import = follow(&mut pair, "URL");
+    let mut client = pair.cluster.client();
+    for signal in [Signal::STOP, Signal::KILL] {
+        import.signal(signal);
+        assert_eq!(client.call("RINGFORT DISCONNECT nobody"), ":0\r\n");
+        assert_eq!(client.call("CLIENT UNPAUSE"), "+OK\r\n");
+    }
+}
