@@ -73,7 +73,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "N")]
     port: Option<u16>,
     /// Run one process with one replica, in place of redis-server: it takes a redis.conf and flags such as --requirepass,
-    /// --bind and --unixsocket. Its data is deleted when it stops, unless --dir, --save or --appendonly keeps it. With
+    /// --bind and --unixsocket. Its data is deleted when it stops, unless it has a redis.conf, --dir, --save or --appendonly. With
     /// --port 0 it takes a free port. It prints its address once it serves
     #[arg(long, conflicts_with_all = ["config", "data_dir", "faults", "log_to"], required_if_eq("port", "0"))]
     single: bool,

@@ -29,6 +29,11 @@ pub(super) struct Listener {
 }
 
 impl Listener {
+    /// Takes over a socket that is bound to the node's shared port.
+    pub(super) fn shared(socket: TcpListener) -> Self {
+        Self { socket, worker: None }
+    }
+
     /// Returns a second handle of the same port.
     pub(super) fn try_clone(&self) -> std::io::Result<Self> {
         let socket = TcpListener::from_std(self.socket.as_fd().try_clone_to_owned()?.into())?;
@@ -74,7 +79,7 @@ pub(super) async fn listen(
         (true, Some(address)) => (address, "tls_client", "tls_worker_port"),
         _ => return Ok(Vec::new()),
     };
-    let mut listeners = vec![Listener { socket: bind(address, key).await?, worker: None }];
+    let mut listeners = vec![Listener::shared(bind(address, key).await?)];
     let Some(ports) = ports else { return Ok(listeners) };
     for worker in 0..ports.workers {
         if let Some(port) = ports.port(worker, is_tls) {

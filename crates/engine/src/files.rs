@@ -12,6 +12,9 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// The free space of a file system that has no limit. Sums of it do not overflow.
+pub(crate) const UNLIMITED_BYTES: u64 = 1 << 50;
+
 /// What an [`io::Error`] holds after [`PathContext::at`].
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {operation} {}: {cause}", path.display())]
@@ -85,6 +88,12 @@ pub fn remove_if_present(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.at("remove", path),
     }
+}
+
+/// The bytes that are free for the files in `folder`. A file system that counts no blocks, such as ramfs, has no limit.
+pub fn free_bytes(folder: &Path) -> io::Result<u64> {
+    let stat = rustix::fs::statvfs(folder).map_err(io::Error::from).at("get the free space of", folder)?;
+    Ok(if stat.f_blocks == 0 { UNLIMITED_BYTES } else { stat.f_bavail.saturating_mul(stat.f_frsize) })
 }
 
 /// Makes a file, or the names in a folder, durable.

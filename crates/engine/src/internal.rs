@@ -3,7 +3,7 @@
 pub use crate::log::append::AppendThread;
 pub use crate::log::offline::OfflineLog;
 pub use crate::log::read_only::{ReadOnlyDisk, ReadOnlyFile};
-pub use crate::platform::preallocate;
+pub use crate::platform::{memory_file, preallocate};
 pub use crate::shard::divergence::Diverged;
 pub use crate::shard::invariants::succession::separate_successor;
 pub use crate::shard::transactions::announced::ProxyScript;

@@ -34,7 +34,7 @@ pub fn preallocate(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
 }
 
 /// Creates a file in memory. Elsewhere it is a temporary file without a name.
-pub(crate) fn memory_file(name: &str) -> io::Result<File> {
+pub fn memory_file(name: &str) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt as _;
     #[cfg(target_os = "linux")]
     if !ringfort_resp::internal::is_portable() {

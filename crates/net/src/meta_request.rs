@@ -29,6 +29,9 @@ const FORGOTTEN: &str =
 /// by every machine's clock. See `clients/admissions.rs`.
 const ACCESS_CHANGE_WAIT: Duration = Duration::from_millis(2 * CLOCK_SKEW_MAX_MS);
 
+/// Time between two checks whether a change of the durability is complete.
+const DURABILITY_POLL: Duration = Duration::from_millis(20);
+
 /// Allows one change of the functions at a time per process, because each needs a thread, a Lua engine and megabytes of
 /// JSON.
 static CHANGING_FUNCTIONS: Mutex<()> = Mutex::const_new(());
@@ -60,7 +63,10 @@ pub async fn run(
         change.known_epoch = map.epoch;
     }
     let known_epoch = map.epoch;
-    let map = submit(&Directory::default(), &map, hello, secret, &write, time).await?;
+    let mut map = submit(&Directory::default(), &map, hello, secret, &write, time).await?;
+    if matches!(&write, MetaChange::Durability(_)) {
+        map = wait_for_durability(map, (hello, secret), time).await?;
+    }
     let error = match &write {
         MetaChange::Functions(change) => map
             .functions()
@@ -85,6 +91,24 @@ pub async fn run(
         settings::wait_until_followed(&map, hello, secret).await?;
     }
     error.map_or(Ok(()), Err)
+}
+
+/// Returns a map in which the wanted durability is in force, so that it holds for every write after the reply.
+async fn wait_for_durability(
+    mut map: ClusterMap,
+    (hello, secret): (&Hello, Option<&PeerSecret>),
+    time: Duration,
+) -> Result<ClusterMap, String> {
+    let deadline = Instant::now() + time;
+    let no_change = MetaChange::Users(acl::Change::default());
+    while map.fsync != map.wants_fsync() {
+        if Instant::now() >= deadline {
+            return Err("ERR the change of appendfsync has begun, but the log is not synced yet".to_owned());
+        }
+        tokio::time::sleep(DURABILITY_POLL).await;
+        map = submit(&Directory::default(), &map, hello, secret, &no_change, time).await?;
+    }
+    Ok(map)
 }
 
 /// Waits until a change of who is admitted has taken effect. `map` has the change, and that of `base_epoch` had not.

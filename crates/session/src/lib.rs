@@ -109,7 +109,7 @@ pub mod internal {
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
     pub use crate::script_client::permissions::ScriptPermissions;
     pub use crate::session::pending_reads::oldest_read;
-    pub use crate::standalone::{FinalSave, Saves, Standalone};
+    pub use crate::standalone::{FinalSave, Persistence, SaveJob, Saves, Standalone, StopMode};
 }
 
 #[cfg(test)]

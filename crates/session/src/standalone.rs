@@ -3,10 +3,13 @@
 //! SHUTDOWN, SAVE and BGSAVE are not in the command table. They exist only on a port that was given a [`Standalone`], so no
 //! client can stop a process of a cluster, and no script can stop any.
 
+mod config;
+mod persistence;
 mod saves;
 mod shutdown;
 
-pub use saves::Saves;
+pub use persistence::{Persistence, StopMode};
+pub use saves::{SaveJob, Saves};
 pub use shutdown::FinalSave;
 
 use crate::clients::Clients;
@@ -31,7 +34,7 @@ const NOTHING_KEPT: &str =
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ServerCommand {
     Shutdown,
-    ShutdownSave { is_forced: bool },
+    ShutdownSave { mode: StopMode, is_forced: bool },
     Save,
     BgSave { may_schedule: bool },
 }
@@ -55,6 +58,13 @@ impl Clients {
     /// Whether the data outlives the process.
     pub(crate) fn keeps_data(&self) -> bool {
         self.standalone.get().is_none_or(|standalone| standalone.keeps_data)
+    }
+
+    /// The number of commands so far that may have written, which includes all scripts.
+    pub fn writes(&self) -> u64 {
+        let totals = self.totals();
+        let writes = totals.used().filter(|(spec, _)| spec.is_write || spec.command.is_script());
+        writes.map(|(_, command)| command.calls).sum()
     }
 
     pub(crate) fn save_state(&self) -> saves::SaveState {
@@ -99,7 +109,9 @@ impl Connection {
                 Ok(ServerCommand::BgSave { may_schedule: true })
             }
             ("bgsave", _) => Err("ERR syntax error".to_owned()),
-            ("shutdown", _) if standalone.request_stop.is_some() => shutdown::parse(&options),
+            ("shutdown", _) if standalone.request_stop.is_some() => {
+                shutdown::parse(&options, &standalone.saves.persistence.lock())
+            }
             _ => return None,
         };
         Some(match self.judge_by_name(&name, &options, host).and(command) {

@@ -275,7 +275,8 @@ pub fn of_level(mut pairs: BTreeMap<String, String>, level: u16) -> Result<BTree
     Ok(pairs)
 }
 
-fn failed(name: &[u8], why: &str) -> String {
+/// The reply to a CONFIG SET that is refused because of the option `name`.
+pub fn failed(name: &[u8], why: &str) -> String {
     let name = String::from_utf8_lossy(name);
     format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
 }
@@ -288,7 +289,7 @@ fn is_same(default: &str, value: &[u8]) -> bool {
 }
 
 /// Parses a size with Redis's units. An empty string is 0, as in Redis.
-fn memory(text: &str) -> Option<u64> {
+pub fn memory(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let factor = match unit.to_ascii_lowercase().as_str() {

@@ -28,11 +28,11 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::shard::machine::PartitionMachine;
 use cut::Cut;
 use file::RdbFile;
-pub(in crate::cli) use file::SaveHooks;
+pub(in crate::cli) use file::ServerSave;
 use nodes::RETRY;
 use pins::Pins;
-pub(in crate::cli) use writer::is_written_by_save;
-use writer::{Head, Server, Writer, Written};
+use writer::{Head, Writer, Written};
+pub(in crate::cli) use writer::{SAVE_AUX_NAME, Server};
 
 /// Nice value at which partitions are rebuilt. On a busy CPU the tool then gets half of a node's share.
 const NICE: i32 = 3;
@@ -86,13 +86,17 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes the file of SAVE, for the single server that has `map`.
-pub(in crate::cli) fn save(map: &ClusterMap, path: &std::path::Path, hooks: SaveHooks) -> anyhow::Result<()> {
-    (hooks.check_target)()?;
+/// Writes the data of the single server that has `map` to `path`.
+pub(in crate::cli) fn save(
+    map: &ClusterMap,
+    path: &std::path::Path,
+    server: Server,
+    save: ServerSave,
+    progress: &Progress,
+) -> anyhow::Result<Written> {
     let mut file = RdbFile::create(path)?;
-    file.save = Some(hooks);
-    let progress = Progress::new(progress::Options::default(), Stdout::Data);
-    back_up_cluster(Cluster::of(map.clone()), Server::Redis, file, &progress).map(drop)
+    file.save = Some(save);
+    back_up_cluster(Cluster::of(map.clone()), server, file, progress)
 }
 
 fn back_up_cluster(
@@ -128,12 +132,13 @@ fn write_cluster(
         users: acl_file(cluster, progress)?,
         settings: fetch_settings(cluster, progress)?,
     };
-    if let Some(save) = &file.save {
-        (save.cut_taken)();
+    match &file.save {
+        // A server keeps its priority: Debian's unit for redis-server kills a process that changes it.
+        Some(save) => (save.cut_taken)(),
+        None => lower_priority(),
     }
     let mut writer = Writer::begin(file, server, &head, progress)?;
 
-    lower_priority();
     progress.phase("writing", Total::Keys(cut.probes.iter().map(|probe| probe.keys).sum()));
     let mut reader = read::Reader::new(cluster, &cut, progress);
     for partition in cluster.map.partitions.iter() {

@@ -118,8 +118,7 @@ fn make_folder(folder: &Path) -> anyhow::Result<()> {
 
 /// Returns a warning if the data folder's disk has so little free space that writes will be refused.
 pub(super) fn low_space_warning(data_dir: &Path) -> Option<String> {
-    let disk = rustix::fs::statvfs(data_dir).ok()?;
-    warning_for_free_space(disk.f_bavail.saturating_mul(disk.f_frsize), data_dir)
+    warning_for_free_space(files::free_bytes(data_dir).ok()?, data_dir)
 }
 
 fn warning_for_free_space(free_bytes: u64, data_dir: &Path) -> Option<String> {

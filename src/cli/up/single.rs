@@ -2,39 +2,49 @@
 //!
 //! [`arguments`] sets Redis's arguments apart from Ringfort's. [`directives`] reads them and the files that they name, and
 //! [`options`] decides what each means here. The process then takes its [`folder`], opens its sockets ([`listen`]) and runs
-//! the node, perhaps as a [`daemon`]. At its [`first_start`] it loads the [`redis_files`].
+//! the node, perhaps as a [`daemon`]. It may [`load`] the [`redis_files`] at its start, and it [`save`]s them for the
+//! server of their [`origin`]. Its [`record`] tells those files from any that were put in their place.
 
 mod arguments;
 mod daemon;
 mod directives;
-mod first_start;
 mod folder;
 mod listen;
+mod load;
 mod notices;
 mod options;
+mod origin;
+mod record;
 mod redis_files;
+mod save;
+mod systemd;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use ringfort_ring::NodeId;
 
 use crate::cli::process;
 use crate::cli::terminal::output::{err, out};
 use crate::config::Config;
-use crate::node::{self, NodeOptions, StandaloneOptions};
+use crate::node::{self, NodeOptions, OwnPorts, StandaloneOptions};
 pub(in crate::cli) use arguments::for_clap;
 use directives::Directive;
-pub(in crate::cli) use first_start::is_half_loaded;
 use folder::DataFolder;
 use listen::Listeners;
 use notices::Notices;
 use options::{Defaults, Options};
+pub(in crate::cli) use record::is_half_loaded;
+use redis_files::RedisFiles;
 use ringfort_engine::internal::files::{self, PathContext as _};
+use save::Saver;
+use systemd::Systemd;
 
 /// The arguments of `up` that only `--single` takes.
 #[derive(Debug, clap::Args)]
@@ -43,7 +53,10 @@ pub(super) struct Args {
     /// The program was started under the name redis-server
     #[arg(long, hide = true, requires = "single")]
     as_redis_server: bool,
-    /// This process is the daemon, and reads its directives from stdin
+    /// The directives are on stdin, from an earlier process
+    #[arg(long, hide = true, requires = "single")]
+    from_stdin: bool,
+    /// This process is the daemon
     #[arg(long, hide = true, requires = "single")]
     as_daemon: bool,
     /// The arguments of redis-server
@@ -66,16 +79,27 @@ pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> any
     }
     let defaults = if args.as_redis_server { Defaults::Redis } else { Defaults::Single };
     if args.as_daemon {
-        return daemon::run(|directives, on_ready| serve(Options::new(directives, defaults)?, log, on_ready));
+        return daemon::run(|on_ready| serve(Options::new(&daemon::receive()?, defaults)?, log, on_ready));
     }
     // Redis has no exit code of its own for wrong options.
     let refuse = |error: anyhow::Error| match defaults {
         Defaults::Single => anyhow::Error::new(WrongUsage(format!("{error:#}"))),
         Defaults::Redis => error,
     };
-    let mut directives = directives::read(&args.redis).map_err(refuse)?;
-    directives.extend(port.map(|port| Directive::flag("port", vec![port.to_string()])));
-    let options = Options::new(&directives, defaults).map_err(refuse)?;
+    let arguments = if args.from_stdin {
+        daemon::receive()?
+    } else {
+        let mut arguments = directives::read(&args.redis).map_err(refuse)?;
+        arguments.directives.extend(port.map(|port| Directive::flag("port", vec![port.to_string()])));
+        arguments
+    };
+    let options = Options::new(&arguments, defaults).map_err(refuse)?;
+    if !args.from_stdin && arguments.directives.iter().any(Directive::exposes_secret) {
+        // `exec` returns only if it fails.
+        return daemon::command(&arguments, &options, log)
+            .and_then(|mut command| Err(command.exec().into()))
+            .context("cannot hide the passwords of the command line: put them into a config file");
+    }
     folder::create_dir(&options)?;
     for note in &options.notes {
         err(&format!("note: {note}"));
@@ -84,7 +108,7 @@ pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> any
         err(&format!("warning: {warning}"));
     }
     if options.is_daemon {
-        return daemon::start(&directives, defaults, log, open_log(&options)?);
+        return daemon::start(daemon::command(&arguments, &options, log)?, open_log(&options)?);
     }
     serve(options, log, &|| {})
 }
@@ -96,30 +120,44 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     }
     let notices = Notices { log_file: log_file.map(Arc::new), is_daemon: options.is_daemon };
     // Take the folder first, so that a server which is refused leaves the pid file of the running one alone.
-    let mut folder = DataFolder::open(&options, &notices)?;
-    let serving_lock = folder.serving_lock.take();
-    let first_load = first_start::prepare(&options, &folder, &notices)?;
-    let save = first_start::saver(&options, &folder)?;
+    let folder = DataFolder::open(&options, &notices)?;
+    let files = RedisFiles::new(&options)?;
     // As in Redis. This also keeps the path of a Unix socket short, which has about 100 bytes at most.
     std::env::set_current_dir(options.dir()).at("enter", options.dir())?;
     let Listeners { sockets, address, socket_file } = Listeners::open(&options)?;
-    let mut config = node_config(options.log_level)?;
+    // The sockets come first, so that a server whose port is taken leaves its folder as it is.
+    let systemd = Systemd(options.notify_socket.clone());
+    let starting = systemd.extend_timeout();
+    let load::Start { record, origin, load } = load::prepare(&options, &files, &folder, &notices)?;
+    let mut saver = Saver {
+        files,
+        folder: folder.path.clone(),
+        record,
+        origin,
+        notices: notices.clone(),
+        systemd: systemd.clone(),
+    };
+    let bind =
+        || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("cannot listen on a free port of loopback");
+    let ports = OwnPorts { client: bind()?, peer: bind()? };
+    let mut config = node_config(&ports, options.log_level)?;
     config.change_keys(|keys| keys.is_sharded = options.is_sharded);
     log.start(&config.log)?;
     process::raise_open_files();
     let pid_file = options.pid_file.as_deref().and_then(write_pid);
-    let shown = shown_settings(&options, &folder);
+    let shown = shown_settings(&options);
     let place = address.map_or_else(|| shown["unixsocket"].clone(), |address| address.to_string());
     let is_redis = options.defaults == Defaults::Redis;
-    let notify =
-        |state: &str| options.notify_socket.iter().for_each(|socket| daemon::notify_systemd(socket, state));
     let announce = || {
+        folder.path.as_deref().map_or(Ok(()), record::mark_unsaved)?;
         // Fixtures wait for these words of Redis, on stdout or in the log.
         let line = format!("Ready to accept connections on {place}");
         notices.log(&line);
         out(&if is_redis { line } else { format!("cluster \"single\" is ready on {place}") });
         on_ready();
-        notify("READY=1\n");
+        drop(starting);
+        systemd.notify("READY=1\n");
+        Ok(())
     };
     let standalone = StandaloneOptions {
         listeners: sockets,
@@ -128,7 +166,10 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         users: options.users,
         fsync: options.syncs_always,
         keeps_data: folder.is_kept(),
-        first_load,
+        persistence: options.persistence,
+        on_sigterm: options.on_sigterm,
+        on_sigint: options.on_sigint,
+        first_load: load,
         disabled: options.disabled.into(),
         shown,
         // A server that ignores SIGHUP would outlive its terminal, as Redis does.
@@ -144,18 +185,17 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         rebuild: false,
         has_moved: true,
     };
-    node::run_standalone(node, standalone, save, announce, || {
-        notify("STOPPING=1\n");
-        drop((pid_file, socket_file, serving_lock));
+    let save: node::Save = Box::new(move |server, map, job, saves| saver.save(server, map, job, saves));
+    node::run_standalone(node, ports, standalone, save, announce, || {
+        systemd.notify("STOPPING=1\n");
+        drop((pid_file, socket_file));
     })
 }
 
-/// Describes a cluster of one node, on two free ports.
-fn node_config(log_level: &str) -> anyhow::Result<Config> {
-    let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    // Both are open at once, so that they differ.
-    let (client, peer) = (bind()?, bind()?);
-    let (client, peer) = (client.local_addr()?, peer.local_addr()?);
+/// Describes a cluster of one node.
+fn node_config(ports: &OwnPorts, log_level: &str) -> anyhow::Result<Config> {
+    let client = ports.client.local_addr()?;
+    let peer = ports.peer.local_addr()?;
     let implied_tags = ringfort_cluster::internal::implied_tags::shipped_line();
     // As in Redis, only `appendfsync always` makes writes wait for the disk. The start applies that option.
     let text = format!(
@@ -166,12 +206,13 @@ fn node_config(log_level: &str) -> anyhow::Result<Config> {
 }
 
 /// The values of the fixed settings that this server obeys, for CONFIG GET.
-fn shown_settings(options: &Options, folder: &DataFolder) -> BTreeMap<&'static str, String> {
+fn shown_settings(options: &Options) -> BTreeMap<&'static str, String> {
     let path = |path: Option<&Path>| path.map(|path| path.display().to_string()).unwrap_or_default();
     let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
     BTreeMap::from([
         ("aclfile", path(options.acl_file.as_deref())),
-        ("appendonly", yes_or_no(folder.is_kept())),
+        ("appenddirname", options.append_dir_name.clone()),
+        ("appendfilename", options.append_file_name.clone()),
         ("bind", options.bind.join(" ")),
         ("daemonize", yes_or_no(options.is_daemon)),
         ("dbfilename", options.db_file_name.clone()),
@@ -197,7 +238,7 @@ fn write_pid(path: &Path) -> Option<RemovedOnDrop> {
     path.is_file().then(|| RemovedOnDrop(path.to_owned()))
 }
 
-/// A file that exists only while the server runs.
+/// A file that exists only while the server runs, or while a save does.
 struct RemovedOnDrop(PathBuf);
 
 impl Drop for RemovedOnDrop {

@@ -1,5 +1,6 @@
 //! Locks the data folder, binds the ports, and starts the tasks that need no cluster.
 
+use super::standalone::OwnPorts;
 use super::{ClientPorts, Node, put_back, stale};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint;
@@ -34,6 +35,7 @@ pub(super) struct Single {
     pub(super) secret: PeerSecret,
     /// Without a disk, the data folder is ignored.
     pub(super) has_disk: bool,
+    pub(super) ports: OwnPorts,
 }
 
 pub(super) async fn open(
@@ -50,7 +52,7 @@ pub(super) async fn open(
     let has_disk = single.as_ref().is_none_or(|single| single.has_disk);
     // Each start of a single server takes another peer port.
     let place = if single.is_some() { data_dir.display().to_string() } else { node.advertised_peer() };
-    let secret = config.load_peer_secret()?.or_else(|| single.map(|single| single.secret));
+    let secret = config.load_peer_secret()?.or_else(|| single.as_ref().map(|single| single.secret.clone()));
     config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
     config.exposure().declare();
@@ -86,8 +88,12 @@ pub(super) async fn open(
         Folder::without_disk(&id, workers, random()?)
     };
     let store_id = folder.store_id()?;
-    let listeners = listeners::listen(&node, worker_ports, false).await?;
-    let peer_listener = bind(node.peer, "peer").await?;
+    let (listeners, peer_listener) = match single {
+        Some(Single { ports, .. }) => {
+            (vec![listeners::Listener::shared(adopt(ports.client)?)], adopt(ports.peer)?)
+        }
+        None => (listeners::listen(&node, worker_ports, false).await?, bind(node.peer, "peer").await?),
+    };
     let tls_listeners = listeners::listen(&node, worker_ports, true).await?;
 
     let mut shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
@@ -163,6 +169,12 @@ pub(super) async fn open(
         Node { control, config: node, tls, may_be_stale, found, has_moved },
         ClientPorts { plain: listeners, tls: tls_listeners },
     ))
+}
+
+fn adopt(listener: std::net::TcpListener) -> std::io::Result<tokio::net::TcpListener> {
+    listener.set_nonblocking(true)?;
+    ringfort_net::stream::widen_backlog(&listener)?;
+    tokio::net::TcpListener::from_std(listener)
 }
 
 /// Periodically allocates or frees the [`ballast`].

@@ -21,11 +21,12 @@ use ringfort_proxy::server::internal::{Handover, POPS_GRACE, ProxyBuilder};
 use ringfort_proxy::server::{ProxyOptions, Running};
 use ringfort_resp::internal::ErrorClass;
 use ringfort_session::clients::Clients;
-use ringfort_session::internal::{FinalSave, Saves, Standalone};
+use ringfort_session::internal::{FinalSave, Persistence, Saves, Standalone, StopMode};
 use ringfort_wire::acl::{Change, DEFAULT_USER, OPEN_LINE, Request, User};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, PeerSecret, level};
+use rustix::process::Signal;
 pub(crate) use saves::{OwnServer, Save};
 use socket2::Socket;
 use std::collections::BTreeMap;
@@ -43,6 +44,12 @@ use tokio::task::{JoinSet, LocalSet, spawn_local};
 /// Time between two checks during the start or the stop. A test suite may wait for a start before each of its tests.
 const POLL: Duration = Duration::from_millis(1);
 
+/// The node's own ports, on loopback. They stay bound from the moment they are chosen, so no other process can take them.
+pub(crate) struct OwnPorts {
+    pub(crate) client: std::net::TcpListener,
+    pub(crate) peer: std::net::TcpListener,
+}
+
 /// How a standalone server differs from a node of a cluster.
 pub(crate) struct StandaloneOptions {
     /// The listening sockets for clients, of TCP or the Unix domain.
@@ -55,6 +62,10 @@ pub(crate) struct StandaloneOptions {
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) fsync: bool,
     pub(crate) keeps_data: bool,
+    pub(crate) persistence: Persistence,
+    /// What SIGTERM and SIGHUP save.
+    pub(crate) on_sigterm: StopMode,
+    pub(crate) on_sigint: StopMode,
     pub(crate) first_load: Option<Box<dyn FirstLoad>>,
     /// See [`Standalone::shown`].
     pub(crate) shown: BTreeMap<&'static str, String>,
@@ -70,21 +81,22 @@ pub(crate) struct StandaloneOptions {
 /// The node could not start, or had to stop.
 pub(crate) fn run_standalone(
     node: NodeOptions,
+    ports: OwnPorts,
     mut options: StandaloneOptions,
     save: Save,
-    on_ready: impl FnOnce(),
+    on_ready: impl FnOnce() -> anyhow::Result<()>,
     on_stop: impl FnOnce(),
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     LocalSet::new().block_on(&runtime, async {
         let mut signals = StopSignals::new()?;
         let mut hang_up = signal(SignalKind::hangup())?;
-        let stops_on_hang_up = options.stops_on_hang_up;
+        let StandaloneOptions { stops_on_hang_up, on_sigterm, on_sigint, .. } = options;
         // The peer port asks for no password, so close it to other processes by a secret that none of them knows.
         let secret = PeerSecret::new(format!("{:032x}", crate::node::random()?).as_bytes())
             .map_err(anyhow::Error::msg)?;
-        let (node, ports) =
-            open::open(node, None, Some(open::Single { secret, has_disk: options.keeps_data })).await?;
+        let single = open::Single { secret, has_disk: options.keeps_data, ports };
+        let (node, ports) = open::open(node, None, Some(single)).await?;
         let no_ports = ClientPorts { plain: Vec::new(), tls: Vec::new() };
         let Some((mut workers, access_confirmed)) = join::join(&node, &no_ports, &mut signals).await? else {
             return Ok(());
@@ -105,10 +117,12 @@ pub(crate) fn run_standalone(
             let shutdown = Arc::new(Notify::new());
             let server =
                 OwnServer { shared: Arc::clone(&node.control.shared), inbox: Arc::clone(&inboxes[0]) };
-            let saves = saves::start(server, save)?;
+            let saves = saves::start(server, options.persistence.clone(), save)?;
             let (proxy, handover) = start_proxy(&node, inboxes, &options, &saves, Arc::clone(&shutdown))?;
             let clients = Arc::clone(proxy.clients());
             services.proxy = Some(proxy);
+            on_ready()?;
+            spawn_local(saves::save_when_due(saves, Arc::clone(&clients)));
             // Tools need the cluster port. Without a TCP port, it would bypass the permissions of the Unix socket.
             if options.address.is_some() {
                 serve::accept_clients(&node, ports, inboxes)?;
@@ -119,21 +133,29 @@ pub(crate) fn run_standalone(
                 acceptors.spawn_local(accept(Listener::new(listener)?, handover.clone()));
             }
             serve::report_ready(&node);
-            on_ready();
             shutdown.notified().await;
             while wait_for_final_save(&clients).await == FinalSave::Failed {
                 shutdown.notified().await;
             }
             anyhow::Ok(())
         };
+        let mut signal_mode = None;
         let outcome = tokio::select! {
             outcome = serve => outcome,
             end = ended.recv() => return Err(serve::worker_failure(&node.control, end)),
-            () = signals.requested() => Ok(()),
-            _ = hang_up.recv(), if stops_on_hang_up => Ok(()),
+            signal = signals.next() => {
+                signal_mode = Some(if signal == Signal::INT { on_sigint } else { on_sigterm });
+                Ok(())
+            }
+            _ = hang_up.recv(), if stops_on_hang_up => {
+                signal_mode = Some(on_sigterm);
+                Ok(())
+            }
         };
-        // A first signal waits for SHUTDOWN SAVE too. The ports and the pid file stay meanwhile, or the next server could
-        // start from the previous file.
+        if let Some((proxy, mode)) = services.proxy.as_ref().zip(signal_mode) {
+            FinalSave::request(proxy.clients(), mode);
+        }
+        // The ports and the pid file stay during the save, or the next server could start from the previous files.
         let final_save = match &services.proxy {
             Some(proxy) => tokio::select! {
                 biased;
@@ -153,7 +175,7 @@ pub(crate) fn run_standalone(
         outcome.and(stop::stop(&node.control, services, workers, &mut signals).await)?;
         anyhow::ensure!(
             final_save != FinalSave::Failed,
-            "a signal has stopped the server, and SHUTDOWN SAVE has not succeeded"
+            "a signal has stopped the server, and its save has not succeeded: the files of Redis lack the latest writes"
         );
         Ok(())
     })

@@ -7,6 +7,7 @@ use crate::node::control::Control;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::shell::{Inbox, Input};
 use ringfort_proxy::server::internal::{POPS_GRACE, StopCheck, UnconfirmedWrites};
+use rustix::process::Signal;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
@@ -117,9 +118,13 @@ impl StopSignals {
     }
 
     pub(super) async fn requested(&mut self) {
+        self.next().await;
+    }
+
+    pub(super) async fn next(&mut self) -> Signal {
         tokio::select! {
-            _ = self.term.recv() => {}
-            _ = self.int.recv() => {}
+            _ = self.term.recv() => Signal::TERM,
+            _ = self.int.recv() => Signal::INT,
         }
     }
 }

@@ -3,6 +3,7 @@
 mod data;
 mod json;
 mod options;
+mod round_trips;
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
@@ -122,12 +123,25 @@ fn the_files_of_redis_are_not_passed_over() {
     fs::create_dir(place.path("appendonlydir")).unwrap();
     for name in ["dump.rdb", "appendonly.aof", "appendonlydir/appendonly.aof.manifest"] {
         fs::write(place.path(name), "data").unwrap();
-        for (flags, error) in [("--dir . --save", "has data of Redis"), ("--appendonly yes", "cannot load")] {
-            fs::write(place.path("out"), "").unwrap();
-            assert!(place.start("", flags).refusal()[0].contains(error), "{name} {flags}");
-        }
+        assert!(place.refusal("--appendonly yes").contains("cannot load"), "{name}");
         fs::remove_dir_all(place.path("dump.ringfort")).unwrap();
         fs::remove_file(place.path(name)).unwrap();
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_title_of_the_process_shows_no_password() {
+    for flags in [
+        "--requirepass s3cret",
+        "--user default on >s3cret +@all",
+        "--masterauth=s3cret --requirepass s3cret",
+    ] {
+        let place = Place::new();
+        let (server, mut client) = place.serve(flags);
+        assert_eq!(client.call("AUTH s3cret"), OK);
+        let title = fs::read_to_string(format!("/proc/{}/cmdline", server.id())).unwrap();
+        assert!(title.starts_with("redis-server") && !title.contains("s3cret"), "{title}");
     }
 }
 

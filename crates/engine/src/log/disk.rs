@@ -123,8 +123,6 @@ pub trait DiskFile: Clone + fmt::Debug + Send + 'static {
 
 /// Maximum number of files queued for deletion in the background. Beyond that, the caller deletes the file itself.
 const REMOVALS_MAX: usize = 256;
-/// The free space of a disk in memory. Its log is kept short, so it never refuses a write.
-const MEMORY_FREE_BYTES: u64 = 1 << 50;
 
 /// A [`Disk`] in a real folder. Its errors name the operation and the full path.
 #[derive(Clone, Debug)]
@@ -327,15 +325,12 @@ impl Disk for FsDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         if self.memory.is_some() {
-            return Ok(MEMORY_FREE_BYTES);
+            return Ok(files::UNLIMITED_BYTES);
         }
         if faults::is_disk_full() {
             return Ok(0);
         }
-        let stat = rustix::fs::statvfs(self.folder())
-            .map_err(io::Error::from)
-            .at("get the free space of", self.folder())?;
-        Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+        files::free_bytes(self.folder())
     }
 }
 

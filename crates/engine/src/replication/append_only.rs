@@ -46,11 +46,15 @@ impl AppendOnlyReader {
         }
     }
 
-    /// Like [`StreamReader::read`].
-    pub fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, AppendOnlyError> {
+    /// Like [`StreamReader::read`], but adds to `commands`, so that the caller also gets those before any damage.
+    pub fn read(
+        &mut self,
+        bytes: &[u8],
+        now_ms: u64,
+        commands: &mut Vec<StreamCommand>,
+    ) -> Result<(), AppendOnlyError> {
         self.buffer.extend_from_slice(bytes);
         let mut rest = &self.buffer[..];
-        let mut commands = Vec::new();
         while let Some(first) = rest.first() {
             let damaged = AppendOnlyError::Damaged(self.offset);
             let len = match first {
@@ -74,7 +78,7 @@ impl AppendOnlyReader {
         }
         let taken = self.buffer.len() - rest.len();
         self.buffer.drain(..taken);
-        if self.stream.is_full() { Err(AppendOnlyError::TooLarge) } else { Ok(commands) }
+        if self.stream.is_full() { Err(AppendOnlyError::TooLarge) } else { Ok(()) }
     }
 
     /// The bytes of the command or transaction that is not complete yet.
@@ -95,7 +99,8 @@ mod tests {
         let mut reader = AppendOnlyReader::new(0);
         for (unit, writes) in [("#TS:1\r\n", 0), (INCR, 1), (transaction.as_str(), 2)] {
             for (len, byte) in (1..).zip(unit.bytes()) {
-                let commands = reader.read(&[byte], 0).unwrap();
+                let mut commands = Vec::new();
+                reader.read(&[byte], 0, &mut commands).unwrap();
                 let actions = commands.iter().flat_map(|command| &command.actions).count();
                 let expected = if len == unit.len() { (writes, true) } else { (0, false) };
                 assert_eq!((actions, reader.incomplete_bytes() == 0), expected, "{:?}", &unit[..len]);
@@ -106,7 +111,10 @@ mod tests {
     #[test]
     fn damage_is_reported_with_its_position() {
         for damage in ["\0\0", "FLUSHALL\r\n", "*1\r\nx\r\n", &"#".repeat(2000)] {
-            let read = AppendOnlyReader::new(100).read(format!("{INCR}{damage}{INCR}").as_bytes(), 0);
+            let mut commands = Vec::new();
+            let read =
+                AppendOnlyReader::new(100).read(format!("{INCR}{damage}{INCR}").as_bytes(), 0, &mut commands);
+            assert_eq!(commands.len(), 1);
             assert!(matches!(read, Err(AppendOnlyError::Damaged(122))), "{damage:?}: {read:?}");
         }
     }

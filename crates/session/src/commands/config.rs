@@ -8,12 +8,15 @@ use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::level;
+use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings::{self, Setting};
 
 const NO_REWRITE: &str = "ERR CONFIG REWRITE is not needed: the cluster itself keeps what CONFIG SET changes, and the config file is \
                           not touched; edit its [settings] for values that `ringfort apply` is to set";
+const SET_APART: &str = "ERR CONFIG SET failed - change 'save' and 'appendonly', 'appendfsync' and the other settings by \
+                         separate commands";
 
-/// Executes a CONFIG subcommand other than HELP. A SET arrives here only if it changes nothing; see [`change`].
+/// Executes a CONFIG subcommand other than HELP. A SET arrives here only if it leaves the cluster map as it is; see [`change`].
 pub(crate) fn execute(
     spec: &'static CommandSpec,
     args: Args<'_>,
@@ -31,7 +34,14 @@ pub(crate) fn execute(
             out.ok();
         }
         "rewrite" => return Err(NO_REWRITE.to_owned()),
-        _ => out.ok(),
+        _ => {
+            if let Some(standalone) = clients.standalone.get()
+                && let Some(wanted) = standalone.parse_config(&pairs_of(args))?.persistence
+            {
+                *standalone.saves.persistence.lock() = wanted;
+            }
+            out.ok();
+        }
     }
     Ok(())
 }
@@ -49,8 +59,8 @@ fn get(args: Args<'_>, host: &dyn Host, clients: &Clients, out: &mut ReplyWriter
 
 /// The value of a setting on this port.
 fn shown(setting: &Setting, host: &dyn Host, clients: &Clients) -> String {
-    if let Some(value) = clients.standalone.get().and_then(|standalone| standalone.shown.get(setting.name)) {
-        return value.clone();
+    if let Some(value) = clients.standalone.get().and_then(|standalone| standalone.option(setting.name)) {
+        return value;
     }
     let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
     match setting.name {
@@ -77,9 +87,32 @@ pub(crate) fn change(
     if spec.short_name() != "set" {
         return Ok(None);
     }
-    let pairs = settings::parse_changes(&args.iter().skip(2).collect::<Vec<_>>(), |setting| {
-        shown(setting, host, clients)
-    })?;
+    let pairs = pairs_of(args);
+    let Some(standalone) = clients.standalone.get() else { return change_settings(&pairs, host, clients) };
+    let set = standalone.parse_config(&pairs)?;
+    let of_settings = change_settings(&set.others, host, clients)?;
+    let map = host.map().ok_or(crate::session::NO_MAP)?;
+    let of_durability = set.fsync.filter(|fsync| *fsync != map.wants_fsync()).map(|fsync| {
+        MetaChange::Durability(DurabilityStep::Request { fsync, planned_epoch: map.planned_epoch })
+    });
+    // A CONFIG SET takes effect wholly or not at all, and each of the three kinds is changed in another way.
+    match (set.persistence, of_settings, of_durability) {
+        (_, None, None) => Ok(None),
+        (None, change, None) | (None, None, change) => Ok(change),
+        _ => Err(SET_APART.to_owned()),
+    }
+}
+
+fn pairs_of(args: Args<'_>) -> Vec<&[u8]> {
+    args.iter().skip(2).collect()
+}
+
+fn change_settings(
+    pairs: &[&[u8]],
+    host: &dyn Host,
+    clients: &Clients,
+) -> Result<Option<MetaChange>, String> {
+    let pairs = settings::parse_changes(pairs, |setting| shown(setting, host, clients))?;
     if pairs.is_empty() {
         return Ok(None);
     }

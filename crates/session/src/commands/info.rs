@@ -426,9 +426,8 @@ impl Info<'_> {
     fn persistence(&self, out: &mut Lines<'_>) {
         let keeps_data = self.clients.all().keeps_data();
         let saves = self.clients.all().save_state();
-        // Tools take 0 to mean that a restart loses nothing. Any script may have written.
-        let writes = self.counted.used().filter(|(spec, _)| spec.is_write || spec.command.is_script());
-        let unsaved: u64 = if keeps_data { 0 } else { writes.map(|(_, command)| command.calls).sum() };
+        // Tools take 0 to mean that a restart loses nothing.
+        let unsaved = if keeps_data { 0 } else { self.clients.all().writes() };
         out.title("Persistence");
         out.lines(&[
             ("loading", &u8::from(self.host.map().is_none())),

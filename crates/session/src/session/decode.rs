@@ -343,8 +343,8 @@ impl Session {
                 self.is_starved = true;
                 self.shut_down();
             }
-            Dispatch::Server(ServerCommand::ShutdownSave { is_forced }) => {
-                self.save_and_shut_down(is_forced, start);
+            Dispatch::Server(ServerCommand::ShutdownSave { mode, is_forced }) => {
+                self.save_and_shut_down(mode, is_forced, start);
             }
             Dispatch::Server(command) => self.save(command, start),
             Dispatch::Denied => {

@@ -4,6 +4,7 @@
 //! - A request is served by a save that begins after it. So the file has every write that was acknowledged before.
 //! - BGSAVE is answered once its save has taken its cut. So the file has no write that is sent afterwards, as in Redis.
 
+use super::Persistence;
 use super::shutdown::ShutdownRequest;
 use parking_lot::{Condvar, Mutex};
 
@@ -13,6 +14,19 @@ pub struct Saves {
     state: Mutex<SaveState>,
     requested: Condvar,
     pub(super) shutdown: Mutex<Option<ShutdownRequest>>,
+    /// The options in force, which CONFIG SET may change.
+    pub persistence: Mutex<Persistence>,
+}
+
+/// What one save has to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SaveJob {
+    /// Whether it writes the RDB file.
+    pub writes_dump: bool,
+    /// Whether it writes the append-only files.
+    pub appends: bool,
+    /// Whether writes are paused, and the server stops once the save has succeeded.
+    pub is_final: bool,
 }
 
 /// The numbers of the last saves that were requested, have begun, have their cut, have ended and have succeeded.
@@ -59,6 +73,25 @@ impl Saves {
         state.error = outcome.err();
     }
 
+    /// The job of the running save.
+    pub fn job(&self) -> SaveJob {
+        let number = self.state.lock().begun;
+        let stop = self.shutdown.lock().filter(|request| request.save_number == Some(number));
+        let persistence = self.persistence.lock();
+        SaveJob {
+            writes_dump: stop
+                .is_none_or(|request| persistence.dumps_at(request.mode) || !persistence.appends),
+            appends: persistence.appends,
+            is_final: stop.is_some(),
+        }
+    }
+
+    /// The number of saves that have ended; `None` while another one is due or running.
+    pub fn ended(&self) -> Option<u64> {
+        let state = self.state.lock();
+        (!state.is_in_progress()).then_some(state.ended)
+    }
+
     /// Notes that no further write can reach the file of the running save.
     pub fn cut_taken(&self) {
         let mut state = self.state.lock();
@@ -66,7 +99,7 @@ impl Saves {
     }
 
     /// Returns the number of the save that serves this request.
-    pub(crate) fn request(&self) -> u64 {
+    pub fn request(&self) -> u64 {
         let mut state = self.state.lock();
         state.requested = state.begun + 1;
         self.requested.notify_one();

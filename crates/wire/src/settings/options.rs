@@ -37,6 +37,7 @@ const TLS: &str = "TLS needs a cluster, with [tls] in its config file";
 const OPTIONS: &[(&str, Meaning)] = &[
     ("acl-pubsub-default", refused(Some("resetchannels"), "give the users the rule allchannels")),
     ("cluster-enabled", refused(Some("no"), "leave it out: every port answers CLUSTER")),
+    ("import-mode", refused(Some("no"), "use `ringfort import`, under which no key expires early")),
     ("loadmodule", refused(None, "Ringfort loads no modules; JSON and Bloom filters are built in")),
     ("rdma-port", refused(Some("0"), "use port")),
     (
@@ -58,15 +59,17 @@ const OPTIONS: &[(&str, Meaning)] = &[
     ),
     ("replica-priority slave-priority", Fixed("see 'leaders' in a cluster's config file")),
     ("repl-backlog-s* replica-max*", Fixed("its name is misspelt")),
-    ("shutdown-on-*", Fixed("a stop writes no RDB file, and discards no logged write")),
-    ("include pidfile supervised unixsocketperm user", Fixed("only a single server takes it, at its start")),
+    (
+        "include pidfile shutdown-on-* supervised unixsocketperm user",
+        Fixed("only a single server takes it, at its start"),
+    ),
     (
         "active-* aof-* array-* cluster-* commandlog-* crash-* io-threads-* lazyfree-* list-max-* max-new-* oom-* rdb-* \
          rdma-* repl-* replica-* shutdown-* slave-* slot-migration-* slowlog-entry-* stream-* vset-* \
          acllog-max-len activedefrag activerehashing always-show-logo aof_rewrite_cpulist auto-aof-rewrite-min-size \
          auto-aof-rewrite-percentage availability-zone bgsave-cpulist bgsave_cpulist bind-source-addr bio-cpulist \
          bio_cpulist disable-thp dual-channel-replication-enabled dynamic-hz enable-protected-configs \
-         extended-redis-compatibility hash-seed hide-user-data-from-log hll-sparse-max-bytes hz ignore-warnings import-mode \
+         extended-redis-compatibility hash-seed hide-user-data-from-log hll-sparse-max-bytes hz ignore-warnings \
          jemalloc-bg-thread key-memory-histograms latency-monitor-threshold list-compress-depth log-timestamp-format \
          lookahead lua-replicate-commands masterauth masteruser maxmemory-eviction-tenacity mptcp no-appendfsync-on-rewrite \
          prefetch-batch-max-size primaryauth primaryuser proc-title-template propagation-error-behavior rdbchecksum \

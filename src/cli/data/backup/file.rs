@@ -23,7 +23,7 @@ pub(super) struct RdbFile {
     name: String,
     is_stdout: bool,
     /// Set if a single server writes the file, and so marks it as its own.
-    pub(super) save: Option<SaveHooks>,
+    pub(super) save: Option<ServerSave>,
     /// `None` for standard output, a pipe or a device.
     paths: Option<Paths>,
     checksum: Checksum,
@@ -31,12 +31,12 @@ pub(super) struct RdbFile {
     synced_bytes: u64,
 }
 
-/// What a single server does at two steps of its SAVE.
-pub(in crate::cli) struct SaveHooks {
+/// How the file of a single server differs from a backup.
+pub(in crate::cli) struct ServerSave {
+    /// The server whose place Ringfort has taken, such as `Valkey 9.1.0`.
+    pub(in crate::cli) origin: String,
     /// Called once no further write can reach the file.
     pub(in crate::cli) cut_taken: Box<dyn Fn() + Send>,
-    /// Fails if the file that has the name now must not be replaced.
-    pub(in crate::cli) check_target: Box<dyn Fn() -> io::Result<()> + Send>,
 }
 
 struct Paths {
@@ -107,12 +107,6 @@ impl RdbFile {
             if !paths.is_named {
                 platform::link_unnamed(&self.file, &paths.temporary)?;
                 paths.is_named = true;
-            }
-            let folder = File::open(folder_of(&paths.target))?;
-            if let Some(save) = &self.save {
-                // Two servers may save to one name. On a file system without locks, the check alone must do.
-                let _ = folder.lock();
-                (save.check_target)()?;
             }
             files::rename_durably(&paths.temporary, &paths.target).map_err(files::cause)?;
             paths.is_named = false;

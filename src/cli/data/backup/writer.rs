@@ -1,6 +1,6 @@
 //! Writes rebuilt partitions as an RDB file for one kind of server, and reports the result.
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 
 use ringfort_rdb::internal::{Backlen, Features, ModuleType};
 use ringfort_rdb::write::file::{self as records, Format};
@@ -21,24 +21,15 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 use crate::shard::machine::PartitionMachine;
 
-/// The first auxiliary field of a file that SAVE has written.
-const SAVE_AUX_NAME: &str = "ringfort-save";
+/// The first auxiliary field of a file that a single server has written. It names the server that the file is for.
+pub(in crate::cli) const SAVE_AUX_NAME: &str = "ringfort-save";
 
 /// Most Bloom filters that a backup for Valkey names.
 const NAMED_FILTERS_MAX: u64 = 20;
 
-/// Whether a single server's SAVE has written the file at `path`.
-pub(in crate::cli) fn is_written_by_save(path: &std::path::Path) -> bool {
-    // The header has 9 bytes, and the field's type and length have one each.
-    let mut start = [0; 11 + SAVE_AUX_NAME.len()];
-    path.is_file()
-        && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
-        && start.ends_with(SAVE_AUX_NAME.as_bytes())
-}
-
 /// The server that must be able to read a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Server {
+pub(in crate::cli) enum Server {
     Redis,
     Valkey,
     #[value(name = "redis-8.8")]
@@ -67,8 +58,8 @@ pub(super) struct Writer<'a> {
 }
 
 /// What a backup has written.
-pub(super) struct Written {
-    name: String,
+pub(in crate::cli) struct Written {
+    pub(in crate::cli) name: String,
     server: Server,
     format: Format,
     at_ms: u64,
@@ -130,7 +121,7 @@ impl<'a> Writer<'a> {
         }
 
         let name = file.name().to_owned();
-        file.write_all(&head.encode(format, file.save.is_some()))
+        file.write_all(&head.encode(format, file.save.as_ref().map(|save| save.origin.as_str())))
             .map_err(|error| cannot_write(&name, &error))?;
         let written = Written {
             name,
@@ -187,11 +178,11 @@ impl<'a> Writer<'a> {
 }
 
 impl Head<'_> {
-    fn encode(&self, format: Format, is_of_save: bool) -> Vec<u8> {
+    fn encode(&self, format: Format, origin: Option<&str>) -> Vec<u8> {
         let mut out = Vec::new();
         records::header(format, &mut out);
-        if is_of_save {
-            records::aux(SAVE_AUX_NAME, "yes", &mut out);
+        if let Some(origin) = origin {
+            records::aux(SAVE_AUX_NAME, origin, &mut out);
         }
         records::aux("ctime", &(self.at_ms / 1000).to_string(), &mut out);
         records::aux("ringfort-ver", env!("CARGO_PKG_VERSION"), &mut out);
@@ -207,7 +198,7 @@ impl Head<'_> {
 
 impl Written {
     /// Prints the result of a backup that began at the boot time `started_us`.
-    pub(super) fn report(self, progress: &Progress, started_us: u64) {
+    pub(in crate::cli) fn report(self, progress: &Progress, started_us: u64) {
         let Self {
             name,
             server,

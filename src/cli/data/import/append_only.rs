@@ -24,25 +24,43 @@ use crate::cli::data::load::{Input, Options};
 use crate::cli::terminal::output::{counted, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::{AppendOnlyReader, SourceModules};
+use crate::replication::internal::{AppendOnlyError, AppendOnlyReader, SourceModules};
 use ringfort_engine::internal::files::PathContext as _;
 
 /// Bytes of commands that are applied at once.
 const READ_BYTES: usize = 256 << 10;
 
-/// Loads the `parts` of one file into the cluster at `url`. Returns a description of the last command, if that is cut off.
+/// An append-only file, and how Redis would read it.
+pub(in crate::cli) struct AppendOnly<'a> {
+    /// The base file, and then the incremental files.
+    pub(in crate::cli) parts: &'a [PathBuf],
+    /// The modules of the server that has written the commands.
+    pub(in crate::cli) modules: SourceModules,
+    /// The value of `aof-load-truncated`.
+    pub(in crate::cli) allows_truncation: bool,
+    /// The value of `aof-load-corrupt-tail-max-size`.
+    pub(in crate::cli) damaged_bytes_max: u64,
+}
+
+/// The bytes at the end of a part that are not applied.
+enum Tail {
+    Incomplete(u64),
+    Damaged(u64),
+}
+
+/// Loads `aof` into the cluster at `url`. Returns a description of its end, if that is left out.
 ///
 /// # Errors
 /// A part is missing or damaged, or has something that Ringfort cannot hold. The cluster is then of no further use.
 pub(in crate::cli) fn load(
-    parts: &[PathBuf],
+    aof: &AppendOnly<'_>,
     url: &str,
     peer_secret: Option<PeerSecret>,
     options: &Options,
     progress: &Progress,
 ) -> anyhow::Result<Option<String>> {
     let files: Vec<File> =
-        parts.iter().map(|path| File::open(path).at("read", path)).collect::<Result<_, _>>()?;
+        aof.parts.iter().map(|path| File::open(path).at("read", path)).collect::<Result<_, _>>()?;
     // All other arguments have their defaults, and the source is never contacted.
     let parser = Args::augment_args(clap::Command::new("import"));
     let defaults = Args::from_arg_matches(&parser.try_get_matches_from(["import", "-", "--at", url])?)?;
@@ -50,41 +68,44 @@ pub(in crate::cli) fn load(
     let source = Source::known(Url::default(), &args.source_tls, None)?;
     let live = live::connect(&args, &source, None, progress)?;
 
-    let mut truncation = None;
-    let mut modules = SourceModules::new(false, "");
-    for (nth, (path, file)) in parts.iter().zip(&files).enumerate() {
-        if let Some(truncation) = truncation {
-            anyhow::bail!("{truncation}, although further files follow it");
+    let mut left_out = None;
+    for (nth, (path, file)) in aof.parts.iter().zip(&files).enumerate() {
+        if let Some(left_out) = left_out {
+            anyhow::bail!("{left_out}, although further files follow it");
         }
         let name = || path.display().to_string();
-        let offset = if nth == 0 { load_base(&live, file, &mut modules).with_context(name)? } else { 0 };
-        if let bytes @ 1.. = apply(&live, file, offset, &modules).with_context(name)? {
-            truncation = Some(format!(
-                "{} ends with {} of an incomplete command or transaction",
-                name(),
-                counted(bytes, "byte", "bytes")
-            ));
-        }
+        let offset = if nth == 0 { load_base(&live, file).with_context(name)? } else { 0 };
+        left_out = match apply(&live, file, offset, aof).with_context(name)? {
+            Tail::Incomplete(0) => None,
+            Tail::Incomplete(bytes) => {
+                let bytes = counted(bytes, "byte", "bytes");
+                let problem = format!("{} ends with {bytes} of an incomplete command or transaction", name());
+                let is_last = nth + 1 == files.len();
+                anyhow::ensure!(
+                    aof.allows_truncation || !is_last,
+                    "{problem}, and aof-load-truncated is off"
+                );
+                Some(problem)
+            }
+            Tail::Damaged(bytes) => {
+                Some(format!("{} has a damaged end of {}", name(), counted(bytes, "byte", "bytes")))
+            }
+        };
     }
     live.cluster.promote()?;
     let [commands, skipped] = [&live.commands, &live.skipped].map(|count| grouped(count.load(SeqCst)));
     progress
         .finish(&format!("commands of the append-only file: {commands} read, {skipped} skipped"), json!({}));
-    Ok(truncation)
+    Ok(left_out)
 }
 
 /// Makes all databases follow, and loads the RDB data at the start of `file`, if it has any. Returns the length of that.
-///
-/// Sets `modules` by the server that has written the data.
-fn load_base(live: &Live<'_>, file: &File, modules: &mut SourceModules) -> anyhow::Result<u64> {
+fn load_base(live: &Live<'_>, file: &File) -> anyhow::Result<u64> {
     let mut magic = [0; 6];
     file.read_at(&mut magic, 0)?;
     let is_rdb = magic.starts_with(b"REDIS") || magic.starts_with(b"VALKEY");
     let mut inputs: Vec<Input> = if is_rdb { vec![file.try_clone()?.into()] } else { Vec::new() };
     let plan = live.prepare_first((0..DATABASES.into()).collect(), &mut inputs)?;
-    if let Some((server, version)) = plan.survey.written_by.as_ref().and_then(|it| it.split_once(' ')) {
-        *modules = SourceModules::new(server == "Valkey", version);
-    }
     for input in inputs {
         live.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
         let keys = live.loader.load(input)?;
@@ -93,19 +114,28 @@ fn load_base(live: &Live<'_>, file: &File, modules: &mut SourceModules) -> anyho
     Ok(plan.survey.file_bytes)
 }
 
-/// Applies the commands from byte `offset` on. Returns the number of bytes after the last complete one.
-fn apply(live: &Live<'_>, mut file: &File, offset: u64, modules: &SourceModules) -> anyhow::Result<u64> {
-    live.progress.phase("applying", Total::Bytes(file.metadata()?.len().saturating_sub(offset)));
+/// Applies the commands from byte `offset` on.
+fn apply(live: &Live<'_>, mut file: &File, offset: u64, aof: &AppendOnly<'_>) -> anyhow::Result<Tail> {
+    let file_bytes = file.metadata()?.len();
+    live.progress.phase("applying", Total::Bytes(file_bytes.saturating_sub(offset)));
     file.seek(SeekFrom::Start(offset))?;
     let mut input = BufReader::with_capacity(READ_BYTES, file);
     let mut reader = AppendOnlyReader::new(offset);
     let mut applier = Applier::new(live, &live.feeds[0]);
-    applier.modules = Some(modules);
+    applier.modules = Some(&aof.modules);
     while let bytes @ [_, ..] = input.fill_buf()? {
         let len = bytes.len();
-        applier.apply_all(reader.read(bytes, SystemClock.now().wall_ms)?)?;
+        let mut commands = Vec::new();
+        let read = reader.read(bytes, SystemClock.now().wall_ms, &mut commands);
+        applier.apply_all(commands)?;
+        match read {
+            Err(AppendOnlyError::Damaged(at)) if file_bytes.saturating_sub(at) <= aof.damaged_bytes_max => {
+                return Ok(Tail::Damaged(file_bytes.saturating_sub(at)));
+            }
+            read => read?,
+        }
         live.progress.add(0, len as u64);
         input.consume(len);
     }
-    Ok(reader.incomplete_bytes())
+    Ok(Tail::Incomplete(reader.incomplete_bytes()))
 }

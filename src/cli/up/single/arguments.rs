@@ -7,10 +7,11 @@ use std::path::Path;
 /// The names under which the program is `up --single`.
 const SERVER_NAMES: [&str; 2] = ["redis-server", "valkey-server"];
 /// The flags of `up` that clap handles or refuses, with the number of their values.
-const OWN_FLAGS: [(&str, usize); 11] = [
+const OWN_FLAGS: [(&str, usize); 12] = [
     ("--single", 0),
     ("--as-daemon", 0),
     ("--as-redis-server", 0),
+    ("--from-stdin", 0),
     ("--faults", 0),
     ("--help", 0),
     ("-h", 0),
@@ -20,6 +21,12 @@ const OWN_FLAGS: [(&str, usize); 11] = [
     ("--log-level", 1),
     ("--log-to", 1),
 ];
+
+/// The last part of the name by which this process was started.
+pub(super) fn program_name() -> OsString {
+    let program = std::env::args_os().next().unwrap_or_default();
+    Path::new(&program).file_name().unwrap_or_default().to_owned()
+}
 
 /// Rewrites a command line of a single server as `PROGRAM up OWN... -- REDIS...`. Returns any other as it is.
 pub(in crate::cli) fn for_clap(args: Vec<OsString>) -> Vec<OsString> {

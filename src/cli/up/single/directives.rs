@@ -20,6 +20,14 @@ const FILES_MAX: usize = 64;
 /// The [`Directive::place`] of a flag.
 const COMMAND_LINE: &str = "the command line";
 
+/// All that the command line and its files say.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Arguments {
+    pub(super) directives: Vec<Directive>,
+    /// Whether there is a config file, even an empty one.
+    pub(super) has_file: bool,
+}
+
 /// One flag, or one line of a `redis.conf`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Directive {
@@ -37,6 +45,11 @@ impl Directive {
 
     pub(super) fn is_flag(&self) -> bool {
         self.place == COMMAND_LINE
+    }
+
+    /// Whether `ps` would show a password, or a user's rules, which may have one.
+    pub(super) fn exposes_secret(&self) -> bool {
+        self.is_flag() && (is_secret(self.name.as_bytes()) || self.name == "user")
     }
 
     /// The place and the name, for a message. Of a mistake such as `requirepass=secret`, the value is left out.
@@ -66,7 +79,7 @@ impl Directive {
 }
 
 /// Reads `[FILE] [--NAME VALUE...]... [-]`. As in Redis, the file comes first, then stdin, and then the flags.
-pub(super) fn read(args: &[OsString]) -> anyhow::Result<Vec<Directive>> {
+pub(super) fn read(args: &[OsString]) -> anyhow::Result<Arguments> {
     let args: Option<Vec<&str>> = args.iter().map(|arg| arg.to_str()).collect();
     let args = args.context("an argument is not UTF-8")?;
     let mut args = args.as_slice();
@@ -79,10 +92,11 @@ pub(super) fn read(args: &[OsString]) -> anyhow::Result<Vec<Directive>> {
     }
     if let ["-", rest @ ..] | [rest @ .., "-"] = args {
         reader.add_text(&read_text(std::io::stdin(), Path::new("stdin"))?, "stdin")?;
+        reader.files += 1;
         args = rest;
     }
     flags(args)?.into_iter().try_for_each(|flag| reader.add(flag))?;
-    Ok(reader.directives)
+    Ok(Arguments { directives: reader.directives, has_file: reader.files > 0 })
 }
 
 /// Reads a text file of bounded size, without its byte order mark. Comments may be in any encoding that extends ASCII.
@@ -211,6 +225,7 @@ mod tests {
     fn shown(args: &[&str]) -> String {
         match read(&args.iter().map(OsString::from).collect::<Vec<_>>()) {
             Ok(all) => all
+                .directives
                 .iter()
                 .map(|it| format!("{}({})", it.name, it.values.join(",")))
                 .collect::<Vec<_>>()

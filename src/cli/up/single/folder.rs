@@ -5,23 +5,23 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use rustix::fs::Access;
 
 use super::notices::Notices;
 use super::options::{Defaults, Options};
+use super::record;
 use crate::cli::process;
 use crate::cli::up::prepare;
 use ringfort_engine::internal::files::{self, PathContext as _};
 
 /// Ends the name of a folder that is kept.
 const SUFFIX: &str = ".ringfort";
+const LOCK_FILE: &str = "up.lock";
 /// Pause between two attempts to lock the folder.
 const LOCK_PAUSE: Duration = Duration::from_millis(10);
 /// Enough attempts for an earlier server that has confirmed SHUTDOWN to finish its other clients (5.5 s) and sync its log.
 const LOCK_ATTEMPTS: u32 = 800;
-/// Enough attempts for an earlier server to notice a signal that was sent just before this start.
-const SERVING_LOCK_ATTEMPTS: u32 = 50;
 
 /// The node's data folder.
 #[derive(Default)]
@@ -29,8 +29,6 @@ pub(super) struct DataFolder {
     /// The absolute path; `None` if the server keeps nothing.
     pub(super) path: Option<PathBuf>,
     _lock: Option<File>,
-    /// A second lock, which the server releases when it begins to stop. It tells a new server whether waiting is of use.
-    pub(super) serving_lock: Option<File>,
 }
 
 /// Creates `dir`.
@@ -56,18 +54,15 @@ pub(super) fn path_of(options: &Options) -> PathBuf {
     options.dir().join(format!("{}{SUFFIX}", name.strip_suffix(".rdb").unwrap_or(name)))
 }
 
-/// The folder in which the data is to be kept, if it is.
-pub(super) fn kept_path(options: &Options) -> Option<PathBuf> {
-    let path = path_of(options);
-    // Like Redis, load what is there even under `save ""`.
-    let is_loaded = (options.dir.is_some() || options.defaults == Defaults::Redis) && has_data(&path);
-    (is_loaded || options.asks_for_persistence() || options.redis_would_save()).then_some(path)
+/// Whether a server that is gone has left writes in the folder at `path` that may be in no file of Redis.
+fn has_unsaved_writes(path: &Path) -> bool {
+    let is_in_use = matches!(files::lock_shared(&path.join(LOCK_FILE)), Ok(Err(TryLockError::WouldBlock)));
+    has_data(path) && !record::is_saved(path) && !record::is_half_loaded(path) && !is_in_use
 }
 
-/// Locks the file `name` in `folder`.
-fn lock(folder: &Path, name: &str, attempts: u32) -> anyhow::Result<File> {
-    let path = folder.join(name);
-    for _ in 0..attempts {
+fn lock(folder: &Path) -> anyhow::Result<File> {
+    let path = folder.join(LOCK_FILE);
+    for _ in 0..LOCK_ATTEMPTS {
         match files::lock(&path).at("create", &path)? {
             Ok(file) => return Ok(file),
             Err(TryLockError::WouldBlock) => process::pause(LOCK_PAUSE),
@@ -82,11 +77,15 @@ fn lock(folder: &Path, name: &str, attempts: u32) -> anyhow::Result<File> {
 
 impl DataFolder {
     /// Creates the folder or locks the one that is there, and says what becomes of the data.
+    ///
+    /// # Errors
+    /// The data is to be kept, and cannot be.
     pub(super) fn open(options: &Options, notices: &Notices) -> anyhow::Result<Self> {
-        let is_redis = options.defaults == Defaults::Redis;
-        let kept = kept_path(options);
-        let uses_dir = is_redis || kept.is_some() || options.dir.is_some();
-        if uses_dir && !kept.as_ref().is_some_and(|path| path.exists()) {
+        if !options.uses_dir() {
+            return Ok(Self::default());
+        }
+        let path = std::path::absolute(path_of(options))?;
+        if !path.exists() {
             let others = files::list(options.dir(), |name| name.ends_with(SUFFIX)).unwrap_or_default();
             if let Some(other) =
                 others.iter().map(|name| options.dir().join(name)).find(|path| has_data(path))
@@ -94,54 +93,38 @@ impl DataFolder {
                 notices.note(&format!("the data in {} is not loaded", other.display()));
             }
         }
-        let folder = match kept {
-            Some(path) if is_redis && !options.asks_for_persistence() => Self::kept_by_default(&path)
-                .or_else(|error| {
-                    notices.warn(&format!(
-                        "the server starts empty, and its data is deleted when it stops: {error:#}"
-                    ));
-                    anyhow::Ok(Self::default())
-                }),
-            Some(path) => Self::kept(&path, LOCK_ATTEMPTS),
-            None => {
-                if uses_dir {
-                    notices.note("the data is deleted when the server stops; --appendonly yes keeps it");
-                }
-                Ok(Self::default())
-            }
-        }?;
-        if let Some(path) = &folder.path {
-            notices.note(&format!("the data is kept in {}", path.display()));
-            if let Some(problem) = prepare::low_space_warning(path) {
-                notices.warn(&problem.replace("--data-dir", "--dir"));
-            }
+        if options.keeps_data() {
+            let cure = "to run without keeping any write, give --save \"\" --appendonly no";
+            return Self::kept(path, notices).map_err(|error| anyhow!("{error:#}\n{cure}"));
         }
-        Ok(folder)
+        if has_unsaved_writes(&path) {
+            notices.warn(&format!(
+                "{} may have writes that the files of Redis lack, so it stays in use until a SHUTDOWN SAVE",
+                path.display()
+            ));
+            return Self::kept(path, notices);
+        }
+        notices.note("the data is deleted when the server stops; --appendonly yes keeps it");
+        Ok(Self::default())
     }
 
     pub(super) fn is_kept(&self) -> bool {
         self.path.is_some()
     }
 
-    /// Like [`Self::kept`], but does not wait for a server that goes on serving, and takes no disk that would refuse writes.
-    fn kept_by_default(path: &Path) -> anyhow::Result<Self> {
-        let folder = Self::kept(path, SERVING_LOCK_ATTEMPTS)?;
-        if let Some(problem) = prepare::low_space_warning(path)
-            && !has_data(path)
-        {
-            bail!(problem.replace("--data-dir", "--dir"));
-        }
-        Ok(folder)
-    }
-
-    fn kept(path: &Path, serving_lock_attempts: u32) -> anyhow::Result<Self> {
-        let path = std::path::absolute(path)?;
+    fn kept(path: PathBuf, notices: &Notices) -> anyhow::Result<Self> {
         files::create_folder(&path).at("create", &path)?;
         rustix::fs::access(&path, Access::WRITE_OK).map_err(std::io::Error::from).at("write to", &path)?;
         path.parent().map_or(Ok(()), files::sync)?;
-        let serving_lock = Some(lock(&path, "serving.lock", serving_lock_attempts)?);
-        let lock = Some(lock(&path, "up.lock", LOCK_ATTEMPTS)?);
+        let lock = lock(&path)?;
         files::make_private(&path, |_| true);
-        Ok(Self { path: Some(path), _lock: lock, serving_lock })
+        if let Some(problem) = prepare::low_space_warning(&path) {
+            let problem = problem.replace("--data-dir", "--dir");
+            // A server with data still serves reads, and deletions that may free the space.
+            ensure!(has_data(&path), problem);
+            notices.warn(&problem);
+        }
+        notices.note(&format!("the data is kept in {}", path.display()));
+        Ok(Self { path: Some(path), _lock: Some(lock) })
     }
 }

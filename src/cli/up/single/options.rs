@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use ringfort_session::internal::{Persistence, StopMode};
 use ringfort_wire::acl::{DEFAULT_USER, User, check_name};
 use ringfort_wire::internal::{Meaning, TCP_KEEPALIVE, meaning, nearest_value};
 use ringfort_wire::request::DATABASES;
 use ringfort_wire::settings::{self, Kind, MAXMEMORY, PROTECTED_MODE, REQUIREPASS, Setting};
 
-use super::directives::{self, Directive};
+use super::directives::{self, Arguments, Directive};
 use crate::cli::admin::users::Users;
 
 const DEFAULT_PORT: u16 = 6379;
+/// The value of `save` in Redis, unless an option gives another.
+const DEFAULT_SAVE_POINTS: &str = "3600 1 300 100 60 10000";
 /// Most addresses of `bind`, as in Redis.
 const BIND_MAX: usize = 16;
 /// Version 0.4.0 starts with any value of these options, so a wrong one gets only a warning.
@@ -41,11 +44,15 @@ pub(super) struct Options {
     /// The permissions of the Unix socket; 0 leaves them to the umask.
     pub(super) unix_socket_mode: u32,
     pub(super) dir: Option<PathBuf>,
-    /// Whether `save` has any save point; `None` if it is not given.
-    pub(super) saves: Option<bool>,
-    /// Whether `shutdown-on-sigterm` or `shutdown-on-sigint` saves even without a save point.
-    saves_on_signal: bool,
-    pub(super) appends: bool,
+    /// Whether the program is named `valkey-server`.
+    pub(super) is_named_valkey: bool,
+    has_config_file: bool,
+    has_save: bool,
+    pub(super) persistence: Persistence,
+    pub(super) on_sigterm: StopMode,
+    pub(super) on_sigint: StopMode,
+    /// Most bytes at the end of an append-only file that are left out if they are damaged.
+    pub(super) damaged_bytes_max: u64,
     /// Whether an append-only file is refused if its last command is cut off.
     pub(super) refuses_truncated: bool,
     /// Whether the load of Redis's files leaves out what Ringfort cannot hold.
@@ -79,10 +86,12 @@ impl Options {
     ///
     /// # Errors
     /// Each directive that is wrong or refused, with its place.
-    pub(super) fn new(directives: &[Directive], defaults: Defaults) -> anyhow::Result<Self> {
+    pub(super) fn new(arguments: &Arguments, defaults: Defaults) -> anyhow::Result<Self> {
         let bind = if defaults == Defaults::Redis { "* -::*" } else { "127.0.0.1" };
         let mut options = Self {
             defaults,
+            is_named_valkey: super::arguments::program_name() == "valkey-server",
+            has_config_file: arguments.has_file,
             port: Some(DEFAULT_PORT),
             bind: bind.split(' ').map(str::to_owned).collect(),
             db_file_name: "dump.rdb".to_owned(),
@@ -92,13 +101,16 @@ impl Options {
             ..Self::default()
         };
         let mut problems = Vec::new();
-        for directive in directives {
+        for directive in &arguments.directives {
             let Err(error) = options.take(directive) else { continue };
             let is_forgiven = FORGIVEN.contains(&directive.name.as_str()) && directive.values.len() == 1;
             let list = if is_forgiven { &mut options.warnings } else { &mut problems };
             list.push(format!("{}: {error:#}", directive.label()));
         }
         ensure!(problems.is_empty(), "{}", problems.join("\n"));
+        if !options.has_save && options.stands_in_for_redis() {
+            options.persistence.add_points(DEFAULT_SAVE_POINTS).map_err(anyhow::Error::msg)?;
+        }
         // As in Redis: systemd listens only to the process that it has started.
         options.is_daemon &= options.notify_socket.is_none();
         // Beside a socket, port 0 is how Redis is kept off the network.
@@ -123,14 +135,21 @@ impl Options {
         self.dir.as_deref().unwrap_or_else(|| Path::new("."))
     }
 
-    /// Whether an option demands that the data outlives the process.
-    pub(super) fn asks_for_persistence(&self) -> bool {
-        self.appends || self.saves.unwrap_or_else(|| self.dir.is_some())
+    /// Whether the server loads and keeps data by Redis's defaults. A bare `up --single` does neither.
+    fn stands_in_for_redis(&self) -> bool {
+        self.defaults == Defaults::Redis || self.has_config_file || self.dir.is_some()
     }
 
-    /// Whether the server stands in for a Redis that would save its data when it stops.
-    pub(super) fn redis_would_save(&self) -> bool {
-        self.defaults == Defaults::Redis && (self.saves != Some(false) || self.saves_on_signal)
+    /// Whether the data in `dir` belongs to this server.
+    pub(super) fn uses_dir(&self) -> bool {
+        self.stands_in_for_redis() || self.keeps_data()
+    }
+
+    /// Whether Redis would keep any write under these options.
+    pub(super) fn keeps_data(&self) -> bool {
+        [StopMode::Default, self.on_sigterm, self.on_sigint]
+            .into_iter()
+            .any(|mode| self.persistence.saves_at(mode))
     }
 
     fn take(&mut self, directive: &Directive) -> anyhow::Result<()> {
@@ -156,19 +175,15 @@ impl Options {
             }
             "dir" => self.dir.get_or_insert_default().push(path()?.context("the value is empty")?),
             "save" => {
-                let words = directive.words();
-                let is_valid =
-                    words.len().is_multiple_of(2) && words.iter().all(|it| it.parse::<u64>().is_ok());
-                ensure!(is_valid, "write pairs of seconds and changes, or \"\"");
-                self.saves = Some(!words.is_empty());
+                self.persistence.add_points(&directive.words().join(" ")).map_err(anyhow::Error::msg)?;
+                self.has_save = true;
             }
-            "appendonly" => self.appends = yes_or_no()?,
-            "shutdown-on-sigterm" | "shutdown-on-sigint"
-                if self.defaults == Defaults::Redis
-                    && directive.words().iter().any(|word| word.eq_ignore_ascii_case("save")) =>
-            {
-                check_count(directive)?;
-                self.saves_on_signal = true;
+            "appendonly" => self.persistence.appends = yes_or_no()?,
+            "shutdown-on-sigterm" => self.on_sigterm = stop_mode(directive)?,
+            "shutdown-on-sigint" => self.on_sigint = stop_mode(directive)?,
+            "aof-load-corrupt-tail-max-size" => {
+                self.damaged_bytes_max =
+                    settings::memory(directive.value()?).context("write a number of bytes")?;
             }
             "aof-load-truncated" => self.refuses_truncated = !yes_or_no()?,
             "skip-unsupported" => self.skips_unsupported = directive.values.is_empty() || yes_or_no()?,
@@ -336,9 +351,23 @@ impl Options {
 /// Counts the values of an option without effect, so that a directive which has slipped onto its line is not lost with it.
 fn check_count(directive: &Directive) -> anyhow::Result<()> {
     match (directive.name.as_str(), directive.values.len()) {
-        ("oom-score-adj-values", 3) | ("shutdown-on-sigint" | "shutdown-on-sigterm", 2..=3) => Ok(()),
+        ("oom-score-adj-values", 3) => Ok(()),
         _ => directive.value().map(drop),
     }
+}
+
+/// Parses `shutdown-on-sigterm` or `shutdown-on-sigint`. A signal always stops this server, and it has no replica to wait for.
+fn stop_mode(directive: &Directive) -> anyhow::Result<StopMode> {
+    let mut mode = StopMode::Default;
+    for word in directive.words() {
+        match word.to_ascii_lowercase().as_str() {
+            "save" if mode != StopMode::NoSave => mode = StopMode::Save,
+            "nosave" if mode != StopMode::Save => mode = StopMode::NoSave,
+            "default" | "now" | "force" | "safe" | "failover" => {}
+            _ => bail!("write default, save or nosave"),
+        }
+    }
+    Ok(mode)
 }
 
 fn choose<T: Copy>(directive: &Directive, choices: &[(&str, T)]) -> anyhow::Result<T> {
@@ -373,7 +402,9 @@ mod tests {
         for setting in settings::ALL.iter().filter(|setting| setting.fixed.is_none()) {
             let flag = Directive::flag(setting.name, vec![setting.default.to_owned()]);
             assert_eq!(
-                Options::new(&[flag], Defaults::Single).unwrap().settings[setting.kept_as],
+                Options::new(&Arguments { directives: vec![flag], has_file: false }, Defaults::Single)
+                    .unwrap()
+                    .settings[setting.kept_as],
                 setting.default
             );
         }
@@ -401,6 +432,7 @@ mod tests {
             ("--rename-command flushall x", "not supported"),
             ("--rename-command flushal ''", "no such command"),
             ("--tls-port 1", "not supported"),
+            ("--import-mode yes", "not supported"),
             ("--unixsocketgroup x", "not supported"),
             ("--aclfile /no/such.acl", "cannot read"),
             ("--port 0", "neither a port nor a unixsocket"),
@@ -433,27 +465,21 @@ mod tests {
     }
 
     #[test]
-    fn redis_saves_unless_it_is_told_not_to() {
-        for (line, saves) in
-            [("--appendonly no", true), ("--save", false), ("--save --shutdown-on-sigterm save now", true)]
-        {
-            assert_eq!(parse(line, Defaults::Redis).unwrap().redis_would_save(), saves, "{line}");
-            assert!(!parse(line, Defaults::Single).unwrap().redis_would_save(), "{line}");
-        }
-    }
-
-    #[test]
-    fn the_data_is_kept_if_any_option_asks_for_that() {
-        for (line, is_kept) in [
-            ("--appendonly no", false),
-            ("--dir d --appendonly no", true),
-            ("--dir d --save", false),
-            ("--dir d --save ''", false),
-            ("--dir d --save \"\"", false),
-            ("--save --appendonly yes", true),
-            ("--save --save 60 1", true),
+    fn the_data_is_kept_if_redis_would_keep_it() {
+        for (line, is_kept, is_kept_by_redis_server) in [
+            ("--appendonly no", false, true),
+            ("/dev/null", true, true),
+            ("--dir d --appendonly no", true, true),
+            ("--dir d --shutdown-on-sigterm nosave", true, true),
+            ("--dir d --save", false, false),
+            ("--dir d --save ''", false, false),
+            ("/dev/null --save \"\"", false, false),
+            ("--save --appendonly yes", true, true),
+            ("--save --save 60 1", true, true),
+            ("--save --shutdown-on-sigint save now", true, true),
         ] {
-            assert_eq!(parse(line, Defaults::Single).unwrap().asks_for_persistence(), is_kept, "{line}");
+            assert_eq!(parse(line, Defaults::Single).unwrap().keeps_data(), is_kept, "{line}");
+            assert_eq!(parse(line, Defaults::Redis).unwrap().keeps_data(), is_kept_by_redis_server, "{line}");
         }
     }
 }

@@ -1,13 +1,14 @@
 //! Finds the files in which Redis or Valkey has left its data, and chooses those to load. It only reads them.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
 use ringfort_rdb::payload::Checksum;
+use serde::{Deserialize, Serialize};
 
 use super::directives;
 use super::options::Options;
@@ -16,17 +17,24 @@ use ringfort_engine::internal::files::{self, PathContext as _};
 /// Bytes at each end of a file that its fingerprint covers. An RDB file ends with a checksum of all its content.
 const SAMPLE_BYTES: u64 = 64 << 10;
 
-/// A fingerprint of each file that is not empty, by its path within `dir`. Copying a file does not change it.
-pub(super) type Fingerprints = BTreeMap<PathBuf, String>;
+/// A file of Redis that is not empty.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct RedisFile {
+    /// The path within `dir`.
+    pub(super) name: PathBuf,
+    /// The length and a checksum. Copying the file does not change this.
+    pub(super) fingerprint: String,
+    pub(super) modified: Option<SystemTime>,
+    /// Whether the server has loaded all of the file, or has written it.
+    pub(super) is_loaded: bool,
+}
 
 /// Where Redis has its files under the server's options.
-#[derive(Clone)]
 pub(super) struct RedisFiles {
     pub(super) dir: PathBuf,
-    pub(super) dump_name: String,
+    pub(super) dump_name: PathBuf,
     append_file_name: String,
-    append_dir_name: String,
-    appends: bool,
+    append_dir_name: PathBuf,
 }
 
 /// The files to load.
@@ -36,14 +44,44 @@ pub(super) enum Chosen {
     AppendOnly(Vec<PathBuf>),
 }
 
+/// The append-only files that take the place of the present ones, by their paths within `dir`.
+pub(super) struct NextAppendOnly {
+    /// The file with all data, in the RDB format.
+    pub(super) base: PathBuf,
+    /// The other files with their content. The last one is the manifest.
+    pub(super) texts: Vec<(PathBuf, String)>,
+}
+
+impl RedisFile {
+    /// Describes the file at `path`; `None` if there is none, or it is empty.
+    pub(super) fn examine(name: &Path, path: &Path) -> Option<Self> {
+        let file = path.metadata().ok().filter(|file| file.is_file() && file.len() != 0)?;
+        // A file that cannot be read is known by its length alone.
+        let fingerprint = format!("{} {:016x}", file.len(), checksum_of_ends(path, file.len()).unwrap_or(0));
+        Some(Self { name: name.to_owned(), fingerprint, modified: file.modified().ok(), is_loaded: false })
+    }
+
+    pub(super) fn has_content_of(&self, other: &Self) -> bool {
+        self.name == other.name && self.fingerprint == other.fingerprint
+    }
+}
+
+impl Chosen {
+    pub(super) fn paths(&self) -> &[PathBuf] {
+        match self {
+            Self::Dump(path) => std::slice::from_ref(path),
+            Self::AppendOnly(parts) => parts,
+        }
+    }
+}
+
 impl RedisFiles {
     pub(super) fn new(options: &Options) -> io::Result<Self> {
         Ok(Self {
             dir: std::path::absolute(options.dir())?,
-            dump_name: options.db_file_name.clone(),
+            dump_name: options.db_file_name.as_str().into(),
             append_file_name: options.append_file_name.clone(),
-            append_dir_name: options.append_dir_name.clone(),
-            appends: options.appends,
+            append_dir_name: options.append_dir_name.as_str().into(),
         })
     }
 
@@ -52,71 +90,124 @@ impl RedisFiles {
         self.dir.join(&self.dump_name)
     }
 
-    /// Lists all files with data, whichever of them would be loaded.
-    pub(super) fn fingerprints(&self) -> Fingerprints {
-        let parts = self.part_names().into_iter().map(|name| Path::new(&self.append_dir_name).join(name));
-        let names = [&self.dump_name, &self.append_file_name].map(PathBuf::from).into_iter().chain(parts);
-        let entry = |name: PathBuf| {
-            let path = self.dir.join(&name);
-            let len = path.metadata().ok().filter(|file| file.is_file() && file.len() != 0)?.len();
-            // A file that cannot be read is known by its length alone.
-            Some((name, format!("{len} {:016x}", checksum_of_ends(&path, len).unwrap_or(0))))
-        };
-        names.filter_map(entry).collect()
+    /// Lists the RDB file, the append-only files, or both.
+    pub(super) fn list(&self, has_dump: bool, has_append_only: bool) -> Vec<RedisFile> {
+        let mut names = Vec::from_iter(has_dump.then(|| self.dump_name.clone()));
+        if has_append_only {
+            names.push(self.manifest_name());
+            names.extend(if self.has_old_form() { vec![self.old_name()] } else { self.part_names() });
+        }
+        names.iter().filter_map(|name| RedisFile::examine(name, &self.dir.join(name))).collect()
     }
 
     /// Chooses as Redis does, except that `appendonly yes` without an append-only file takes the RDB file.
     ///
     /// # Errors
     /// The manifest is damaged or missing, or a file cannot be examined.
-    pub(super) fn choose(&self) -> anyhow::Result<Option<Chosen>> {
-        if self.appends
-            && let Some(parts) = self.append_only_parts()?
-        {
-            return Ok(Some(Chosen::AppendOnly(parts)));
+    pub(super) fn choose(&self, appends: bool) -> anyhow::Result<Option<Chosen>> {
+        if appends && let Some(parts) = self.append_only_parts()? {
+            return Ok(Some(Chosen::AppendOnly(parts.iter().map(|name| self.dir.join(name)).collect())));
         }
         let dump = self.dump();
         Ok(file_len(&dump)?.is_some_and(|len| len != 0).then_some(Chosen::Dump(dump)))
     }
 
-    /// Describes an append-only file that has data and is not `chosen`.
-    pub(super) fn passed_over(&self, chosen: Option<&Chosen>) -> Option<String> {
-        let is_append_only = |name: &PathBuf| name != Path::new(&self.dump_name);
-        let name = self.fingerprints().into_keys().find(is_append_only)?;
-        (!matches!(chosen, Some(Chosen::AppendOnly(_))))
-            .then(|| format!("{} is not loaded, because appendonly is off", self.dir.join(name).display()))
+    /// Whether the load of `chosen` reads `file`.
+    pub(super) fn includes(&self, chosen: &Chosen, file: &RedisFile) -> bool {
+        matches!(chosen, Chosen::Dump(_)) == (file.name == self.dump_name)
     }
 
+    /// The path of an append-only file with data, if there is one.
+    pub(super) fn passed_over(&self) -> Option<PathBuf> {
+        self.list(false, true).last().map(|file| self.dir.join(&file.name))
+    }
+
+    /// The parts that the manifest names. Empty if it is missing or damaged, or if there is only the old form.
+    pub(super) fn part_names(&self) -> Vec<PathBuf> {
+        self.append_only_parts().ok().flatten().filter(|_| !self.has_old_form()).unwrap_or_default()
+    }
+
+    /// Names the files of the next save.
+    ///
+    /// # Errors
+    /// The present manifest is damaged, so that nobody knows which files it names.
+    pub(super) fn next_append_only(&self) -> anyhow::Result<NextAppendOnly> {
+        // Redis before 7.0 would start empty beside a manifest. Later versions convert the old form themselves.
+        if self.has_old_form() {
+            return Ok(NextAppendOnly { base: self.old_name(), texts: Vec::new() });
+        }
+        self.manifest()?;
+        let prefix = &self.append_file_name;
+        let number_of = |name: &String| name.strip_prefix(prefix)?.split('.').nth(1)?.parse::<u32>().ok();
+        let number = u64::from(self.own_names().iter().filter_map(number_of).max().unwrap_or(0)) + 1;
+        let base = format!("{prefix}.{number}.base.rdb");
+        // Without an incremental file in the manifest, Redis would append to any old one with the number 1.
+        let increment = format!("{prefix}.{number}.incr.aof");
+        let manifest = format!(
+            "file {} seq {number} type b\nfile {} seq {number} type i\n",
+            quoted(&base),
+            quoted(&increment)
+        );
+        let texts =
+            vec![(self.append_dir_name.join(increment), String::new()), (self.manifest_name(), manifest)];
+        Ok(NextAppendOnly { base: self.append_dir_name.join(base), texts })
+    }
+
+    /// The single append-only file of Redis before 7.0.
+    fn old_name(&self) -> PathBuf {
+        self.append_file_name.as_str().into()
+    }
+
+    fn has_old_form(&self) -> bool {
+        self.append_only_parts().is_ok_and(|parts| parts == Some(vec![self.old_name()]))
+    }
+
+    fn manifest_name(&self) -> PathBuf {
+        self.append_dir_name.join(format!("{}.manifest", self.append_file_name))
+    }
+
+    fn manifest(&self) -> anyhow::Result<Option<Vec<String>>> {
+        let path = self.dir.join(self.manifest_name());
+        let parse = || {
+            parse_manifest(&directives::read_file(&path)?)
+                .with_context(|| format!("{} is damaged", path.display()))
+        };
+        file_len(&path)?.map(|_| parse()).transpose()
+    }
+
+    /// The paths within `dir` of the parts to load.
     fn append_only_parts(&self) -> anyhow::Result<Option<Vec<PathBuf>>> {
-        let folder = self.dir.join(&self.append_dir_name);
-        let manifest = folder.join(format!("{}.manifest", self.append_file_name));
-        let old = self.dir.join(&self.append_file_name);
-        let has_old = file_len(&old)?.is_some();
-        if file_len(&manifest)?.is_none() {
+        let has_old = file_len(&self.dir.join(self.old_name()))?.is_some();
+        let Some(names) = self.manifest()? else {
             ensure!(
-                has_old || self.part_names().is_empty(),
+                has_old || self.own_names().is_empty(),
                 "{} is missing, so the order of the files beside it is unknown",
-                manifest.display()
+                self.dir.join(self.manifest_name()).display()
             );
-            return Ok(has_old.then(|| vec![old]));
-        }
-        let names = parse_manifest(&directives::read_file(&manifest)?)
-            .with_context(|| format!("{} is damaged", manifest.display()))?;
+            return Ok(has_old.then(|| vec![self.old_name()]));
+        };
+        let parts: Vec<PathBuf> = names.iter().map(|name| self.append_dir_name.join(name)).collect();
         // Redis 7 writes a manifest for the file of an older version before it moves that file, and may have died in between.
-        if has_old && names == [self.append_file_name.as_str()] && !folder.join(&names[0]).exists() {
-            return Ok(Some(vec![old]));
+        if has_old && names == [self.append_file_name.as_str()] && !self.dir.join(&parts[0]).exists() {
+            return Ok(Some(vec![self.old_name()]));
         }
-        Ok(Some(names.iter().map(|name| folder.join(name)).collect()))
+        Ok(Some(parts))
     }
 
     /// The names in `appenddirname` that belong to this server. Others may share that folder.
-    fn part_names(&self) -> Vec<String> {
+    fn own_names(&self) -> Vec<String> {
         let is_own = |name: &str| {
             name.strip_prefix(&self.append_file_name)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
         files::list(&self.dir.join(&self.append_dir_name), is_own).unwrap_or_default()
     }
+}
+
+/// A name as it stands in a manifest.
+fn quoted(name: &str) -> String {
+    let escaped = name.as_bytes().escape_ascii().to_string();
+    if escaped == name && !name.contains(' ') { escaped } else { format!("\"{escaped}\"") }
 }
 
 /// Returns the name of the base file, if there is one, and then those of the incremental files.
@@ -181,6 +272,8 @@ mod tests {
         let text = "# note\nfile c seq 3 type i startoffset 0\nfile h seq 1 type h\ntype b seq 2 file \"a b\"\r\n\
                     file d seq 4 type i\n";
         assert_eq!(parse_manifest(text.as_bytes()).unwrap(), ["a b", "c", "d"]);
+        let name = "caf\u{e9} 'a' \"b\"";
+        assert_eq!(parse_manifest(format!("file {} seq 1 type b", quoted(name)).as_bytes()).unwrap(), [name]);
         for damaged in [
             "",
             "file a seq 1 type",

@@ -1,4 +1,4 @@
-//! The thread that serves SAVE and BGSAVE. It reads the data as `ringfort backup` does, over connections within the process.
+//! The thread that writes the files of Redis. It reads the data as `ringfort backup` does, over connections within the process.
 
 use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::Shared;
@@ -6,16 +6,23 @@ use crate::worker::shell::{Inbox, Input};
 use anyhow::Context as _;
 use ringfort_net::process;
 use ringfort_net::stream::ClientSocket;
-use ringfort_session::internal::Saves;
+use ringfort_session::clients::Clients;
+use ringfort_session::internal::{FinalSave, Persistence, SaveJob, Saves};
 use ringfort_wire::ClusterMap;
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// Writes the RDB file of a server that has this map.
-pub(crate) type Save = Box<dyn Fn(&OwnServer, &ClusterMap, Arc<Saves>) -> anyhow::Result<()> + Send>;
+/// Time between two checks of the save points.
+const SAVE_POINTS_POLL: Duration = Duration::from_secs(1);
+
+/// Writes the files of a server that has this map.
+pub(crate) type Save =
+    Box<dyn FnMut(&OwnServer, &ClusterMap, SaveJob, Arc<Saves>) -> anyhow::Result<()> + Send>;
 
 /// The way from a thread of this process to its node. It needs neither an open port nor a password.
 #[derive(Clone)]
@@ -43,18 +50,33 @@ impl OwnServer {
 }
 
 /// Starts the thread. Nobody joins it, so that a stop need not wait for a save, which then leaves the previous file.
-pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>> {
+pub(super) fn start(
+    server: OwnServer,
+    persistence: Persistence,
+    mut save: Save,
+) -> anyhow::Result<Arc<Saves>> {
     let saves = Arc::new(Saves::default());
+    *saves.persistence.lock() = persistence;
     let served = Arc::clone(&saves);
-    let save_once = move |saves| {
+    let mut save_once = move |saves: Arc<Saves>| {
+        let job = saves.job();
+        // The stop has paused only the main port, but the files must also have the writes of the cluster port.
+        if job.is_final {
+            FinalSave::pause_writes(&server.shared.clients, true);
+        }
         let saved = server
             .shared
             .map()
             .context("the node has no cluster map")
-            .and_then(|map| server.check_memory().and_then(|()| save(&server, &map, saves)));
+            .and_then(|map| server.check_memory().and_then(|()| save(&server, &map, job, saves)));
+        if job.is_final && saved.is_err() {
+            FinalSave::pause_writes(&server.shared.clients, false);
+        }
         saved.map(|()| SystemClock.now().wall_ms / 1000).map_err(|error| {
             if server.shared.has_disk {
-                tracing::warn!("the RDB file is not saved, but the data folder has every write: {error:#}");
+                tracing::warn!(
+                    "the files of Redis are not saved, but the data folder has every write: {error:#}"
+                );
             } else {
                 tracing::warn!("the data is not saved: {error:#}");
             }
@@ -68,6 +90,30 @@ pub(super) fn start(server: OwnServer, save: Save) -> anyhow::Result<Arc<Saves>>
     };
     std::thread::Builder::new().name("save".to_owned()).spawn(serve).context("cannot start a thread")?;
     Ok(saves)
+}
+
+/// Requests a save whenever the writes of `clients` reach a save point. A save that fails also starts the count anew.
+pub(super) async fn save_when_due(saves: Arc<Saves>, clients: Arc<Clients>) {
+    let mut saves_seen = 0;
+    let mut saved_at = Instant::now();
+    let mut saved_writes = 0;
+    // The writes at the last check before a save, so that one which its files may lack counts for the next.
+    let mut idle_writes = 0;
+    loop {
+        tokio::time::sleep(SAVE_POINTS_POLL).await;
+        let writes = clients.writes();
+        let Some(ended) = saves.ended() else { continue };
+        if ended != saves_seen {
+            saves_seen = ended;
+            saved_at = Instant::now();
+            saved_writes = idle_writes;
+        }
+        idle_writes = writes;
+        let is_due = saves.persistence.lock().is_due(saved_at.elapsed().as_secs(), writes - saved_writes);
+        if is_due && !FinalSave::is_requested(&clients) {
+            saves.request();
+        }
+    }
 }
 
 /// Fails unless a save of partitions of these sizes fits into `free` bytes. It rebuilds one partition at a time, and

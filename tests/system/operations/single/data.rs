@@ -15,7 +15,7 @@ const STREAM_FIELDS: &str =
     "length last-generated-id entries-added entries groups name last-delivered-id pending";
 
 /// Encodes commands that `;` separates, as in an append-only file.
-fn commands(lines: &str) -> Vec<u8> {
+pub(super) fn commands(lines: &str) -> Vec<u8> {
     lines
         .split(';')
         .flat_map(|line| encode(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>()))
@@ -23,7 +23,7 @@ fn commands(lines: &str) -> Vec<u8> {
 }
 
 /// An RDB file in which `k` is one digit, and `due` is 1 and has expired.
-fn dump(digit: u8) -> Vec<u8> {
+pub(super) fn dump(digit: u8) -> Vec<u8> {
     let file =
         [&b"REDIS0009\xfc\x05\0\0\0\0\0\0\0\0\x03due\x011\0\x01k\x01"[..], &[b'0' + digit, 0xff]].concat();
     let mut checksum = ringfort_rdb::payload::Checksum::default();
@@ -77,23 +77,53 @@ fn the_data_is_kept_as_info_says() {
 }
 
 #[test]
-fn a_default_folder_that_is_taken_or_unwritable_only_gets_a_warning() {
-    let (place, other) = (Place::new(), Place::new());
-    let (_first, mut client) = place.serve("");
-    assert_eq!(client.call("SET k 1"), OK);
-    other.write("file.ringfort", b"no folder");
-    std::os::unix::fs::symlink(place.path("dump.ringfort"), other.path("dump.ringfort")).unwrap();
-    for flags in ["", "--save", "--dbfilename file.rdb"] {
-        let (server, mut client) = other.serve(flags);
-        assert!(server.output().contains("warning: the server starts empty"), "{}", server.output());
-        assert_eq!(client.call("INCR k"), ":1\r\n");
-        assert!(client.call("INFO persistence").contains("aof_enabled:0"));
-    }
-    assert!(other.start("", "--dbfilename file.rdb --appendonly yes").refusal()[0].contains("cannot create"));
+fn a_folder_that_cannot_be_used_stops_the_start() {
+    let place = Place::new();
+    place.write("file.ringfort", b"no folder");
+    let refusal = place.refusal("--dbfilename file.rdb");
+    assert!(refusal.contains("cannot create") && refusal.contains("--save \"\""), "{refusal}");
 }
 
 #[test]
-fn a_dump_is_loaded_once_and_a_replaced_one_gets_a_warning() {
+fn a_server_without_save_points_may_share_the_dir_of_another() {
+    let (place, other) = (Place::new(), Place::new());
+    let (_first, mut client) = place.serve("");
+    assert_eq!(client.call("SET k 1"), OK);
+    let (_second, mut client) = other.serve(&format!("--save --dir {}", place.path("").display()));
+    assert_eq!(client.call("INCR k"), ":1\r\n");
+}
+
+/// A small disk and ramfs need a mount namespace, which not every machine allows.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_small_disk_stops_the_start_and_ramfs_does_not() {
+    use std::process::Command;
+    if !Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|status| status.success()) {
+        return;
+    }
+    for (file_system, words) in [("tmpfs -o size=100m", "writes are refused"), ("ramfs", "Ready to accept")] {
+        let place = Place::new();
+        let address = place.0.proxy_address;
+        fs::create_dir(place.path("data")).unwrap();
+        let script = format!(
+            "mount -t {file_system} none data && exec \"$0\" up --single --dir data --bind {} --port {} --as-redis-server",
+            address.ip(),
+            address.port()
+        );
+        let mut command = Command::new("unshare");
+        command.args(["-rm", "sh", "-c", &script]).arg(Process::binary()).current_dir(place.path(""));
+        let mut server = Process::spawn(&mut command, &place.path("out"));
+        if file_system == "ramfs" {
+            server.wait_until_it_says(words);
+            assert_eq!(place.connect().call("SET k 1"), OK);
+        } else {
+            server.fails_with(words);
+        }
+    }
+}
+
+#[test]
+fn a_dump_is_loaded_once() {
     let place = Place::new();
     place.write("dump.rdb", &dump(5));
     // Neither the users nor the limits apply to the load, and a client that comes early waits for its end.
@@ -102,23 +132,17 @@ fn a_dump_is_loaded_once_and_a_replaced_one_gets_a_warning() {
     assert_eq!(["AUTH a", "GET k", "DBSIZE"].map(|line| client.call(line)), [OK, "$1\r\n5\r\n", ":1\r\n"]);
     server.kill();
     assert_eq!(fs::read(place.path("dump.rdb")).unwrap(), dump(5));
-    for (digit, reply) in [(5, ":6\r\n"), (1, ":7\r\n")] {
-        place.write("dump.rdb", &dump(digit));
-        let (server, mut client) = place.serve("");
-        assert_eq!(client.call("INCR k"), reply);
-        assert_eq!(server.output().contains("dump.rdb is not loaded"), digit != 5, "{}", server.output());
-    }
+    assert_eq!(place.serve("").1.call("INCR k"), ":6\r\n");
+    assert_eq!(place.serve("").1.call("INCR k"), ":7\r\n");
 }
 
 /// Such a folder has no record of a load, like that of release 0.4.0.
 #[test]
-fn a_folder_that_has_started_empty_loads_nothing_later() {
+fn a_dump_beside_a_folder_that_has_started_empty_stops_the_start() {
     let place = Place::new();
     drop(place.serve(""));
     place.write("dump.rdb", &dump(5));
-    let (server, mut client) = place.serve("");
-    assert_eq!(client.call("DBSIZE"), ":0\r\n");
-    assert!(server.output().contains("dump.rdb is not loaded"));
+    assert!(place.refusal("").contains("may have writes that these files lack"));
 }
 
 #[test]

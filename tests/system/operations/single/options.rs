@@ -25,10 +25,17 @@ fn a_packaged_config_is_obeyed() {
     let lines = "supervised auto\ntcp-keepalive 20\nrename-command KEYS \"\"\nrename-command get ''\n\
                  rename-command SHUTDOWN ''\nuser app on >b (~* +@all)";
     let mut command = place.command(lines, "--appendonly yes");
-    let _server = Process::spawn(command.env("NOTIFY_SOCKET", "notify"), &place.path("out"));
-    let mut message = [0; 8];
-    systemd.recv(&mut message).unwrap();
-    assert_eq!(&message, b"READY=1\n");
+    let mut server = Process::spawn(command.env("NOTIFY_SOCKET", "notify"), &place.path("out"));
+    let next_message = || {
+        let mut message = [0; 64];
+        let len = systemd.recv(&mut message).unwrap();
+        String::from_utf8_lossy(&message[..len]).into_owned()
+    };
+    assert!(next_message().starts_with("EXTEND_TIMEOUT_USEC="));
+    assert_eq!(
+        std::iter::repeat_with(next_message).find(|it| !it.starts_with("EXTEND")).unwrap(),
+        "READY=1\n"
+    );
     let mut client = place.connect();
     expect(
         &mut client,
@@ -57,6 +64,8 @@ fn a_packaged_config_is_obeyed() {
         let seconds = connections.first().and_then(|connection| connection.keepalive_s);
         seconds.filter(|seconds| *seconds <= 20).ok_or_else(|| format!("{seconds:?}"))
     });
+    server.stop();
+    assert!(next_message().starts_with("EXTEND_TIMEOUT_USEC="));
 }
 
 #[test]
@@ -82,14 +91,36 @@ fn save_needs_only_its_own_right_and_the_next_start_knows_the_file() {
 
     let (mut server, mut client) = place.serve("");
     assert_eq!(client.call("INCR k"), ":2\r\n");
-    assert!(!server.output().contains("is not loaded"), "{}", server.output());
+    assert!(!server.output().contains("note: loading"), "{}", server.output());
     let older = fs::read(place.path("dump.rdb")).unwrap();
     assert_eq!(client.call("SAVE"), OK);
     place.write("dump.rdb", &older);
     expect(&mut client, "SAVE -> has not loaded");
-    server.stop();
+    server.signal(Signal::TERM);
+    server.fails_with("its save has not succeeded");
     fs::remove_dir_all(place.path("dump.ringfort")).unwrap();
     assert_eq!(place.serve("").1.call("INCR k"), ":2\r\n");
+}
+
+/// Debian's unit for `redis-server` kills a process that sets a priority.
+#[cfg(target_os = "linux")]
+#[test]
+fn save_keeps_the_priority_of_every_thread() {
+    let place = Place::new();
+    let (server, mut client) = place.serve("");
+    assert_eq!(client.call("SAVE"), OK);
+    let own = rustix::process::getpriority_process(None).unwrap();
+    for thread in fs::read_dir(format!("/proc/{}/task", server.id())).unwrap() {
+        let id = thread
+            .unwrap()
+            .file_name()
+            .to_string_lossy()
+            .parse()
+            .ok()
+            .and_then(rustix::process::Pid::from_raw);
+        // A thread may have ended meanwhile.
+        assert_eq!(rustix::process::getpriority_process(id).unwrap_or(own), own);
+    }
 }
 
 #[test]
@@ -137,33 +168,24 @@ fn a_second_signal_ends_a_shutdown_save_as_a_failure() {
     server.signal(Signal::TERM);
     expect(&mut place.connect(), "SHUTDOWN SAVE -> in progress");
     server.signal(Signal::INT);
-    server.fails_with("SHUTDOWN SAVE has not succeeded");
+    server.fails_with("its save has not succeeded");
 }
 
 #[test]
-fn a_failed_shutdown_save_stops_a_server_without_a_folder_only_with_force() {
-    let place = Place::new();
-    let (mut server, mut client) = place.serve("--save");
-    place.write("dump.rdb", b"of another server");
-    expect(&mut client, "SHUTDOWN SAVE -> Errors trying to SHUTDOWN\nINCR k -> :1");
-    client.send(b"SHUTDOWN SAVE FORCE\r\n").unwrap();
-    assert_eq!(client.rest(), "");
-    assert!(server.exit_status(START).success(), "{}", server.output());
-    assert_eq!(fs::read(place.path("dump.rdb")).unwrap(), b"of another server");
-}
-
-#[test]
-fn shutdown_save_stops_a_server_with_a_folder_even_without_a_file() {
-    for obstacle in ["dump.rdb", "dump.rdb/inside"] {
+fn a_shutdown_whose_save_fails_stops_the_server_only_with_force() {
+    for (flags, obstacle, count) in
+        [("--save", "dump.rdb", 1), ("", "dump.rdb", 2), ("", "dump.rdb/inside", 2)]
+    {
         let place = Place::new();
-        let (mut server, mut client) = place.serve("--dir .");
+        let (mut server, mut client) = place.serve(flags);
         place.write(obstacle, b"of another server");
-        client.send(b"SET k 1\r\nSHUTDOWN SAVE\r\n").unwrap();
-        assert_eq!(client.rest(), OK);
+        expect(&mut client, "SHUTDOWN SAVE -> Errors trying to SHUTDOWN\nINCR k -> :1");
+        client.send(b"SHUTDOWN SAVE FORCE\r\n").unwrap();
+        assert_eq!(client.rest(), "");
         assert!(server.exit_status(START).success(), "{}", server.output());
-        assert!(server.output().contains("the data folder has every write"), "{}", server.output());
         assert_eq!(fs::read(place.path(obstacle)).unwrap(), b"of another server");
-        assert_eq!(place.serve("--dir .").1.call("INCR k"), ":2\r\n");
+        fs::remove_file(place.path(obstacle)).unwrap();
+        assert_eq!(place.serve(flags).1.call("INCR k"), format!(":{count}\r\n"));
     }
 }
 

@@ -1,0 +1,173 @@
+//! Writes the server's data as the files of Redis: the RDB file, and with `appendonly yes` a new base of the append-only files.
+//!
+//! All files are complete under temporary names before the first gets its name.
+//!
+//! # Invariants
+//! - No file is replaced that has appeared or changed since the server's load or its last save.
+//! - A file that the server has not loaded wholly is copied to a folder `unloaded-*` before it is replaced.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use ringfort_session::internal::{SaveJob, Saves};
+use ringfort_wire::ClusterMap;
+
+use super::RemovedOnDrop;
+use super::notices::Notices;
+use super::origin::Origin;
+use super::record::{self, LOADED_FILE, Record};
+use super::redis_files::{RedisFile, RedisFiles};
+use super::systemd::Systemd;
+use crate::cli::access::find::OWN_SERVER;
+use crate::cli::data::backup::{self, ServerSave};
+use crate::clock::{Clock as _, SystemClock};
+use crate::node::OwnServer;
+use ringfort_engine::internal::files::{self, PathContext as _};
+
+/// The saves of one run.
+pub(super) struct Saver {
+    pub(super) files: RedisFiles,
+    pub(super) folder: Option<PathBuf>,
+    pub(super) record: Record,
+    pub(super) origin: Origin,
+    pub(super) notices: Notices,
+    pub(super) systemd: Systemd,
+}
+
+/// A file that does not have its name yet.
+struct NewFile {
+    /// The path within `dir`.
+    name: PathBuf,
+    target: PathBuf,
+    temporary: RemovedOnDrop,
+}
+
+impl Saver {
+    /// Does `job`.
+    ///
+    /// # Errors
+    /// A file cannot be written, or must not be replaced.
+    pub(super) fn save(
+        &mut self,
+        server: &OwnServer,
+        map: &ClusterMap,
+        job: SaveJob,
+        saves: Arc<Saves>,
+    ) -> anyhow::Result<()> {
+        let started_us = SystemClock.now().boot_us;
+        let _busy = job.is_final.then(|| self.systemd.extend_timeout());
+        self.replaced_files(job)?;
+        let append_only = job.appends.then(|| self.files.next_append_only()).transpose()?;
+        let base = append_only.as_ref().map(|next| next.base.clone());
+        let names = job.writes_dump.then(|| self.files.dump_name.clone()).into_iter().chain(base);
+        let mut new_files = names.map(|name| self.new_file(&name)).collect::<io::Result<Vec<_>>>()?;
+        let (first, others) = new_files.split_first().context("the save has no file to write")?;
+
+        OWN_SERVER.get_or_init(|| server.clone());
+        let save = ServerSave { origin: self.origin.text(), cut_taken: Box::new(move || saves.cut_taken()) };
+        let progress = super::load::progress();
+        let mut written = backup::save(map, &first.temporary.0, self.origin.server(), save, &progress)?;
+        written.name = first.target.display().to_string();
+        others.iter().try_for_each(|other| copy(&first.temporary.0, &other.temporary.0))?;
+        // The manifest comes last, so that it never names a missing file.
+        for (name, text) in append_only.iter().flat_map(|next| &next.texts) {
+            new_files.push(self.new_file(name)?.with_text(text)?);
+        }
+        self.replace_files(&new_files, job)?;
+        if job.is_final {
+            self.folder.as_deref().map_or(Ok(()), record::mark_saved)?;
+            // The report says which servers can open the file, and what they need for that.
+            written.report(&progress, started_us);
+        }
+        Ok(())
+    }
+
+    fn new_file(&self, name: &Path) -> io::Result<NewFile> {
+        let path = self.files.dir.join(name);
+        // A symbolic link stays, and its target is replaced.
+        let target = fs::canonicalize(&path).unwrap_or(path);
+        let folder = files::folder_of(&target);
+        files::create_folder(folder).at("create", folder)?;
+        let file_name = name.file_name().unwrap_or_default().display();
+        let temporary = RemovedOnDrop(folder.join(format!("temp-{}-{file_name}", std::process::id())));
+        Ok(NewFile { name: name.to_owned(), target, temporary })
+    }
+
+    /// The records of the present files that `job` replaces. Fails if one of them is unknown.
+    fn replaced_files(&self, job: SaveJob) -> anyhow::Result<Vec<RedisFile>> {
+        let known = |file: &RedisFile| {
+            let path = self.files.dir.join(&file.name);
+            let problem =
+                || format!("{} has data that this server has not loaded: move it away", path.display());
+            self.record.find(file).cloned().with_context(problem)
+        };
+        self.files.list(job.writes_dump, job.appends).iter().map(known).collect()
+    }
+
+    fn replace_files(&mut self, new_files: &[NewFile], job: SaveJob) -> anyhow::Result<()> {
+        // Two servers may save to one name. On a file system without locks, the check alone must do.
+        let dir = File::open(&self.files.dir).at("open", &self.files.dir)?;
+        let _ = dir.lock();
+        let replaced = self.replaced_files(job)?;
+        self.keep_unloaded(&replaced)?;
+        let is_new = |name: &PathBuf| new_files.iter().any(|file| file.name == *name);
+        let mut old_parts = if job.appends { self.files.part_names() } else { Vec::new() };
+        old_parts.retain(|name| !is_new(name));
+
+        let known_files = self.record.files.len();
+        let entries = new_files.iter().filter_map(|file| RedisFile::examine(&file.name, &file.temporary.0));
+        self.record.files.extend(entries.map(|file| RedisFile { is_loaded: true, ..file }));
+        self.write_record()?;
+        for file in new_files {
+            files::rename_durably(&file.temporary.0, &file.target)?;
+        }
+        files::sync(&self.files.dir)?;
+
+        let entries = self.record.files.split_off(known_files);
+        self.record.files.retain(|file| !is_new(&file.name) && !old_parts.contains(&file.name));
+        self.record.files.extend(entries);
+        self.write_record()?;
+        Ok(old_parts.iter().try_for_each(|name| files::remove_if_present(&self.files.dir.join(name)))?)
+    }
+
+    fn keep_unloaded(&self, replaced: &[RedisFile]) -> io::Result<()> {
+        let unloaded: Vec<&RedisFile> = replaced.iter().filter(|file| !file.is_loaded).collect();
+        let Some(last) = unloaded.last() else { return Ok(()) };
+        // A name from the content makes a save that fails again and again use the same folder.
+        let folder = self.files.dir.join(format!("unloaded-{}", last.fingerprint.replace(' ', "-")));
+        for RedisFile { name, .. } in unloaded {
+            let path = folder.join(name);
+            let parent = files::folder_of(&path);
+            files::create_folder(parent).at("create", parent)?;
+            copy(&self.files.dir.join(name), &path)?;
+            [parent, &folder, &self.files.dir].into_iter().try_for_each(files::sync)?;
+        }
+        let folder = folder.display();
+        self.notices
+            .warn(&format!("{folder} keeps the replaced files, whose data may not all have been loaded"));
+        Ok(())
+    }
+
+    fn write_record(&mut self) -> io::Result<()> {
+        self.folder.as_deref().map_or(Ok(()), |folder| self.record.write(folder, LOADED_FILE))
+    }
+}
+
+impl NewFile {
+    fn with_text(self, text: &str) -> io::Result<Self> {
+        let path = &self.temporary.0;
+        let mut file = files::private().create(true).truncate(true).open(path).at("create", path)?;
+        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).at("write", path)?;
+        Ok(self)
+    }
+}
+
+/// Copies a file durably. A hard link would not do: `cp backup.rdb dump.rdb` would change both files.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    files::remove_if_present(to)?;
+    fs::copy(from, to).at("write", to)?;
+    files::sync(to)
+}
