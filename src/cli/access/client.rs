@@ -48,6 +48,10 @@ pub(in crate::cli) enum AccessDenied {
     NoTlsPort,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("it closed the connection")]
+pub(in crate::cli) struct Closed;
+
 /// The server has answered BUSY or LOADING for longer than [`Limits::waiting_while_busy`] allows.
 #[derive(Debug, thiserror::Error)]
 #[error("it answers: {0}")]
@@ -369,7 +373,7 @@ impl Client {
         self.stream.socket().set_read_timeout(Some(timeout))?;
         let mut piece = [0; 64 << 10];
         match self.stream.read(&mut piece) {
-            Ok(0) => anyhow::bail!("it closed the connection"),
+            Ok(0) => anyhow::bail!(Closed),
             Ok(len) => self.input.extend_from_slice(&piece[..len]),
             Err(error) if is_timeout(&error) => return Ok(false),
             Err(error) => return Err(plain(error)),

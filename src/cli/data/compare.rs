@@ -7,6 +7,7 @@ mod comparison;
 mod digest;
 mod document;
 mod finding;
+mod location;
 mod recheck;
 mod report;
 mod scan;
@@ -22,7 +23,7 @@ use anyhow::Context as _;
 use ringfort_client::Url;
 use ringfort_wire::ClusterMap;
 
-use super::import::{Source, TlsFlags, is_ringfort};
+use super::import::{Access, PoolFlags, Source, TlsFlags, is_ringfort};
 use super::incarnations::Incarnations;
 use super::load::Mapping;
 use crate::cli::access::find::{self, Target};
@@ -37,7 +38,8 @@ pub(in crate::cli) use value::Detail;
 /// Compare the cluster's keys with those of a Redis, a Valkey or another Ringfort.
 ///
 /// It finds keys that either side lacks, and keys whose types, values or expiries differ. It only reads, and clients may go
-/// on writing: a key that differs is looked at again before it is reported. Of a cluster, name any node.
+/// on writing: a key that differs is looked at again before it is reported. Of a cluster, name any node. Of a pool of
+/// independent servers, name all, or the config file of its twemproxy.
 ///
 /// The exit code is 0 if all is equal, 3 if a key differs, and 1 if something could not be checked.
 #[derive(Debug, clap::Args)]
@@ -46,13 +48,13 @@ Examples:
   ringfort compare redis://old-cache:6379
   ringfort compare redis://old-cache:6379 --sample 10000
   ringfort compare redis://old-cache:6379/0 --database 0:16 --rate 5000
+  ringfort compare --twemproxy nutcracker.yml --pool sessions
 
 Environment:
   RINGFORT_SOURCE_PASSWORD  the other side's password, unless the URL has one")]
 pub(in crate::cli) struct Args {
     /// The other side: redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; rediss:// uses TLS
-    // Further values are refused later, because the parser's error would show them with their passwords.
-    #[arg(value_name = "URL", required = true)]
+    #[arg(value_name = "URL", required_unless_present = "twemproxy", conflicts_with = "twemproxy")]
     urls: Vec<String>,
     /// Look at only about N keys of each side
     #[arg(long, value_name = "N")]
@@ -77,28 +79,33 @@ pub(in crate::cli) struct Args {
     #[command(flatten)]
     progress: progress::Options,
     #[command(flatten)]
+    pool: PoolFlags,
+    #[command(flatten)]
     source_tls: TlsFlags,
 }
 
-pub(in crate::cli) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    compare(&args).context("not checked")
+pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
+    compare(&mut args).context("not checked")
 }
 
-fn compare(args: &Args) -> anyhow::Result<ExitCode> {
-    let [url] = &args.urls[..] else { anyhow::bail!("name one URL; of a cluster, any one node") };
-    let url = Url::parse(url)?;
-    let (name, is_tls, only) = (url.address.clone(), url.is_tls, url.database);
+fn compare(args: &mut Args) -> anyhow::Result<ExitCode> {
+    let mut urls = args.pool.read_file(&mut args.databases)?;
+    for url in &args.urls {
+        urls.push(Url::parse(url)?);
+    }
+    let mut source = Source::new(&urls, &args.source_tls)?;
+    let name = if source.is_pool() { "the pool".to_owned() } else { source.first.address.clone() };
     let progress = Progress::new(args.progress, Stdout::Text);
     let mut cluster = Side::of_cluster(&args.target)?;
-    let source = Source::discover(url, &args.source_tls, &progress)?;
-    let mut other = side_of(&source, &name, is_tls)?;
+    source.discover(&progress)?;
+    let mut other = side_of(&source, &name)?;
     let first_maps = [other.fetch_map()?, cluster.fetch_map()?];
     if let [Some(theirs), Some(ours)] = &first_maps
         && ours.cluster_id == theirs.cluster_id
     {
         progress.warn(&format!("{name} belongs to this very cluster"));
     }
-    let databases = match only {
+    let databases = match source.only_database {
         Some(only) => pairs([only].into(), &BTreeSet::new(), &args.databases),
         None => {
             let (mut theirs, ours) = (other.databases()?, cluster.databases()?);
@@ -117,6 +124,7 @@ fn compare(args: &Args) -> anyhow::Result<ExitCode> {
         wait: Duration::from_secs(args.wait.into()),
         allows_extra: args.merge,
         skips_unsupported: args.skip_unsupported,
+        drops_duplicates: args.pool.drop_duplicates,
         ..Options::default()
     };
     // A key of a Redis Cluster that moves to a primary whose scan has ended would be missed.
@@ -144,23 +152,22 @@ fn check_no_recovery(sides: &mut [Side<'_>], first_maps: &[Option<ClusterMap>]) 
     Ok(())
 }
 
-/// The side that was discovered at `address`.
-fn side_of<'a>(source: &'a Source, address: &str, is_tls: bool) -> anyhow::Result<Side<'a>> {
+/// The side of a source that has been discovered.
+fn side_of<'a>(source: &'a Source, name: &str) -> anyhow::Result<Side<'a>> {
     anyhow::ensure!(
         !source.is_feed(),
-        "{address} is a feed, which answers no reads: name a proxy or a node of its cluster"
+        "{name} is a feed, which answers no reads: name a proxy or a node of its cluster"
     );
-    let connect = Box::new(|address: &str| source.connect(address));
-    let map = source.ask(address, |mut client| {
+    let map = source.first.ask(|mut client| {
         (source.is_cluster() && is_ringfort(&mut client)?)
             .then(|| find::query_json(&mut client, "MAP"))
             .transpose()
     })?;
-    if let Some(map) = map {
-        return Side::of_nodes(address, map, is_tls, connect);
+    let access = &source.first.access;
+    match map {
+        Some(map) => Side::of_nodes(name, map, access.is_tls(), Box::new(|address| access.connect(address))),
+        None => Ok(Side::of_primaries(name, source.primaries.clone(), Access::connect)),
     }
-    let primaries = source.primaries.iter().map(|primary| (primary.address.clone(), primary.slots.clone()));
-    Ok(Side::of_servers(address, primaries.collect(), connect))
 }
 
 /// Pairs each of `theirs` with the cluster's databases for it, and adds those of `ours` that no mapping concerns.

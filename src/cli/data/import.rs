@@ -3,6 +3,7 @@
 //! Every source first becomes RDB files, which [`load`] checks and writes. For a running server they come from PSYNC
 //! ([`receive`]) or from SCAN and DUMP ([`scan`]). After PSYNC, [`live`] goes on to follow the server until the cut-over.
 
+mod access;
 pub(in crate::cli) mod append_only;
 mod apply;
 mod claim;
@@ -20,6 +21,7 @@ mod large_keys;
 mod libraries;
 mod live;
 mod members;
+mod pool;
 mod predict;
 mod receive;
 mod registry;
@@ -43,22 +45,26 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use ringfort_wire::ClusterMap;
 
-use super::load::{self, Expired, Loader, Scope};
+use super::load::{self, Expired, Input, Loader, Scope};
 use crate::cli::access::find::Target;
 use crate::cli::terminal::progress::{self, Progress, Stdout, Total};
 pub(in crate::cli) use crate::replication::internal::Info;
+pub(in crate::cli) use access::{Access, TlsFlags};
 pub(in crate::cli) use inspect::{Unavailable, databases, refusal, text_of, try_info};
 pub(in crate::cli) use live::uptime;
+use pool::Pool;
+pub(in crate::cli) use pool::PoolFlags;
 pub(in crate::cli) use registry::{Registry, has_claims};
 pub(in crate::cli) use scan::is_ringfort;
 pub(super) use server::has_sentinel;
-pub(in crate::cli) use source::{Source, TlsFlags};
+pub(in crate::cli) use source::{Primary, Source};
 use state::State;
 
 /// Bring the data of an RDB file, or of a running Redis or Valkey, into the cluster.
 ///
 /// From a URL, the tool copies the server like a replica and then follows its writes, until `ringfort promote` cuts over.
 /// Meanwhile clients can read the imported databases, and their writes get READONLY. For a Redis Cluster, name any node.
+/// For a pool of independent servers, name all of them, or the config file of their twemproxy.
 ///
 /// Only the databases that the source uses are touched. If they have keys, --replace or --merge is needed. The copy and
 /// the writes that are not applied yet are kept in temporary files, in TMPDIR or /var/tmp.
@@ -71,6 +77,8 @@ Examples:
   ringfort import redis://old-cache:6379 --check
   ringfort import redis://old-cache:6379 --database 0:16
   ringfort import redis://old-cache:6379/3 --no-pause
+  ringfort import redis://cache-1:6379 redis://cache-2:6379 redis://cache-3:6379
+  ringfort import --twemproxy nutcracker.yml --pool sessions
   ringfort import rediss://app@old-cache:6380 --scan
   ringfort import redis://first-site:6390 --state /var/lib/ringfort-import
 
@@ -78,8 +86,7 @@ Environment:
   RINGFORT_SOURCE_PASSWORD  the source's password, unless the URL has one")]
 pub(in crate::cli) struct Args {
     /// An RDB file, - for stdin, or redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; rediss:// uses TLS
-    // Further values are refused later, because the parser's error would show them with their passwords.
-    #[arg(value_name = "SOURCE", required = true)]
+    #[arg(value_name = "SOURCE", required_unless_present = "twemproxy", conflicts_with = "twemproxy")]
     sources: Vec<OsString>,
     /// Only read the source, and print what it holds, what would stop an import, and how its settings differ; needs no cluster
     #[arg(long)]
@@ -112,24 +119,26 @@ pub(in crate::cli) struct Args {
     #[command(flatten)]
     progress: progress::Options,
     #[command(flatten)]
+    pool: PoolFlags,
+    #[command(flatten)]
     source_tls: TlsFlags,
 }
 
 pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
-    let [named] = &args.sources[..] else {
-        anyhow::bail!("name one source; of a Redis Cluster, any one node")
-    };
-    args.load.consent = args.load.consent.reading(Path::new(named));
     let progress = Progress::new(args.progress, Stdout::Text);
-    let Some(url) = url::parse(named)? else {
-        anyhow::ensure!(!args.scan, "--scan needs the URL of a running server");
-        anyhow::ensure!(args.state.is_none(), "--state needs the URL of a running server");
-        return match args.check {
-            true => load::check_file(Path::new(named), &args.load, &progress),
-            false => load::load_file(Path::new(named), &args.target, &args.load, Scope::Written, &progress),
-        };
-    };
-    args.load.only = url.database;
+    let mut urls = args.pool.read_file(&mut args.load.databases)?;
+    for named in args.sources.clone() {
+        match url::parse(&named)? {
+            Some(url) => urls.push(url),
+            None => return import_file(args, Path::new(&named), &progress),
+        }
+    }
+    let mut source = Source::new(&urls, &args.source_tls)?;
+    args.load.only = source.only_database;
+    anyhow::ensure!(
+        args.state.is_none() || !source.is_pool(),
+        "--state follows a feed or a single server, not a pool"
+    );
     let open =
         |dir: &Path| State::open(dir, &args.load).with_context(|| format!("the folder {}", dir.display()));
     let state = args.state.as_deref().map(open).transpose()?;
@@ -139,13 +148,13 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
             return Ok(());
         }
         // The source may be lost, and `ringfort promote --source-lost` needs a running import.
-        let mut source = Source::known(url, &args.source_tls, saved.feed_of)?;
-        source.modules = saved.modules;
+        source.feed_of = saved.feed_of;
+        source.primaries[0].modules = saved.modules;
         return live::run(&args, &source, state.as_ref(), &progress);
     }
-    let mut source = Source::discover(url, &args.source_tls, &progress)?;
+    source.discover(&progress)?;
     if !args.scan {
-        source.learn_modules(&progress)?;
+        source.learn_modules()?;
     }
     warn_of_other_databases(&source, &args, &progress);
     if args.check {
@@ -161,15 +170,19 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
         differences::examine(&source, &args, &progress)?;
         let files =
             if args.scan { scan::copy(&source, &progress) } else { receive::copy(&source, &progress) };
-        let files = files?;
+        let mut files = files?;
+        let examined = examine_pool(&source, &args, &mut files, &progress);
         progress.phase("checking", Total::Unknown);
-        return load::check_files(files, &args.load, &progress);
+        return load::check_files(files, &args.load, &progress).and(examined);
     }
     args.load.of_server = Some(differences::examine(&source, &args, &progress)?);
     if args.scan {
         let loader = Loader::connect(&args.target, &args.load, &progress, Expired::Skip, &[])?;
         loader.announce(&loader.filter()?.databases(&source.databases()?), Scope::Written)?;
-        return loader.load_all(Scope::Written, || scan::copy(&source, &progress));
+        return loader.load_all(Scope::Written, || {
+            let mut files = scan::copy(&source, &progress)?;
+            examine_pool(&source, &args, &mut files, &progress).map(|()| files)
+        });
     }
     source.check_followable()?;
     check_feed(&source, &args)?;
@@ -180,10 +193,35 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
         );
         state.update(|saved| {
             saved.feed_of.clone_from(&source.feed_of);
-            saved.modules.clone_from(&source.modules);
+            saved.modules.clone_from(&source.primaries[0].modules);
         })?;
     }
     live::run(&args, &source, state.as_ref(), &progress)
+}
+
+fn import_file(mut args: Args, path: &Path, progress: &Progress) -> anyhow::Result<()> {
+    anyhow::ensure!(args.sources.len() == 1, "name one file, or else only URLs");
+    anyhow::ensure!(
+        path.extension().is_none_or(|extension| extension != "yml" && extension != "yaml"),
+        "a config file of twemproxy needs --twemproxy before its name"
+    );
+    anyhow::ensure!(!args.scan, "--scan needs the URL of a running server");
+    anyhow::ensure!(args.state.is_none(), "--state needs the URL of a running server");
+    args.load.consent = args.load.consent.reading(path);
+    match args.check {
+        true => load::check_file(path, &args.load, progress),
+        false => load::load_file(path, &args.target, &args.load, Scope::Written, progress),
+    }
+}
+
+/// If the source is a pool, refuses or drops the keys that are in several of its `files`.
+fn examine_pool(
+    source: &Source,
+    args: &Args,
+    files: &mut [Input],
+    progress: &Progress,
+) -> anyhow::Result<()> {
+    Pool::of(source, args, progress).map_or(Ok(()), |pool| pool.add_first_copies(files, Expired::Skip))
 }
 
 /// Refuses to follow a feed if that would delete or stop its own cluster's data.

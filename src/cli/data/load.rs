@@ -119,11 +119,15 @@ pub(in crate::cli) enum Scope {
 pub(in crate::cli) struct Input {
     pub(in crate::cli) file: File,
     pub(in crate::cli) slots: Slots,
+    pub(in crate::cli) is_left_out: Option<KeyPredicate>,
 }
+
+/// Takes a key's database in the cluster, and its name.
+type KeyPredicate = Box<dyn Fn(u8, &[u8]) -> bool + Send>;
 
 impl From<File> for Input {
     fn from(file: File) -> Self {
-        Self { file, slots: Slots::default() }
+        Self { file, slots: Slots::default(), is_left_out: None }
     }
 }
 
@@ -184,10 +188,22 @@ impl Existing {
 /// What [`Loader::check`] has accepted.
 pub(in crate::cli) struct Plan {
     pub(in crate::cli) survey: Survey,
+    /// How many keys of the cluster `--merge` overwrites.
+    pub(in crate::cli) overwritten: u64,
     scope: Scope,
     setup: SetupChanges,
     /// The partitions' incarnations before the load.
     incarnations: Incarnations,
+}
+
+impl Plan {
+    /// The clause that follows the number of loaded keys. It is empty unless keys are overwritten.
+    pub(in crate::cli) fn overwritten_clause(&self) -> String {
+        match self.overwritten {
+            0 => String::new(),
+            keys => format!("; overwrote {}", counted(keys, "existing key", "existing keys")),
+        }
+    }
 }
 
 /// Loads the file at `path`, which may be `-` for stdin, and prints the result.
@@ -317,7 +333,9 @@ impl<'a> Loader<'a> {
             duration(seconds)
         );
         text.extend(survey.left_out().map(|left_out| format!("; left out {left_out}")));
+        text += &plan.overwritten_clause();
         let mut fields = survey.json();
+        fields["overwritten"] = json!(plan.overwritten);
         (fields["keys"], fields["seconds"]) = (json!(keys), json!(seconds));
         progress.finish(&text, fields);
         Ok(())
@@ -364,7 +382,7 @@ impl<'a> Loader<'a> {
         let room = size::Room::new(&mut connections, &status, deleted, &values_of(&setup.settings))?;
         let exact = || Sizes::exact(partitions, room.thresholds).with_implied_tags(self.implied_tags());
         if !room.is_ample(&survey.sizes) && self.options.is_missing_only {
-            survey.sizes = self.measure_missing(files, exact())?;
+            survey.sizes = self.measure_missing(files, exact())?.sizes;
         } else if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
             survey = self.survey(files, Survey::silent(exact()))?;
         }
@@ -375,7 +393,12 @@ impl<'a> Loader<'a> {
         if !deleted.is_empty() {
             self.check_rights(&status, &survey.commands, files)?;
         }
-        Ok(Plan { survey, scope, setup, incarnations: self.leaders.incarnations()? })
+        let may_overwrite = self.options.merge && !self.options.is_missing_only && existing.keys() != 0;
+        let overwritten = match may_overwrite {
+            true => self.measure_missing(files, Sizes::bounded(partitions))?.existing_keys,
+            false => 0,
+        };
+        Ok(Plan { survey, overwritten, scope, setup, incarnations: self.leaders.incarnations()? })
     }
 
     fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {
@@ -471,7 +494,7 @@ impl<'a> Loader<'a> {
         mut after_key: impl FnMut(),
     ) -> anyhow::Result<u64> {
         let mut keys = 0;
-        records::read(input.file, &input.slots, &mut self.filter()?, self.progress, |item| match item {
+        records::read(&input, &mut self.filter()?, self.progress, |item| match item {
             Item::Key(database, record) => {
                 keys += 1;
                 writer.put(database, record).map(|()| after_key())

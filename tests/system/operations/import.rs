@@ -4,6 +4,7 @@
 
 mod checks;
 mod histories;
+mod pool;
 mod rights;
 mod several;
 mod sources;
@@ -188,7 +189,7 @@ fn a_server_that_refuses_psync_is_scanned() {
     assert!((900..=1000).contains(&client.value("TTL set").as_integer().unwrap()));
     pair.write("CONFIG SET requirepass other");
     pair.expect("import URL --scan", false, "it refuses the user and password");
-    pair.expect("import URL URL", false, "name one source");
+    pair.expect("import dump.rdb URL", false, "name one file");
 }
 
 #[test]

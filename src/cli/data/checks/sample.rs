@@ -26,10 +26,14 @@ const LOOKS: usize = 6;
 /// Keys that are looked at together. If the time runs out, their look is lost.
 const BATCH_KEYS: usize = 128;
 
+/// Whether the target lacks a key on purpose.
+type IsLeftOut<'a> = Box<dyn Fn(&Key) -> bool + Send + 'a>;
+
 /// The comparison of one target with its source.
 pub(in crate::cli::data) struct Sample<'a> {
     comparison: Comparison<'a>,
     tolerance: Tolerance,
+    is_left_out: IsLeftOut<'a>,
     suspects: Vec<Suspect>,
     omissions: Omissions,
     /// Why a part of the sample could not be read, for the log.
@@ -56,6 +60,7 @@ impl<'a> Sample<'a> {
         [other, cluster]: [Side<'a>; 2],
         databases: &[Databases],
         tolerance: Tolerance,
+        is_left_out: IsLeftOut<'a>,
         mut catch_up: impl FnMut() -> anyhow::Result<()>,
     ) -> anyhow::Result<Self> {
         let options = Options {
@@ -70,6 +75,7 @@ impl<'a> Sample<'a> {
         let mut sample = Self {
             comparison,
             tolerance,
+            is_left_out,
             suspects: Vec::new(),
             omissions: Omissions::default(),
             failure: None,
@@ -173,7 +179,9 @@ impl<'a> Sample<'a> {
         let unread = suspects.len() - findings.len();
         let mut findings = findings.into_iter();
         suspects.retain_mut(|suspect| {
-            findings.next().is_none_or(|finding| suspect.record(finding, self.tolerance))
+            findings.next().is_none_or(|finding| {
+                !(self.is_left_out)(&suspect.key) && suspect.record(finding, self.tolerance)
+            })
         });
         suspects.len() - unread
     }

@@ -7,6 +7,7 @@ use ringfort_store::DATABASES;
 
 use super::digest::Summary;
 use super::finding::Finding;
+use super::location::{Location, locate};
 use super::recheck::{Look, Recheck, Verdict};
 use super::scan::Scan;
 use super::side::{Request, Side, text_bytes};
@@ -59,6 +60,8 @@ pub(in crate::cli) struct Options {
     pub(in crate::cli) allows_extra: bool,
     /// Whether the cluster may lack keys that it cannot hold.
     pub(in crate::cli) skips_unsupported: bool,
+    /// Whether the cluster may lack keys that several servers of a pool have.
+    pub(in crate::cli) drops_duplicates: bool,
     /// After this many reads, a key counts as too large to be checked.
     pub(in crate::cli) reads_max: Option<usize>,
     pub(in crate::cli) detail: Detail,
@@ -73,6 +76,8 @@ pub(in crate::cli) struct Comparison<'a> {
     pub(in crate::cli) compared: u64,
     /// How many keys were left out, because the cluster cannot hold them.
     pub(in crate::cli) skipped: u64,
+    /// How many keys were left out, because several servers of a pool have them.
+    pub(in crate::cli) dropped: u64,
     lacks: [Lacks; 2],
     /// The bytes of all replies so far.
     bytes: u64,
@@ -91,8 +96,8 @@ impl Databases {
 
 impl<'a> Comparison<'a> {
     pub(in crate::cli) fn new(other: Side<'a>, cluster: Side<'a>, options: Options) -> Self {
-        let (compared, skipped, lacks, bytes, paced_until) = Default::default();
-        Self { sides: [other, cluster], options, compared, skipped, lacks, bytes, paced_until }
+        let (compared, skipped, dropped, lacks, bytes, paced_until) = Default::default();
+        Self { sides: [other, cluster], options, compared, skipped, dropped, lacks, bytes, paced_until }
     }
 
     /// Compares these databases, and passes each key that is not equal to `report`.
@@ -240,7 +245,13 @@ impl<'a> Comparison<'a> {
         let is_unsupported = other.is_unsupported || key.databases.cluster >= DATABASES.into();
         let is_skipped = self.options.skips_unsupported && is_unsupported;
         self.skipped += u64::from(is_skipped);
+        let is_absent = cluster.kind.is_none() && cluster.failure.is_none();
+        let is_dropped = self.options.drops_duplicates
+            && other.duplicates.is_some()
+            && (is_absent || self.options.allows_extra);
+        self.dropped += u64::from(is_dropped);
         is_skipped
+            || is_dropped
             || self.options.allows_extra
                 && other.kind.is_none()
                 && other.failure.is_none()
@@ -262,14 +273,15 @@ impl<'a> Comparison<'a> {
             self.pace(keys.len());
         }
         let (side, lacks) = (&mut self.sides[side], &mut self.lacks[side]);
+        let locations = locate(side, database, &keys.iter().map(|key| &key.name[..]).collect::<Vec<_>>())?;
         let may_miss = side.may_be_proxy();
         let mut readers: Vec<_> = keys.iter().map(|key| Reader::new(&key.name, detail, may_miss)).collect();
-        let mut unfinished: Vec<usize> = (0..keys.len()).collect();
+        let mut unfinished: Vec<usize> =
+            (0..keys.len()).filter(|at| locations[*at].duplicates.is_none()).collect();
         let mut reads = 0..self.options.reads_max.unwrap_or(usize::MAX);
         while !unfinished.is_empty() && reads.next().is_some() {
-            let request = |at: usize| {
-                readers[at].command(|words| (at, Request::new(side.slot_of(database, &keys[at].name), words)))
-            };
+            let request =
+                |at: usize| readers[at].command(|words| (at, Request::new(locations[at].slot, words)));
             let (asked, requests): (Vec<_>, Vec<_>) = unfinished.drain(..).filter_map(request).unzip();
             side.read(database, &requests, &mut |at, reply| {
                 self.bytes += text_bytes(&reply) as u64;
@@ -278,11 +290,14 @@ impl<'a> Comparison<'a> {
             })?;
         }
         unfinished.into_iter().for_each(|at| readers[at].fail("it is too large for a sample"));
-        let summary = |Reader { summary, .. }| Summary {
-            failure: summary.failure.as_ref().map(|why| format!("{}: {why}", side.name)),
-            ..summary
+        let summary = |(Reader { summary, .. }, Location { duplicates, .. })| match duplicates {
+            Some(servers) => Summary::of_duplicate(servers),
+            None => Summary {
+                failure: summary.failure.as_ref().map(|why| format!("{}: {why}", side.name)),
+                ..summary
+            },
         };
-        Ok(readers.into_iter().map(summary).collect())
+        Ok(readers.into_iter().zip(locations).map(summary).collect())
     }
 
     /// Waits until the rate allows `keys` more.

@@ -48,6 +48,8 @@ pub(super) struct Summary {
     pub(super) doubles: Doubles,
     /// Whether the key has a type or a size that Ringfort cannot hold.
     pub(super) is_unsupported: bool,
+    /// If several servers of a pool have the key, their addresses. Nothing else is read then.
+    pub(super) duplicates: Option<String>,
     /// Why the key could not be read whole.
     pub(super) failure: Option<String>,
 }
@@ -117,6 +119,11 @@ impl Doubles {
 }
 
 impl Summary {
+    /// The summary of a key that these servers of a pool have. Its type equals that of no other key.
+    pub(super) fn of_duplicate(servers: String) -> Self {
+        Self { kind: Some("duplicate".to_owned()), duplicates: Some(servers), ..Self::default() }
+    }
+
     /// Whether both keys were read whole, and are equal.
     pub(super) fn equals(&self, other: &Self) -> bool {
         let is_read = self.failure.is_none() && other.failure.is_none();

@@ -15,6 +15,8 @@ pub(in crate::cli) enum Difference {
     Missing,
     /// Only the cluster has the key.
     Extra,
+    /// These servers of a pool all have the key.
+    Duplicate(String),
     Type {
         other: String,
         cluster: String,
@@ -75,6 +77,9 @@ pub(super) struct Look {
 impl Difference {
     /// Names the difference of two keys that are not equal, or says why they cannot be compared.
     pub(super) fn of(other: &Summary, cluster: &Summary) -> Result<Self, String> {
+        if let Some(servers) = &other.duplicates {
+            return Ok(Self::Duplicate(servers.clone()));
+        }
         let is_type_known = |summary: &Summary| summary.kind.is_some() || summary.failure.is_none();
         let have_other_types = is_type_known(other) && is_type_known(cluster) && other.kind != cluster.kind;
         if let Some(why) = other.failure.as_ref().or(cluster.failure.as_ref()).filter(|_| !have_other_types) {

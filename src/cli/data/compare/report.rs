@@ -39,6 +39,7 @@ impl Key {
             Verdict::NotChecked(why) => format!("was not checked: {why}"),
             Verdict::Different(Difference::Missing) => "is missing in the cluster".to_owned(),
             Verdict::Different(Difference::Extra) => format!("is missing on {other}"),
+            Verdict::Different(Difference::Duplicate(servers)) => format!("is on {servers}"),
             Verdict::Different(Difference::Value(kind)) => format!("is a {kind} whose value differs"),
             Verdict::Different(Difference::Type { other: theirs, cluster }) => {
                 format!("is a {theirs} on {other}, and a {cluster} in the cluster")
@@ -91,7 +92,7 @@ impl<'a> Report<'a> {
             (0, _) => ("not checked", ExitCode::FAILURE),
             _ => ("different", ExitCode::from(EXIT_DIFFERENT)),
         };
-        let &Comparison { compared, skipped, options, .. } = comparison;
+        let &Comparison { compared, skipped, dropped, options, .. } = comparison;
         let sample = if options.sample.is_some() { "a sample of " } else { "" };
         let mut text = format!(
             "{result}: compared {sample}{} of {other} with the cluster",
@@ -102,6 +103,7 @@ impl<'a> Report<'a> {
             (not_checked, "could not be checked"),
             (changing, "kept changing, and could be compared only in part"),
             (skipped, "that Ringfort cannot hold did not count"),
+            (dropped, "on several servers did not count"),
         ] {
             text.extend((count != 0).then(|| format!("; {} {what}", grouped(count))));
         }
@@ -115,6 +117,7 @@ impl<'a> Report<'a> {
             "not_checked": not_checked,
             "changing": changing,
             "skipped": skipped,
+            "dropped": dropped,
         });
         progress.finish(&text, fields);
         Ok(code)

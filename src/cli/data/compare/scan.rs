@@ -5,6 +5,7 @@ use ringfort_resp::scan::{Cursor, CursorFormat};
 use ringfort_ring::{SLOTS, Slot};
 use ringfort_wire::level;
 
+use super::location::servers_with;
 use super::side::{Request, Side, is_sharded};
 
 /// From how many ranges of slots a sample of a Ringfort takes its keys.
@@ -51,6 +52,12 @@ impl Scan {
         let rights = if side.is_nodes() { "+scan, and a proxy's address for older nodes" } else { "+scan" };
         let (cursor, mut keys) =
             parse(&reply).ok_or_else(|| side.refusal("list the keys", rights, &reply))?;
+        if side.is_pool {
+            // A key that several servers have is listed only by the last of them to be scanned.
+            let later = &self.servers[..self.servers.len() - 1];
+            let mut found = servers_with(side, self.database, &keys, later)?.into_iter();
+            keys.retain(|_| found.next().is_some_and(|servers| servers.is_empty()));
+        }
         keys.truncate(self.quota.map_or(usize::MAX, |quota| (quota - self.taken) as usize));
         self.taken += keys.len() as u64;
         self.cursor = cursor;

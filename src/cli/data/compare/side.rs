@@ -20,7 +20,9 @@ use ringfort_wire::ClusterMap;
 use crate::cli::access::client::{AccessDenied, Client, Limits};
 use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find::{self, Target};
-use crate::cli::data::import::{Info, Unavailable, databases, refusal, text_of, try_info, uptime};
+use crate::cli::data::import::{
+    Access, Info, Primary, Unavailable, databases, refusal, text_of, try_info, uptime,
+};
 use crate::cli::data::load::Slots;
 
 /// A node that is silent for this long has lost its partitions to others.
@@ -37,7 +39,7 @@ const FIRST_WINDOW: usize = 16;
 /// Opens a connection to `HOST:PORT`, and logs in.
 pub(in crate::cli) type Connect<'a> = Box<dyn Fn(&str) -> anyhow::Result<Client> + Send + 'a>;
 
-/// A server, the primaries of a Redis Cluster, or the nodes of a Ringfort.
+/// A server, the primaries of a Redis Cluster or of a pool, or the nodes of a Ringfort.
 pub(in crate::cli) struct Side<'a> {
     /// How messages name this side.
     pub(in crate::cli) name: String,
@@ -50,6 +52,8 @@ pub(in crate::cli) struct Side<'a> {
     servers: Vec<Server>,
     /// The map, if the servers are cluster ports of Ringfort.
     map: Option<ClusterMap>,
+    /// Whether any server may have any key. The slot of a request is then the index of its server.
+    pub(super) is_pool: bool,
 }
 
 #[derive(Default)]
@@ -99,7 +103,26 @@ impl<'a> Side<'a> {
         let owners = (0..SLOTS).map(owner).collect();
         let routes = Routes { addresses: servers.into_iter().map(|(address, _)| address).collect(), owners };
         let servers = routes.addresses.iter().map(|_| Server::default()).collect();
-        Self { name: name.to_owned(), deadline: None, connect, routes, servers, map: None }
+        Self { name: name.to_owned(), deadline: None, connect, routes, servers, map: None, is_pool: false }
+    }
+
+    /// The primaries of a source, each of which `connect` opens with its own access.
+    pub(in crate::cli) fn of_primaries(
+        name: &str,
+        primaries: Vec<Primary>,
+        connect: fn(&Access, &str) -> anyhow::Result<Client>,
+    ) -> Self {
+        let is_pool = primaries.len() > 1 && primaries[0].slots.0.is_none();
+        let server = |(index, primary): (u16, &Primary)| {
+            let slots = if is_pool { Slots(Some(vec![index..=index])) } else { primary.slots.clone() };
+            (primary.address.clone(), slots)
+        };
+        let servers = (0..).zip(&primaries).map(server).collect();
+        let connect = move |address: &str| {
+            let primary = primaries.iter().find(|primary| primary.address == address);
+            connect(&primary.context("it is no server of the source")?.access, address)
+        };
+        Self { is_pool, ..Self::of_servers(name, servers, Box::new(connect)) }
     }
 
     /// The cluster ports of the nodes in `map`.
@@ -207,7 +230,12 @@ impl<'a> Side<'a> {
         Ok(reply.as_bytes().and_then(|json| serde_json::from_slice(json).ok()))
     }
 
-    /// The slot by which a key is routed.
+    /// The address of the server that gets the requests for a slot.
+    pub(super) fn address(&self, slot: Slot) -> &str {
+        &self.routes.addresses[self.routes.owners[usize::from(slot.0)]]
+    }
+
+    /// The slot by which a key is routed, unless this is a pool.
     pub(super) fn slot_of(&self, database: u64, key: &[u8]) -> Slot {
         match &self.map {
             Some(map) => map.implied_tags().slot_in(u8::try_from(database).unwrap_or(0), key),

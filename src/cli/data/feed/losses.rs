@@ -169,6 +169,7 @@ impl Replica {
             [replica, Side::of_cluster(&setup.target)?],
             &databases,
             Tolerance::default(),
+            Box::new(|_| false),
             catch_up,
         )?;
         if let Some(failure) = &sample.failure {

@@ -65,7 +65,7 @@ pub(in crate::cli) fn load(
     let parser = Args::augment_args(clap::Command::new("import"));
     let defaults = Args::from_arg_matches(&parser.try_get_matches_from(["import", "-", "--at", url])?)?;
     let args = Args { load: Options { is_append_only: true, ..options.clone() }, peer_secret, ..defaults };
-    let source = Source::known(Url::default(), &args.source_tls, None)?;
+    let source = Source::new(&[Url::default()], &args.source_tls)?;
     let live = live::connect(&args, &source, None, progress)?;
 
     let mut left_out = None;

@@ -22,6 +22,7 @@ use super::cluster::{RETRY_PAUSE, may_pass};
 use super::deletions::count_writes;
 use super::feed::{Feed, NeedsCopy, Stream};
 use super::live::{Live, MOMENT, uptime};
+use super::pool::Batch;
 use super::server::Server;
 use super::spool::is_damage;
 use crate::cli::access::client::Client;
@@ -34,7 +35,7 @@ use crate::replication::internal::{
     Cause, Change, Entry, Refusal, SourceModules, Steps, StreamCommand, StreamReader, batch_of, sets_by_batch,
 };
 use crate::replication::{Action, StreamError, Write};
-use executor::Executor;
+use executor::{Executor, may_need_copy};
 pub(super) use transactions::{Transactions, read_places};
 
 /// Bytes of the stream that are read at once.
@@ -58,6 +59,8 @@ pub(super) struct Applier<'a> {
     executor: Executor<'a>,
     /// The writes so far to keys outside the primary's slots.
     misplaced: u64,
+    /// The present batch, if the source is a pool.
+    pool: Option<Batch<'a>>,
 }
 
 impl<'a> Applier<'a> {
@@ -65,11 +68,12 @@ impl<'a> Applier<'a> {
         Self {
             live,
             feed,
-            modules: (!live.source.is_feed()).then_some(&live.source.modules),
+            modules: (!live.source.is_feed()).then_some(&feed.primary.modules),
             has_warned_of_filters: false,
             steps: Steps::default(),
             executor: Executor::new(live, feed, None),
             misplaced: 0,
+            pool: None,
         }
     }
 
@@ -184,7 +188,11 @@ impl<'a> Applier<'a> {
         while !live.with_writes(Writes::begin_batch) {
             pause(MOMENT);
         }
-        let outcome = self.apply_batch(commands, source_ms);
+        self.pool = Batch::begin(live, live.index_of(self.feed));
+        let mut outcome = self.apply_batch(commands, source_ms);
+        if let Some(batch) = self.pool.take() {
+            outcome = batch.end(outcome);
+        }
         live.with_writes(Writes::end_batch);
         outcome
     }
@@ -240,6 +248,15 @@ impl<'a> Applier<'a> {
         let transaction = command.transaction;
         self.steps.begin_command(command.offset);
         for action in command.actions {
+            if let (Action::Flush(database), Some(batch), false) =
+                (&action, &self.pool, self.live.args.load.merge)
+            {
+                // A later write must find the owners as the flush has left them, so the flush cannot wait among the entries.
+                self.executor.hide(self.live.cluster.databases())?;
+                self.executor.run(&std::mem::take(entries))?;
+                self.live.followed(*database).try_for_each(|database| batch.flush(database))?;
+                continue;
+            }
             let is_flush = matches!(action, Action::Flush(_));
             let changes =
                 self.translate(action).inspect_err(|_| entries.retain(|it| it.transaction != transaction))?;
@@ -260,7 +277,7 @@ impl<'a> Applier<'a> {
         Ok(match action {
             Action::Write(write) => self.pieces_of(write)?.into_iter().map(Change::Write).collect(),
             // Every primary of a cluster gets the same functions.
-            Action::Function(_) if self.feed.primary != &live.source.primaries[0] => Vec::new(),
+            Action::Function(_) if live.source.is_cluster() && live.index_of(self.feed) != 0 => Vec::new(),
             Action::Function(args) => vec![Change::Function(args)],
             Action::Flush(_) | Action::Swap(..) if live.args.load.merge => {
                 anyhow::bail!("it has flushed or swapped a database, which with --merge has other keys too")
@@ -297,6 +314,16 @@ impl<'a> Applier<'a> {
             let Some(target) = self.live.database(target)? else { return Ok(Vec::new()) };
             write.args[at] = target.to_string().into_bytes();
         }
+        if let Some(batch) = &mut self.pool {
+            if write.spec.command == Command::Sort && may_need_copy(&write) {
+                let why =
+                    format!("{} has patterns, which may match the keys of other servers", write.describe());
+                return self.live.copy_again(why).map(|()| Vec::new());
+            }
+            if !batch.admit(&mut write)? {
+                return Ok(Vec::new());
+            }
+        }
         Ok(write.split().unwrap_or_else(|| vec![write]))
     }
 
@@ -307,8 +334,8 @@ impl<'a> Applier<'a> {
         // The cut-over checks the slots in any case. These checks only end a doomed import sooner.
         let source = self.live.source;
         if self.misplaced.is_power_of_two()
-            && let Ok(primaries) =
-                Server::new(source, self.feed.servers.primary()).ask(|it| source.settled_primaries(it))
+            && let Ok(primaries) = Server::new(&self.feed.primary.access, self.feed.servers.primary())
+                .ask(|it| source.settled_primaries(it))
         {
             source.check_same_slots(&primaries.ok_or(StreamError::Resharding)?)?;
         }
@@ -324,7 +351,10 @@ impl<'a> Applier<'a> {
     /// The change for two databases that the source has swapped.
     fn swap(&self, one: u64, other: u64) -> anyhow::Result<Change> {
         let needs_copy = NeedsCopy(format!("it has swapped databases {one} and {other}"));
-        anyhow::ensure!(self.live.filter.includes(one) && self.live.filter.includes(other), needs_copy);
+        anyhow::ensure!(
+            self.pool.is_none() && self.live.filter.includes(one) && self.live.filter.includes(other),
+            needs_copy
+        );
         let (Some(one), Some(other)) = (self.live.database(one)?, self.live.database(other)?) else {
             anyhow::bail!("it has swapped a database that is not imported")
         };

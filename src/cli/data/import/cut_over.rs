@@ -9,6 +9,7 @@ use serde_json::json;
 use super::feed::Feed;
 use super::live::{Live, MOMENT, uptime};
 use super::members::{Members, unavailable};
+use super::pool::Pool;
 use super::site_switch::{self, FirstSite};
 use super::{hold, verify};
 use crate::cli::access::find::in_parallel;
@@ -70,6 +71,7 @@ fn promote(
 ) -> anyhow::Result<()> {
     let databases = live.cluster.databases();
     live.promote()?;
+    live.pool.iter().for_each(|pool| pool.report_dropped(Duration::ZERO));
     live.check_no_late_writes()?;
     let pause_ms = paused_at.map(|at| (uptime() - at).as_millis() as u64);
     let pause = pause_ms.map_or_else(String::new, |ms| format!("; the cut-over paused writes for {ms} ms"));
@@ -85,6 +87,11 @@ fn promote(
         json!({ "pause_ms": pause_ms, "not_checked": omissions.texts() }),
     );
     live.cluster.complete(databases, hold_s, 0, omissions)
+}
+
+fn restore_libraries(live: &Live<'_>) -> anyhow::Result<()> {
+    live.pool.iter().try_for_each(Pool::check_libraries)?;
+    live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
 }
 
 impl<'a> Shell<'a> {
@@ -120,12 +127,11 @@ impl<'a> Shell<'a> {
             Action::CheckNoRecovery(refusal) => {
                 live.check_no_recovery().map_err(|error| refusal.because(error))?;
             }
-            Action::RestoreLibraries => live
-                .with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
-                .map_err(|error| Refusal::Functions.because(error))?,
+            Action::RestoreLibraries => {
+                restore_libraries(live).map_err(|error| Refusal::Functions.because(error))?;
+            }
             Action::Connect => {
-                let sets = live.feeds.iter().map(|feed| Members::connect(live.source, feed));
-                self.sets = sets.collect::<anyhow::Result<_>>()?;
+                self.sets = live.feeds.iter().map(Members::connect).collect::<anyhow::Result<_>>()?;
             }
             Action::TakeSample => {
                 let counts = self.count_source();

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::Args;
 use super::inspect::refusal;
-use super::source::Source;
+use super::source::{Primary, Source};
 use crate::cli::admin::users::{Users, file_of};
 use crate::cli::data::load::{Setup, list_settings};
 use crate::cli::settings::{self, SettingValues};
@@ -67,23 +67,30 @@ pub(super) fn examine(source: &Source, args: &Args, progress: &Progress) -> anyh
 }
 
 fn settings_of(source: &Source) -> anyhow::Result<SettingValues> {
-    let mut values = source.ask(&source.primaries[0].address, |mut server| {
-        let reply = server.try_call(&settings::GET_ALL)?;
-        settings::of_reply(&reply.map_err(|error| refusal("compare its settings", "+config|get", &error))?)
-    })?;
+    let read = |primary: &Primary| {
+        primary.ask(|mut server| {
+            let reply = server.try_call(&settings::GET_ALL)?;
+            settings::of_reply(
+                &reply.map_err(|error| refusal("compare its settings", "+config|get", &error))?,
+            )
+        })
+    };
+    let mut all: Vec<SettingValues> = source.primaries.iter().map(read).collect::<anyhow::Result<_>>()?;
+    // Each primary has its own limit, where 0 means none, and Ringfort has one for all data.
+    let mut limits =
+        all.iter().map(|values| values.get(MAXMEMORY)?.parse::<u64>().ok().filter(|bytes| *bytes != 0));
+    let total = limits.try_fold(0_u64, |total, bytes| Some(total.saturating_add(bytes?)));
+    let mut values = all.swap_remove(0);
     values.retain(|name, _| !NOT_COMPARED.contains(&name.as_str()));
-    // Each primary has its own limit, and Ringfort has one for all data.
-    if let Some(limit) = values.get_mut(MAXMEMORY)
-        && let Ok(bytes) = limit.parse::<u64>()
-    {
-        *limit = bytes.saturating_mul(source.primaries.len() as u64).to_string();
+    if let Some(limit) = values.get_mut(MAXMEMORY) {
+        *limit = total.unwrap_or(0).to_string();
     }
     Ok(values)
 }
 
 /// The source's users, as an ACL file and parsed.
 fn users_of(source: &Source) -> anyhow::Result<(String, Users)> {
-    source.ask(&source.primaries[0].address, |mut server| {
+    source.primaries[0].ask(|mut server| {
         let reply = server.try_call(&["ACL", "LIST"])?;
         let file = file_of(&reply.map_err(|error| refusal("compare its users", "+acl|list", &error))?)?;
         let users = Users::parse(&file, "ACL LIST").context("its users cannot be taken over as they are")?;

@@ -22,39 +22,63 @@ const FLUSHED_KEYS: &str = "256";
 const DELETIONS_MAX: usize = 1 << 15;
 /// The count with which CLUSTER GETKEYSINSLOT lists a whole slot, or else fails.
 const ALL_KEYS: &str = "2147483647";
+/// Slots that one step of a flush lists whole.
+const LISTED_SLOTS: usize = 32;
+
+/// Whether a key is to be removed.
+type IsOwn<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 /// Removes the keys that the source has in the slots `own`.
 ///
 /// # Errors
 /// The cluster refuses, or fails for long.
 pub(super) fn run(live: &Live<'_>, database: u8, own: &Slots) -> anyhow::Result<()> {
+    let is_own = |key: &[u8]| own.serves(key);
     live.with_connection(|connection| {
         connection.call(&["SELECT", &database.to_string()])?;
         if live.source.primaries.len() == 1 {
             return repeat(connection, &[b"FLUSHDB"]).map(drop);
         }
         if live.loader.implied_tags().only_slot(database).is_some() {
-            return scan(connection, b"any", &[b"SCAN"], |connection, keys| {
-                let mut deletion = vec![&b"UNLINK"[..]];
-                deletion.extend(keys.iter().filter(|key| own.serves(key)));
-                if deletion.len() == 1 { Ok(()) } else { repeat(connection, &deletion).map(drop) }
-            });
+            return empty_unsharded(connection, &is_own);
         }
         let mut slots: Vec<u16> = (0..SLOTS).filter(|slot| own.contains(*slot)).collect();
         // The slot of an implied tag has keys of every primary. Those that stay would hide the rest of a partial list.
         for (prefix, shared) in live.loader.implied_tags().iter() {
             slots.retain(|slot| *slot != shared.0);
-            empty_slots(connection, own, &[shared.0], ALL_KEYS).with_context(|| {
+            empty_slots(connection, &is_own, &[shared.0], ALL_KEYS).with_context(|| {
                 format!("the primary's keys with the implied tag {prefix:?} cannot be removed")
             })?;
         }
-        slots.chunks(FLUSHED_SLOTS).try_for_each(|slots| empty_slots(connection, own, slots, FLUSHED_KEYS))
+        slots
+            .chunks(FLUSHED_SLOTS)
+            .try_for_each(|slots| empty_slots(connection, &is_own, slots, FLUSHED_KEYS))
     })
 }
 
-/// Removes the keys of the primary that has `own` from some slots of the selected database, listing `count` at a time.
+/// Like [`run`], for a server of a pool, which may have keys in any slot.
+pub(super) fn of_pool(live: &Live<'_>, database: u8, is_own: IsOwn<'_>) -> anyhow::Result<()> {
+    live.with_connection(|connection| {
+        connection.call(&["SELECT", &database.to_string()])?;
+        if live.loader.implied_tags().only_slot(database).is_some() {
+            return empty_unsharded(connection, is_own);
+        }
+        let slots: Vec<u16> = (0..SLOTS).collect();
+        slots.chunks(LISTED_SLOTS).try_for_each(|slots| empty_slots(connection, is_own, slots, ALL_KEYS))
+    })
+}
+
+fn empty_unsharded(connection: &mut Client, is_own: IsOwn<'_>) -> anyhow::Result<()> {
+    scan(connection, b"any", &[b"SCAN"], |connection, keys| {
+        let mut deletion = vec![&b"UNLINK"[..]];
+        deletion.extend(keys.iter().filter(|key| is_own(key)));
+        if deletion.len() == 1 { Ok(()) } else { repeat(connection, &deletion).map(drop) }
+    })
+}
+
+/// Removes a primary's keys from some slots of the selected database, listing `count` at a time.
 /// SCAN would hide the keys that are due, which must go too.
-fn empty_slots(connection: &mut Client, own: &Slots, slots: &[u16], count: &str) -> anyhow::Result<()> {
+fn empty_slots(connection: &mut Client, is_own: IsOwn<'_>, slots: &[u16], count: &str) -> anyhow::Result<()> {
     let (mut lists, mut started_us) = (Vec::new(), SystemClock.now().boot_us);
     for slot in slots {
         write_command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), count], &mut lists);
@@ -63,7 +87,7 @@ fn empty_slots(connection: &mut Client, own: &Slots, slots: &[u16], count: &str)
         let (mut replies, mut deletions, mut len) =
             (connection.exchange(&lists, slots.len())?, Vec::new(), 0);
         let keys = replies.iter().filter_map(Value::elements).flatten().filter_map(Value::as_bytes);
-        for key in keys.filter(|key| own.serves(key)).take(DELETIONS_MAX) {
+        for key in keys.filter(|key| is_own(key)).take(DELETIONS_MAX) {
             write_command(&[&b"UNLINK"[..], key], &mut deletions);
             len += 1;
         }

@@ -113,8 +113,9 @@ impl<'a> Shell<'a> {
                     self.release_followers();
                 }
                 HoldAction::Probe(addresses) => {
-                    let may_run =
-                        |address: &String| !Server::new(live.source, address.clone()).refuses_connections();
+                    let may_run = |address: &String| {
+                        !Server::new(&feed.primary.access, address.clone()).refuses_connections()
+                    };
                     self.core.handle_probe(addresses.into_iter().find(may_run));
                 }
             }
@@ -123,11 +124,12 @@ impl<'a> Shell<'a> {
     }
 
     fn add_new_servers(&mut self) {
-        let Self { live, feed, .. } = *self;
+        let feed = self.feed;
         let addresses = self
             .core
             .take_new_addresses(&feed.view(), feed.servers.others(), |info| self.own_feeds.may_serve(info));
-        let answers = in_parallel(&addresses, |address| Member::connect(live.source, address.clone()).ok());
+        let answers =
+            in_parallel(&addresses, |address| Member::connect(&feed.primary.access, address.clone()).ok());
         for (address, answer) in addresses.into_iter().zip(answers) {
             let (server, info) = answer.map(|member| (member.server, member.info)).unzip();
             if self.core.handle_new_server(uptime(), address, info, &feed.view()) {

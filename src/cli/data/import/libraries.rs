@@ -53,7 +53,7 @@ impl Libraries {
         self.save(live)
     }
 
-    /// Applies a FUNCTION command of the stream.
+    /// Applies a FUNCTION command from the stream of the primary with the index `server`.
     ///
     /// # Errors
     /// The cluster fails or refuses, or a library of others would change.
@@ -61,9 +61,14 @@ impl Libraries {
         &mut self,
         live: &Live<'_>,
         connection: &mut Client,
+        server: usize,
         args: &[Vec<u8>],
     ) -> anyhow::Result<()> {
-        match self.after(args) {
+        let wanted = match &live.pool {
+            Some(pool) => pool.change_libraries(server, |codes| after(codes, args)),
+            None => after(&self.codes, args),
+        };
+        match wanted {
             Ok(wanted) => self.replace(live, connection, wanted),
             Err(error) => live.skip(&format!("a change of its functions is refused: {error:#}")),
         }
@@ -139,21 +144,21 @@ impl Libraries {
         install(connection, &missing, "APPEND")?
             .map_err(|error| anyhow::anyhow!("cannot load the functions: {}", escape(&error)))
     }
+}
 
-    /// The source's libraries after it has executed a FUNCTION command.
-    fn after(&self, args: &[Vec<u8>]) -> anyhow::Result<Codes> {
-        let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-        let mut codes = self.codes.clone();
-        match args {
-            [_, action, ..] if is(action, "flush") => codes.clear(),
-            [_, action, name] if is(action, "delete") => drop(codes.remove(&Text::from(&name[..]))),
-            [_, action, .., code] if is(action, "load") => codes.extend(codes_in(&dump([&code[..]]))?),
-            [_, _, payload, policy] if is(policy, "flush") => codes = codes_in(payload)?,
-            [_, _, payload, ..] => codes.extend(codes_in(payload)?),
-            _ => anyhow::bail!("the command is malformed"),
-        }
-        Ok(codes)
+/// A server's libraries after it has executed a FUNCTION command.
+fn after(before: &Codes, args: &[Vec<u8>]) -> anyhow::Result<Codes> {
+    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    let mut codes = before.clone();
+    match args {
+        [_, action, ..] if is(action, "flush") => codes.clear(),
+        [_, action, name] if is(action, "delete") => drop(codes.remove(&Text::from(&name[..]))),
+        [_, action, .., code] if is(action, "load") => codes.extend(codes_in(&dump([&code[..]]))?),
+        [_, _, payload, policy] if is(policy, "flush") => codes = codes_in(payload)?,
+        [_, _, payload, ..] => codes.extend(codes_in(payload)?),
+        _ => anyhow::bail!("the command is malformed"),
     }
+    Ok(codes)
 }
 
 /// Returns those of `codes` that `others` lacks, or has with other code.

@@ -25,6 +25,7 @@ use super::cluster_history::ClusterHistory;
 use super::feed::{Feed, Stream};
 use super::lag::{self, Lag};
 use super::libraries::Libraries;
+use super::pool::{Pool, REPORT_INTERVAL};
 use super::receive::Receiver;
 use super::source::Source;
 use super::source_history::{self, SourceLoss};
@@ -56,6 +57,8 @@ pub(super) struct Live<'a> {
     /// Whether `--accept-loss` still counts. It ends once a stream continues or a copy is taken.
     pub(super) accepts_loss: AtomicBool,
     pub(super) feeds: Vec<Feed<'a>>,
+    /// `None` unless the source is a pool.
+    pub(super) pool: Option<Pool<'a>>,
     pub(super) loader: Loader<'a>,
     claims: Mutex<Claims>,
     pub(super) libraries: Mutex<Libraries>,
@@ -130,6 +133,7 @@ pub(super) fn connect<'a>(
         cluster_history: Mutex::default(),
         accepts_loss: args.accept_loss.into(),
         feeds: source.primaries.iter().map(Feed::new).collect(),
+        pool: Pool::of(source, args, progress),
         loader,
         claims: Mutex::new(claims),
         libraries: Mutex::default(),
@@ -255,8 +259,11 @@ impl<'a> Live<'a> {
             copies.iter().map(|(feed, copy)| copy.file.try_clone().map(|file| feed.primary.input(file)));
         let mut files: Vec<Input> = files.collect::<Result<_, _>>()?;
         self.claims.lock().check_epoch(&self.cluster.map()?)?;
+        // The other streams of a pool could otherwise drop a key that is about to be loaded.
+        let _stopped = self.pool.as_ref().map(Pool::stop_batches);
         let plan = match announced {
             Some(sources) => {
+                self.pool.iter().try_for_each(|pool| pool.add_first_copies(&mut files, Expired::Write))?;
                 let plan = self.prepare_first(sources, &mut files)?;
                 self.begin_load(&copies, &plan)?;
                 plan
@@ -276,7 +283,10 @@ impl<'a> Live<'a> {
             self.end_load(feed, &copy.stream)?;
             self.start_applying(threads, feed, copy.stream)?;
         }
-        self.say_following(&format!("copied {}", plan.survey.contents(keys)), keys);
+        self.say_following(
+            &format!("copied {}{}", plan.survey.contents(keys), plan.overwritten_clause()),
+            keys,
+        );
         Ok(())
     }
 
@@ -484,6 +494,7 @@ impl<'a> Live<'a> {
                 Err(_) if self.is_promoted() => {}
                 Err(error) => return Err(error),
             }
+            self.pool.iter().for_each(|pool| pool.report_dropped(REPORT_INTERVAL));
             let lag = Lag::of(&self.feeds);
             let (commands, lag_s) = (self.commands.load(SeqCst), lag.time_us as f64 / 1e6);
             if self.progress.is_in("following") {

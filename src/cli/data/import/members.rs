@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
+use super::access::Access;
 use super::feed::Feed;
 use super::live::uptime;
 use super::server::Server;
-use super::source::Source;
 use crate::cli::access::client::Busy;
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
@@ -31,7 +31,6 @@ pub(super) struct Member<'a> {
 
 /// A primary and its replicas.
 pub(super) struct Members<'a> {
-    source: &'a Source,
     pub(super) feed: &'a Feed<'a>,
     pub(super) primary: Member<'a>,
     pub(super) replicas: Vec<Member<'a>>,
@@ -47,8 +46,8 @@ pub(super) struct Members<'a> {
 impl<'a> Member<'a> {
     /// # Errors
     /// The server does not answer.
-    pub(super) fn connect(source: &'a Source, address: String) -> anyhow::Result<Self> {
-        let mut server = Server::new(source, address);
+    pub(super) fn connect(access: &'a Access, address: String) -> anyhow::Result<Self> {
+        let mut server = Server::new(access, address);
         Ok(Self { info: server.info("all")?, server })
     }
 
@@ -63,10 +62,10 @@ impl<'a> Members<'a> {
     ///
     /// # Errors
     /// A [`Refusal`], as in all methods.
-    pub(super) fn connect(source: &'a Source, feed: &'a Feed<'a>) -> anyhow::Result<Self> {
-        let primary = Member::connect(source, feed.servers.primary()).map_err(unavailable)?;
+    pub(super) fn connect(feed: &'a Feed<'a>) -> anyhow::Result<Self> {
+        let primary = Member::connect(&feed.primary.access, feed.servers.primary()).map_err(unavailable)?;
         let (replicas, warnings, listed) = Default::default();
-        Ok(Self { source, feed, primary, replicas, failover: None, has_sentinel: false, warnings, listed })
+        Ok(Self { feed, primary, replicas, failover: None, has_sentinel: false, warnings, listed })
     }
 
     /// Asks the primary for the length of its stream.
@@ -77,7 +76,7 @@ impl<'a> Members<'a> {
 
     /// Connects to the replicas. If `will_pause`, checks that each one that could be promoted can be paused.
     pub(super) fn find_replicas(&mut self, will_pause: bool) -> anyhow::Result<()> {
-        let (source, servers) = (self.source, &self.feed.servers);
+        let (access, servers) = (&*self.feed.primary.access, &self.feed.servers);
         let sentinel = self.primary.server.has_sentinel(&self.primary.info);
         self.has_sentinel = sentinel == Some(true);
         self.failover = match self.feed.primary.slots.0 {
@@ -94,13 +93,13 @@ impl<'a> Members<'a> {
         }
         // If the former primary was only out of the import's reach, the clients may never have left it.
         if let Some(address) = servers.former_primary().filter(|former| !addresses.contains(former))
-            && let Ok(former) = Member::connect(source, address)
+            && let Ok(former) = Member::connect(access, address)
             && servers.ids().is_related(&former.info)
             && !servers.ids().is_followed(&former.info)
         {
             self.check_is_replica(&former)?;
         }
-        let answers = in_parallel(&addresses, |address| Member::connect(source, address.clone()));
+        let answers = in_parallel(&addresses, |address| Member::connect(access, address.clone()));
         for (address, answer) in addresses.iter().zip(answers) {
             let is_listed = self.listed.contains(address);
             let failure = match answer {
@@ -124,7 +123,7 @@ impl<'a> Members<'a> {
                 Ok(_) => is_listed
                     .then(|| anyhow::anyhow!("the address {address} of a replica leads to another server")),
                 // A replica that has lost its link can still be promoted, unless it is down.
-                Err(error) => (is_listed || !Server::new(source, address.clone()).refuses_connections())
+                Err(error) => (is_listed || !Server::new(access, address.clone()).refuses_connections())
                     .then_some(error),
             };
             if let Some(failure) = failure.filter(|_| will_pause) {

@@ -12,7 +12,7 @@ use super::Args;
 use super::feed::Feed;
 use super::inspect::{self, refusal};
 use super::members::Members;
-use super::source::{Primary, REWRITTEN, Source};
+use super::source::{REWRITTEN, Source};
 use crate::cli::access::client::Client;
 use crate::replication::internal::{DELETIONS, SourceModules};
 
@@ -45,8 +45,8 @@ const OPTIONS: [(&str, &str); 12] = [
 /// A server does not answer, or does not tell.
 pub(super) fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<String>> {
     let mut sentences = BTreeSet::new();
-    for Primary { address, .. } in &source.primaries {
-        source.ask(address, |mut connection| {
+    for primary in &source.primaries {
+        primary.ask(|mut connection| {
             for (name, _) in
                 inspect::info(&mut connection, "commandstats")?.calls().filter(|(_, calls)| *calls != 0)
             {
@@ -54,7 +54,7 @@ pub(super) fn commands(source: &Source, args: &Args) -> anyhow::Result<BTreeSet<
                 let clauses = [
                     consequence(&mut connection, name)?,
                     conflict(name, args).map(str::to_owned),
-                    of_filters(name, &source.modules).filter(|_| !args.scan).map(str::to_owned),
+                    of_filters(name, &primary.modules).filter(|_| !args.scan).map(str::to_owned),
                 ];
                 sentences.extend(
                     clauses.iter().flatten().map(|it| format!("the source's clients use {shown}, {it}")),
@@ -73,7 +73,7 @@ pub(super) fn cut_over(source: &Source, args: &Args) -> Vec<String> {
     }
     let of_primary = |primary| {
         let feed = Feed::new(primary);
-        let mut members = Members::connect(source, &feed)?;
+        let mut members = Members::connect(&feed)?;
         if let Some(refusal) = members.primary.server.try_pause(Duration::ZERO)? {
             return Ok(vec![format!("{refusal}: you will have to stop its writers to cut over")]);
         }

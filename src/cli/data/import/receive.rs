@@ -208,7 +208,7 @@ impl<'a> Receiver<'a> {
     /// Connects, and asks for the rest of the stream or for the whole data. `None` if the server has a successor.
     fn request(&self, address: &str) -> anyhow::Result<Option<(Client, Info)>> {
         let servers = &self.feed.servers;
-        let mut connection = self.source.connect_without_waiting(address)?;
+        let mut connection = self.feed.primary.access.connect_without_waiting(address)?;
         let info = inspect::replication_info(&mut connection, "default")?;
         self.source.check_same_cluster(&info)?;
         if servers.ids().is_followed(&info) {

@@ -14,8 +14,9 @@ use ringfort_wire::following::databases_in;
 use super::feed::{Feed, FullCopy};
 use super::flush;
 use super::live::Live;
+use super::pool::Pool;
 use super::source_history::{Relation, SourceLoss};
-use crate::cli::data::load::{Input, Options, Plan, Scope};
+use crate::cli::data::load::{Expired, Input, Options, Plan, Scope};
 use crate::cli::terminal::output::grouped;
 
 /// Checks the `files` of new copies, and deletes the keys that they replace.
@@ -27,7 +28,11 @@ pub(super) fn prepare(
     copies: &[(&Feed<'_>, FullCopy)],
     files: &mut [Input],
 ) -> anyhow::Result<Plan> {
-    let plan = check(live, copies, files).context("the source's new copy has replaced nothing")?;
+    let servers: Vec<usize> = copies.iter().map(|(feed, _)| live.index_of(feed)).collect();
+    let added = live.pool.iter().try_for_each(|pool| pool.add_copies(&servers, files, Expired::Write));
+    let plan = added
+        .and_then(|()| check(live, copies, files))
+        .context("the source's new copy has replaced nothing")?;
     let followed = live.cluster.databases();
     for source in plan.survey.source_databases() {
         live.database(source)?;
@@ -38,13 +43,21 @@ pub(super) fn prepare(
         live.with_connection(|connection| live.libraries.lock().refresh(live, connection))?;
     }
     // Every primary of a cluster has the same functions. They go first, because they may still be refused.
-    if copies[0].0.primary == &live.source.primaries[0] {
-        live.with_connection(|connection| live.libraries.lock().replace(live, connection, plan.codes()))?;
+    if live.pool.is_some() || servers[0] == 0 {
+        let codes = live.pool.as_ref().map_or_else(|| plan.codes(), Pool::libraries);
+        live.with_connection(|connection| live.libraries.lock().replace(live, connection, codes))?;
     }
     live.begin_load(copies, &plan)?;
-    live.cluster.set_loading(copies.iter().map(|(feed, _)| live.index_of(feed)), live.cluster.databases())?;
-    for (feed, _) in copies {
-        databases_in(followed).try_for_each(|database| flush::run(live, database, &feed.primary.slots))?;
+    live.cluster.set_loading(servers.iter().copied(), live.cluster.databases())?;
+    for database in databases_in(followed) {
+        if let Some(pool) = &live.pool {
+            // A key without an owner is no longer on these servers, or has just been dropped.
+            let is_replaced =
+                |name: &[u8]| pool.owner(database, name).is_none_or(|owner| servers.contains(&owner));
+            flush::of_pool(live, database, &is_replaced)?;
+        } else {
+            copies.iter().try_for_each(|(feed, _)| flush::run(live, database, &feed.primary.slots))?;
+        }
     }
     Ok(plan)
 }

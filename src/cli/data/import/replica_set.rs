@@ -101,10 +101,10 @@ impl ReplicaSet {
 /// Watches the primary of `feed` until the import ends. The stream alone shows neither a primary that is frozen, nor one
 /// that has become a replica.
 pub(super) fn monitor(live: &Live<'_>, feed: &Feed<'_>) {
-    let mut server = Server::new(live.source, feed.servers.primary());
+    let mut server = Server::new(&feed.primary.access, feed.servers.primary());
     while !live.is_over() {
         if server.address != feed.servers.primary() {
-            server = Server::new(live.source, feed.servers.primary());
+            server = Server::new(&feed.primary.access, feed.servers.primary());
         }
         match server.info("default") {
             Ok(info) if feed.servers.ids().is_followed(&info) => {
@@ -145,7 +145,7 @@ pub(super) fn follow_failover(live: &Live<'_>, feed: &Feed<'_>, address: &str, i
             .then(|| (is_named, info.number("second_repl_offset")))
     };
     let ranks = in_parallel(&candidates, |candidate| {
-        rank(candidate, &Server::new(live.source, candidate.clone()).info("replication").ok()?)
+        rank(candidate, &Server::new(&feed.primary.access, candidate.clone()).info("replication").ok()?)
     });
     let own = info.and_then(|info| rank(address, info));
     let successors = ranks.into_iter().zip(&candidates).filter(|(rank, _)| *rank > own);

@@ -54,10 +54,9 @@ struct Copy {
 /// A primary refuses or fails, or there is no room for the files.
 pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<Input>> {
     source.check_unchanged()?;
-    let is_ringfort =
-        source.ask(&source.primaries[0].address, |mut connection| is_ringfort(&mut connection))?;
+    let is_ringfort = source.primaries[0].ask(|mut connection| is_ringfort(&mut connection))?;
     // A node of Ringfort lists only keys that it serves. Those with an implied tag would seem to be another's.
-    let serves_all = is_ringfort && source.primaries.len() > 1;
+    let serves_all = is_ringfort && source.is_cluster() && source.primaries.len() > 1;
     if serves_all {
         progress.warn("a cluster port of Ringfort has only database 0; to copy the others, name a proxy");
     }
@@ -67,9 +66,9 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
     }
     progress.phase("scanning", Total::Unknown);
     let copies = in_parallel(&source.primaries, |primary| {
-        source.ask(&primary.address, |mut connection| {
+        primary.ask(|mut connection| {
             let slots = if serves_all { Slots(None) } else { primary.slots.clone() };
-            let primary = Primary { address: primary.address.clone(), slots };
+            let primary = Primary { slots, ..primary.clone() };
             let watch = if is_ringfort { watch_recoveries } else { watch_writes };
             watch(&mut connection, progress, &|connection| {
                 copy_server(connection, source, &primary, progress)
@@ -144,9 +143,9 @@ fn copy_server(
         Copy { file: BufWriter::new(spool_file()?), checksum: Checksum::default(), has_header: false };
     // Ask for the functions first, so that a missing right shows before a long scan.
     let functions = inspect::functions(connection)?;
-    let mut databases = match source.only_database() {
+    let mut databases = match source.only_database {
         Some(database) => [database].into(),
-        None => inspect::databases(source.connect(&primary.address)?)?,
+        None => inspect::databases(primary.access.connect(&primary.address)?)?,
     };
     // A proxy in front of several servers may show the statistics of only one. Its keys are all in database 0.
     databases.extend(databases.is_empty().then_some(0));

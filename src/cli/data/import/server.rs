@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
 
+use super::access::Access;
 use super::inspect;
-use super::source::Source;
 use crate::cli::access::client::Client;
 use crate::cli::access::find::resolve;
 use crate::replication::internal::Info;
@@ -20,15 +20,15 @@ const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Server<'a> {
-    source: &'a Source,
+    access: &'a Access,
     /// `HOST:PORT`, fit for printing.
     pub(super) address: String,
     connection: Option<Client>,
 }
 
 impl<'a> Server<'a> {
-    pub(super) fn new(source: &'a Source, address: String) -> Self {
-        Self { source, address, connection: None }
+    pub(super) fn new(access: &'a Access, address: String) -> Self {
+        Self { access, address, connection: None }
     }
 
     /// Calls `query`, which must be safe to repeat. An error names the server.
@@ -40,7 +40,7 @@ impl<'a> Server<'a> {
         // The server may have closed a connection that was idle, and Sentinel closes all when it changes a role.
         let reused = self.connection.take().and_then(|connection| attempt(connection).ok());
         let answered =
-            reused.map_or_else(|| self.source.connect_without_waiting(&self.address).and_then(attempt), Ok);
+            reused.map_or_else(|| self.access.connect_without_waiting(&self.address).and_then(attempt), Ok);
         let (answer, connection) = answered.with_context(|| format!("the source {}", self.address))?;
         self.connection = Some(connection);
         Ok(answer)

@@ -33,7 +33,8 @@ pub(super) struct FirstSite {
 
 impl FirstSite {
     pub(super) fn connect(live: &Live<'_>) -> anyhow::Result<Self> {
-        let mut feed = live.source.connect(&live.feeds[0].servers.primary()).map_err(unavailable)?;
+        let mut feed =
+            live.source.first.access.connect(&live.feeds[0].servers.primary()).map_err(unavailable)?;
         let Successor(site) = Successor::site(live.cluster.map()?.cluster_id);
         feed.call(&["REPLCONF", "SITE", &site.to_string()]).map_err(unavailable)?;
         Ok(Self { feed, info: Info::parse("") })
@@ -115,7 +116,7 @@ pub(super) fn is_first_site_alive(live: &Live<'_>) -> bool {
     if !live.source.is_feed() || feed.disconnected_us().is_some() {
         return false;
     }
-    let connection = live.source.connect_without_waiting(&feed.servers.primary());
+    let connection = feed.primary.access.connect_without_waiting(&feed.servers.primary());
     connection.and_then(|mut connection| inspect::info(&mut connection, "feed")).is_ok_and(|info| {
         live.source.check_same_cluster(&info).is_ok()
             && info.get("feed_state") == Some("streaming")

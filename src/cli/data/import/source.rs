@@ -1,138 +1,125 @@
-//! The running server or cluster that is imported: its primaries, how to log in, and what they say about themselves.
+//! The running server, cluster or pool that is imported: its primaries, and what they say about themselves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::ops::RangeInclusive;
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use ringfort_client::Url;
 use ringfort_client::terminal::escape;
-use ringfort_client::tls::{self, Connector};
-use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::SLOTS;
 
+use super::access::{Access, TlsFlags};
 use super::inspect::{self, refusal};
-use crate::cli::access::client::{Busy, Client, Limits};
+use crate::cli::access::client::{Client, Closed};
 use crate::cli::data::load::{Input, Slots};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::replication::internal::{Info, SourceModules};
 
-/// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
-const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
-/// The source may be silent for long, because DUMP of a large value takes seconds.
-const LIMITS: Limits = Limits::for_data(Duration::from_secs(60)).waiting_while_busy(BUSY_TIMEOUT);
-/// How long a server may be busy or loading before an import starts, or during a scan. Loading 100 GB takes minutes.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(3600);
-/// For a caller that tries again, and has other servers to look after meanwhile.
-const SHORT_LIMITS: Limits = Limits::for_data(Duration::from_secs(3)).waiting_while_busy(Duration::ZERO);
 /// Most primaries of a source. Each takes a dozen threads and connections.
 const PRIMARIES_MAX: usize = 256;
 /// Writes that Ringfort lacks, but that a primary sends as other commands, or whose usual form is rewritten.
 pub(super) const REWRITTEN: [&str; 4] = ["migrate", "pfdebug", "xcfgset", "xidmprecord"];
+const PROXY_ADVICE: &str = "it closes the connection at INFO, as twemproxy does: name the URLs of the servers behind \
+                            it, or its config file by --twemproxy";
 
-/// The flags for a `rediss://` URL.
-#[derive(Debug, Clone, Default, clap::Args)]
-#[group(id = "source_tls")]
-pub(in crate::cli) struct TlsFlags {
-    /// PEM file with the authorities to trust, instead of the system's
-    #[arg(long, value_name = "FILE", help_heading = "TLS of the source")]
-    source_cacert: Option<PathBuf>,
-    /// PEM file with a client certificate
-    #[arg(long, value_name = "FILE", help_heading = "TLS of the source")]
-    source_cert: Option<PathBuf>,
-    /// PEM file with the key of --source-cert, unless that file has it too
-    #[arg(long, value_name = "FILE", help_heading = "TLS of the source")]
-    source_key: Option<PathBuf>,
-    /// The name that the source's certificates must have, instead of their host
-    #[arg(long, value_name = "NAME", help_heading = "TLS of the source")]
-    source_sni: Option<String>,
-}
-
-/// A server, or the primaries of a cluster.
+/// A server, the primaries of a cluster, or the servers of a pool.
 pub(in crate::cli) struct Source {
-    url: Url,
-    tls: Option<Connector>,
+    /// The server of the first URL.
+    pub(in crate::cli) first: Primary,
+    /// The only database that is imported, if the URLs name one.
+    pub(in crate::cli) only_database: Option<u64>,
     pub(in crate::cli) primaries: Vec<Primary>,
     /// If the server is `ringfort feed`, the id of its cluster.
     pub(super) feed_of: Option<String>,
-    pub(super) modules: SourceModules,
 }
 
 /// One server with keys of its own.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub(in crate::cli) struct Primary {
     /// `HOST:PORT`, fit for printing.
     pub(in crate::cli) address: String,
     pub(in crate::cli) slots: Slots,
+    pub(in crate::cli) access: Arc<Access>,
+    pub(super) modules: SourceModules,
 }
 
 impl Source {
-    /// Connects to the server of `url`, and finds the primaries.
+    /// Returns the servers of `urls`, of which there is at least one, without contacting them.
     ///
     /// # Errors
-    /// The server does not answer, refuses the login, or belongs to a cluster that is incomplete.
-    pub(in crate::cli) fn discover(url: Url, flags: &TlsFlags, progress: &Progress) -> anyhow::Result<Self> {
-        let mut source = Self { primaries: Vec::new(), ..Self::known(url, flags, None)? };
-        // While a server loads, INFO shows only a part of its databases. PING waits for the end of that.
-        progress.phase("connecting", Total::Unknown);
-        (source.feed_of, source.primaries) = source.ask(&source.url.address, |mut connection| {
-            drop(connection.try_call(&["PING"])?);
-            let info = inspect::try_info(&mut connection, "server")?.ok();
-            let modes = ["redis_mode", "server_mode"].map(|field| info.as_ref()?.get(field));
-            anyhow::ensure!(
-                !modes.contains(&Some("sentinel")),
-                "it is a Sentinel, which has no keys: name the server that `SENTINEL MASTERS` shows there"
-            );
-            let feed_of = info.and_then(|info| info.feed_of().map(str::to_owned));
-            Ok((feed_of, source.find_primaries(&mut connection)?))
-        })?;
-        progress.end_phase();
-        Ok(source)
-    }
-
-    /// Returns a single server that was discovered earlier, and need not answer now.
-    ///
-    /// # Errors
-    /// The flags for TLS are invalid.
-    pub(super) fn known(mut url: Url, flags: &TlsFlags, feed_of: Option<String>) -> anyhow::Result<Self> {
-        let mut options = tls::Options::default();
-        (options.ca, options.cert) = (flags.source_cacert.clone(), flags.source_cert.clone());
-        (options.key, options.server_name) = (flags.source_key.clone(), flags.source_sni.clone());
+    /// The URLs do not fit each other, or the flags for TLS are invalid.
+    pub(in crate::cli) fn new(urls: &[Url], flags: &TlsFlags) -> anyhow::Result<Self> {
+        anyhow::ensure!(urls.len() <= PRIMARIES_MAX, "a pool may have up to {PRIMARIES_MAX} servers");
+        let only_database = urls[0].database;
         anyhow::ensure!(
-            url.is_tls || options == tls::Options::default(),
-            "TLS needs a URL that starts with rediss://"
+            urls.iter().all(|url| url.database == only_database),
+            "the URLs of a pool must all name the same database, or none"
         );
-        let tls = url.is_tls.then(|| Connector::new(&options)).transpose()?;
-        let from_environment = || std::env::var_os(PASSWORD).filter(|text| !text.is_empty());
-        url.password = url.password.or_else(|| Some(from_environment()?.into_vec()));
-        let primaries = vec![Primary { address: url.address.clone(), slots: Slots(None) }];
-        Ok(Self { url, tls, primaries, feed_of, modules: SourceModules::default() })
+        let tls = flags.connector(urls)?;
+        let primary = |url: &Url| Primary {
+            address: url.address.clone(),
+            slots: Slots(None),
+            access: Arc::new(Access::new(url, tls.as_ref())),
+            modules: SourceModules::default(),
+        };
+        let primaries: Vec<Primary> = urls.iter().map(primary).collect();
+        Ok(Self { first: primaries[0].clone(), only_database, primaries, feed_of: None })
     }
 
-    /// Asks the first primary what its JSON and Bloom commands mean. Those of a feed need no translation.
+    /// Connects to the servers of the URLs, and finds the primaries of a cluster.
+    ///
+    /// # Errors
+    /// A server does not answer, refuses the login, belongs to a cluster that is incomplete, or does not fit into a pool.
+    pub(in crate::cli) fn discover(&mut self, progress: &Progress) -> anyhow::Result<()> {
+        progress.phase("connecting", Total::Unknown);
+        if self.is_pool() {
+            self.check_pool()?;
+        } else {
+            (self.feed_of, self.primaries) = self.first.greet(|mut connection| {
+                Ok((feed_of(&mut connection)?, self.find_primaries(&mut connection)?))
+            })?;
+        }
+        progress.end_phase();
+        Ok(())
+    }
+
+    /// Checks that the servers of a pool are independent of each other.
+    fn check_pool(&self) -> anyhow::Result<()> {
+        let mut addresses = BTreeMap::new();
+        for primary in &self.primaries {
+            let info = primary.greet(|mut connection| {
+                anyhow::ensure!(
+                    feed_of(&mut connection)?.is_none(),
+                    "it is a feed, which must be the only source"
+                );
+                anyhow::ensure!(
+                    inspect::cluster_slots(&mut connection)?.is_none(),
+                    "it belongs to a cluster, of which one node must be the only source"
+                );
+                Ok(inspect::try_info(&mut connection, "replication")?.ok())
+            })?;
+            // A replica has the replication id of its primary.
+            let id = info.as_ref().and_then(|info| info.get("master_replid")).unwrap_or(&primary.address);
+            if let Some(other) = addresses.insert(id.to_owned(), &primary.address) {
+                anyhow::bail!(
+                    "{other} and {} are the same server, or replicas of the same: name each primary once",
+                    primary.address
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks each primary what its JSON and Bloom commands mean. Those of a feed need no translation.
     ///
     /// # Errors
     /// A server does not answer.
-    pub(super) fn learn_modules(&mut self, progress: &Progress) -> anyhow::Result<()> {
-        if !self.is_feed() {
-            self.modules = self.ask(&self.primaries[0].address, inspect::modules)?;
-        }
-        // Most servers without these settings have no filters, so for them only a write to one causes a warning.
-        if self.modules.bloom_defaults.is_none() {
-            return Ok(());
-        }
-        for Primary { address, .. } in &self.primaries[1..] {
-            if self.ask(address, inspect::modules)?.bloom_defaults != self.modules.bloom_defaults {
-                progress.warn(&format!(
-                    "the source {address} shows other bf-* settings than {}, whose sizes all new Bloom filters get here: \
-                     make the settings equal before the import",
-                    self.primaries[0].address
-                ));
-            }
+    pub(super) fn learn_modules(&mut self) -> anyhow::Result<()> {
+        for primary in self.primaries.iter_mut().filter(|_| self.feed_of.is_none()) {
+            primary.modules = primary.ask(inspect::modules)?;
         }
         Ok(())
     }
@@ -153,70 +140,12 @@ impl Source {
         Ok(())
     }
 
-    /// Connects to a server of the source and calls `query`. An error names the server.
-    ///
-    /// # Errors
-    /// The server does not answer or refuses the login, or `query` fails.
-    pub(in crate::cli) fn ask<T>(
-        &self,
-        address: &str,
-        query: impl FnOnce(Client) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        self.connect(address).and_then(query).with_context(|| format!("the source {address}"))
-    }
-
-    /// Connects to a server of the source, and logs in.
-    ///
-    /// # Errors
-    /// The server does not answer, or refuses the login.
-    pub(in crate::cli) fn connect(&self, address: &str) -> anyhow::Result<Client> {
-        self.log_in(Client::open_host(address, self.tls.as_ref(), LIMITS)?)
-    }
-
-    /// Like [`Source::connect`], but each call fails at once if the server is busy, and after seconds if it is silent.
-    ///
-    /// # Errors
-    /// See [`Source::connect`].
-    pub(super) fn connect_without_waiting(&self, address: &str) -> anyhow::Result<Client> {
-        let connection = Client::open_host(address, self.tls.as_ref(), SHORT_LIMITS)?;
-        // A replica that loads or has lost its link may refuse PING, and can still be paused.
-        if self.url.user.is_none() && self.url.password.is_none() {
-            Ok(connection)
-        } else {
-            self.log_in(connection)
-        }
-    }
-
-    fn log_in(&self, mut connection: Client) -> anyhow::Result<Client> {
-        let login: Vec<&[u8]> = match (&self.url.user, &self.url.password) {
-            (Some(user), password) => vec![b"AUTH", user, password.as_deref().unwrap_or_default()],
-            (None, Some(password)) => vec![b"AUTH", password],
-            (None, None) => vec![b"PING"],
-        };
-        // The error is never shown after AUTH, because a server may quote the arguments.
-        let reply = connection.try_call(&login).map_err(|error| match self.tls {
-            None if self.primaries.is_empty() && !error.is::<Busy>() => {
-                anyhow::anyhow!("{error:#}; if the port has TLS, use rediss://")
-            }
-            _ => error,
-        })?;
-        match (reply, login.len()) {
-            (Ok(_), _) => Ok(connection),
-            (Err(error), 1) if ErrorClass::of_text(&error) == ErrorClass::NoAuth => {
-                anyhow::bail!("it needs a password: set {PASSWORD}")
-            }
-            (Err(error), 1) => anyhow::bail!("it answers: {}", escape(&error)),
-            (Err(_), _) => anyhow::bail!("it refuses the user and password, or takes none"),
-        }
-    }
-
     pub(in crate::cli) fn is_cluster(&self) -> bool {
         self.primaries[0].slots.0.is_some()
     }
 
-    /// The only database that is imported, if the URL names one.
-    pub(super) fn only_database(&self) -> Option<u64> {
-        self.url.database
+    pub(in crate::cli) fn is_pool(&self) -> bool {
+        self.primaries.len() > 1 && !self.is_cluster()
     }
 
     /// Checks that each primary still has the slots that it had at the start.
@@ -224,8 +153,8 @@ impl Source {
     /// # Errors
     /// A server does not answer, or the cluster has changed.
     pub(in crate::cli) fn check_unchanged(&self) -> anyhow::Result<()> {
-        for Primary { address, .. } in self.primaries.iter().filter(|_| self.is_cluster()) {
-            self.ask(address, |mut connection| {
+        for primary in self.primaries.iter().filter(|_| self.is_cluster()) {
+            primary.ask(|mut connection| {
                 let primaries = self.settled_primaries(&mut connection)?;
                 anyhow::ensure!(
                     primaries.context("slots are moving between its primaries")? == self.primaries,
@@ -264,8 +193,9 @@ impl Source {
 
     /// The address of the primary with exactly these slots, according to the first of `nodes` that answers.
     pub(super) fn owner_of(&self, slots: &Slots, mut nodes: impl Iterator<Item = String>) -> Option<String> {
-        let primaries = nodes
-            .find_map(|node| self.find_primaries(&mut self.connect_without_waiting(&node).ok()?).ok())?;
+        let primaries = nodes.find_map(|node| {
+            self.find_primaries(&mut self.first.access.connect_without_waiting(&node).ok()?).ok()
+        })?;
         primaries.into_iter().find(|primary| primary.slots == *slots).map(|primary| primary.address)
     }
 
@@ -280,8 +210,8 @@ impl Source {
                 refusal("follow its writes", rights, error)
             )
         };
-        for Primary { address, .. } in &self.primaries {
-            self.ask(address, |mut connection| {
+        for primary in &self.primaries {
+            primary.ask(|mut connection| {
                 let info = inspect::try_info(&mut connection, "replication")?;
                 info.map_err(|error| refused("+info", &error))?.primary_offset()?;
                 // A primary drops a replica that cannot acknowledge the stream.
@@ -297,7 +227,7 @@ impl Source {
     /// # Errors
     /// A server does not answer, or does not tell.
     pub(super) fn databases(&self) -> anyhow::Result<BTreeSet<u64>> {
-        self.url.database.map_or_else(|| self.all_databases(), |database| Ok([database].into()))
+        self.only_database.map_or_else(|| self.all_databases(), |database| Ok([database].into()))
     }
 
     /// The databases in which the source has keys now.
@@ -306,15 +236,15 @@ impl Source {
     /// A server does not answer, or does not tell.
     pub(super) fn all_databases(&self) -> anyhow::Result<BTreeSet<u64>> {
         let mut all = BTreeSet::new();
-        for Primary { address, .. } in &self.primaries {
-            all.extend(self.ask(address, inspect::databases)?);
+        for primary in &self.primaries {
+            all.extend(primary.ask(inspect::databases)?);
         }
         Ok(all)
     }
 
     fn find_primaries(&self, connection: &mut Client) -> anyhow::Result<Vec<Primary>> {
         let Some(reply) = inspect::cluster_slots(connection)? else {
-            return Ok(vec![Primary { address: self.url.address.clone(), slots: Slots(None) }]);
+            return Ok(vec![self.first.clone()]);
         };
         let rows: Option<Vec<_>> =
             reply.elements().and_then(|rows| rows.iter().map(|row| self.slots_row(row)).collect());
@@ -326,7 +256,9 @@ impl Source {
             next = slots.end() + 1;
             match primaries.iter_mut().find(|primary| primary.address == address) {
                 Some(primary) => primary.slots.0.get_or_insert_default().push(slots),
-                None => primaries.push(Primary { address, slots: Slots(Some(vec![slots])) }),
+                None => {
+                    primaries.push(Primary { address, slots: Slots(Some(vec![slots])), ..self.first.clone() })
+                }
             }
         }
         anyhow::ensure!(next == SLOTS, "no primary of its cluster has slot {next}");
@@ -344,7 +276,7 @@ impl Source {
         let slot = |number: &Value| u16::try_from(number.as_integer()?).ok().filter(|slot| *slot < SLOTS);
         let host = match escape(str::from_utf8(host.as_bytes().unwrap_or_default()).ok()?) {
             // A node that does not know its own host means the one by which it was reached.
-            host if host.is_empty() => self.url.address.rsplit_once(':')?.0.to_owned(),
+            host if host.is_empty() => self.first.address.rsplit_once(':')?.0.to_owned(),
             host if host.contains(':') => format!("[{host}]"),
             host => host,
         };
@@ -353,8 +285,50 @@ impl Source {
 }
 
 impl Primary {
+    /// Connects to the server and calls `query`. An error names the server.
+    ///
+    /// # Errors
+    /// The server does not answer or refuses the login, or `query` fails.
+    pub(in crate::cli) fn ask<T>(
+        &self,
+        query: impl FnOnce(Client) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        self.access
+            .connect(&self.address)
+            .and_then(query)
+            .with_context(|| format!("the source {}", self.address))
+    }
+
+    /// Like [`Primary::ask`], for the first contact.
+    fn greet<T>(&self, query: impl FnOnce(Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let connection = self.access.connect_first(&self.address);
+        connection.and_then(query).with_context(|| format!("the source {}", self.address))
+    }
+
     /// Returns this server's RDB `file` as the loader takes it.
     pub(super) fn input(&self, file: File) -> Input {
-        Input { file, slots: self.slots.clone() }
+        Input { slots: self.slots.clone(), ..file.into() }
     }
+}
+
+impl PartialEq for Primary {
+    fn eq(&self, other: &Self) -> bool {
+        self.address == other.address && self.slots == other.slots
+    }
+}
+
+/// Returns the id of the cluster whose feed the server is, if it is one. Fails for a server that has no keys of its own.
+fn feed_of(connection: &mut Client) -> anyhow::Result<Option<String>> {
+    // While a server loads, INFO shows only a part of its databases. PING waits for the end of that.
+    drop(connection.try_call(&["PING"])?);
+    let info = match inspect::try_info(connection, "server") {
+        Err(error) if error.is::<Closed>() => anyhow::bail!(PROXY_ADVICE),
+        info => info?.ok(),
+    };
+    let modes = ["redis_mode", "server_mode"].map(|field| info.as_ref()?.get(field));
+    anyhow::ensure!(
+        !modes.contains(&Some("sentinel")),
+        "it is a Sentinel, which has no keys: name the server that `SENTINEL MASTERS` shows there"
+    );
+    Ok(info.and_then(|info| info.feed_of().map(str::to_owned)))
 }

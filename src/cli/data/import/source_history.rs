@@ -108,7 +108,7 @@ pub(super) fn announce(live: &Live<'_>, connection: &mut Client) -> anyhow::Resu
 /// The folder cannot be written.
 pub(super) fn follow_state_ids(live: &Live<'_>) -> anyhow::Result<()> {
     let feed = &live.feeds[0];
-    let mut server = Server::new(live.source, feed.servers.primary());
+    let mut server = Server::new(&feed.primary.access, feed.servers.primary());
     while !live.is_over() {
         let stream = feed.stream();
         let is_due =

@@ -8,11 +8,14 @@ use ringfort_client::terminal::escape;
 use ringfort_resp::write_command;
 use ringfort_wire::following::databases_in;
 
+use super::access::Access;
 use super::cluster::DEADLINE;
 use super::live::Live;
+use super::pool::Pool;
+use super::source::Primary;
 use crate::cli::access::find::query_json;
 use crate::cli::data::checks::{KeyCounts, Omission, Omissions, Sample, Tolerance};
-use crate::cli::data::compare::{Databases, Side};
+use crate::cli::data::compare::{Databases, Key, Side};
 use crate::cli::data::load::Slots;
 use crate::cli::status::fetch_status_of;
 use crate::cli::terminal::output::bytes;
@@ -55,9 +58,9 @@ pub(super) fn take_sample<'a>(
     } else if tolerance.missing == u64::MAX {
         return Ok(Err(Omission::Skipped));
     }
-    let primaries = live.feeds.iter().map(|feed| (feed.servers.primary(), feed.primary.slots.clone()));
-    let connect = Box::new(|address: &str| live.source.connect_without_waiting(address));
-    let source = Side::of_servers("the source", primaries.collect(), connect);
+    let primaries =
+        live.feeds.iter().map(|feed| Primary { address: feed.servers.primary(), ..feed.primary.clone() });
+    let source = Side::of_primaries("the source", primaries.collect(), Access::connect_without_waiting);
     let proxy = vec![("the import's proxy".to_owned(), Slots(None))];
     let cluster = Side::of_servers("the cluster", proxy, Box::new(|_| live.cluster.open()));
     let sources = *live.sources.lock();
@@ -65,7 +68,10 @@ pub(super) fn take_sample<'a>(
         (0..).zip(sources).filter_map(|(cluster, source)| Some(Databases { other: source?, cluster }));
     let databases: Vec<_> =
         pairs.filter(|pair| counts.is_none_or(|counts| counts.of(pair.cluster) != 0)).collect();
-    let sample = Sample::take([source, cluster], &databases, tolerance, catch_up)?;
+    let is_dropped = |key: &Key| {
+        live.pool.as_ref().is_some_and(|pool| pool.is_dropped(key.databases.cluster as u8, &key.name))
+    };
+    let sample = Sample::take([source, cluster], &databases, tolerance, Box::new(is_dropped), catch_up)?;
     if let Some(failure) = &sample.failure {
         live.progress.warn(&format!("the sample of keys is incomplete: {failure}"));
     }
@@ -81,6 +87,8 @@ pub(super) fn compare_counts(
     ask_again: impl FnOnce() -> anyhow::Result<Vec<Info>>,
 ) -> anyhow::Result<Omissions> {
     let Some(before) = before else { return Ok(Omission::Counts.into()) };
+    let mut tolerance = tolerance(live);
+    tolerance.missing = tolerance.missing.saturating_add(live.pool.as_ref().map_or(0, Pool::dropped_copies));
     let own = count_cluster(live, timeout)?;
     let exact = Tolerance { missing: 0, has_own_data: live.args.load.merge };
     let mut omissions = if live.args.load.merge { Omission::Merged.into() } else { Omissions::default() };
@@ -88,7 +96,7 @@ pub(super) fn compare_counts(
         return Ok(omissions);
     }
     let after = count_source(live, &ask_again()?).ok_or(Refusal::Unavailable)?;
-    if let Some(difference) = own.difference([&before, &after], tolerance(live)) {
+    if let Some(difference) = own.difference([&before, &after], tolerance) {
         return Err(Refusal::Different.because(difference));
     }
     if own.difference([&before, &after], exact).is_some() {

@@ -1,13 +1,14 @@
 //! One pass over an RDB file, which sorts its records into what is loaded and what is left out.
 
-use std::io::{ErrorKind, Read};
+use std::io::{ErrorKind, Read as _, Seek as _};
 
 use ringfort_rdb::internal::{ModuleKey, take_module_key};
 use ringfort_rdb::{FileError, FileLimits, FileReader, ReadError, Record};
 use ringfort_ring::slot_of;
+use ringfort_session::functions::named;
 
-use super::filter::{Destination, Filter, Slots, describe};
-use super::{Content, KeyRecord, diagnose, released};
+use super::filter::{Destination, Expired, Filter, describe};
+use super::{Codes, Content, Input, KeyRecord, Options, diagnose, released};
 use crate::cli::terminal::progress::Progress;
 use crate::config::reason;
 
@@ -34,17 +35,45 @@ pub(super) enum Item<'a> {
     End(&'a FileReader, bool),
 }
 
-/// Passes each item of `file`, whose server has `slots`, to `take`, and counts keys and bytes in `progress`.
+impl Input {
+    /// Passes each key to `take`, with its database in the cluster, and returns the function libraries. Leaves the file at
+    /// its start.
+    ///
+    /// # Errors
+    /// See [`read`].
+    pub(in crate::cli) fn list(
+        &mut self,
+        options: &Options,
+        expired: Expired,
+        progress: &Progress,
+        mut take: impl FnMut(u8, &[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Codes> {
+        let mut codes = Codes::new();
+        self.file.rewind()?;
+        read(self, &mut Filter::new(options, expired)?, progress, |item| {
+            match item {
+                Item::Key(database, record) => take(database, &record.key)?,
+                Item::Library(code) => codes.extend(named(code).map(|library| (library.name, library.code))),
+                _ => {}
+            }
+            Ok(())
+        })?;
+        self.file.rewind()?;
+        Ok(codes)
+    }
+}
+
+/// Passes each item of a file to `take`, and counts keys and bytes in `progress`.
 ///
 /// # Errors
 /// The file is unreadable, invalid or incomplete, or `take` fails.
 pub(super) fn read(
-    mut file: impl Read,
-    slots: &Slots,
+    input: &Input,
     filter: &mut Filter,
     progress: &Progress,
     mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    let mut file = &input.file;
     let unread = |error: std::io::Error| anyhow::anyhow!("cannot read the file: {}", reason(&error));
     let limits = FileLimits { record_bytes_max: VALUE_BYTES_MAX, expanded_bytes_max: VALUE_BYTES_MAX };
     let (mut reader, mut buffer) =
@@ -56,7 +85,7 @@ pub(super) fn read(
         reader.push(&buffer[..len]);
         pushed += len as u64;
         let mut keys = 0;
-        let has_ended = take_records(&mut reader, slots, filter, |item| {
+        let has_ended = take_records(&mut reader, input, filter, |item| {
             keys += u64::from(matches!(item, Item::Key(..)));
             take(item)
         })?;
@@ -83,7 +112,7 @@ pub(super) fn read(
 /// Passes on the records that are complete. Returns whether the file has ended.
 fn take_records(
     reader: &mut FileReader,
-    slots: &Slots,
+    input: &Input,
     filter: &mut Filter,
     mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<bool> {
@@ -94,7 +123,7 @@ fn take_records(
             Ok(Some(Record::Aux(name, _))) if filter.is_append_only && name == b"aof-base" => {}
             Ok(Some(Record::Aux(name, value))) => take(Item::Aux(&name, &value))?,
             Ok(Some(Record::Function(code))) => take(Item::Library(&code))?,
-            Ok(Some(Record::Key(record))) => take_key((*record).into(), reader, slots, filter, &mut take)?,
+            Ok(Some(Record::Key(record))) => take_key((*record).into(), reader, input, filter, &mut take)?,
             // Old servers could save a collection without elements, which means that the key does not exist.
             Err(FileError::Key { error: ReadError::Empty, .. }) => {}
             Err(error) => {
@@ -104,7 +133,7 @@ fn take_records(
                     let value = Content::decode(&payload)?;
                     let record =
                         KeyRecord { database: reader.database(), key: key.clone(), value, expires_ms };
-                    take_key(record, reader, slots, filter, &mut take)?;
+                    take_key(record, reader, input, filter, &mut take)?;
                     continue;
                 }
                 let why = match (&error, reader.foreign()) {
@@ -125,17 +154,22 @@ fn take_records(
 fn take_key(
     mut record: KeyRecord,
     reader: &FileReader,
-    slots: &Slots,
+    input: &Input,
     filter: &mut Filter,
     take: impl FnOnce(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     if !filter.includes(record.database) || is_partial_copy(reader, &record.key) {
         return Ok(());
     }
-    if !slots.serves(&record.key) {
+    if !input.slots.serves(&record.key) {
         return take(Item::Misplaced);
     }
     take(match filter.route(&record)? {
+        Destination::Database(database)
+            if input.is_left_out.as_ref().is_some_and(|is_left_out| is_left_out(database, &record.key)) =>
+        {
+            return Ok(());
+        }
         Destination::Database(database) => {
             released::restore(&mut record.value);
             Item::Key(database, &record)

@@ -8,7 +8,7 @@ use crate::support::process::Process;
 use crate::support::redis::Redis;
 
 /// Starts a second source with one key. Returns it with a client and its URL.
-fn second_source() -> (Redis, Client, String) {
+pub(super) fn second_source() -> (Redis, Client, String) {
     let redis = Redis::start(&["--repl-diskless-sync-delay", "0"]).expect("there is a redis-server");
     let mut client = Client::connect(redis.address);
     client.call("SET second 1");
@@ -23,7 +23,7 @@ pub(super) fn follow(pair: &mut Pair, words: &str) -> Process {
     import
 }
 
-fn load_library(client: &mut Client, name: &str, result: u8) {
+pub(super) fn load_library(client: &mut Client, name: &str, result: u8) {
     let code =
         format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)");
     client.send(&encode(&[b"FUNCTION", b"LOAD", b"REPLACE", code.as_bytes()])).expect("sent");

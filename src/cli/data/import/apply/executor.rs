@@ -60,7 +60,7 @@ impl<'a> Executor<'a> {
         self.set_hidden(0)
     }
 
-    fn hide(&self, databases: u32) -> anyhow::Result<()> {
+    pub(super) fn hide(&self, databases: u32) -> anyhow::Result<()> {
         self.set_hidden(self.hidden() | databases)
     }
 
@@ -160,7 +160,9 @@ impl<'a> Executor<'a> {
                 .with_connection(|connection| connection.call(&swap(*one, *other)).map(drop))
                 .with_context(|| format!("SWAPDB {one} {other} in the cluster"))?,
             Change::Function(args) => {
-                live.with_connection(|connection| live.libraries.lock().apply(live, connection, args))?;
+                live.with_connection(|connection| {
+                    live.libraries.lock().apply(live, connection, live.index_of(self.feed), args)
+                })?;
             }
         }
         self.transactions.store(database, entry.step, true)
@@ -237,7 +239,7 @@ fn may_be_limit(error: &str) -> bool {
 
 /// Whether a write takes a new copy if the cluster refuses it. The patterns of SORT read keys that the command does not name,
 /// and Ringfort lacks Valkey's search in a polygon.
-fn may_need_copy(write: &Write) -> bool {
+pub(super) fn may_need_copy(write: &Write) -> bool {
     match write.spec.command {
         Command::Sort => write.args[2..].iter().any(|arg| arg.contains(&b'*')),
         Command::GeoSearchStore => write.args[3..].iter().any(|arg| is_option(arg, "bypolygon")),
