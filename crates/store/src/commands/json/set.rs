@@ -184,7 +184,8 @@ impl<'a> Plan<'a> {
             if name.contains(&b'/') {
                 return Err(Error::OtherMeaning.into());
             }
-            budget.spend(name.len()).await?;
+            // Each change holds a copy of the name. At this price the budget bounds them by the largest document.
+            budget.spend(8 * name.len()).await?;
             self.edits.push(parent, Change::Add { name: name.into(), value }, budget).await?;
         }
         Ok(())

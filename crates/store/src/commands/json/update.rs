@@ -29,6 +29,7 @@ pub(super) async fn delete(
         Some(Outcome::Stored(bytes, _))
             if Node::new(&bytes).count() == 0 && !path.options().keeps_empty_root =>
         {
+            // Only Redis from 8.0 deletes the key.
             if path.options().meaning == Meaning::Unknown {
                 return Err(Error::OtherMeaning.into());
             }
@@ -44,15 +45,13 @@ pub(super) async fn clear(
     root: Option<Node<'_>>,
 ) -> Result<Option<Outcome>, CommandError> {
     let path = context.path(1).await?;
-    change_and_count(context, root.ok_or(JsonError::NoKey)?, &path, |node| {
-        cleared(node, path.options().meaning)
-    })
-    .await
+    let root = root.ok_or(JsonError::NoKey)?;
+    change_and_count(context, root, &path, |node| cleared(node, path.options().meaning)).await
 }
 
 /// Valkey also clears booleans and strings, and keeps a double a double.
 fn cleared(node: Node<'_>, meaning: Meaning) -> Result<Option<Change<'static>>, Error> {
-    let valkeys = match (node.json_type(), node.number()) {
+    let on_valkey = match (node.json_type(), node.number()) {
         (_, Some(number)) if number.to_double() == 0.0 => return Ok(None),
         (Type::Boolean, _) => Some(Change::SetBoolean(false)),
         (Type::String, _) => Some(Change::ClearString),
@@ -60,8 +59,8 @@ fn cleared(node: Node<'_>, meaning: Meaning) -> Result<Option<Change<'static>>, 
         _ => None,
     };
     Ok(match meaning {
-        Meaning::Valkey if valkeys.is_some() => valkeys,
-        Meaning::Unknown if valkeys.is_some() => return Err(Error::OtherMeaning),
+        Meaning::Valkey if on_valkey.is_some() => on_valkey,
+        Meaning::Unknown if on_valkey.is_some() => return Err(Error::OtherMeaning),
         _ if node.json_type() == Type::Number => Some(Change::SetNumber(Number::Integer(0))),
         _ => (node.count() > 0).then_some(Change::Keep(0..0)),
     })
@@ -105,13 +104,10 @@ pub(super) async fn update(
     let is_resp3 = context.reply.protocol() == Protocol::Resp3;
     let is_legacy = path.is_legacy() && !(is_arithmetic && is_resp3);
 
+    let meaning = path.options().meaning;
     let mut matcher = Matcher::new(root);
     let mut edits = Edits::unrepeatable(root, &path);
-    let mut calculator = Calculator {
-        is_corrected,
-        meaning: path.options().meaning,
-        integer_arrays: IntegerArrays::new(root),
-    };
+    let mut calculator = Calculator { is_corrected, integer_arrays: IntegerArrays::new(root) };
     let mut answers = Vec::new();
     let matches = matcher.select(&path, &mut context.budget).await?;
     let changed = matches.iter().copied().filter(|node| node.json_type() == wanted);
@@ -119,7 +115,8 @@ pub(super) async fn update(
     for node in matches {
         context.budget.spend(MATCH_STEPS).await?;
         if node.json_type() == wanted {
-            answers.push(update.plan(node, &mut matcher, &mut calculator, &mut edits, context).await?);
+            answers
+                .push(update.plan(node, meaning, &mut matcher, &mut calculator, &mut edits, context).await?);
         } else if !is_legacy {
             answers.push(Answer::Nil);
         }
@@ -219,6 +216,7 @@ impl Update {
     async fn plan<'a>(
         &'a self,
         node: Node<'a>,
+        meaning: Meaning,
         matcher: &mut Matcher<'a>,
         calculator: &mut Calculator<'a>,
         edits: &mut Edits<'a>,
@@ -227,14 +225,14 @@ impl Update {
         let budget = &mut context.budget;
         let (target, change, answer) = match self {
             Self::Arithmetic(operation, operand) => {
-                let result = calculator.apply(node, *operation, *operand, budget).await?;
+                let result = calculator.apply(node, *operation, *operand, meaning, budget).await?;
                 (node, Change::SetNumber(result), Answer::Number(result))
             }
             Self::Toggle => (node, Change::SetBoolean(!node.is_true()), Answer::Boolean(!node.is_true())),
             Self::Append { suffix, len } => {
                 let old = node.string(budget).await?;
                 // Valkey ends both strings at their first zero byte.
-                if matches!(calculator.meaning, Meaning::Valkey | Meaning::Unknown)
+                if matches!(meaning, Meaning::Valkey | Meaning::Unknown)
                     && (old.contains(&0) || suffix.root().string(budget).await?.contains(&0))
                 {
                     return Err(Error::OtherMeaning.into());
@@ -243,7 +241,7 @@ impl Update {
             }
             Self::Insert { index, elements } => {
                 // Valkey takes any negative index for the start of an empty array.
-                let index = index.filter(|_| calculator.meaning != Meaning::Valkey || node.count() > 0);
+                let index = index.filter(|_| meaning != Meaning::Valkey || node.count() > 0);
                 let index =
                     index.map_or_else(|| Ok(node.count()), |index| usize::try_from(from_start(index, node)));
                 let index =
@@ -273,7 +271,6 @@ impl Update {
 /// Computes with the numbers of one document, whose place in it can matter.
 struct Calculator<'a> {
     is_corrected: bool,
-    meaning: Meaning,
     integer_arrays: IntegerArrays<'a>,
 }
 
@@ -283,21 +280,20 @@ impl<'a> Calculator<'a> {
         node: Node<'a>,
         operation: Operation,
         operand: Number,
+        meaning: Meaning,
         budget: &mut Budget<'_>,
     ) -> Result<Number, Error> {
         let number = node.number().ok_or(Error::Malformed)?;
         if !self.is_corrected {
             return number.apply(operation, operand, libm::pow);
         }
-        if self.meaning == Meaning::Valkey {
+        if meaning == Meaning::Valkey {
             return number.apply_as_valkey(operation, operand);
         }
         let usual = number.apply(operation, operand, ringfort_math::pow);
         match number.apply_exactly(operation, operand) {
             // Only some of the earlier versions of Redis pack arrays.
-            Some(exact)
-                if exact != usual && matches!(self.meaning, Meaning::OlderRedis | Meaning::Unknown) =>
-            {
+            Some(exact) if exact != usual && matches!(meaning, Meaning::OlderRedis | Meaning::Unknown) => {
                 Err(Error::OtherMeaning)
             }
             Some(exact) if exact != usual && self.integer_arrays.contain(node, budget).await? => exact,
