@@ -39,12 +39,11 @@ pub(super) struct FolderArgs {
     #[arg(long, value_name = "TIME", requires = "data_dir", conflicts_with_all = ["config", "at"])]
     #[arg(value_parser = |text: &str| time::parse(text, SystemClock.now().wall_ms))]
     until: Option<u64>,
-    /// Write the file although the folder lacks partitions, or parts of transactions
+    /// Write the file although the folder lacks partitions, or parts of transactions and thereby the writes after them
     #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
     accept_loss: bool,
-    /// Also apply the last logged writes, which the node did not know to be committed; they may or may not have been
-    /// acknowledged
-    #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
+    /// Has no effect: the last logged writes are always applied
+    #[arg(long, hide = true, requires = "data_dir", conflicts_with_all = ["config", "at"])]
     whole_log: bool,
 }
 
@@ -56,7 +55,6 @@ struct Reader<'a> {
     progress: &'a Progress,
     /// The newest known map with the partitions that the node ran.
     map: ClusterMap,
-    takes_whole_log: bool,
     /// Each loss that needs `--accept-loss`.
     losses: Vec<String>,
 }
@@ -129,7 +127,7 @@ pub(super) fn back_up(
     };
     let logs: Vec<Vec<_>> = folders.iter().map(open_logs).collect();
     let mut readers: Vec<_> =
-        folders.iter().zip(&logs).map(|(folder, logs)| Reader::new(folder, logs, args, progress)).collect();
+        folders.iter().zip(&logs).map(|(folder, logs)| Reader::new(folder, logs, progress)).collect();
     let Content { partitions, cut, map } = match args.until {
         Some(until_ms) => until::read(&readers, until_ms, args)?,
         None => readers[0].read_last(args)?,
@@ -154,14 +152,8 @@ pub(super) fn back_up(
 }
 
 impl<'a> Reader<'a> {
-    fn new(
-        folder: &'a StoppedFolder,
-        logs: &'a [Result<StoredLog, String>],
-        args: &FolderArgs,
-        progress: &'a Progress,
-    ) -> Self {
-        let takes_whole_log = args.whole_log || folder.map.feature_level <= LAST_LEVEL_WITHOUT_COMMIT_RECORDS;
-        Self { folder, logs, progress, map: folder.map.clone(), takes_whole_log, losses: Vec::new() }
+    fn new(folder: &'a StoppedFolder, logs: &'a [Result<StoredLog, String>], progress: &'a Progress) -> Self {
+        Self { folder, logs, progress, map: folder.map.clone(), losses: Vec::new() }
     }
 
     /// Reads the last state that the node had.
@@ -170,8 +162,9 @@ impl<'a> Reader<'a> {
         let split_map = self.read_map();
         let partitions = self.read_partitions();
         let cut = partitions.cut(CLOCK_SKEW_MS);
+        let left_out = self.check_cut(&cut).map_err(anyhow::Error::msg)?;
         self.judge_losses(&cut, args)?;
-        self.report(&cut).map_err(anyhow::Error::msg)?;
+        self.summarise(&cut, left_out, true, &[self.folder.node.to_string()]);
         Ok(Content { partitions, cut, map: split_map.unwrap_or_else(|| self.map.clone()) })
     }
 
@@ -197,13 +190,9 @@ impl<'a> Reader<'a> {
     ///
     /// Returns a map with a further split instead of adopting it: a node starts no child before it has saved that map.
     fn read_map(&mut self) -> Option<ClusterMap> {
-        let logged = self.replica(GroupId::META).and_then(|replica| {
-            let Some(replica) = replica else { return Ok(None) };
-            if replica.writes_above(replica.commit_index)? != 0 {
-                self.progress.warn("a last change of the cluster map, which holds the settings, functions and users, is not known to be committed: --whole-log applies it");
-            }
-            replica.map()
-        });
+        let logged = self
+            .replica(GroupId::META)
+            .and_then(|replica| replica.map_or(Ok(None), |replica| replica.with_whole_log().map()));
         match logged {
             Ok(Some(map)) if map.splits() > self.map.splits() => return Some(map),
             Ok(Some(map)) if map.epoch > self.map.epoch => self.map = map,
@@ -223,7 +212,7 @@ impl<'a> Reader<'a> {
             let added = self.replica(group).and_then(|replica| {
                 let replica = replica.ok_or("this node has no copy")?;
                 let identity = replica.identity;
-                partitions.add(partition, replica).map(|()| identity)
+                partitions.add(partition, replica.with_whole_log()).map(|()| identity)
             });
             let loss = match added {
                 Ok(identity) if self.is_member(group, identity) => continue,
@@ -250,7 +239,7 @@ impl<'a> Reader<'a> {
         let own = [replica.identity.replica];
         let is_alone =
             self.map.group(group).is_some_and(|group| group.peers().map(|seat| seat.replica).eq(own));
-        if is_alone || self.takes_whole_log {
+        if is_alone || self.folder.map.feature_level <= LAST_LEVEL_WITHOUT_COMMIT_RECORDS {
             replica.commit_index = replica.last_index;
         }
         Ok(Some(replica))
@@ -267,11 +256,9 @@ impl<'a> Reader<'a> {
     /// Fails if data is lost and that is not accepted, or if nothing is left.
     fn judge_losses(&mut self, cut: &StoredCut, args: &FolderArgs) -> anyhow::Result<()> {
         if !cut.divided.is_empty() {
-            let advice = if self.takes_whole_log { "" } else { "; --whole-log may complete them" };
             let count = grouped(cut.divided.len() as u64);
-            self.losses.push(format!(
-                "transactions that this node has in only some of their partitions: {count}{advice}"
-            ));
+            self.losses
+                .push(format!("transactions that this node has in only some of their partitions: {count}"));
         }
         if !cut.unverified.is_empty() {
             let count = grouped(cut.unverified.len() as u64);
@@ -296,8 +283,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Says what the file will have, and what it may lack.
-    fn report(&self, cut: &StoredCut) -> Result<(), String> {
+    /// Reports the writes that the logs may have lost, and those that `cut` leaves out. Returns the number of the latter.
+    fn check_cut(&mut self, cut: &StoredCut) -> Result<u64, String> {
         let (mut left_out, mut shortened, mut quarantined) = (0, Vec::new(), Vec::new());
         for (partition, index) in &cut.indexes {
             let Some(replica) = self.replica(GroupId::of(*partition))? else { continue };
@@ -307,18 +294,14 @@ impl<'a> Reader<'a> {
             quarantined.extend((replica.identity.standing != Standing::Active).then_some(partition.0));
         }
         if left_out != 0 {
-            let why = match self.takes_whole_log {
-                true => "they begin with a transaction that another partition lacks",
-                false => {
-                    "the node did not know them, or a transaction before them, to be committed; they may have been acknowledged, and --whole-log applies them"
-                }
-            };
             let (count, named) = (grouped(left_out), partitions_named(&shortened));
-            self.progress.warn(&format!("logged writes left out: {count}, the last of {named}: {why}"));
+            self.losses.push(format!(
+                "logged writes left out: {count}, the last of {named}: they may have been acknowledged, but begin with a \
+                 transaction that another partition lacks"
+            ));
         }
         self.warn_of_lost_ends(&quarantined);
-        self.summarise(cut, left_out, true, &[self.folder.node.to_string()]);
-        Ok(())
+        Ok(left_out)
     }
 
     /// Names the reasons for which logs may have lost their last writes.
@@ -355,9 +338,7 @@ impl<'a> Reader<'a> {
         );
         if map.nodes.len() > 1 && may_be_behind {
             text += "\nwrites that the other nodes committed while this one was stopped or behind are missing; a replica that was far behind may lack its part of a transaction";
-            if self.takes_whole_log {
-                text += "\nthe logs are applied to their ends, so the last writes may never have been acknowledged";
-            }
+            text += "\nthe last writes in the logs are included, and may never have been acknowledged";
         }
         let fields = json!({
             "node": node,

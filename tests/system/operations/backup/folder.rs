@@ -35,7 +35,7 @@ pub(crate) fn back_up_folder(folder: &Path, flags: &[&str]) -> Result<(Content, 
     if output.status.success() { Ok((Content::of(&output.stdout), said)) } else { Err(said) }
 }
 
-/// Waits until a copy of a running node's folder has a committed number at `key`.
+/// Waits until a copy of a running node's folder has a number at `key`.
 pub(crate) fn wait_until_the_folder_has(cluster: &Cluster, n: usize, key: &str) {
     eventually("a recorded commit", START, || {
         let copied = TempFolder::new();
@@ -111,7 +111,7 @@ fn a_folder_gives_what_its_running_node_gave_and_losses_must_be_accepted() {
 }
 
 #[test]
-fn a_write_without_a_majority_is_left_out_and_named_also_in_quarantine() {
+fn a_write_that_is_not_known_to_be_committed_is_kept_also_in_quarantine() {
     let mut cluster = Cluster::start(Options::default());
     cluster.wait_until_equal();
     assert_eq!(cluster.client().call("SET key 1"), "+OK\r\n");
@@ -142,8 +142,11 @@ fn a_write_without_a_majority_is_left_out_and_named_also_in_quarantine() {
     });
     cluster.kill(last);
     let (content, said) = back_up_folder(&folder, &[]).expect("a backup");
-    assert_eq!(content.number("key"), 1, "{said}");
-    assert!(said.contains("writes left out: 1,") && said.contains("partitions 0-15: quarantined"), "{said}");
+    assert_eq!(content.number("key"), 2, "{said}");
+    assert!(
+        said.contains("may never have been acknowledged") && said.contains("partitions 0-15: quarantined"),
+        "{said}"
+    );
 }
 
 #[test]

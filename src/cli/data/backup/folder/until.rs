@@ -58,7 +58,7 @@ pub(super) fn read<'a>(
     let (is_flush, until) = (search.named.is_some(), time::format(until_ms));
     anyhow::ensure!(is_flush || until_ms <= SystemClock.now().wall_ms, "{until} is in the future");
     let main = search.main_reader().unwrap_or(&readers[0]);
-    let main = &mut Reader::new(main.folder, main.logs, args, main.progress);
+    let main = &mut Reader::new(main.folder, main.logs, main.progress);
     let (partitions, note, nodes) = rewind(&search, main);
     if !is_flush && main.folder.kept.is_none() {
         main.check_log_ends()?;
@@ -94,7 +94,7 @@ pub(super) fn read<'a>(
     main.progress.say("until", &note, json!({ "until_ms": until_ms, "is_flush": is_flush }));
     let left_out = partitions.writes_left_out(&cut).map_err(anyhow::Error::msg)?;
     if left_out != 0 {
-        let why = "they follow a transaction that ended later, or were not known to be committed";
+        let why = "they follow a transaction that ended later, or that another partition lacks";
         main.progress.warn(&format!("last writes before that time left out: {}: {why}", grouped(left_out)));
     }
     main.summarise(&cut, left_out, !is_flush, &nodes);
@@ -121,9 +121,9 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
         let sent_ms = search.flush_in(&sources);
         others.extend(sent_ms.filter(|ms| *ms != search.until_ms));
         let stops = sources.iter().filter_map(|source| Some((*source, search.stop_in(source, sent_ms)?)));
-        // Of equally complete logs, the longest shows the most transactions.
+        // Of logs with the same commits, the most up-to-date one has every acknowledged write (Raft §5.4.1).
         let best = stops.max_by_key(|(Source { replica, has_run, .. }, stop)| {
-            (replica.commit_index.min(stop.index), *has_run, replica.last_index)
+            (replica.commit_index.min(stop.index), *has_run, replica.last_term(), replica.last_index)
         });
         nodes.extend(best.map(|(source, _)| source.reader.folder.node.to_string()));
         if let Some((source, stop)) = best.filter(|_| sent_ms.is_none()) {
@@ -421,7 +421,7 @@ impl<'a> Source<'_, 'a> {
     }
 
     fn add_to(&self, partitions: &mut StoredPartitions<'a>, stop: LogPlace) -> Result<(), String> {
-        let mut replica = self.replica.clone();
+        let mut replica = self.replica.clone().with_whole_log();
         replica.stop_before(stop);
         partitions.add(self.partition, replica)
     }
@@ -436,7 +436,7 @@ impl Reader<'_> {
 
 /// The cluster map at a log time, if the meta group's log has that.
 fn map_at(reader: &Reader<'_>, time_ms: u64) -> Option<ClusterMap> {
-    let mut replica = reader.replica(GroupId::META).ok()??;
+    let mut replica = reader.replica(GroupId::META).ok()??.with_whole_log();
     let stop = replica.first_after(time_ms.saturating_sub(1)).ok()?;
     // The snapshot has no time, so only an earlier entry shows that it is old enough.
     if stop == replica.first_after(0).ok()? || stop.is_none() && !reader.has_all_until(time_ms) {

@@ -76,6 +76,10 @@ impl StoredCut {
             let is_proof = part.partition != attempt.home && !log.is_stopped_early;
             part.run.is_some_and(|run| is_proof || run.index <= log.commit_index)
         });
+        // A `Commit` that only a deposed leader has logged may have lost against an abort, of which a snapshot shows nothing.
+        let may_be_aborted = parts.clone().all(|(part, log)| {
+            part.run.is_none_or(|run| part.partition == attempt.home && run.index > log.known_commit_index)
+        });
         let progress: Vec<_> = parts
             .filter(|(part, _)| part.writes.as_ref().is_none_or(|writes| writes.last_hold.is_some()))
             .map(|(part, log)| {
@@ -83,6 +87,10 @@ impl StoredCut {
                     Some(true) => Progress::RanForGood,
                     Some(false) => Progress::Behind,
                     None => progress_by_time(attempt, log, skew_ms),
+                };
+                let unseen = || match unseen() {
+                    Progress::RanForGood if may_be_aborted => Progress::Unknown,
+                    progress => progress,
                 };
                 (part.partition, progress(attempt, part, log, self.indexes[&part.partition], unseen))
             })

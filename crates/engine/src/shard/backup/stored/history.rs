@@ -25,6 +25,8 @@ pub(super) struct LogSummary {
     pub(super) snapshot_index: u64,
     pub(super) snapshot_ms: u64,
     pub(super) commit_index: u64,
+    /// The entries above this index may be those of a deposed leader, even if they are applied.
+    pub(super) known_commit_index: u64,
     pub(super) at_commit: StateSummary,
     pub(super) end_ms: u64,
     /// Whether `commit_index` is lowered to an earlier time.
@@ -121,6 +123,7 @@ impl History {
                 snapshot_index,
                 snapshot_ms,
                 commit_index,
+                known_commit_index: replica.known_commit_index.unwrap_or(commit_index),
                 at_commit,
                 end_ms,
                 is_stopped_early: replica.stop.is_some(),

@@ -40,6 +40,8 @@ pub struct StoredReplica<'a> {
     pub snapshot_index: u64,
     /// The last entry that counts as committed, from `snapshot_index` to `last_index`.
     pub commit_index: u64,
+    /// The last entry that the node knew to be committed, if [the whole log](Self::with_whole_log) counts.
+    pub(super) known_commit_index: Option<u64>,
     pub last_index: u64,
     /// The first operation that a backup of an earlier time leaves out.
     pub(super) stop: Option<super::LogPlace>,
@@ -103,6 +105,7 @@ impl StoredLog {
             parent: None,
             snapshot_index: index,
             commit_index: found.hard_state.commit.min(last_index).max(index),
+            known_commit_index: None,
             last_index,
             stop: None,
             now_ms: u64::MAX,
@@ -159,6 +162,7 @@ impl<'a> StoredReplica<'a> {
             parent: Some(Box::new(StoredParent { replica, count: parents.partitions, division })),
             snapshot_index: index,
             commit_index: found.map_or(index, |found| found.hard_state.commit.min(last_index).max(index)),
+            known_commit_index: None,
             last_index,
             stop: None,
             now_ms: u64::MAX,
@@ -184,6 +188,17 @@ impl<'a> StoredReplica<'a> {
             Ok(())
         })?;
         Ok(writes as u64)
+    }
+
+    /// Counts all entries as committed. A node learns of a commit only after the leader may have acknowledged the writes.
+    #[must_use]
+    pub fn with_whole_log(self) -> Self {
+        Self { commit_index: self.last_index, known_commit_index: Some(self.commit_index), ..self }
+    }
+
+    /// The term of the last entry; 0 if the log does not have that entry.
+    pub fn last_term(&self) -> u64 {
+        self.files.log.term(self.group, self.last_index).unwrap_or(0)
     }
 
     /// Replays a replica of the meta group up to its commit index.

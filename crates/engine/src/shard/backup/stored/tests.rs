@@ -22,11 +22,19 @@ const FURTHER_TAG: &str = "{t14}";
 /// `set` for a write in the same slot, `wait` for ten seconds, `snapshot`, and `|` for the
 /// commit index if that is not the end. A log ends before the word `until`, which is a FLUSHALL with a time.
 fn back_up(logs: [&str; 2]) -> ([usize; 2], StoredCut) {
+    back_up_with(logs, |replica| replica)
+}
+
+/// Like [`back_up`], with the replicas that `adapt` returns.
+fn back_up_with(
+    logs: [&str; 2],
+    adapt: fn(StoredReplica<'_>) -> StoredReplica<'_>,
+) -> ([usize; 2], StoredCut) {
     let count = PartitionCount::new(16).unwrap();
     let logs = [0, 1].map(|p| store(count, PartitionId(p), logs[usize::from(p)]));
     let mut partitions = StoredPartitions::new(count, Default::default());
     for (p, log) in count.iter().zip(&logs) {
-        let mut replica = log.replica(GroupId::of(p)).unwrap().unwrap();
+        let mut replica = adapt(log.replica(GroupId::of(p)).unwrap().unwrap());
         if let Some(flush) = replica.flushes().unwrap().first() {
             replica.stop_before(flush.place);
         }
@@ -169,6 +177,21 @@ fn log_time_tells_a_compacted_transaction_from_one_that_has_not_arrived() {
     assert_eq!((keys, cut.unverified.len()), ([1, 1], 1));
     assert_eq!(back_up(["hold1.1", "hold1.1 run1 snapshot"]).1.unverified.len(), 1);
     assert_eq!(back_up(["hold1.1 commit1 forget1 snapshot", "hold1.1"]).1.unverified.len(), 1);
+}
+
+#[test]
+fn whole_logs_give_the_writes_beyond_the_commit_indexes_and_no_unreported_half() {
+    for (logs, expected, unverified) in [
+        (["| set", "| set"], [1, 1], 0),
+        (["| hold1.1 commit1 set", "| hold1.1"], [2, 1], 0),
+        (["| set until", "| until set"], [1, 0], 0),
+        (["hold1.1 | commit1", "hold1.1 release1.1"], [0, 0], 0),
+        (["hold1.1 | commit1", "hold1.1 release1.1 snapshot wait set"], [1, 1], 1),
+        (["hold1.1 commit1", "hold1.1 run1 snapshot wait set"], [1, 2], 0),
+    ] {
+        let (keys, cut) = back_up_with(logs, |replica| replica.with_whole_log());
+        assert_eq!((keys, cut.divided.len(), cut.unverified.len()), (expected, 0, unverified), "{logs:?}");
+    }
 }
 
 #[test]
