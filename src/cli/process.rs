@@ -2,10 +2,12 @@
 
 use std::ffi::OsString;
 use std::io::Read as _;
+use std::sync::Once;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use parking_lot::Mutex;
 use ringfort_net::faults;
 use ringfort_net::logging::{self, Format};
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
@@ -20,6 +22,9 @@ const LOG_VARIABLE: &str = "RINGFORT_LOG";
 
 /// Time that an orphaned process gets for a graceful shutdown. It is longer than the 20 s that `up` itself allows.
 const ORPHAN_STOP: Duration = Duration::from_secs(25);
+
+/// What the process does last if SIGTERM or SIGINT ends it.
+static LAST_STEP: Mutex<Option<Box<dyn FnOnce() + Send>>> = Mutex::new(None);
 
 /// Number of workers when none is given: one per core.
 pub(super) fn default_workers() -> usize {
@@ -149,7 +154,20 @@ pub(super) fn stop_with_parent() -> anyhow::Result<()> {
 /// Lets SIGTERM and SIGINT end this process even if it is the first of a container, which gets only the signals that it
 /// handles (pid_namespaces(7)).
 pub(super) fn end_on_signals() {
+    if getpid().is_init() {
+        handle_signals();
+    }
+}
+
+/// Has SIGTERM and SIGINT run `step` on another thread before they end this process.
+pub(super) fn before_exit_by_signal(step: impl FnOnce() + Send + 'static) {
+    *LAST_STEP.lock() = Some(Box::new(step));
+    handle_signals();
+}
+
+fn handle_signals() {
     use tokio::signal::unix::{SignalKind, signal};
+    static STARTED: Once = Once::new();
     let wait = || -> std::io::Result<()> {
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let mut terminate = signal(SignalKind::terminate())?;
@@ -157,14 +175,15 @@ pub(super) fn end_on_signals() {
                 _ = terminate.recv() => Signal::TERM,
                 Ok(()) = tokio::signal::ctrl_c() => Signal::INT,
             };
+            if let Some(step) = LAST_STEP.lock().take() {
+                step();
+            }
             // A shell reports this code for a process that the signal has ended.
             std::process::exit(128 + received.as_raw())
         })
     };
-    if getpid().is_init() {
-        // Without the thread, the container's stop still ends the process by SIGKILL.
-        let _ = std::thread::Builder::new().name("signals".to_owned()).spawn(wait);
-    }
+    // Without the thread, the signal or a container's SIGKILL still ends the process.
+    STARTED.call_once(|| drop(std::thread::Builder::new().name("signals".to_owned()).spawn(wait)));
 }
 
 #[expect(

@@ -279,10 +279,12 @@ fn accepted_writes() {
     run_until_seen((variable("FIRST").unwrap_or(0)..).map(|n| first + every * n), 2, &events);
 }
 
-/// Runs only seeds with a database that follows an import; see `world/imports.rs`.
+/// Runs only seeds with a database that follows an import; see `world/imports.rs` and `world/restores.rs`.
 #[test]
 fn imports() {
-    let events: [Event; 2] = [
+    let events: [Event; 4] = [
+        ("a read that got LOADING from a restore", |report| report.loading_reads),
+        ("a read of a finished restore", |report| report.restored_reads),
         ("a write of an import", |report| report.imported_writes),
         ("a client's write that got READONLY", |report| report.read_only_writes),
     ];

@@ -48,6 +48,6 @@ pub mod internal {
         DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
     };
     pub use crate::platform::is_portable;
-    pub use crate::read_only::read_only_error;
+    pub use crate::read_only::{DATABASE_LOADING, loading_error, read_only_error};
     pub use crate::sort::{SORT_IN_SCRIPT, SortOption, SortPattern, sort_leaves_slot, sort_options};
 }

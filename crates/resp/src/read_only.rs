@@ -1,4 +1,4 @@
-//! The error of a client's write to a following database.
+//! The errors of a client's commands in a following database.
 
 use crate::commands::READ_ONLY_ERROR;
 use crate::level;
@@ -6,7 +6,20 @@ use crate::level;
 /// A partition cannot tell a fence from a second site. Neither should be promoted because of one client's error.
 const READ_ONLY_CLUSTER: &str = "READONLY You can't write against a cluster that is fenced by a cut-over, or is a second site; see `ringfort status`.";
 
-/// Returns the error for the set of `following` databases. A script can store it, so it depends on the feature level.
+/// The start of every [`loading_error`].
+pub const DATABASE_LOADING: &str = "LOADING Ringfort is loading";
+
+/// Returns the error of a command in a loading database. A script can store it, so it depends on the feature level.
+#[cold]
+pub fn loading_error(feature_level: u16) -> &'static str {
+    if feature_level >= level::internal::RESTORE_CLAIMS {
+        "LOADING Ringfort is loading this database by a restore or an import; if that has died, run it again as `ringfort status` says"
+    } else {
+        "LOADING Ringfort is loading a new copy of this database from the source of its import"
+    }
+}
+
+/// Returns the error of a write, for the set of `following` databases. A script can store it, so it depends on the feature level.
 #[cold]
 pub fn read_only_error(following: u32, feature_level: u16) -> &'static str {
     if following == u32::MAX && feature_level >= level::internal::FENCES {

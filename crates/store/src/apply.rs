@@ -5,7 +5,6 @@ use ringfort_resp::{Command, ReplyWriter};
 
 use crate::{
     LargeValue, Limit, Name, REPLY_BYTES_MAX, Store, Task, commands,
-    error::CommandError,
     keyspace::{Reader, changes::Cause},
     record::Record,
     task::Started,
@@ -208,7 +207,7 @@ impl Store {
         expired: &mut Vec<ExpiredKey>,
     ) -> (Option<LargeValue>, Option<Task>) {
         if self.refuses_read(database, command) {
-            CommandError::Loading.write(self.level, reply);
+            self.loading_error().write(self.level, reply);
             return (None, None);
         }
         let reader = Reader::new(self, database, ctx.now_ms, Self::is_use(ctx.is_use, command))
@@ -273,7 +272,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
     ) -> Started {
         if self.refuses_read(self.database, command) && !self.is_importing() {
-            return Err(CommandError::Loading);
+            return Err(self.loading_error());
         }
         let mut is_use = commands::is_use(command);
         let lookups = self.lookup_counts();

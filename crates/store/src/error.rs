@@ -330,15 +330,9 @@ pub(crate) enum CommandError {
     /// LOCK.ACQUIRE as a part of another command.
     #[error("ERR LOCK.ACQUIRE is not allowed inside a transaction or a script")]
     NestedAcquire,
-    /// A client writes to a following database.
-    #[error("{}", crate::Store::READ_ONLY)]
-    ReadOnly,
-    /// A client writes while all databases are following.
-    #[error("{}", ringfort_resp::internal::read_only_error(u32::MAX, u16::MAX))]
-    ReadOnlyCluster,
-    /// A client reads a loading database.
-    #[error("{}", crate::Store::LOADING)]
-    Loading,
+    /// A client writes to a following database, or reads a loading one.
+    #[error("{0}")]
+    Following(&'static str),
     /// An import writes to a database that is not following.
     #[error("ERR the database is not following an import")]
     NotFollowing,

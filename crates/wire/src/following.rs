@@ -2,8 +2,11 @@
 //!
 //! The cluster map lists the running imports. Each partition gets the set of their databases through its log, by the
 //! internal command `Follow`, whose arguments are the version (8 bytes), and the set (4) with the
-//! [writers](Following::writers) (8). While databases are loading, their set (4) follows. A set of databases has bit n for
+//! [writers](Following::writers) (8). Two more sets (4 each) follow, as far as needed: the loading
+//! databases, and from [`level::internal::RESTORE_CLAIMS`] on those of restores. A set of databases has bit n for
 //! database n.
+//!
+//! A [restore](Import::is_restore) is listed as an import whose databases are loading while it changes them.
 
 mod fence;
 
@@ -14,6 +17,9 @@ use serde::{Deserialize, Serialize};
 
 /// Number of marks by which the log tells imports apart.
 const MARKS: u32 = 63;
+
+/// The lowest id of a restore. It is a multiple of [`MARKS`], and above all ids of live imports.
+pub const FIRST_RESTORE_ID: u32 = MARKS << 25;
 
 /// Most imports that are listed, and most completed ones. It lies between the numbers of databases and of marks.
 const IMPORTS_MAX: usize = 48;
@@ -96,6 +102,14 @@ pub struct Import {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_source_lost: bool,
+}
+
+impl Import {
+    /// Whether the run loads files once, as `ringfort restore` does, and has no source to follow. The id tells that, so the
+    /// nodes of every feature level keep it.
+    pub fn is_restore(&self) -> bool {
+        is_restore(self.id)
+    }
 }
 
 /// A change of the import with the given id. Each is idempotent.
@@ -200,10 +214,18 @@ impl Following {
         self.imports.iter().fold(fenced, |all, import| all | import.databases)
     }
 
-    /// The set of the databases whose keys an import is replacing by a copy. They refuse reads, also if that import dies.
+    /// The set of the databases whose keys an import or a restore is replacing. They refuse reads, also if that run dies.
     #[doc(hidden)]
     pub fn loading(&self) -> u32 {
         self.loading
+    }
+
+    /// The set of the databases that restores have claimed, also those that have died.
+    pub fn restoring(&self) -> u32 {
+        self.imports
+            .iter()
+            .filter(|import| import.is_restore())
+            .fold(0, |all, restore| all | restore.databases)
     }
 
     /// The imports that may write, with bit n for the [mark](mark_of) n.
@@ -218,6 +240,11 @@ impl Following {
         let first = (random >> 8) * MARKS + (self.version % u64::from(MARKS)) as u32;
         let is_free = |id: &u32| self.imports.iter().all(|import| mark_of(import.id) != mark_of(*id));
         (first..first + MARKS).find(is_free).unwrap_or(first)
+    }
+
+    /// Like [`Following::new_id`], for a restore.
+    pub fn new_restore_id(&self, random: u32) -> u32 {
+        FIRST_RESTORE_ID + self.new_id(random)
     }
 
     /// Applies a change.
@@ -260,10 +287,14 @@ impl Following {
     }
 
     /// Encodes the `Follow` command that gives a partition this state.
-    pub fn encode_command(&self) -> Vec<u8> {
+    pub fn encode_command(&self, feature_level: u16) -> Vec<u8> {
         let mut state = [&self.databases().to_le_bytes()[..], &self.writers().to_le_bytes()].concat();
-        if self.loading != 0 {
+        let has_restores = self.restoring() != 0 && feature_level >= level::internal::RESTORE_CLAIMS;
+        if self.loading != 0 || has_restores {
             state.extend_from_slice(&self.loading.to_le_bytes());
+        }
+        if has_restores {
+            state.extend_from_slice(&self.restoring().to_le_bytes());
         }
         let args: [&[u8]; 2] = [&self.version.to_le_bytes(), &state];
         let mut body = Vec::new();
@@ -372,6 +403,11 @@ impl Change {
     }
 }
 
+/// Whether an id is that of a [restore](Import::is_restore).
+pub fn is_restore(id: u32) -> bool {
+    id >= FIRST_RESTORE_ID
+}
+
 /// The mark, from 1 to 63, that the writes of an import carry in the log.
 pub fn mark_of(id: u32) -> u8 {
     1 + (id % MARKS) as u8
@@ -445,6 +481,32 @@ mod tests {
             following.apply(Change::Resume { id: 8, state: 5, version: following.version() as u32 });
             assert_eq!(following.import(8).unwrap().databases, databases, "{change:?}");
             assert_eq!(following.writers() >> mark_of(7) & 1, 0, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn a_database_stays_loading_until_its_restore_or_a_later_one_is_forgotten() {
+        let mut following = Following::default();
+        let [first, second] = [FIRST_RESTORE_ID, FIRST_RESTORE_ID + 1];
+        for (change, restoring, loading) in [
+            (Change::Begin(7, 0b1000), 0, 0),
+            (Change::Begin(first, 0b11), 0b11, 0),
+            (Change::Load(first, 0b11), 0b11, 0b11),
+            (Change::Abandon(first), 0b11, 0b11),
+            (Change::Begin(second, 0b110), 0b111, 0b11),
+            (Change::Forget(second), 0b001, 0b001),
+            (Change::Forget(first), 0, 0),
+        ] {
+            following.apply(change);
+            assert_eq!((following.restoring(), following.loading()), (restoring, loading), "{change:?}");
+        }
+    }
+
+    #[test]
+    fn the_id_tells_a_restore_from_an_import() {
+        for random in [0, u32::MAX] {
+            assert!(!is_restore(Following::NONE.new_id(random)));
+            assert!(is_restore(Following::NONE.new_restore_id(random)));
         }
     }
 

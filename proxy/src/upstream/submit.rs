@@ -144,7 +144,10 @@ impl Upstream {
         for p in 0..self.partition_count() {
             let body = match command.spec.command {
                 Command::RandomKey => encode_random(command, self.random.next()),
-                Command::Follow => self.map.as_ref()?.following().encode_command(),
+                Command::Follow => {
+                    let map = self.map.as_ref()?;
+                    map.following().encode_command(map.feature_level)
+                }
                 _ => encode_whole(command, Vec::new()),
             };
             let origin = Origin::Part { gather, part: u32::from(p) };

@@ -183,7 +183,7 @@ fn check_complete(machine: &PartitionMachine) -> anyhow::Result<()> {
     let loading = machine.store().loading();
     anyhow::ensure!(
         loading == 0,
-        "an import is replacing the keys in {} by a new copy: try again when it has loaded that",
+        "a restore or an import has loaded only a part of {}: try again when it has ended, or see `ringfort status`",
         super::promote::databases_named(loading)
     );
     Ok(())

@@ -177,7 +177,7 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     }
     args.load.of_server = Some(differences::examine(&source, &args, &progress)?);
     if args.scan {
-        let loader = Loader::connect(&args.target, &args.load, &progress, Expired::Skip, &[])?;
+        let loader = Loader::connect(&args.target, &args.load, &progress, None)?;
         loader.announce(&loader.filter()?.databases(&source.databases()?), Scope::Written)?;
         return loader.load_all(Scope::Written, || {
             let mut files = scan::copy(&source, &progress)?;

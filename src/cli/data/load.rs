@@ -4,13 +4,15 @@
 //!
 //! 1. [`Loader::check`] reads it to the end ([`survey`]), and refuses it if it is damaged, has values that Ringfort
 //!    cannot hold ([`filter`]) or does not fit into memory ([`size`]), or if the cluster has keys.
-//! 2. [`Loader::prepare`] installs its functions, and with `--replace` deletes the keys.
+//! 2. [`Loader::overwrite`] takes the databases from the clients ([`claim`]), installs the functions, and with `--replace`
+//!    deletes the keys.
 //! 3. [`Loader::load`] reads it again and writes its keys ([`writer`]) to the partitions' leaders ([`leaders`]).
 //!
 //! [`load_file`] does all three, and takes over settings and users on request ([`setup`]).
 //! Keys that come from no file go through [`Loader::announce`],
 //! [`Loader::check_announced`], [`Loader::delete_keys`] and [`Loader::writer`].
 
+mod claim;
 mod commands;
 mod diagnose;
 mod filter;
@@ -38,6 +40,7 @@ use anyhow::Context as _;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
 use ringfort_store::DATABASES;
+use ringfort_wire::following::{FIRST_RESTORE_ID, databases_in};
 use ringfort_wire::level;
 use serde_json::json;
 
@@ -98,12 +101,18 @@ pub(in crate::cli) struct Options {
     /// What is taken over from a running server, whose files have neither settings nor users.
     #[arg(skip)]
     pub(in crate::cli) of_server: Option<Setup>,
-    /// The only database of the source that is loaded, if the URL of an import names one.
+    /// The only database of the source that is loaded, if the URL of an import or `--only-database` names one.
     #[arg(skip)]
     pub(in crate::cli) only: Option<u64>,
     /// Whether the RDB data begins an append-only file, whose commands the caller applies.
     #[arg(skip)]
     pub(in crate::cli) is_append_only: bool,
+    /// Whether no client can connect before the load has ended, as at the start of a single server.
+    #[arg(skip)]
+    pub(in crate::cli) has_no_clients: bool,
+    /// Whether `only` is that of `--only-database`, which also leaves the function libraries out.
+    #[arg(skip)]
+    pub(in crate::cli) is_one_database: bool,
 }
 
 /// What the refusal of existing keys and `--replace` apply to.
@@ -218,7 +227,7 @@ pub(in crate::cli) fn load_file(
     progress: &Progress,
 ) -> anyhow::Result<()> {
     let source = input::open(path)?;
-    let loader = Loader::connect(target, options, progress, Expired::Skip, &[])?;
+    let loader = Loader::connect(target, options, progress, None)?;
     if scope == Scope::Cluster && source.total() == Total::Unknown {
         // Refuse a cluster with keys before a long pipe is copied.
         loader.check_keys(&(0..DATABASES).collect())?;
@@ -257,29 +266,34 @@ pub(in crate::cli) fn check_files(
 }
 
 impl<'a> Loader<'a> {
-    /// Finds the cluster. Every connection to it starts with the commands of `greeting`.
+    /// Finds the cluster. `import_id` is that of a live import, which claims its databases itself.
     ///
     /// # Errors
-    /// The cluster does not answer, or its feature level is too low.
+    /// The cluster does not answer, its feature level is too low, or the user may not claim databases.
     pub(in crate::cli) fn connect(
         target: &'a Target,
         options: &'a Options,
         progress: &'a Progress,
-        expired: Expired,
-        greeting: &[&[&str]],
+        import_id: Option<u32>,
     ) -> anyhow::Result<Self> {
+        let will_claim = import_id.is_none() && !options.is_missing_only && !options.has_no_clients;
+        let level_needed =
+            if will_claim { level::internal::LOADING_DATABASES } else { level::internal::RDB_LOADING };
         let status = fetch_status(target)?;
         anyhow::ensure!(
-            status.feature_level >= level::internal::RDB_LOADING,
-            "the cluster is at feature level {}, and loading needs {}: run `ringfort upgrade`",
-            status.feature_level,
-            level::internal::RDB_LOADING
+            status.feature_level >= level_needed,
+            "the cluster is at feature level {}, and loading needs {level_needed}: run `ringfort upgrade`",
+            status.feature_level
         );
-        let leaders = Arc::new(Leaders::new(&status, greeting)?);
+        // Until its claim a restore only reads. Any mark lets it count the keys that an interrupted one has left.
+        let leaders = Arc::new(Leaders::new(&status, import_id.or(will_claim.then_some(FIRST_RESTORE_ID)))?);
+        if will_claim {
+            claim::check_rights(&leaders).map_err(unchanged)?;
+        }
         Ok(Self {
             options,
             progress,
-            expired,
+            expired: if import_id.is_some() { Expired::Write } else { Expired::Skip },
             target,
             leaders,
             feature_level: status.feature_level,
@@ -308,21 +322,11 @@ impl<'a> Loader<'a> {
     ) -> anyhow::Result<()> {
         let started_us = SystemClock.now().boot_us;
         let (mut files, progress) = (receive()?, self.progress);
-        let unchanged = |error: anyhow::Error| anyhow::anyhow!("{error:#}; nothing was changed");
         let plan = self.check(&mut files, scope).map_err(unchanged)?;
-        self.record_event("LOADING", 0);
         if self.options.is_missing_only {
             return self.load_missing(&plan, files, started_us);
         }
-        self.prepare(&plan)?;
-        self.set_up_memory(&plan)?;
-        progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
-        let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>().map_err(|error| {
-        anyhow::anyhow!(
-            "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
-        )
-    })?;
-        self.check_no_loss(&plan, "--replace or --merge")?;
+        let keys = self.overwrite(&plan, files)?;
         self.record_event("LOADED", keys);
         self.finish_setup(&plan)?;
         let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
@@ -341,12 +345,12 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Fails if loaded keys may be lost. The error advises another run with `flags`.
-    fn check_no_loss(&self, plan: &Plan, flags: &str) -> anyhow::Result<()> {
+    /// Fails if loaded keys may be lost.
+    fn check_no_loss(&self, plan: &Plan) -> anyhow::Result<()> {
         self.leaders
             .incarnations()
             .and_then(|now| now.check_no_recovery_since(&plan.incarnations, "the load"))
-            .map_err(|error| anyhow::anyhow!("{error:#}; keys may be lost, so load them again with {flags}"))
+            .map_err(|error| anyhow::anyhow!("{error:#}; keys may be lost"))
     }
 
     /// Reads `files`, which hold different keys, and decides whether they can be loaded. Changes nothing, and leaves
@@ -368,6 +372,13 @@ impl<'a> Loader<'a> {
         )?;
         survey.warn_of_mappings(self.options, self.progress);
         survey.refuse_unsupported(self.options)?;
+        anyhow::ensure!(
+            !self.options.is_one_database || survey.keys() != 0,
+            "the file has no key to load in that database"
+        );
+        if self.options.is_missing_only {
+            self.check_writable(set_of(&survey.databases()))?;
+        }
         let existing = of_cluster.map_or_else(|| self.check_keys(&survey.databases()), Ok)?;
         let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
         // Ask only now, since the cluster may have changed while a long file was read.
@@ -431,46 +442,64 @@ impl<'a> Loader<'a> {
         Ok(existing)
     }
 
-    /// Installs the functions of the checked files, and with `--replace` deletes the existing keys.
+    /// Loads the checked files while clients get LOADING in the databases that change. Returns the number of keys.
     ///
     /// # Errors
-    /// A database follows an import or has got keys, or the functions conflict with those of the cluster, and nothing has
-    /// changed; or the cluster fails for long.
-    pub(in crate::cli) fn prepare(&self, plan: &Plan) -> anyhow::Result<()> {
-        let written = plan.survey.databases();
-        let mut databases =
-            if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { written.clone() };
-        databases.extend(self.announced.get().into_iter().flatten());
-        let changed = if self.options.replace { &databases } else { &written };
-        self.refuse_following(changed)?;
-        self.announce(&databases, plan.scope)?;
-        // An import may have started while the question was open.
-        self.refuse_following(changed)?;
-        // Count again, since clients could write while the files were checked.
-        let existing = self.check_announced(&databases)?;
+    /// Another tool has a database, clients have added keys, or the functions conflict with those of the cluster, and
+    /// nothing has changed; or the cluster fails for long, and the databases stay loading.
+    fn overwrite(&self, plan: &Plan, files: Vec<Input>) -> anyhow::Result<u64> {
+        let databases = self.databases_to_change(plan)?;
+        let is_claimed = !self.options.has_no_clients && !databases.is_empty();
+        let claim = is_claimed.then(|| self.claim(set_of(&databases)));
+        let claim = claim.transpose().map_err(unchanged)?;
+        // Count again, since clients could write until now.
+        let existing = self.check_announced(&databases).map_err(unchanged)?;
         // The functions go first, because the cluster may still refuse them.
-        self.install_functions(plan, changed, plan.scope)?;
-        let has_new_functions = plan.scope == Scope::Cluster || !plan.codes().is_empty();
-        self.delete_keys(&existing).map_err(|error| match has_new_functions {
-            true => error.context("the functions are already replaced"),
-            false => error,
-        })
+        self.install_functions(plan, &databases, plan.scope)?;
+        let write = || {
+            self.record_event("LOADING", 0);
+            self.delete_keys(&existing)?;
+            self.set_up_memory(plan)?;
+            self.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+            let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>()?;
+            self.check_no_loss(plan).map(|()| keys)
+        };
+        let Some(claim) = claim else { return write() };
+        let advice = self.advice_after_failure(set_of(&databases));
+        let with_advice = |error: anyhow::Error| anyhow::anyhow!("{error:#}; {advice}");
+        claim.begin_changes(set_of(&databases), &advice).map_err(with_advice)?;
+        let keys = write().map_err(with_advice)?;
+        self.release(&claim).map_err(with_advice)?;
+        Ok(keys)
     }
 
-    /// Fails if one of `databases` follows an import. It would refuse its first write, after others were emptied.
-    fn refuse_following(&self, databases: &BTreeSet<u8>) -> anyhow::Result<()> {
-        let status = fetch_status(self.target)?;
-        anyhow::ensure!(
-            status.fence.is_none_or(|fence| fence.databases & set_of(databases) == 0),
-            "a cut-over has fenced the cluster: `ringfort promote --force` lifts that; nothing was changed"
-        );
-        if let Some(database) = status.following.iter().find(|it| databases.contains(it)) {
-            anyhow::bail!(
-                "database {database} is following an import: end that by `ringfort promote --database {database}`, with \
-                 --force if the import has died; nothing was changed"
-            );
+    /// Returns the databases that get keys, and those that `--replace` must empty, which it announces.
+    fn databases_to_change(&self, plan: &Plan) -> anyhow::Result<BTreeSet<u8>> {
+        let mut changed = plan.survey.databases();
+        let mut in_scope =
+            if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { changed.clone() };
+        in_scope.extend(self.announced.get().into_iter().flatten());
+        let concerned = set_of(if self.options.replace { &in_scope } else { &changed });
+        let restores = self.other_restores(concerned).map_err(unchanged)?;
+        self.announce(&in_scope, plan.scope)?;
+        if self.options.replace {
+            changed.extend(self.check_announced(&in_scope).map_err(unchanged)?.databases());
+            // An interrupted restore may have emptied a database in which this file has no key.
+            changed.extend(restores.iter().flat_map(|restore| databases_in(restore.databases & concerned)));
         }
-        Ok(())
+        Ok(changed)
+    }
+
+    /// Says how to go on after a failure that has left a set of databases incomplete.
+    fn advice_after_failure(&self, databases: u32) -> String {
+        let flags =
+            if self.options.replace || self.options.merge { "" } else { " with --replace or --merge" };
+        format!(
+            "the cluster has only a part of the data, so clients of {} get LOADING: run this command again{flags}, or keep \
+             that part by `ringfort promote --force --database {}`",
+            databases_named(databases),
+            databases.trailing_zeros()
+        )
     }
 
     /// Makes all further requests to the cluster fail, those of other threads too.
@@ -523,6 +552,10 @@ impl<'a> Loader<'a> {
     pub(in crate::cli) fn writer(&self) -> anyhow::Result<Writer> {
         Writer::start(&self.leaders, None)
     }
+}
+
+fn unchanged(error: anyhow::Error) -> anyhow::Error {
+    anyhow::anyhow!("{error:#}; nothing was changed")
 }
 
 /// Quotes a key for a message, shortened and with its special characters escaped.

@@ -43,7 +43,8 @@ pub(in crate::cli) struct Args {
     /// Promote only the import that writes this database of the cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..32))]
     database: Option<u8>,
-    /// Do not ask the import, as when it has died; the data stays as it is, and may be incomplete. Also lifts the fence of a cut-over
+    /// Do not ask the import, as when it has died; the data stays as it is, and may be incomplete. Also ends an interrupted
+    /// restore, and lifts the fence of a cut-over
     #[arg(long)]
     force: bool,
     /// Do without the source: apply what has arrived, and say from when on writes may be missing
@@ -93,6 +94,12 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     };
     registry.change("FORGET", &[import.id])?;
     let databases = databases_named(import.databases);
+    if import.is_restore() {
+        out(&format!(
+            "clients can use {databases} within a second; what the restore had not loaded is missing"
+        ));
+        return Ok(());
+    }
     out(&Omissions::from(Omission::Everything).append_to(&format!(
         "clients can write to {databases} within a second; what the import had not applied is missing"
     )));
@@ -100,13 +107,15 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 impl Args {
-    /// The imports to promote. They include those that still receive their copy, and so have no database yet.
+    /// The imports to promote. They include those that still receive their copy, and so have no database yet. A restore has
+    /// no cut-over, so only `--force` ends it.
     fn imports(&self, following: &Following) -> Vec<Import> {
         let is_wanted = |import: &Import| match self.database {
             Some(database) => import.databases >> database & 1 == 1,
             None => import.databases != 0 || !self.force,
         };
-        following.imports().iter().copied().filter(is_wanted).collect()
+        let imports = following.imports().iter().copied();
+        imports.filter(|import| self.force || !import.is_restore()).filter(is_wanted).collect()
     }
 }
 
@@ -209,14 +218,34 @@ fn advice_for_dead(import: &Import) -> String {
     )
 }
 
-/// Names the imports that have failed and left databases behind, for `ringfort status`. One that was killed could not
-/// record that in the map.
+/// Says that the databases of a restore serve no client, and what to do if it has died.
+pub(super) fn advice_for_restore(restore: &Import) -> String {
+    format!(
+        "clients of {} get LOADING {} run it again with --replace or --merge, or keep its incomplete data by `ringfort promote \
+         --force --database {}`",
+        databases_named(restore.databases),
+        match restore.is_replaced {
+            true => "because a restore or a one-time import has failed:",
+            false => "until a restore or a one-time import ends; if it has died,",
+        },
+        restore.databases.trailing_zeros()
+    )
+}
+
+/// Names the restores, and the imports that have failed and left databases behind, for `ringfort status`. A run that was
+/// killed could not record its failure in the map.
 pub(in crate::cli) fn problems(following: &Following) -> impl Iterator<Item = String> {
-    following
-        .imports()
-        .iter()
-        .filter(|import| import.is_replaced && import.databases != 0)
-        .map(advice_for_dead)
+    let owners = following.imports().iter().filter(|import| import.databases != 0);
+    owners.filter_map(|import| match import.is_restore() {
+        true => Some(advice_for_restore(import)),
+        false => import.is_replaced.then(|| advice_for_dead(import)),
+    })
+}
+
+/// The databases that follow a live import, or that one has left behind.
+pub(in crate::cli) fn imported_databases(following: &Following) -> Vec<u8> {
+    let imports = following.imports().iter().filter(|import| !import.is_restore());
+    databases_in(imports.fold(0, |all, import| all | import.databases)).collect()
 }
 
 /// Describes the following `databases` and how to end that state, for `ringfort status`. Empty if there are none.

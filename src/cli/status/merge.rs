@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use leader::{Leader, is_in_sync};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
+use ringfort_wire::following::Following;
 use ringfort_wire::following::internal::Fence;
-use ringfort_wire::following::{Following, databases_in};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -632,8 +632,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         summary,
         problems,
         open_addresses: map.open_addresses.clone(),
-        following: databases_in(map.meta.following.databases() & !fence.map_or(0, |fence| fence.databases))
-            .collect(),
+        following: crate::cli::data::promote::imported_databases(&map.meta.following),
         fence,
         feeds,
         imports,

@@ -91,8 +91,10 @@ pub(super) fn probe(proxy: &Proxy) -> anyhow::Result<()> {
     match proxy.connect().and_then(|mut client| client.call(&["DBSIZE"])) {
         // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
         Err(error) if error.is::<AccessDenied>() => Ok(()),
-        // The import that ends this state needs a running cluster.
-        Err(error) if error.root_cause().to_string().ends_with(ringfort_store::Store::LOADING) => Ok(()),
+        // The restore or import that ends this state needs a running cluster.
+        Err(error) if error.root_cause().to_string().contains(ringfort_resp::internal::DATABASE_LOADING) => {
+            Ok(())
+        }
         reply => reply?.as_integer().context("DBSIZE returned no number").map(drop),
     }
 }

@@ -8,7 +8,7 @@
 //! partition learns of that and removes the counters.
 
 use super::local_clients::LocalClient;
-use super::{Event, World};
+use super::{Event, World, restores};
 use crate::options::{Options, has_memory_limit};
 use ringfort_engine::shard::invariants::{changed_by_import_alone, keeps_its_databases};
 use ringfort_resp::reply::Value;
@@ -50,6 +50,7 @@ enum Action {
     /// Increments the first so many counters.
     Increment(usize),
     ClientWrite,
+    Restore(restores::Request),
 }
 
 #[derive(Clone, Copy)]
@@ -69,6 +70,7 @@ pub(super) struct Imports {
     seen: [u64; 2],
     /// The increments of each counter that the import has sent.
     sent: [u64; 2],
+    restored: restores::Progress,
 }
 
 impl World {
@@ -84,7 +86,7 @@ impl World {
             if self.newest_map().following().import(ID).is_none() {
                 return Ok(());
             }
-            self.change_imports(Change::Forget(ID));
+            self.change_imports(Change::Forget(self.listed_restore().map_or(ID, |restore| restore.id)));
         } else if self.rng.one_in(12) {
             let following = self.newest_map().following().clone();
             keeps_its_databases(&following, ID, 1 << DATABASE).map_err(|violation| violation.to_string())?;
@@ -129,6 +131,9 @@ impl World {
         }
         Some(if !self.imports.is_synced {
             self.send_import_call(local, Action::Sync, "RINGFORT IMPORT SYNC")
+        } else if self.rng.one_in(2) {
+            let (request, lines) = self.next_restore_request(self.imports.restored);
+            self.send_import_call(local, Action::Restore(request), &lines)
         } else if self.rng.one_in(3) {
             let write = CLIENT_WRITES[self.rng.index(CLIENT_WRITES.len())];
             self.send_import_call(local, Action::ClientWrite, &format!("SELECT {DATABASE}\r\n{write}"))
@@ -184,6 +189,11 @@ impl World {
                     _ => return Err(format!("exact_place: an import's transaction is answered {replies:?}")),
                 }
                 self.report.imported_writes += 1;
+            }
+            (Action::Restore(request), Some(reply)) => {
+                if let Some(progress) = self.check_restore_reply(request, reply)? {
+                    self.imports.restored = progress;
+                }
             }
             (Action::ClientWrite, Some(Value::Error(error))) => {
                 self.report.read_only_writes += u64::from(error.contains("READONLY"));

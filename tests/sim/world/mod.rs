@@ -39,6 +39,7 @@ pub(crate) mod put_back;
 mod queues;
 mod report;
 mod requests;
+mod restores;
 pub(crate) mod scripts;
 pub(crate) mod slow_nodes;
 mod snapshots;

@@ -148,6 +148,9 @@ pub(crate) struct Report {
     /// Transactions of an import, and clients' writes that its database refused.
     pub(crate) imported_writes: u64,
     pub(crate) read_only_writes: u64,
+    /// Reads that a restore has refused, and reads of what one has written.
+    pub(crate) loading_reads: u64,
+    pub(crate) restored_reads: u64,
     /// Reads answered from a client's cache. The next field counts keyspace events received.
     pub(crate) cache_hits: u64,
     pub(crate) key_events: u64,
@@ -254,6 +257,8 @@ impl Report {
             ("accepted_waits", self.accepted_waits),
             ("imported_writes", self.imported_writes),
             ("read_only_writes", self.read_only_writes),
+            ("loading_reads", self.loading_reads),
+            ("restored_reads", self.restored_reads),
             ("cache_hits", self.cache_hits),
             ("key_events", self.key_events),
             ("messages", self.messages),
@@ -384,6 +389,8 @@ impl Report {
         self.accepted_waits += other.accepted_waits;
         self.imported_writes += other.imported_writes;
         self.read_only_writes += other.read_only_writes;
+        self.loading_reads += other.loading_reads;
+        self.restored_reads += other.restored_reads;
         self.cache_hits += other.cache_hits;
         self.key_events += other.key_events;
         self.messages += other.messages;

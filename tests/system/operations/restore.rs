@@ -1,5 +1,6 @@
 //! `ringfort restore` on real processes: what it refuses, what it deletes, and a failover in the middle of a value.
 
+mod loading;
 mod samples;
 
 use std::io::Write as _;
@@ -113,6 +114,7 @@ fn a_refused_file_changes_nothing() {
     let large = Value::Set((0..3000).map(|n| format!("{n:0400}")).collect());
     for (file, flags, expected) in [
         (&good[..], "", "has 1 key in database 0: add --replace"),
+        (&good[..], "--replace --only-database 5", "no key to load in that database"),
         (&good[..good.len() - 1], "--replace", "cut off"),
         (&good[..good.len() - 20], "--replace -", "cut off"),
         (&flipped, "--replace -", "its checksum is wrong"),
@@ -197,6 +199,8 @@ fn replace_and_merge_touch_what_they_promise() {
         (&second, "--database 0:17", "0:keys=3 3:keys=1 17:keys=2", true),
         (&first, "--database 0:3 --database 3:17 --replace", "0:keys=3 3:keys=2 17:keys=1", true),
         (&second, "--replace", "0:keys=2", false),
+        (&first, "--only-database 3 --missing", "0:keys=2 3:keys=1", false),
+        (&first, "--only-database 0 --database 0:3 --replace", "0:keys=2 3:keys=2", false),
     ] {
         restore(&cluster, file, flags).unwrap();
         cluster.wait_until_the_map_has_spread();
@@ -295,10 +299,13 @@ fn a_failover_doubles_and_loses_nothing() {
         strings(File::new(), 0).key("{a}list", &list, Some(YEAR_2100_MS)).key("{a}stream", &stream, None);
     let path = saved(&cluster, &strings(file, 3000).end());
     let (leader, mut client) = (cluster.leader_of("{a}"), cluster.client());
+    // Only a connection with the mark of an import reads a loading database.
+    let mut watcher = cluster.client();
+    assert_eq!(watcher.call("RINGFORT IMPORT WRITES 1"), "+OK\r\n");
     assert_eq!(client.call("CONFIG SET acknowledge leader"), "+OK\r\n");
     cluster.wait_until_the_map_has_spread();
     let mut restore = Process::spawn(command(&cluster, "").arg(path), &cluster.folder.0.join("restore.log"));
-    eventually("the list's first piece", START, || match client.call("LLEN {a}list") {
+    eventually("the list's first piece", START, || match watcher.call("LLEN {a}list") {
         reply if reply.starts_with(':') && reply != ":0\r\n" => Ok(()),
         reply => Err(reply + &restore.output()),
     });

@@ -81,8 +81,7 @@ pub(crate) fn obstacle(map: &ClusterMap) -> Option<String> {
         format!("replicas of {} are quarantined or being replaced", partitions_named(&changing))
     } else if map.wants_fsync() != map.fsync {
         "the durability is changing".to_owned()
-    } else if map.following().imports().iter().any(|import| import.state == 0 && import.databases != 0) {
-        // An import that has died without a database stays listed, and no operator can end it.
+    } else if map.following().imports().iter().any(|import| obstructs(import, map.feature_level)) {
         "an import is running; `ringfort promote` ends it".to_owned()
     } else if next_incarnation(map) > INCARNATION_MAX {
         format!(
@@ -92,6 +91,13 @@ pub(crate) fn obstacle(map: &ClusterMap) -> Option<String> {
     } else {
         return None;
     })
+}
+
+/// Whether a listed import could not go on after a split.
+fn obstructs(import: &ringfort_wire::following::Import, feature_level: u16) -> bool {
+    let is_restore = import.is_restore() && feature_level >= ringfort_wire::level::internal::RESTORE_CLAIMS;
+    // An import that has died without a database stays listed, and no operator can end it.
+    import.state == 0 && import.databases != 0 && !is_restore
 }
 
 /// Cancels the open attempt if the last operation has made it unsafe.

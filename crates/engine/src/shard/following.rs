@@ -15,7 +15,7 @@ impl Group {
         let is_proposed =
             || !self.is_batch_done(self.following_batch) || machine.queues().has_waiting_follow();
         if following.version() > machine.following_version() && self.raft.is_leader() && !is_proposed() {
-            let body = following.encode_command();
+            let body = following.encode_command(machine.level());
             self.push(
                 Origin::None,
                 &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },

@@ -34,6 +34,7 @@
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
 //! | [`kept_acceptance`] | our own: what `acknowledge leader` promises |
 //! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
+//! | `whole_restore` | Redis, which answers LOADING until it has read its file |
 //! | `complete_import`, `one_side_writes`, `whole_batches`, `source_resumes` | our own: `docs/internals/following.md` |
 //! | `steady_terms`, `within_window` | our own: `docs/internals/bulk.md` |
 //! | `known_history`, `no_false_divergence` | our own: `docs/internals/histories.md` |
@@ -117,7 +118,7 @@ pub mod internal {
     };
     pub use super::folders::{no_forgotten_replica, own_folder};
     pub use super::following::{
-        complete_import, known_history, one_side_writes, source_resumes, whole_batches,
+        complete_import, known_history, one_side_writes, source_resumes, whole_batches, whole_restore,
     };
     pub use super::leaders::{lowest_tier_leads, transfers_end};
     pub use super::lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};

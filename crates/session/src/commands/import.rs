@@ -4,7 +4,7 @@
 use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Session, Slots};
-use ringfort_resp::internal::read_only_error;
+use ringfort_resp::internal::{loading_error, read_only_error};
 use ringfort_resp::{Command, CommandSpec, parse_i64};
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Completed, FenceStep};
@@ -88,12 +88,16 @@ impl Session {
     }
 }
 
-/// The error of a blocking command that would wait for a write that a following database refuses.
+/// The error of a blocking command that would wait in a loading database, or for a write that a following one refuses.
 pub(crate) fn refusal_before_wait(spec: &CommandSpec, database: u8, host: &dyn Host) -> Option<&'static str> {
-    if !spec.is_blocking || !spec.is_write {
+    if !spec.is_blocking {
         return None;
     }
     let map = host.map()?;
+    let restoring = if spec.is_write { map.following().restoring() } else { 0 };
+    if (map.following().loading() | restoring) >> database & 1 == 1 {
+        return Some(loading_error(map.feature_level));
+    }
     let following = map.following().databases();
-    (following >> database & 1 == 1).then(|| read_only_error(following, map.feature_level))
+    (spec.is_write && following >> database & 1 == 1).then(|| read_only_error(following, map.feature_level))
 }

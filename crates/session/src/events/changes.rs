@@ -4,7 +4,7 @@ use super::{Event, EventKind, Sender, shortened};
 use ringfort_wire::acl::Request;
 use ringfort_wire::backup::{LAST_BACKUP, LAST_RESTORE};
 use ringfort_wire::following::internal::FenceStep;
-use ringfort_wire::following::{self, databases_in};
+use ringfort_wire::following::{self, databases_in, is_restore};
 use ringfort_wire::functions::{self, Action};
 use ringfort_wire::internal::{LeaseStep, MetaChange, is_secret};
 use ringfort_wire::map::DurabilityStep;
@@ -73,9 +73,12 @@ fn describe_functions(change: &functions::Change) -> (&'static str, String) {
 fn describe_import(change: following::Change) -> Option<String> {
     use following::Change;
     let text = match change {
-        Change::Begin(_, databases @ 1..) | Change::Claim { databases: databases @ 1.., .. } => {
-            return Some(format!("an import claims database {}", joined(databases_in(databases))));
+        Change::Begin(id, databases @ 1..) | Change::Claim { id, databases: databases @ 1.., .. } => {
+            let run = if is_restore(id) { "a restore" } else { "an import" };
+            return Some(format!("{run} claims database {}", joined(databases_in(databases))));
         }
+        Change::Forget(id) if is_restore(id) => "the databases of a restore are released",
+        Change::Abandon(id) if is_restore(id) => "a restore has failed, and its databases stay loading",
         Change::Resume { .. } => "an import starts from its folder",
         Change::Request(_) | Change::RequestWithoutSource(_) => "the cut-over of an import is requested",
         Change::Complete(_) => "an import has cut over",

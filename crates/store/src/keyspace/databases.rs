@@ -28,8 +28,10 @@ pub(crate) struct Databases {
     table_mask: u16,
     /// The [following](super::following) databases, with bit n for database n.
     pub(super) following: u32,
-    /// The following databases whose keys are incomplete, because an import is loading a new copy.
+    /// The following databases whose keys are incomplete, because a restore or an import is loading them.
     pub(super) loading: u32,
+    /// The following databases that a restore has claimed, in which a client's write gets LOADING.
+    pub(super) restoring: u32,
     all: [Database; DATABASES as usize],
 }
 
@@ -82,6 +84,7 @@ impl Databases {
             table_mask: (1 << stripe_bits) - 1,
             following: 0,
             loading: 0,
+            restoring: 0,
             all: Default::default(),
         }
     }

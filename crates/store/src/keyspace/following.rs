@@ -8,21 +8,13 @@
 //! - The import changes no other database.
 //! - Nothing but an import reads a database that is *loading*, in which a key may only be missing for now.
 
-use ringfort_resp::internal::read_only_error;
+use ringfort_resp::internal::{loading_error, read_only_error};
 use ringfort_resp::{Command, ReplyWriter, parse_i64};
 
 use super::Reader;
 use crate::{ReadContext, Store, Task, commands::CopyOptions, error::CommandError};
 
 impl Store {
-    /// The error of a client's write to a following database.
-    pub const READ_ONLY: &str = ringfort_resp::commands::READ_ONLY_ERROR;
-
-    /// The error of a client's read of a loading database.
-    #[doc(hidden)]
-    pub const LOADING: &str =
-        "LOADING Ringfort is loading a new copy of this database from the source of its import";
-
     /// The set of following databases, with bit n for database n.
     #[inline]
     pub fn following(&self) -> u32 {
@@ -53,10 +45,35 @@ impl Store {
         self.databases.loading = databases;
     }
 
+    /// The set of the following databases that a restore has claimed.
+    pub fn restoring(&self) -> u32 {
+        self.databases.restoring
+    }
+
+    /// Sets the databases that a restore has claimed, which the caller must persist too.
+    pub fn set_restoring(&mut self, databases: u32) {
+        self.databases.restoring = databases;
+    }
+
     /// Whether a client's read must be refused. INFO goes on counting keys, as it does in Redis.
     #[inline]
     pub(crate) fn refuses_read(&self, database: u8, command: Command) -> bool {
         self.loading().wrapping_shr(database.into()) & 1 == 1 && command != Command::Keyspace
+    }
+
+    /// The error of a client's read of a loading database.
+    #[cold]
+    pub(crate) fn loading_error(&self) -> CommandError {
+        CommandError::Following(loading_error(self.level))
+    }
+
+    /// The error of a client's write to a set of databases; `None` if none of them is following.
+    #[cold]
+    pub fn refusal_of_write(&self, databases: u32) -> Option<&'static str> {
+        if databases & self.restoring() != 0 {
+            return Some(loading_error(self.level));
+        }
+        (databases & self.following() != 0).then(|| read_only_error(self.following(), self.level))
     }
 
     /// Like [`Store::read_begin_in`], for an import's read of a following database, which may be loading.
@@ -116,14 +133,10 @@ impl Store {
             }
             _ => selected,
         };
-        match self.is_importing {
-            true if written & !self.following() != 0 => Err(CommandError::NotFollowing),
-            false if written & self.following() != 0 => match read_only_error(self.following(), self.level) {
-                Self::READ_ONLY => Err(CommandError::ReadOnly),
-                _ => Err(CommandError::ReadOnlyCluster),
-            },
-            _ => Ok(()),
+        if self.is_importing {
+            return if written & !self.following() == 0 { Ok(()) } else { Err(CommandError::NotFollowing) };
         }
+        self.refusal_of_write(written).map_or(Ok(()), |error| Err(CommandError::Following(error)))
     }
 }
 
@@ -197,6 +210,21 @@ mod tests {
         for line in ["MOVE k 0", "COPY k k DB 0 REPLACE", "SWAPDB 2 0", "FLUSHALL"] {
             assert!(session.run(line).starts_with("-READONLY"), "{line}");
         }
+    }
+
+    #[test]
+    fn writes_get_loading_from_a_restore_and_readonly_from_an_import() {
+        let mut session = Session::new();
+        session.store.set_following(0b101);
+        session.store.set_restoring(0b001);
+        assert!(session.run("SET k v").starts_with("-LOADING"));
+        session.script("EXISTS k -> :0");
+        session.store.select(1);
+        session.script("SET k v -> +OK");
+        for line in ["MOVE k 0", "COPY k k DB 0", "SWAPDB 1 0", "FLUSHALL"] {
+            assert!(session.run(line).starts_with("-LOADING"), "{line}");
+        }
+        assert!(session.run("MOVE k 2").starts_with("-READONLY"));
     }
 
     #[test]

@@ -33,6 +33,11 @@ impl Partitions {
         Self(Cluster::of(map.clone()))
     }
 
+    /// See [`Cluster::refresh`].
+    pub(in crate::cli) fn refresh(&mut self) {
+        self.0.refresh();
+    }
+
     /// See [`cut::shorten_logs`].
     pub(in crate::cli) fn shorten_logs(&self) {
         cut::shorten_logs(&self.0);

@@ -82,8 +82,13 @@ impl Claims {
                 "another import has {named}, and at this feature level it cannot be asked whether it runs: end it by \
                  `{promote}`, with --force if it has died"
             );
+            let is_dead = self.is_dead(*other, progress)?;
             anyhow::ensure!(
-                self.is_dead(*other, progress)?,
+                is_dead || !other.is_restore(),
+                "a restore is loading {named}: wait for its end, or stop it"
+            );
+            anyhow::ensure!(
+                is_dead,
                 "another import is running in {named}: stop it, end it by `{promote}`, or use --database FROM:TO"
             );
             anyhow::ensure!(

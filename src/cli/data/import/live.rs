@@ -116,8 +116,7 @@ pub(super) fn connect<'a>(
 ) -> anyhow::Result<Live<'a>> {
     let claims = Claims::register(&args.target, args.load.merge, state.map(State::saved).as_ref())?;
     let id = claims.id();
-    let greeting: [&[&str]; 1] = [&["RINGFORT", "IMPORT", "WRITES", &id.to_string()]];
-    let loader = Loader::connect(&args.target, &args.load, progress, Expired::Write, &greeting)?;
+    let loader = Loader::connect(&args.target, &args.load, progress, Some(id))?;
     let filter = loader.filter()?;
     if args.load.merge {
         progress.warn("with --merge, a key that the source creates later is changed on top of the cluster's key of that name");

@@ -44,7 +44,12 @@ impl Registry {
             Some(at) => vec![at],
             None => cluster.nodes.iter().map(|node| address_of(node).to_owned()).collect(),
         };
-        Ok(Self { addresses, client: None })
+        Ok(Self::of(addresses))
+    }
+
+    /// Uses the nodes with these client addresses.
+    pub(in crate::cli) fn of(addresses: Vec<String>) -> Self {
+        Self { addresses, client: None }
     }
 
     /// Returns the node's map, which may lag behind that of the meta group.
@@ -73,7 +78,7 @@ impl Registry {
     }
 
     /// Sends an action that may be lost, so that a cluster which is down delays the caller only briefly.
-    pub(super) fn try_change(&mut self, action: &str, id: u32) {
+    pub(in crate::cli) fn try_change(&mut self, action: &str, id: u32) {
         for _ in 0..2 {
             if self.attempt(|client| send(client, action, &[id])).is_ok() {
                 return;

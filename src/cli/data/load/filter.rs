@@ -52,6 +52,8 @@ pub(in crate::cli) struct Filter {
     only: Option<u64>,
     /// See [`Options::is_append_only`].
     pub(super) is_append_only: bool,
+    /// Whether the function libraries are left out.
+    pub(super) skips_functions: bool,
     /// Whether the cluster's feature level has JSON documents and Bloom filters.
     pub(super) takes_modules: bool,
     /// For each database of the cluster, the source's database that has been routed to it.
@@ -101,6 +103,7 @@ impl Filter {
             mappings,
             only: options.only,
             is_append_only: options.is_append_only,
+            skips_functions: options.is_one_database,
             takes_modules: true,
             sources: Default::default(),
             expired_ms,

@@ -29,7 +29,7 @@ use crate::cli::process;
 use crate::cli::status::{NodeState, Status};
 
 /// How long one batch may keep failing. That outlasts an election, and the restart of a majority.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a batch may be refused for lack of memory or disk. Leaders learn of freed memory within a second.
 const FULL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may be silent after a small batch, at first. Each MiB adds a second, and each failure doubles it.
@@ -46,8 +46,8 @@ pub(super) struct Leaders {
     nodes: usize,
     /// For each partition, the node to try first.
     routes: Mutex<Routes>,
-    /// The commands that start each connection.
-    greeting: Vec<Vec<String>>,
+    /// The import or restore whose mark new connections give their commands; `None` if they are those of a client.
+    import_id: Mutex<Option<u32>>,
     /// Whether the work that all connections share has failed, so that no batch is sent any more.
     is_abandoned: AtomicBool,
 }
@@ -104,7 +104,7 @@ impl Leaders {
     ///
     /// # Errors
     /// No node of the cluster answers.
-    pub(super) fn new(status: &Status, greeting: &[&[&str]]) -> anyhow::Result<Self> {
+    pub(super) fn new(status: &Status, import_id: Option<u32>) -> anyhow::Result<Self> {
         let count = u16::try_from(status.partitions.len()).ok().and_then(PartitionCount::new);
         let partitions = count.context("the cluster map has a wrong number of partitions")?;
         let running =
@@ -120,7 +120,6 @@ impl Leaders {
             })?;
         let node = |id: &NodeId| status.nodes.iter().position(|node| node.id == *id);
         let leaders = status.partitions.iter().map(|partition| partition.leader.as_ref().and_then(node));
-        let words = |command: &&[&str]| command.iter().map(|word| (*word).to_owned()).collect();
         Ok(Self {
             partitions: Mutex::new(partitions),
             tags: Vec::from_iter(status.implied_tags.iter().map(|tag| tag.prefix.clone())).try_into()?,
@@ -129,13 +128,23 @@ impl Leaders {
                 addresses: status.nodes.iter().map(|node| node.client.clone()).collect(),
                 owners: leaders.map(|leader| leader.unwrap_or(running)).collect(),
             }),
-            greeting: greeting.iter().map(words).collect(),
+            import_id: Mutex::new(import_id),
             is_abandoned: AtomicBool::new(false),
         })
     }
 
     pub(super) fn partitions(&self) -> PartitionCount {
         *self.partitions.lock()
+    }
+
+    /// The client addresses of the nodes. That of the command line may belong to a node that dies during the load.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        self.routes.lock().addresses.clone()
+    }
+
+    /// Gives the connections that open from now on the mark of this restore.
+    pub(super) fn set_import_id(&self, id: u32) {
+        *self.import_id.lock() = Some(id);
     }
 
     /// Records a count that a node has reported. Children start with the leader of their parent.
@@ -159,9 +168,7 @@ impl Leaders {
     /// # Errors
     /// No node answers.
     pub(super) fn incarnations(&self) -> anyhow::Result<Incarnations> {
-        // The address of the command line may be that of a node that has died during the load.
-        let addresses = self.routes.lock().addresses.clone();
-        let maps = find::in_parallel(&addresses, |address| {
+        let maps = find::in_parallel(&self.addresses(), |address| {
             find::query_json::<ClusterMap>(&mut find::connect(address)?, "MAP")
         });
         let map = maps.into_iter().flatten().max_by_key(|map| map.epoch);
@@ -186,8 +193,9 @@ impl Leaders {
         client.call(&["CLIENT", "ORDER", "KEY"])?;
         // Under the setting `acknowledge leader`, a failover could lose a batch that has been answered.
         client.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
-        for command in &self.greeting {
-            client.call(&command.iter().map(String::as_str).collect::<Vec<_>>())?;
+        let import_id = *self.import_id.lock();
+        if let Some(id) = import_id {
+            client.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
         }
         Ok(Connection { address: address.to_owned(), client, identity: [id, addr], partitions: 0 })
     }

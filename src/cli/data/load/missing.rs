@@ -168,7 +168,7 @@ impl Loader<'_> {
     /// Adds what the cluster lacks of the checked `files`, and prints the result.
     pub(super) fn load_missing(&self, plan: &Plan, files: Vec<Input>, started_us: u64) -> anyhow::Result<()> {
         let (survey, progress) = (&plan.survey, self.progress);
-        self.refuse_following(&survey.databases())?;
+        self.record_event("LOADING", 0);
         let libraries = self.add_missing_functions(plan)?;
         progress.phase("loading", Total::Bytes(survey.file_bytes));
         let (mut keys, mut skipped, mut resent) = (0, 0, 0);
@@ -184,7 +184,8 @@ impl Loader<'_> {
             })?;
         }
         report_new();
-        self.check_no_loss(plan, "--missing")?;
+        self.check_no_loss(plan)
+            .map_err(|error| anyhow::anyhow!("{error:#}, so load them again with --missing"))?;
         keys -= resent;
         self.record_event("LOADED", keys - skipped);
         self.finish_setup(plan)?;

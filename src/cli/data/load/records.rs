@@ -122,6 +122,7 @@ fn take_records(
             Ok(Some(Record::End)) => return Ok(true),
             Ok(Some(Record::Aux(name, _))) if filter.is_append_only && name == b"aof-base" => {}
             Ok(Some(Record::Aux(name, value))) => take(Item::Aux(&name, &value))?,
+            Ok(Some(Record::Function(_))) if filter.skips_functions => {}
             Ok(Some(Record::Function(code))) => take(Item::Library(&code))?,
             Ok(Some(Record::Key(record))) => take_key((*record).into(), reader, input, filter, &mut take)?,
             // Old servers could save a collection without elements, which means that the key does not exist.

@@ -168,6 +168,7 @@ fn load_options(options: &Options) -> load::Options {
         skip_unsupported: options.skips_unsupported,
         // The settings and users in a backup do not apply, since each start takes those of its options.
         of_server: Some(Setup::default()),
+        has_no_clients: true,
         ..load::Options::default()
     }
 }

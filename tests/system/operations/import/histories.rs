@@ -264,7 +264,7 @@ fn a_database_is_neither_read_nor_backed_up_while_its_keys_are_replaced() {
     pair.expect(
         &format!("backup {}/half.rdb", pair.cluster.folder.0.display()),
         false,
-        "is replacing the keys",
+        "has loaded only a part",
     );
     let _import = follow(&mut pair, "URL --replace");
     assert_eq!(pair.cluster.client().call("EXISTS a b"), ":2\r\n");

@@ -179,6 +179,17 @@ fn an_import_that_has_lost_its_databases_is_no_obstacle() {
 }
 
 #[test]
+fn a_restore_is_no_obstacle_from_its_feature_level_on() {
+    let from = level::internal::RESTORE_CLAIMS;
+    for level in [from - 1, from] {
+        let mut map = sample_map();
+        map.feature_level = level;
+        map.change_following(following::Change::Begin(following::FIRST_RESTORE_ID, 1));
+        assert_eq!(obstacle(&map).is_none(), level == from);
+    }
+}
+
+#[test]
 fn children_leave_room_for_further_incarnations() {
     for (incarnation, is_allowed) in [(INCARNATION_MAX - 1, true), (INCARNATION_MAX, false)] {
         let mut map = sample_map();

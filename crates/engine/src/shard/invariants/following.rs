@@ -40,6 +40,16 @@ pub fn keeps_its_databases(mapped: &Following, id: u32, databases: u32) -> Check
     require("a running import keeps its databases", is_kept, || format!("import {id} in {mapped:?}"))
 }
 
+/// Clients see all keys of a restore or none. Each restore writes one value of its own into all keys, so the `values` that
+/// a client reads at once are equal.
+///
+/// # Errors
+/// The values are those of several restores, or some are missing.
+pub fn whole_restore(values: &[Option<&[u8]>]) -> CheckResult {
+    let is_whole = values.windows(2).all(|pair| pair[0] == pair[1]);
+    require("clients see a restore whole", is_whole, || format!("one has read {values:?}"))
+}
+
 /// A restarted feed notices that it has forgotten a reader's stream exactly if its folder ends before the reader's offset.
 ///
 /// # Errors
@@ -94,6 +104,12 @@ mod tests {
     fn changed_by_import_alone_refuses_lost_and_foreign_increments() {
         let check = |counter| changed_by_import_alone(counter, 5..=7);
         refuses(check(6), &[check(1), check(8)]);
+    }
+
+    #[test]
+    fn whole_restore_refuses_missing_and_mixed_values() {
+        let check = |second| whole_restore(&[Some(b"1"), second]);
+        refuses(check(Some(b"1")), &[check(None), check(Some(b"2"))]);
     }
 
     #[test]

@@ -61,6 +61,7 @@ impl PartitionMachine {
             return reply.error(MALFORMED);
         };
         let loading = state.u32().unwrap_or(0);
+        let restoring = state.u32().ok().filter(|_| self.level >= level::internal::RESTORE_CLAIMS);
         // The leader's map may be older than the sender's, and a snapshot of a lower level would forget the set.
         if loading != 0 && self.level < level::internal::LOADING_DATABASES {
             return reply.error("TRYAGAIN The feature level is changing");
@@ -71,6 +72,7 @@ impl PartitionMachine {
             self.store.set_following(databases);
             self.import_writers = writers;
             self.store.set_loading(loading);
+            self.store.set_restoring(restoring.unwrap_or(0));
         }
         reply.ok();
     }

@@ -125,6 +125,9 @@ impl PartitionMachine {
         if self.level >= level::internal::MESSAGE_GAPS {
             self.unconfirmed_runs.encode(out);
         }
+        if self.level >= level::internal::RESTORE_CLAIMS {
+            out.extend_from_slice(&self.store.restoring().to_le_bytes());
+        }
         if *self.store.limit() != MemoryLimit::default() {
             out.extend_from_slice(&self.store.limit().encode());
         }
@@ -178,6 +181,9 @@ impl PartitionMachine {
         }
         if self.level >= level::internal::MESSAGE_GAPS {
             self.unconfirmed_runs = UnconfirmedRuns::decode(&mut r)?;
+        }
+        if self.level >= level::internal::RESTORE_CLAIMS {
+            self.store.set_restoring(r.u32()?);
         }
         if !r.is_empty() {
             let error = r.malformed();
@@ -241,6 +247,7 @@ impl MachineRestorer {
         let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
         let (tokens, following) = (*machine.store.lock_tokens(), machine.store.following());
         let loading = machine.store.loading();
+        let restoring = machine.store.restoring();
         let import_places = machine.store.import_places().clone();
         machine.store = store.finish().map_err(|e| e.to_string())?;
         machine.store.set_import_places(import_places);
@@ -249,6 +256,7 @@ impl MachineRestorer {
         machine.store.set_index(machine.index);
         machine.store.set_level(machine.level);
         machine.store.set_loading(loading);
+        machine.store.set_restoring(restoring);
         match machine.store.decode_watch_versions(&self.watch_versions) {
             true => Ok(machine),
             false => Err("the snapshot's versions of watched keys are malformed".to_owned()),

@@ -179,9 +179,10 @@ impl PartitionMachine {
                 true if self.store.is_following(body.database())
                     && !self.store.is_importing()
                     && !Store::is_read(command)
-                    && !command.is_script() =>
+                    && !command.is_script()
+                    && let Some(error) = self.store.refusal_of_write(1 << body.database()) =>
                 {
-                    return Err(ringfort_resp::internal::read_only_error(self.store.following(), self.level));
+                    return Err(error);
                 }
                 true if command.is_function_call()
                     && self.level >= level::internal::FUNCTIONS_IN_EXEC

@@ -111,6 +111,20 @@ fn a_loading_database_answers_no_client_even_after_a_snapshot() {
     assert_eq!(p.peek("GET f"), "$1|1");
 }
 
+#[test]
+fn a_restore_refuses_writes_with_loading_before_it_refuses_reads_even_after_a_snapshot() {
+    let (mut p, mut mapped) = (following(), ringfort_wire::following::Following::default());
+    for version in [0, 1] {
+        let id = ringfort_wire::following::FIRST_RESTORE_ID;
+        mapped.apply(ringfort_wire::following::Change::Claim { id, databases: 1, version });
+    }
+    assert_eq!(p.send(&mapped.encode_command(p.leader.level())), "+OK");
+    p.leader.pass_through_snapshot();
+    assert!(p.write("SET f v").starts_with("-LOADING"));
+    assert!(p.send(&exec(&[], &["SET f v"])).contains("because of: LOADING"));
+    assert_eq!(p.peek("EXISTS f"), ":0");
+}
+
 fn place(value: &[&[u8]]) -> Vec<u8> {
     encode(Command::ImportPlace, &[&[&b"IMPORT"[..], b"PLACE", b"f"], value].concat())
 }
