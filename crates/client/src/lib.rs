@@ -1,11 +1,13 @@
 //! What the tools and the load generator need to talk to a server.
 //!
 //! - [`install_targets`] takes the addresses or [`Url`]s of a command line, and sets the process's [`Login`] and [`tls`].
+//! - An [`Endpoint`] has its own login and TLS instead, for a tool whose servers may differ in them.
 //! - [`Transport`] is a blocking connection, with or without TLS.
 //! - [`terminal`] escapes what a tool prints of a server.
 //!
 //! This crate serves Ringfort's own crates. Other programs use the paths under which `ringfort_loadgen` exports its items.
 
+mod endpoint;
 mod login;
 mod target;
 pub mod terminal;
@@ -13,6 +15,7 @@ pub mod tls;
 mod transport;
 mod url;
 
+pub use endpoint::Endpoint;
 pub use login::{Login, PASSWORD, USER, login};
 pub use target::{TargetError, install_targets, is_url};
 pub use transport::Transport;

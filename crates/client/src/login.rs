@@ -1,6 +1,9 @@
 //! The login with which a tool authenticates. It is process-wide, like the TLS settings.
 
+use std::string::FromUtf8Error;
 use std::sync::OnceLock;
+
+use crate::url::Url;
 
 /// The environment variable with the password of the [`USER`]. A server without passwords accepts any.
 pub const PASSWORD: &str = "RINGFORT_PASSWORD";
@@ -55,15 +58,25 @@ impl Login {
         });
     }
 
-    /// Takes the login of a URL. If that has only a user, the password comes from the environment.
-    pub(crate) fn use_url(user: Option<String>, password: Option<String>) {
-        if user.is_some() || password.is_some() {
-            OF_URL.get_or_init(|| Self {
-                user: user.unwrap_or_else(|| DEFAULT_USER.to_owned()),
-                password: password.or_else(|| std::env::var(PASSWORD).ok()).unwrap_or_default(),
-                origin: Origin::Url,
-            });
-        }
+    /// The login of a URL, if it has one. If it has only a user, the password comes from the environment.
+    pub(crate) fn of_url(url: &Url) -> Result<Option<Self>, FromUtf8Error> {
+        let text = |bytes: &Option<Vec<u8>>| bytes.clone().map(String::from_utf8).transpose();
+        let (user, password) = (text(&url.user)?, text(&url.password)?);
+        Ok((user.is_some() || password.is_some()).then(|| Self {
+            user: user.unwrap_or_else(|| DEFAULT_USER.to_owned()),
+            password: password.or_else(|| std::env::var(PASSWORD).ok()).unwrap_or_default(),
+            origin: Origin::Url,
+        }))
+    }
+
+    /// Makes a URL's login that of the process. Only the first call has an effect.
+    pub(crate) fn install(self) {
+        OF_URL.get_or_init(|| self);
+    }
+
+    /// Whether the user is `default`.
+    pub fn is_default_user(&self) -> bool {
+        self.user == DEFAULT_USER
     }
 
     /// Says what to do after NOAUTH.
@@ -71,20 +84,25 @@ impl Login {
         format!("set {PASSWORD}, and {USER} for a user other than {DEFAULT_USER}")
     }
 
-    /// Says what may be wrong after WRONGPASS, which a server also answers for a user who is off.
+    /// Says what may be wrong after WRONGPASS for the [current](Self::current) login.
     pub fn explain_refusal() -> String {
-        match Self::current().map(|login| (login.origin, login.user == DEFAULT_USER)) {
-            Some((Origin::Url, _)) => {
+        Self::current().map_or_else(Self::advice, |login| login.possible_faults())
+    }
+
+    /// Says what may be wrong after WRONGPASS, which a server also answers for a user who is off.
+    pub fn possible_faults(&self) -> String {
+        match self.origin {
+            Origin::Url => {
                 "the user of the URL does not exist or is off, or the password is wrong".to_owned()
             }
-            Some((Origin::PasswordFile, _)) => {
+            Origin::PasswordFile => {
                 format!("the password in password_file is not accepted: {}", Self::advice())
             }
-            Some((Origin::Environment, false)) => {
-                format!("the user in {USER} does not exist or is off, or the password in {PASSWORD} is wrong")
-            }
-            _ => {
+            Origin::Environment if self.is_default_user() => {
                 format!("the password in {PASSWORD} is wrong; if the user {DEFAULT_USER} is off, set {USER}")
+            }
+            Origin::Environment => {
+                format!("the user in {USER} does not exist or is off, or the password in {PASSWORD} is wrong")
             }
         }
     }

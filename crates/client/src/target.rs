@@ -30,9 +30,9 @@ pub enum TargetError {
 /// See [`TargetError`].
 pub fn install_targets(targets: Vec<&mut String>, tls: &Flags) -> Result<(), TargetError> {
     let url = reduce_to_addresses(targets)?;
-    let text =
-        |bytes: Option<Vec<u8>>| bytes.map(String::from_utf8).transpose().map_err(|_| TargetError::Encoding);
-    Login::use_url(text(url.user)?, text(url.password)?);
+    if let Some(login) = login_of(&url)? {
+        login.install();
+    }
     let mut flags = tls.clone();
     flags.tls |= url.is_tls;
     Ok(flags.install()?)
@@ -43,15 +43,19 @@ pub fn is_url(text: &str) -> bool {
     text.contains(['/', '@'])
 }
 
+pub(crate) fn parse(target: &str) -> Result<Url, UrlError> {
+    if is_url(target) { Url::parse(target) } else { Ok(Url { address: target.to_owned(), ..Url::default() }) }
+}
+
+pub(crate) fn login_of(url: &Url) -> Result<Option<Login>, TargetError> {
+    Login::of_url(url).map_err(|_| TargetError::Encoding)
+}
+
 /// Returns what the targets have in common.
 fn reduce_to_addresses(targets: Vec<&mut String>) -> Result<Url, TargetError> {
     let mut previous: Option<Url> = None;
     for target in targets {
-        let url = if is_url(target) {
-            Url::parse(target)?
-        } else {
-            Url { address: target.clone(), ..Url::default() }
-        };
+        let url = parse(target)?;
         // Applications' URLs end in /0 by habit.
         if url.database.is_some_and(|database| database != 0) {
             return Err(TargetError::Database);

@@ -62,7 +62,6 @@ impl Flags {
         if INSTALLED.get().is_some() {
             return Ok(());
         }
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let path = |flag: &Option<PathBuf>, name| flag.clone().or_else(|| variable(name).map(PathBuf::from));
         let options = Options {
             ca: path(&self.cacert, "RINGFORT_CACERT"),
@@ -71,13 +70,21 @@ impl Flags {
             server_name: self.sni.clone().or_else(|| variable("RINGFORT_SNI")),
             chain: chain.map(Path::to_owned),
         };
-        let is_asked = variable("RINGFORT_TLS").is_some_and(|value| !matches!(value.as_str(), "no" | "0"));
-        if self.tls || is_asked || options != Options::default() {
+        if self.is_demanded() || options != Options::default() {
             let connector = Connector::new(&options)?;
             INSTALLED.get_or_init(|| Some(connector));
         }
         Ok(())
     }
+
+    /// Whether `--tls` or its variable is given, and not only implied by another flag.
+    pub(crate) fn is_demanded(&self) -> bool {
+        self.tls || variable("RINGFORT_TLS").is_some_and(|value| !matches!(value.as_str(), "no" | "0"))
+    }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns the connector that [`Flags::install`] has installed. `None`: the process makes plain connections.
