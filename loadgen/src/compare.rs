@@ -1,38 +1,26 @@
 //! Compares servers by sending the same load to each in turn. Several short rounds spread background noise evenly.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
-use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::conn;
 use crate::load::stats::{Counts, Latency, Point};
-use crate::load::{self, LoadError, Summary};
-use crate::platform;
+use crate::load::{self, LoadError, Summary, Target};
 use crate::routes::Routes;
 
-/// Maximum number of rounds. Each keeps a histogram of a quarter of a megabyte.
+/// Maximum number of rounds. Each keeps a histogram of a third of a megabyte.
 const ROUNDS_MAX: usize = 100;
 
-/// What to compare.
-#[derive(Debug, Clone)]
+/// What to send to each target.
+#[derive(Debug, Clone, Serialize)]
 pub struct Options {
-    /// The load to send; its target is ignored. Cluster mode applies only to the targets that are cluster nodes.
+    /// The load of one round.
+    #[serde(flatten)]
     pub load: load::Options,
-    /// The servers to compare: at least two. The second is the baseline.
-    pub targets: Vec<Target>,
     /// Number of rounds. Each round loads every target once.
     pub rounds: usize,
-}
-
-/// A server to compare.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    /// The name shown in reports.
-    pub name: String,
-    /// The address, as `host:port`.
-    pub address: String,
-    /// IDs of the server's processes on this machine, whose CPU time is measured. May be empty.
-    pub pids: Vec<u32>,
 }
 
 /// The results of a comparison.
@@ -109,87 +97,53 @@ pub struct Spread {
     pub max: f64,
 }
 
-/// Runs the comparison, and blocks until it is finished.
+/// Runs the comparison, and blocks until it is finished. Each target has a name, and the second is the baseline.
 ///
 /// # Errors
-/// The options are invalid, a target is unreachable, or one of its processes does not exist.
-pub fn run(options: &Options) -> Result<Comparison, LoadError> {
-    if options.targets.len() < 2 || options.rounds == 0 || options.rounds > ROUNDS_MAX {
+/// The options are invalid, or in the first round a target is unreachable or one of its processes does not exist.
+pub fn run(options: &Options, targets: &[(String, Target)]) -> Result<Comparison, LoadError> {
+    if targets.len() < 2 || options.rounds == 0 || options.rounds > ROUNDS_MAX {
         return Err(LoadError::Usage("a comparison needs two targets, and 1 to 100 rounds"));
     }
-    let names = options.targets.iter().enumerate();
-    for (n, target) in names {
-        if options.targets[..n].iter().any(|other| other.name == target.name) {
-            return Err(LoadError::Usage("each target needs a unique name"));
-        }
+    if targets.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < targets.len() {
+        return Err(LoadError::Usage("each target needs a unique name"));
     }
-    let mut loads = Vec::new();
-    for target in &options.targets {
-        let is_cluster = options.load.is_cluster && is_cluster(&target.address)?;
-        loads.push(load::Options { target: target.address.clone(), is_cluster, ..options.load.clone() });
-    }
-    if options.load.is_cluster && !loads.iter().any(|load| load.is_cluster) {
-        return Err(LoadError::Usage("no target is a node of a cluster"));
-    }
-    let mut rounds = vec![Vec::new(); loads.len()];
-    for round in 1..=options.rounds {
-        for ((target, load), result) in options.targets.iter().zip(&loads).zip(&mut rounds) {
+    let mut summaries: Vec<Vec<Summary>> = vec![Vec::new(); targets.len()];
+    'rounds: for round in 0..options.rounds as u32 {
+        let load = load::Options { round, ..options.load.clone() };
+        for ((name, target), rounds) in targets.iter().zip(&mut summaries) {
             if load.progress {
                 // Keep running even if standard error is closed.
-                let _ = writeln!(io::stderr(), "round {round} of {}: {}", options.rounds, target.name);
+                let _ = writeln!(io::stderr(), "round {} of {}: {name}", round + 1, options.rounds);
             }
-            result.push(RoundResult::run(target, load)?);
+            match (load::run(&load, target), rounds.last_mut()) {
+                (Ok(summary), _) => rounds.push(summary),
+                (Err(error), None) => return Err(error),
+                // The earlier rounds may show how the target was lost.
+                (Err(error), Some(last)) => {
+                    last.problems.push(format!("no further round was possible: {error}"));
+                    break 'rounds;
+                }
+            }
         }
     }
-    let ratios = ratios(options, &rounds);
-    let targets = options.targets.iter().zip(rounds).map(|(target, rounds)| Outcome::new(target, rounds));
-    Ok(Comparison { targets: targets.collect(), ratios })
+    let outcomes =
+        targets.iter().zip(summaries).map(|((name, target), rounds)| Outcome::new(name, target, rounds));
+    let targets: Vec<_> = outcomes.collect();
+    let base = &targets[1];
+    let ratios = targets.iter().filter(|target| target.name != base.name).map(|target| target.ratio_to(base));
+    Ok(Comparison { ratios: ratios.collect(), targets })
 }
 
-/// Divides the metrics of every other target by those of the second one, round by round.
-fn ratios(options: &Options, rounds: &[Vec<RoundResult>]) -> Vec<Ratio> {
-    let mut ratios = Vec::new();
-    for (target, result) in options.targets.iter().zip(rounds) {
-        let base = &options.targets[1];
-        if target.name != base.name {
-            let divided = result.iter().zip(&rounds[1]).map(|(a, b)| a.figures.zip(b.figures, |a, b| a / b));
-            let figures = Figures::spread(&divided.collect::<Vec<_>>());
-            ratios.push(Ratio { of: target.name.clone(), to: base.name.clone(), figures });
-        }
+/// Turns on cluster mode for the targets that return a slot map.
+///
+/// # Errors
+/// None does.
+pub fn find_clusters(targets: &mut [(String, Target)]) -> Result<(), LoadError> {
+    for (_, target) in &mut *targets {
+        target.is_cluster = conn::block_on(Routes::fetch([target.endpoint.clone()])).is_ok();
     }
-    ratios
-}
-
-/// Whether `address` returns a cluster's slot map.
-pub(crate) fn is_cluster(address: &str) -> Result<bool, LoadError> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LoadError::Start)?;
-    Ok(runtime.block_on(Routes::fetch(&[address.to_owned()])).is_ok())
-}
-
-/// The results of one target in one round.
-#[derive(Debug, Clone)]
-struct RoundResult {
-    figures: Figures<f64>,
-    summary: Summary,
-}
-
-impl RoundResult {
-    fn run(target: &Target, load: &load::Options) -> Result<Self, LoadError> {
-        let before = cpu_time(&target.pids)?;
-        let summary = load::run(load)?;
-        let cpu = cpu_time(&target.pids)?.saturating_sub(before);
-        let Latency { p50_us, p99_us, p999_us, .. } = summary.latency;
-        let cpu_us = cpu.as_secs_f64() * 1e6 / summary.operations.max(1) as f64;
-        let figures = Figures {
-            ops_per_second: summary.ops_per_second,
-            p50_us,
-            p99_us,
-            p999_us,
-            cpu_us: (!target.pids.is_empty()).then_some(cpu_us),
-        };
-        Ok(Self { figures, summary })
-    }
+    if targets.iter().any(|(_, target)| target.is_cluster) { Ok(()) } else { Err(LoadError::NoCluster) }
 }
 
 impl Outcome {
@@ -205,24 +159,41 @@ impl Outcome {
         self.rounds.iter().find(|round| round.counts.has_mostly_failed())
     }
 
-    fn new(target: &Target, rounds: Vec<RoundResult>) -> Self {
+    fn new(name: &str, target: &Target, rounds: Vec<Summary>) -> Self {
         let mut counts = Counts::default();
-        for result in &rounds {
-            counts.add(&result.summary.counts);
-        }
+        rounds.iter().for_each(|round| counts.add(&round.counts));
         Self {
-            name: target.name.clone(),
-            address: target.address.clone(),
-            figures: Figures::spread(&rounds.iter().map(|result| result.figures).collect::<Vec<_>>()),
+            name: name.to_owned(),
+            address: target.endpoint.address.clone(),
+            figures: Figures::spread(&rounds.iter().map(Figures::of).collect::<Vec<_>>()),
             errors: counts.failed(),
             latency: counts.latency(),
             latency_curve: counts.curve(),
-            rounds: rounds.into_iter().map(|result| result.summary).collect(),
+            rounds,
         }
+    }
+
+    /// Divides the metrics by those of `base`, round by round.
+    fn ratio_to(&self, base: &Self) -> Ratio {
+        let rounds = self.rounds.iter().zip(&base.rounds);
+        let divided: Vec<_> =
+            rounds.map(|(own, base)| Figures::of(own).zip(Figures::of(base), |a, b| a / b)).collect();
+        Ratio { of: self.name.clone(), to: base.name.clone(), figures: Figures::spread(&divided) }
     }
 }
 
 impl Figures<f64> {
+    fn of(summary: &Summary) -> Self {
+        let Latency { p50_us, p99_us, p999_us, .. } = summary.latency;
+        Self {
+            ops_per_second: summary.ops_per_second,
+            p50_us,
+            p99_us,
+            p999_us,
+            cpu_us: summary.server_cpu_us,
+        }
+    }
+
     fn zip(self, other: Self, f: fn(f64, f64) -> f64) -> Self {
         Self {
             ops_per_second: f(self.ops_per_second, other.ops_per_second),
@@ -250,7 +221,7 @@ impl Figures<Spread> {
 
 impl Spread {
     /// Computes the median and range. Returns zeros if there are no values, or if any is not finite.
-    fn of(figures: impl Iterator<Item = f64>) -> Self {
+    pub(crate) fn of(figures: impl Iterator<Item = f64>) -> Self {
         let mut sorted: Vec<f64> = figures.collect();
         sorted.sort_by(f64::total_cmp);
         let (Some(&min), Some(&max)) = (sorted.first(), sorted.last()) else { return Self::default() };
@@ -264,11 +235,6 @@ impl Spread {
     }
 }
 
-/// Total user and system time of the processes so far. The resolution is one kernel tick (10 ms).
-fn cpu_time(pids: &[u32]) -> Result<Duration, LoadError> {
-    pids.iter().map(|&pid| platform::cpu_time(pid).map_err(|source| LoadError::Process { pid, source })).sum()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -279,12 +245,6 @@ mod tests {
         assert_eq!(Spread::of([4.0, 1.0].into_iter()), Spread { median: 2.5, min: 1.0, max: 4.0 });
         assert_eq!(Spread::of(std::iter::empty()), Spread::default());
         assert_eq!(Spread::of([1.0, f64::INFINITY].into_iter()), Spread::default());
-    }
-
-    #[test]
-    fn cpu_time_needs_a_running_process() {
-        assert!(cpu_time(&[std::process::id()]).is_ok());
-        assert!(matches!(cpu_time(&[u32::MAX]), Err(LoadError::Process { .. })));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 mod stream;
 
-pub use ringfort_client::{PASSWORD, USER, login};
+pub use ringfort_client::{Endpoint, PASSWORD, USER, login};
 pub(crate) use stream::Stream;
 
 use std::io;
@@ -16,60 +16,66 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::reply::{self, Reply};
-use crate::tls::{self, Connector};
 
-/// Connection timeout per address if the caller sets none. Linux gives up after about this long anyway.
-const OPEN_MAX: Duration = Duration::from_secs(120);
 /// Timeout for a TLS handshake. A plain port may never answer one.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
 /// Maximum size of a reply.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// Maximum size of the reply to AUTH.
-const AUTH_REPLY_BYTES_MAX: usize = 512;
+/// Maximum size of the reply to AUTH or SELECT.
+const STATUS_BYTES_MAX: usize = 512;
+/// What Redis and twemproxy say in their reply to AUTH if they have no password.
+const NO_PASSWORD: [&str; 2] = ["without any password configured", "no password is set"];
 
-/// Connects to `address` (host:port) without TLS, and authenticates if there is a [`login`].
-///
-/// # Errors
-/// The connection failed, or the password was rejected. In the second case the error text is the server's.
-pub async fn open(address: &str) -> io::Result<TcpStream> {
-    open_within(address, OPEN_MAX, None).await.map(Stream::into_socket)
+/// Connects to the first address of a host name that works, logs in and selects the database. `limit` applies to each
+/// address, and excludes the lookup. If the server refuses, the error's text is the server's.
+pub(crate) async fn open(endpoint: &Endpoint, limit: Duration) -> io::Result<Stream> {
+    resolver()
+        .connect(&endpoint.address, LOOKUP_WAIT_MAX, limit, |resolved| open_at(endpoint, resolved))
+        .await
 }
 
-/// Like [`open`], but by TLS if the process has [installed](tls::installed) a connector.
-pub(crate) async fn open_stream(address: &str) -> io::Result<Stream> {
-    open_within(address, OPEN_MAX, tls::installed()).await
-}
-
-/// Connects to the first address of a host name that works. `limit` applies to each address, and excludes the lookup.
-async fn open_within(address: &str, limit: Duration, tls: Option<&Connector>) -> io::Result<Stream> {
-    resolver().connect(address, LOOKUP_WAIT_MAX, limit, |resolved| open_at(address, resolved, tls)).await
-}
-
-async fn open_at(address: &str, resolved: SocketAddr, tls: Option<&Connector>) -> io::Result<Stream> {
+async fn open_at(endpoint: &Endpoint, resolved: SocketAddr) -> io::Result<Stream> {
     let socket = TcpStream::connect(resolved).await?;
     socket.set_nodelay(true)?;
-    let mut stream = match tls {
+    let stream = match endpoint.tls {
         None => Stream::plain(socket),
-        Some(tls) => tokio::time::timeout(HANDSHAKE_MAX, Stream::encrypted(socket, tls.start(address)?))
-            .await
-            .map_err(|_| io::Error::other("it does not answer the handshake: is this a TLS port?"))??,
+        Some(tls) => {
+            tokio::time::timeout(HANDSHAKE_MAX, Stream::encrypted(socket, tls.start(&endpoint.address)?))
+                .await
+                .map_err(|_| io::Error::other("it does not answer the handshake: is this a TLS port?"))??
+        }
     };
-    if let Some(Login { user, password, .. }) = Login::current() {
-        authenticate(&mut stream, &user, &password).await?;
+    if let Some(login) = &endpoint.login {
+        authenticate(&stream, login).await?;
+    }
+    if endpoint.database != 0 {
+        demand_ok(&stream, &["SELECT", &endpoint.database.to_string()]).await?;
     }
     Ok(stream)
 }
 
-async fn authenticate(stream: &mut Stream, user: &str, password: &str) -> io::Result<()> {
+async fn authenticate(stream: &Stream, login: &Login) -> io::Result<()> {
+    if !login.is_default_user() {
+        return demand_ok(stream, &["AUTH", &login.user, &login.password]).await;
+    }
+    // twemproxy knows only the form without a user.
+    match demand_ok(stream, &["AUTH", &login.password]).await {
+        Err(error) if NO_PASSWORD.iter().any(|text| error.to_string().contains(text)) => Ok(()),
+        outcome => outcome,
+    }
+}
+
+/// Sends a command, and fails unless its reply is a simple string.
+async fn demand_ok(stream: &Stream, words: &[&str]) -> io::Result<()> {
     let mut command = Vec::new();
-    ringfort_resp::write_command(&["AUTH", user, password], &mut command);
+    ringfort_resp::write_command(words, &mut command);
     stream.write_all(&command).await?;
     let mut reply = Vec::new();
     while !reply.ends_with(b"\r\n") {
-        if reply.len() > AUTH_REPLY_BYTES_MAX || stream.read_buf(&mut reply).await? == 0 {
-            return Err(io::Error::other("no reply to AUTH"));
+        if reply.len() > STATUS_BYTES_MAX || stream.read_buf(&mut reply).await? == 0 {
+            return Err(io::Error::other(format!("no reply to {}", words[0])));
         }
     }
     if reply.starts_with(b"+") {
@@ -77,6 +83,12 @@ async fn authenticate(stream: &mut Stream, user: &str, password: &str) -> io::Re
     } else {
         Err(io::Error::other(String::from_utf8_lossy(&reply).trim()))
     }
+}
+
+/// Runs `work` to its end on this thread.
+pub(crate) fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, work)
 }
 
 /// A connection on which commands are written and replies read in order.
@@ -89,12 +101,12 @@ pub struct Conn {
 }
 
 impl Conn {
-    /// Connects to `address` (host:port), by TLS if the process has [installed](tls::installed) a connector.
+    /// Connects to `endpoint`. A bare `host:port` gets the login and the TLS of the process.
     ///
     /// # Errors
     /// The connection was refused, or no address of the host accepted it within `limit`.
-    pub async fn connect(address: &str, limit: Duration) -> io::Result<Self> {
-        let stream = open_within(address, limit, tls::installed()).await?;
+    pub async fn connect(endpoint: impl Into<Endpoint>, limit: Duration) -> io::Result<Self> {
+        let stream = open(&endpoint.into(), limit).await?;
         Ok(Self { stream, buf: Vec::new(), taken: 0 })
     }
 
@@ -160,9 +172,9 @@ mod tests {
 
     /// Runs [`authenticate`] against a mock server that expects the password `secret word` and sends `reply`.
     async fn auth(reply: &[u8]) -> io::Result<()> {
-        const COMMAND: &[u8] = b"*3\r\n$4\r\nAUTH\r\n$7\r\ndefault\r\n$11\r\nsecret word\r\n";
+        const COMMAND: &[u8] = b"*2\r\n$4\r\nAUTH\r\n$11\r\nsecret word\r\n";
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let mut client = Stream::plain(TcpStream::connect(listener.local_addr()?).await?);
+        let client = Stream::plain(TcpStream::connect(listener.local_addr()?).await?);
         let (mut server, _) = listener.accept().await?;
         let serve = async {
             let mut command = [0; COMMAND.len()];
@@ -171,16 +183,19 @@ mod tests {
             server.write_all(reply).await?;
             server.shutdown().await
         };
-        let (result, served) = tokio::join!(authenticate(&mut client, "default", "secret word"), serve);
+        let endpoints = Endpoint::parse_all(&["redis://:secret word@host"], &crate::tls::Flags::default());
+        let login = endpoints.unwrap().remove(0).login.unwrap();
+        let (result, served) = tokio::join!(authenticate(&client, &login), serve);
         served.and(result)
     }
 
     #[tokio::test]
     async fn a_password_is_taken_or_refused() {
         auth(b"+OK\r\n").await.unwrap();
+        auth(b"-ERR Client sent AUTH, but no password is set\r\n").await.unwrap();
         let refused = auth(b"-WRONGPASS invalid\r\n").await.unwrap_err();
         assert_eq!(refused.to_string(), "-WRONGPASS invalid");
         assert!(auth(b"").await.is_err(), "the server is gone");
-        assert!(auth(&[b'x'; AUTH_REPLY_BYTES_MAX + 1]).await.is_err(), "no reply of Redis");
+        assert!(auth(&[b'x'; STATUS_BYTES_MAX + 1]).await.is_err(), "no reply of Redis");
     }
 }

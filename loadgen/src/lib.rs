@@ -7,7 +7,7 @@
 //! - [`load`] fills a server with keys, or sends a mix of commands and measures latency in a closed or an open loop.
 //! - `replay` sends a cache trace, and counts the misses.
 //! - [`compare`] sends the same load to several servers in turn.
-//! - [`report`] renders the results of [`load`] or [`compare`] as one HTML file.
+//! - [`report`] presents the results of [`load`] or [`compare`] as text, JSON or one HTML file.
 //! - [`cli`] is the command line, and [`terminal`] escapes what it prints of a server.
 //! - [`reply`], [`encode`], [`conn`] and [`routes`] are a minimal Redis client, and [`tls`] encrypts it.
 //!
@@ -39,5 +39,5 @@ pub use ringfort_client::{terminal, tls};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::cli::embedded::{ConfigTarget, Tool};
-    pub use crate::replay::ReplaySummary;
+    pub use crate::replay::{Options as ReplayOptions, ReplaySummary};
 }

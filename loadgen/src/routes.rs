@@ -10,7 +10,7 @@ use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::slot::{SLOTS, Slot};
 use tokio::time::Instant;
 
-use crate::conn::Conn;
+use crate::conn::{Conn, Endpoint};
 use crate::encode;
 
 /// Timeout of one connection attempt or request while fetching the slot map.
@@ -24,21 +24,23 @@ pub struct Routes {
     by_slot: Vec<Option<u16>>,
     /// The rule of a Ringfort cluster for the slots of keys, which spares a redirection for each implied tag.
     tags: ImpliedTags,
+    /// The database of the keys. In Ringfort, some databases have all their keys in one slot.
+    database: u8,
 }
 
 impl Routes {
-    /// Asks the addresses in turn for `CLUSTER SLOTS`. For a Ringfort proxy, it asks the nodes behind the proxy
+    /// Asks the servers in turn for `CLUSTER SLOTS`. For a Ringfort proxy, it asks the nodes behind the proxy
     /// instead.
     ///
     /// # Errors
     /// No address returned a slot map. The error is that of the last one.
-    pub async fn fetch(addresses: &[String]) -> io::Result<Self> {
+    pub async fn fetch(servers: impl IntoIterator<Item = impl Into<Endpoint>>) -> io::Result<Self> {
         let mut last = io::Error::other("no address to ask");
-        for address in addresses {
-            match Self::fetch_from(address).await {
+        for endpoint in servers.into_iter().map(Into::into) {
+            match Self::fetch_from(&endpoint).await {
                 Ok(routes) => {
                     look_up(&routes.addresses).await;
-                    return Ok(routes);
+                    return Ok(Self { database: endpoint.database, ..routes });
                 }
                 Err(error) => last = error,
             }
@@ -46,16 +48,15 @@ impl Routes {
         Err(last)
     }
 
-    /// Fetches the slot map again, asking the known nodes first and then `address`.
-    ///
-    /// # Errors
-    /// No address returned a slot map.
-    pub async fn renewed(&self, address: &str) -> io::Result<Self> {
-        Self::fetch(&[self.addresses(), &[address.to_owned()]].concat()).await
+    /// Takes the slots of a newer map. Each known node keeps its index in [`Self::addresses`].
+    pub(crate) fn update(&mut self, newer: Self) {
+        let indexes: Vec<_> = newer.addresses.iter().map(|address| self.index(address)).collect();
+        self.by_slot = newer.by_slot.into_iter().map(|node| indexes[usize::from(node?)]).collect();
     }
 
-    async fn fetch_from(address: &str) -> io::Result<Self> {
-        let mut conn = Conn::connect(address, FETCH_MAX).await?;
+    async fn fetch_from(endpoint: &Endpoint) -> io::Result<Self> {
+        let address = &endpoint.address;
+        let mut conn = Conn::connect(endpoint.clone(), FETCH_MAX).await?;
         let mut routes = Self::query_slots(&mut conn, address).await?;
         // A proxy presents itself as a cluster of one node, so check whether there are nodes behind it.
         if routes.as_ref().is_none_or(|routes| routes.addresses.len() == 1)
@@ -64,7 +65,7 @@ impl Routes {
             routes = None;
             nodes.iter().for_each(|node| resolver().prefetch(node));
             for node in nodes {
-                let Ok(mut conn) = Conn::connect(&node, FETCH_MAX).await else { continue };
+                let Ok(mut conn) = Conn::connect(endpoint.at(&node), FETCH_MAX).await else { continue };
                 if let Ok(Some(routes)) = Self::query_slots(&mut conn, &node).await {
                     return Ok(routes);
                 }
@@ -128,19 +129,26 @@ impl Routes {
 
     /// The address of the node that serves `key`, if any does.
     pub fn of_key(&self, key: &[u8]) -> Option<&str> {
-        self.address(self.tags.slot_of(key))
+        self.address(self.slot_of(key))
+    }
+
+    pub(crate) fn slot_of(&self, key: &[u8]) -> Slot {
+        self.tags.slot_in(self.database, key)
+    }
+
+    /// The index in [`Self::addresses`] of the node that serves `slot`, if any does.
+    pub(crate) fn node(&self, slot: Slot) -> Option<usize> {
+        self.by_slot.get(usize::from(slot.0))?.map(usize::from)
     }
 
     /// The address of the node that serves `slot`, if any does.
     pub fn address(&self, slot: Slot) -> Option<&str> {
-        let index = (*self.by_slot.get(usize::from(slot.0))?)?;
-        self.addresses.get(usize::from(index)).map(String::as_str)
+        self.addresses.get(self.node(slot)?).map(String::as_str)
     }
 
-    /// Whether the node at `address` serves at least one slot.
-    pub fn serves(&self, address: &str) -> bool {
-        let index = self.addresses.iter().position(|known| known == address);
-        index.is_some_and(|index| self.by_slot.iter().flatten().any(|&of_slot| usize::from(of_slot) == index))
+    /// Whether the node with this index serves at least one slot.
+    pub(crate) fn serves(&self, node: usize) -> bool {
+        self.by_slot.iter().flatten().any(|&of_slot| usize::from(of_slot) == node)
     }
 
     /// The addresses of all nodes in the map, in order of first appearance.
@@ -204,7 +212,8 @@ mod tests {
     #[test]
     fn ask_moves_an_implied_tag_and_not_the_slot_that_it_names() {
         let tags = ImpliedTags::new(["key:"]).expect("a valid prefix");
-        let mut routes = Routes { addresses: vec!["a:1".into()], by_slot: vec![Some(0); SLOTS.into()], tags };
+        let mut routes =
+            Routes { addresses: vec!["a:1".into()], by_slot: vec![Some(0); SLOTS.into()], tags, database: 0 };
         assert!(routes.learn(b"ASK 7 b:2"));
         assert_eq!([routes.of_key(b"key:1"), routes.address(Slot(7))], [Some("b:2"), Some("a:1")]);
     }
@@ -218,12 +227,23 @@ mod tests {
         assert_eq!(routes.address(Slot(100)), Some("h:2"));
         assert_eq!(routes.addresses(), ["a:1", "h:2"]);
         assert!(routes.learn(b"MOVED 100 c:3"));
-        assert!(routes.serves("c:3") && routes.serves("h:2") && !routes.serves("d:4"));
+        assert!(routes.serves(2) && routes.serves(1) && !routes.serves(3));
         assert_eq!(routes.address(Slot(100)), Some("c:3"));
         assert_eq!(routes.address(Slot(101)), Some("h:2"));
         for other in [&b"MOVED 16384 c:3"[..], b"MOVED x c:3", b"ASK 1 c:3", b"MOVED 1", b""] {
             assert!(!routes.learn(other));
         }
+    }
+
+    #[test]
+    fn a_newer_map_keeps_the_indexes_of_nodes() {
+        let map = |host| {
+            routes(format!("*1\r\n*3\r\n:0\r\n:9\r\n*2\r\n$1\r\n{host}\r\n:1\r\n").as_bytes()).expect("a map")
+        };
+        let mut routes = map("a");
+        routes.update(map("b"));
+        assert_eq!(routes.addresses(), ["a:1", "b:1"]);
+        assert_eq!([routes.node(Slot(9)), routes.node(Slot(10))], [Some(1), None]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use tokio::time::Instant;
 
-use crate::conn::Conn;
+use crate::conn::{self, Conn, Endpoint};
 use crate::encode;
 
 /// Timeout for connecting, and again for the reply.
@@ -20,18 +20,18 @@ const VERSIONS: [(&str, &str); 4] = [
 ];
 
 /// Returns the server's name and version, such as `Redis 7.0.15`; `None` if INFO does not say.
-pub(crate) fn version(address: &str) -> Option<String> {
-    version_in(&String::from_utf8_lossy(call(address, &[b"INFO", b"server"])?.as_bytes()?))
+pub(crate) fn version(endpoint: &Endpoint) -> Option<String> {
+    version_in(&String::from_utf8_lossy(call(endpoint, &[b"INFO", b"server"])?.as_bytes()?))
 }
 
 /// Whether the server refuses commands for lack of a password.
-pub(crate) fn needs_password(address: &str) -> bool {
-    matches!(call(address, &[b"ECHO", b"ringfort"]), Some(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth)
+pub(crate) fn needs_password(endpoint: &Endpoint) -> bool {
+    matches!(call(endpoint, &[b"ECHO", b"ringfort"]), Some(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth)
 }
 
 /// Whether the server says that it has keys.
-pub(crate) fn has_keys(address: &str) -> bool {
-    matches!(call(address, &[b"DBSIZE"]), Some(Value::Integer(1..)))
+pub(crate) fn has_keys(endpoint: &Endpoint) -> bool {
+    matches!(call(endpoint, &[b"DBSIZE"]), Some(Value::Integer(1..)))
 }
 
 fn version_in(info: &str) -> Option<String> {
@@ -41,15 +41,15 @@ fn version_in(info: &str) -> Option<String> {
 }
 
 /// Sends one command on a new connection, and blocks until its reply arrives.
-fn call(address: &str, command: &[&[u8]]) -> Option<Value> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    runtime.block_on(async {
-        let (mut conn, mut out) = (Conn::connect(address, WAIT_MAX).await.ok()?, Vec::new());
+fn call(endpoint: &Endpoint, command: &[&[u8]]) -> Option<Value> {
+    let reply = conn::block_on(async {
+        let (mut conn, mut out) = (Conn::connect(endpoint.clone(), WAIT_MAX).await?, Vec::new());
         encode::command(&mut out, command);
         let deadline = Instant::now() + WAIT_MAX;
-        conn.send(&out, deadline).await.ok()?;
-        conn.value(deadline).await.ok()
-    })
+        conn.send(&out, deadline).await?;
+        conn.value(deadline).await
+    });
+    reply.ok()
 }
 
 #[cfg(test)]

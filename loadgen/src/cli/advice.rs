@@ -2,53 +2,41 @@
 
 use std::fmt::Write as _;
 
-use ringfort_client::Login;
+use ringfort_client::{Endpoint, Login};
 use ringfort_resp::internal::ErrorClass;
 
-use crate::load::Options;
-use crate::load::stats::Counts;
-use crate::load::workload::{Commands, ELEMENTS};
+use crate::load::workload::{Commands, ELEMENTS, Span};
 use crate::load::ycsb::Form;
+use crate::load::{Options, Summary, Target};
 use crate::server;
 use crate::terminal::escape;
 
-use super::load::{SEED, VALUE_BYTES};
-
-/// Returns the lines that follow the figures of a run on `options.target`. `program` is the command to which `fill` is
-/// appended. After a run of mostly errors, this asks the server whether it needs a password.
-pub(super) fn after_run(program: &str, options: &Options, counts: &Counts) -> Vec<String> {
-    let error = counts.first_error.as_deref();
-    let mut lines = Vec::from_iter(error.map(|error| format!("first error: {}", escape(error))));
-    let remedy = error.and_then(|error| of_error(error, options.is_cluster));
-    if counts.has_mostly_failed() {
+/// Returns the lines that follow the figures of a run. `program` is the command to which `fill` is appended. After a run
+/// of mostly errors, this asks the server whether it needs a password.
+pub(super) fn after_run(program: &str, options: &Options, target: &Target, summary: &Summary) -> Vec<String> {
+    let remedy =
+        summary.first_error.as_ref().and_then(|error| of_error(error, &target.endpoint, target.is_cluster));
+    if summary.counts.has_mostly_failed() {
         // The first error does not always show the cause: a server may close the connection over a large command before
-        // AUTH, and a client that gets no slot map sends nothing.
-        lines.extend(remedy.or_else(|| server::needs_password(&options.target).then(set_password)));
-        if lines.is_empty() && options.is_cluster && counts.broken == 0 {
-            lines.push(
-                "no slot map was found: leave out --cluster unless the target is part of a cluster"
-                    .to_owned(),
-            );
-        }
-        return lines;
+        // AUTH.
+        return Vec::from_iter(remedy.or_else(|| if_password_is_needed(&target.endpoint)));
     }
-    lines.extend(remedy);
-    let is_cache = matches!(&options.workload.commands, Commands::Mix(mix) if mix.has_write_on_miss());
-    if counts.reads.have_mostly_missed() && !is_cache {
-        lines.push(
-            "most reads found nothing, and a miss is cheaper than a hit; write the keys first with:"
-                .to_owned(),
-        );
-        lines.extend(fill_commands(program, options).iter().map(|command| format!("  {command}")));
+    let mut lines = Vec::from_iter(remedy);
+    let is_cache = matches!(&options.workload.commands, Commands::Mix(mix) if mix.has_write_on_miss);
+    if summary.counts.reads.have_mostly_missed() && !is_cache {
+        let fills = fill_commands(program, options, target);
+        let remedy = if fills.is_empty() { "" } else { "; write the keys first with:" };
+        lines.push(format!("most lookups found nothing, and a miss is cheaper than a hit{remedy}"));
+        lines.extend(fills.iter().map(|command| format!("  {}", escape(command))));
     }
     lines
 }
 
 /// Returns the remedy for an error reply, if there is a known one.
-pub(super) fn of_error(error: &str, is_cluster: bool) -> Option<String> {
+pub(super) fn of_error(error: &str, endpoint: &Endpoint, is_cluster: bool) -> Option<String> {
     match ErrorClass::of_text(error.trim_start_matches('-')) {
         ErrorClass::NoAuth => Some(set_password()),
-        ErrorClass::WrongPass => Some(Login::explain_refusal()),
+        ErrorClass::WrongPass => endpoint.login.as_ref().map(Login::possible_faults),
         ErrorClass::Moved if !is_cluster => {
             Some("the target is a node of a cluster: use --cluster, or the address of a proxy".to_owned())
         }
@@ -56,36 +44,50 @@ pub(super) fn of_error(error: &str, is_cluster: bool) -> Option<String> {
     }
 }
 
+/// Asks the server whether it requires a password, and returns the remedy if so.
+pub(super) fn if_password_is_needed(endpoint: &Endpoint) -> Option<String> {
+    server::needs_password(endpoint).then(set_password)
+}
+
 pub(super) fn set_password() -> String {
     format!("the server requires a password: {}", Login::advice())
 }
 
 /// Returns the commands that write what the workload reads: one for each type.
-fn fill_commands(program: &str, options: &Options) -> Vec<String> {
-    let workload = &options.workload;
-    let mut common = format!("{program} fill --at {} --keys {}", options.target, workload.keys);
+fn fill_commands(program: &str, options: &Options, target: &Target) -> Vec<String> {
+    let (workload, default) = (&options.workload, Options::default().workload);
+    let mut common = format!("{program} fill --at {} --keys {}", target.endpoint.address, workload.keys);
+    if !workload.key_prefix.is_empty() {
+        let _ = write!(common, " --key-prefix '{}'", workload.key_prefix.replace('\'', r"'\''"));
+    }
+    if target.endpoint.database != 0 {
+        let _ = write!(common, " --database {}", target.endpoint.database);
+    }
+    if let Some(Span { min, max }) = workload.ttl_ms {
+        let _ = write!(common, " --ttl {min}ms-{max}ms");
+    }
     // The members of collections depend on these two, so a run finds them only after a fill with the same values.
-    if workload.value_bytes != VALUE_BYTES {
+    if workload.value_bytes != default.value_bytes {
         let _ = write!(common, " --value-bytes {}", workload.value_bytes);
     }
-    if workload.seed != SEED {
+    if workload.seed != default.seed {
         let _ = write!(common, " --seed {}", workload.seed);
     }
-    if options.is_cluster {
+    if target.is_cluster {
         common.push_str(" --cluster");
     }
     match &workload.commands {
         Commands::Ycsb(ycsb) => {
             let records = if ycsb.form == Form::Hash { " --records hash" } else { "" };
-            vec![format!("{common} --workload {}{records}", ycsb.letter.name())]
+            vec![format!("{common} --workload {}{records}", ycsb.letter)]
         }
         Commands::Mix(mix) => {
-            let command = |kind| match (kind, mix.elements()) {
+            let command = |kind| match (kind, workload.elements) {
                 ("string", _) => common.clone(),
                 (_, ELEMENTS) => format!("{common} --type {kind}"),
                 (_, elements) => format!("{common} --type {kind} --elements {elements}"),
             };
-            mix.types_read().into_iter().map(command).collect()
+            mix.types_needed().into_iter().map(command).collect()
         }
     }
 }

@@ -17,6 +17,8 @@ const BENCH_EXAMPLES: &str = "\
 Examples:
   ringfort bench --at 127.0.0.1:6379
   ringfort bench --at 127.0.0.1:6379 --rate 20000 --html report.html
+  ringfort bench --at 127.0.0.1:6379 --mix get=9 --command 'SETEX __key__ __ttl__ __data__' --ttl 1m-5m
+  ringfort bench --at 127.0.0.1:6379 --max-p99 2ms --warmup 1s --duration 5s
   ringfort bench --config configs/local.toml --cluster --mix set";
 
 const FILL_EXAMPLES: &str = "\
@@ -73,9 +75,9 @@ impl Tool {
     /// Returns the cluster whose addresses the caller has to find, if the command line has none.
     pub fn config_target(&self) -> Option<ConfigTarget> {
         let (tls, is_cluster) = match &*self.command {
-            Command::Fill(args) => (&args.clients.tls, args.cluster),
-            Command::Run(args) => (&args.load.clients.tls, args.load.cluster),
-            Command::Replay(args) => (&args.tls, args.cluster),
+            Command::Fill(args) => (&args.clients.access.tls, args.cluster),
+            Command::Run(args) => (&args.load.clients.access.tls, args.load.cluster),
+            Command::Replay(args) => (&args.access.tls, args.cluster),
             Command::Check(args) => (&args.tls, args.cluster),
             _ => return None,
         };

@@ -4,6 +4,7 @@ mod advice;
 mod check;
 mod compare;
 pub(crate) mod embedded;
+mod flags;
 mod load;
 mod manual;
 mod replay;
@@ -17,8 +18,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use ringfort_client::{TargetError, install_targets, is_url};
+use ringfort_client::{install_targets, is_url};
+use serde::Serialize;
 
+use crate::load::LoadError;
+use crate::report::{Context, Document};
 use crate::terminal::escape_json;
 
 /// Benchmark and check a server that speaks the Redis protocol.
@@ -54,31 +58,20 @@ pub fn main() -> ExitCode {
 
 impl Command {
     /// `program` is what the user typed before the subcommand, for advice that names another one.
-    fn run(mut self, program: &str) -> ExitCode {
-        if let Err(error) = self.install_targets() {
-            let _ = writeln!(io::stderr(), "ringfort-loadgen: {error}");
-            return ExitCode::from(2);
-        }
-        match self {
-            Self::Fill(args) => load::fill(args),
-            Self::Run(args) => load::run(program, args),
-            Self::Compare(args) => compare::main(program, args),
-            Self::Replay(args) => replay::main(args),
-            Self::Check(args) => check::main(args),
-            Self::Completions(args) => manual::completions(args),
-            Self::Man(args) => manual::man(args),
-        }
-    }
-
-    fn install_targets(&mut self) -> Result<(), TargetError> {
-        match self {
-            Self::Fill(args) => install_targets(args.target.iter_mut().collect(), &args.clients.tls),
-            Self::Run(args) => install_targets(args.target.iter_mut().collect(), &args.load.clients.tls),
-            Self::Compare(args) => args.install_targets(),
-            Self::Replay(args) => install_targets(args.target.iter_mut().collect(), &args.tls),
-            Self::Check(args) => install_targets(args.target.iter_mut().collect(), &args.tls),
-            Self::Completions(_) | Self::Man(_) => Ok(()),
-        }
+    fn run(self, program: &str) -> ExitCode {
+        let outcome = match self {
+            Self::Fill(args) => load::fill(&args).map(load::exit),
+            Self::Run(args) => load::run(program, &args).map(load::exit),
+            Self::Compare(args) => compare::main(program, &args).map(load::exit),
+            Self::Replay(args) => replay::main(args).map_err(Into::into),
+            Self::Check(mut args) => match install_targets(args.target.iter_mut().collect(), &args.tls) {
+                Ok(()) => Ok(check::main(args)),
+                Err(error) => Err(LoadError::from(error).into()),
+            },
+            Self::Completions(args) => Ok(manual::completions(args)),
+            Self::Man(args) => Ok(manual::man(args)),
+        };
+        outcome.unwrap_or_else(load::Failure::exit)
     }
 }
 
@@ -100,8 +93,13 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
+/// Writes a measurement with its context to a file as JSON. On failure, prints the error and returns `false`.
+fn write_report(path: &Path, context: &Context<impl Serialize>, results: &impl Serialize) -> bool {
+    write_json(path, &Document { context, results })
+}
+
 /// Writes `report` to a file as JSON. On failure, prints the error and returns `false`.
-fn write_json(path: &Path, report: &impl serde::Serialize) -> bool {
+fn write_json(path: &Path, report: &impl Serialize) -> bool {
     write_file(path, |out| {
         // The file may be a terminal, such as /dev/stdout.
         out.write_all(escape_json(&serde_json::to_string_pretty(report)?).as_bytes())?;

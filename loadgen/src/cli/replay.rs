@@ -6,12 +6,16 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use crate::conn::Endpoint;
+use crate::load::LoadError;
 use crate::plural::counted;
 use crate::replay::{Input, Options, Replay, ReplayError, ReplaySummary, Trace};
+use crate::report::{Context, Server};
 use crate::server;
 use crate::terminal::escape;
 
 use super::advice;
+use super::flags::Access;
 use super::load::{exit, print_summary};
 
 /// Replay a cache trace, write each key after a miss, and count the misses.
@@ -35,53 +39,64 @@ pub(super) struct Args {
     /// Number of requests at the start whose hits and misses do not count
     #[arg(long, value_name = "N", default_value_t = 0)]
     warmup: u64,
-    /// Maximum number of requests per second
+    /// Requests per second, instead of as many as possible
     #[arg(long, value_name = "OPS")]
     rate: Option<NonZeroU32>,
     /// Maximum number of commands in one batch
     #[arg(long, value_name = "P", default_value = "64")]
     pipeline: NonZeroUsize,
-    /// Write the summary to FILE as JSON
+    /// Write the set-up and the summary to FILE as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
     /// Do not print a progress line every second
     #[arg(long)]
     quiet: bool,
     #[command(flatten)]
-    pub(super) tls: crate::tls::Flags,
+    pub(super) access: Access,
 }
 
-pub(super) fn main(args: Args) -> ExitCode {
+pub(super) fn main(args: Args) -> Result<ExitCode, LoadError> {
+    let endpoint = args.access.endpoint(args.target.as_deref())?;
     let path = args.trace.filter(|path| path != Path::new("-"));
-    let name = path.as_ref().map_or_else(|| "standard input".to_owned(), |path| path.display().to_string());
     let options = Options {
-        target: args.target.unwrap_or_default(),
+        trace: path.as_ref().map_or_else(|| "standard input".to_owned(), |path| path.display().to_string()),
+        key_prefix: args.access.key_prefix,
         is_cluster: args.cluster,
         pipeline: args.pipeline.get(),
         warmup: args.warmup,
         rate: args.rate,
     };
-    let summary = match replay(path, &options, args.quiet) {
+    let context =
+        Context::now(&options, args.json.iter().map(|_| Server::ask(&endpoint, args.cluster)).collect());
+    let summary = match replay(path, &options, &endpoint, args.quiet) {
         Ok(summary) => summary,
-        Err(error) => return exit_with_error(error, &name, &options),
+        Err(error) => return Ok(exit_with_error(error, &options, &endpoint)),
     };
-    let ReplaySummary { requests, seconds, errors, .. } = summary;
+    let ReplaySummary { requests, seconds, errors, missed_writes, .. } = summary;
     let warmup = options.warmup.min(requests);
     let totals = format!(
         "{} in {seconds:.2} s, {warmup} of them warm-up; errors {errors}",
         counted(requests, "request")
     );
-    let error = summary.first_error.iter().map(|error| format!("first error: {}", escape(error)));
-    let lines = [totals, describe_misses(&summary)].into_iter().chain(error);
-    print_summary(&format!("replay {} -> {}", escape(&name), options.target), lines);
-    let is_json_written = args.json.is_none_or(|path| super::write_json(&path, &summary));
+    let mut lines = vec![totals, describe_misses(&summary)];
+    lines.extend((missed_writes > 0).then(|| format!("{} found nothing", counted(missed_writes, "write"))));
+    lines.extend(summary.first_error.iter().map(|error| format!("first error: {}", escape(error))));
+    let missed_rate = options.rate.filter(|rate| summary.has_missed(*rate));
+    lines.extend(missed_rate.map(|rate| format!("failed: the rate of {rate}/s was not reached")));
+    print_summary(&format!("replay {} -> {}", escape(&options.trace), endpoint.address), lines);
+    let is_json_written = args.json.is_none_or(|path| super::write_report(&path, &context, &summary));
     // A refused write causes misses that the eviction policy has not caused, so any error fails the replay.
-    exit(errors == 0 && summary.hits + summary.misses > 0 && is_json_written)
+    Ok(exit(errors == 0 && summary.hits + summary.misses > 0 && missed_rate.is_none() && is_json_written))
 }
 
-fn replay(path: Option<PathBuf>, options: &Options, is_quiet: bool) -> Result<ReplaySummary, ReplayError> {
+fn replay(
+    path: Option<PathBuf>,
+    options: &Options,
+    endpoint: &Endpoint,
+    is_quiet: bool,
+) -> Result<ReplaySummary, ReplayError> {
     let trace = open(path).and_then(Trace::new).map_err(ReplayError::Trace)?;
-    if server::has_keys(&options.target) {
+    if server::has_keys(endpoint) {
         warn("the server already has keys, which can change the misses");
     }
     let mut next_s = 1.0;
@@ -95,7 +110,7 @@ fn replay(path: Option<PathBuf>, options: &Options, is_quiet: bool) -> Result<Re
         }
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(ReplayError::Connect)?.block_on(Replay::new(options, trace).run(progress))
+    runtime.map_err(ReplayError::Connect)?.block_on(Replay::new(options, endpoint, trace).run(progress))
 }
 
 fn open(path: Option<PathBuf>) -> io::Result<Input> {
@@ -118,16 +133,17 @@ fn describe_misses(&ReplaySummary { hits, misses, hit_bytes, missed_bytes, .. }:
     )
 }
 
-fn exit_with_error(error: ReplayError, name: &str, options: &Options) -> ExitCode {
+fn exit_with_error(error: ReplayError, options: &Options, endpoint: &Endpoint) -> ExitCode {
     let (context, cause, code) = match error {
-        ReplayError::Trace(cause) => (name.to_owned(), cause, 2),
-        ReplayError::Connect(cause) => (format!("cannot connect to {}", options.target), cause, 2),
+        ReplayError::Trace(cause) => (options.trace.clone(), cause, 2),
+        ReplayError::Connect(cause) => (format!("cannot connect to {}", endpoint.address), cause, 2),
         ReplayError::Server(address, cause) => (format!("the replay on {address} stopped"), cause, 1),
     };
     warn(&format!("{context}: {cause}"));
     // A server that requires a password may close the connection or withhold its slot map, without saying why.
-    let password = || server::needs_password(&options.target).then(advice::set_password);
-    if let Some(remedy) = advice::of_error(&cause.to_string(), options.is_cluster).or_else(password) {
+    let password = || advice::if_password_is_needed(endpoint);
+    if let Some(remedy) = advice::of_error(&cause.to_string(), endpoint, options.is_cluster).or_else(password)
+    {
         warn(&remedy);
     }
     ExitCode::from(code)

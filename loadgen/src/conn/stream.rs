@@ -1,10 +1,10 @@
-//! A socket with or without TLS. All methods take `&self`, because the open loop writes from one task and reads in another.
+//! A socket with or without TLS. All methods take `&self`, because a load writes from one task and reads in another.
 
 use std::io::{self, BufRead as _, ErrorKind, Read, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustls::ClientConnection;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 
 use crate::tls::explain;
@@ -33,17 +33,22 @@ impl Stream {
         Ok(Self { socket, tls: Some(Box::new(Mutex::new(session))) })
     }
 
-    pub(super) fn into_socket(self) -> TcpStream {
-        self.socket
+    /// Waits until a read may succeed. Only one task may wait.
+    pub(crate) async fn readable(&self) -> io::Result<()> {
+        // Unlike `TcpStream::readable`, this lets other tasks run even if the socket is always ready.
+        std::future::poll_fn(|context| self.socket.poll_read_ready(context)).await
     }
 
-    pub(crate) async fn readable(&self) -> io::Result<()> {
-        self.socket.readable().await
+    pub(crate) async fn writable(&self) -> io::Result<()> {
+        self.socket.writable().await
     }
 
     /// Appends received bytes to `buf` without waiting. Returns their number, which is 0 at the end of the stream.
     pub(crate) fn try_read_buf(&self, buf: &mut Vec<u8>) -> io::Result<usize> {
-        let Some(mut session) = self.session() else { return self.socket.try_read_buf(buf) };
+        let Some(mut session) = self.session() else {
+            let room = buf.capacity() - buf.len();
+            return self.socket.try_read_buf(buf).inspect(|&read| note_read(&self.socket, read, room));
+        };
         // Send what a full socket refused earlier. A lasting error shows in the read.
         let _ = self.try_flush(&mut session);
         let before = buf.len();
@@ -62,9 +67,11 @@ impl Stream {
         }
     }
 
-    /// Writes some of `bytes` without waiting, and returns their number.
+    /// Writes some of `bytes` without waiting, and returns their number. A write of no bytes only flushes.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(mut session) = self.session() else { return self.socket.try_write(bytes) };
+        let Some(mut session) = self.session() else {
+            return if bytes.is_empty() { Ok(0) } else { self.socket.try_write(bytes) };
+        };
         self.try_flush(&mut session)?;
         let taken = session.writer().write(bytes)?;
         // The session keeps what the socket refuses, and the next call reports a lasting error.
@@ -73,10 +80,7 @@ impl Stream {
     }
 
     /// Waits for bytes and appends them to `buf`. Dropping the call loses none.
-    pub(crate) async fn read_buf(&mut self, buf: &mut Vec<u8>) -> io::Result<usize> {
-        if self.tls.is_none() {
-            return self.socket.read_buf(buf).await;
-        }
+    pub(crate) async fn read_buf(&self, buf: &mut Vec<u8>) -> io::Result<usize> {
         loop {
             match self.try_read_buf(buf) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable().await?,
@@ -85,11 +89,7 @@ impl Stream {
         }
     }
 
-    pub(crate) async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        if self.tls.is_none() {
-            return self.socket.write_all(bytes).await;
-        }
-        // The last write is of no bytes, and only flushes.
+    pub(crate) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         loop {
             match self.try_write(bytes) {
                 Ok(_) if bytes.is_empty() => return Ok(()),
@@ -121,12 +121,20 @@ impl Stream {
     }
 }
 
+/// Tells the runtime that a read which left room in its buffer has emptied the socket. That saves the system call
+/// which would only return `WouldBlock`.
+fn note_read(socket: &TcpStream, read: usize, room: usize) {
+    if (1..room).contains(&read) {
+        let _ = socket.try_io(Interest::READABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
+    }
+}
+
 /// A socket whose reads and writes fail with `WouldBlock` instead of waiting.
 struct NonBlocking<'a>(&'a TcpStream);
 
 impl Read for NonBlocking<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(buf)
+        self.0.try_read(buf).inspect(|&read| note_read(self.0, read, buf.len()))
     }
 }
 

@@ -129,13 +129,8 @@ pub(super) enum Chooser {
 }
 
 impl Chooser {
-    /// Creates the chooser for client number `client` of `clients`, over `keys` keys and the inserts in `records`.
-    pub(super) fn new(
-        distribution: Distribution,
-        keys: u64,
-        (client, clients): (u64, u64),
-        records: &Arc<Records>,
-    ) -> Self {
+    /// Creates a chooser over `keys` keys and the inserts in `records`. A sequential one starts at the key `first`.
+    pub(super) fn new(distribution: Distribution, keys: u64, first: u64, records: &Arc<Records>) -> Self {
         match distribution {
             Distribution::Uniform => Self::Uniform { keys },
             Distribution::Zipf(theta) => Self::Zipf(Zipf::new(keys, theta)),
@@ -149,10 +144,7 @@ impl Chooser {
             Distribution::Hotspot { keys: fraction, accesses } => {
                 Self::Hotspot { hot: ((keys as f64 * fraction) as u64).clamp(1, keys), keys, accesses }
             }
-            Distribution::Sequential => {
-                let next = u128::from(keys) * u128::from(client) / u128::from(clients.max(1));
-                Self::Sequential { next: next as u64 % keys, keys }
-            }
+            Distribution::Sequential => Self::Sequential { next: first, keys },
         }
     }
 
@@ -235,7 +227,7 @@ mod tests {
     /// How often each of 1,000 keys is drawn.
     fn frequencies(distribution: &str) -> Vec<f64> {
         let distribution = distribution.parse().expect("a distribution");
-        let mut chooser = Chooser::new(distribution, 1000, (0, 1), &Arc::new(Records::new(1000)));
+        let mut chooser = Chooser::new(distribution, 1000, 0, &Arc::new(Records::new(1000)));
         let mut rng = Rng::new(1, 0);
         let mut counts = vec![0_u32; 1000];
         for _ in 0..DRAWS {
@@ -277,7 +269,7 @@ mod tests {
         }
 
         let records = Arc::new(Records::new(1000));
-        let mut chooser = Chooser::new(Distribution::Latest(0.99), 1000, (0, 1), &records);
+        let mut chooser = Chooser::new(Distribution::Latest(0.99), 1000, 0, &records);
         let mut rng = Rng::new(1, 0);
         assert_eq!([records.take(), records.take(), records.take()], [1000, 1001, 1002]);
         records.finish_insert(1002);

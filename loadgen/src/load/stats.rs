@@ -1,11 +1,15 @@
 //! Operation counts and latency histograms.
 
+use std::ops::AddAssign;
+use std::time::Duration;
+
 use hdrhistogram::Histogram;
-use parking_lot::Mutex;
 use serde::Serialize;
 
-/// Upper bound of the histogram in nanoseconds: one minute. Longer latencies are recorded as this value.
-const LATENCY_NS_MAX: u64 = 60_000_000_000;
+use super::Options;
+
+/// Upper bound of the histogram in nanoseconds: one day. Longer latencies are recorded as this value.
+const LATENCY_NS_MAX: u64 = 24 * 3600 * 1_000_000_000;
 /// Significant decimal digits of a latency.
 const DIGITS: u8 = 3;
 
@@ -22,73 +26,49 @@ pub struct Counts {
     pub broken: u64,
     /// Operations that were due but not sent, because too many were waiting (open loop).
     pub not_sent: u64,
-    /// Operations whose scheduled time has passed (open loop).
-    pub due: u64,
-    /// The first error reply.
-    pub first_error: Option<String>,
 }
 
 impl Default for Counts {
     fn default() -> Self {
         let latencies_ns =
-            Histogram::new_with_max(LATENCY_NS_MAX, DIGITS).expect("3 digits up to a minute is valid");
-        Self {
-            latencies_ns,
-            reads: Reads::default(),
-            operations: 0,
-            errors: 0,
-            broken: 0,
-            not_sent: 0,
-            due: 0,
-            first_error: None,
-        }
+            Histogram::new_with_max(LATENCY_NS_MAX, DIGITS).expect("3 digits up to a day is valid");
+        Self { latencies_ns, reads: Reads::default(), operations: 0, errors: 0, broken: 0, not_sent: 0 }
     }
 }
 
 impl Counts {
-    /// Counts `n` operations that took `ns` nanoseconds each.
+    /// Counts `n` operations that were answered after `ns` nanoseconds.
     pub fn record(&mut self, ns: u64, n: u64) {
-        if n == 0 {
-            // Recording zero operations would still raise the histogram's maximum.
-            return;
-        }
         self.operations += n;
-        self.latencies_ns.saturating_record_n(ns.max(1), n);
+        self.record_wait(ns, n);
     }
 
-    /// Keeps the text of an error reply when it is the first one.
-    pub fn note_error(&mut self, text: &str) {
-        self.first_error.get_or_insert_with(|| text.to_owned());
+    /// Puts `n` operations into the percentiles that have waited `ns` nanoseconds without a reply.
+    pub(super) fn record_wait(&mut self, ns: u64, n: u64) {
+        // Recording zero operations would still raise the histogram's maximum.
+        if n > 0 {
+            self.latencies_ns.saturating_record_n(ns.max(1), n);
+        }
     }
 
     /// Adds the counts of `other` to these.
     pub fn add(&mut self, other: &Self) {
         self.latencies_ns.add(&other.latencies_ns).expect("all histograms have one range");
-        self.reads.hits += other.reads.hits;
-        self.reads.misses += other.reads.misses;
+        self.reads += other.reads;
         self.operations += other.operations;
         self.errors += other.errors;
         self.broken += other.broken;
         self.not_sent += other.not_sent;
-        self.due += other.due;
-        self.first_error = self.first_error.take().or_else(|| other.first_error.clone());
-    }
-
-    /// Moves `other` into this, leaving it empty.
-    pub fn absorb(&mut self, other: &mut Self) {
-        self.add(other);
-        other.reset();
     }
 
     /// Resets all counts to zero.
     pub fn reset(&mut self) {
-        let Self { latencies_ns, reads, operations, errors, broken, not_sent, due, first_error } = self;
+        let Self { latencies_ns, reads, operations, errors, broken, not_sent } = self;
         latencies_ns.reset();
         *reads = Reads::default();
-        for count in [operations, errors, broken, not_sent, due] {
+        for count in [operations, errors, broken, not_sent] {
             *count = 0;
         }
-        *first_error = None;
     }
 
     /// Operations that did not succeed.
@@ -96,11 +76,11 @@ impl Counts {
         self.errors + self.broken + self.not_sent
     }
 
-    /// Whether most operations that were sent got an error or no reply, or none was sent. A rate or a latency then says
+    /// Whether most replies were errors, or there was none. A rate or a latency then says
     /// nothing about the server's speed.
     pub(crate) fn has_mostly_failed(&self) -> bool {
         let succeeded = self.operations.saturating_sub(self.errors);
-        succeeded == 0 || succeeded < self.errors + self.broken
+        succeeded == 0 || succeeded < self.errors
     }
 
     /// Samples the latency distribution: ten points for each nine of the quantile (90 %, 99 %, ...), as far as the
@@ -136,28 +116,23 @@ impl Counts {
     }
 }
 
-/// How many reads found what they asked for. Each key of an MGET counts, and an error reply does not.
+/// How often commands found what they looked for. Each key of an MGET counts, and an error reply does not.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Reads {
-    pub(crate) hits: u64,
-    pub(crate) misses: u64,
+pub struct Reads {
+    /// Lookups that found something.
+    pub hits: u64,
+    /// Lookups that found nothing.
+    pub misses: u64,
+}
+
+impl AddAssign for Reads {
+    fn add_assign(&mut self, other: Self) {
+        self.hits += other.hits;
+        self.misses += other.misses;
+    }
 }
 
 impl Reads {
-    /// Whether a reply is nil, an empty array, or the 0 of SISMEMBER.
-    pub(super) fn is_miss(reply: &[u8]) -> bool {
-        matches!(reply, [b'$' | b'*', b'-', ..] | [b'*' | b':', b'0', ..] | [b'_', ..])
-    }
-
-    /// Counts a reply as a hit or a miss, unless it is an error.
-    pub(super) fn count(&mut self, reply: &[u8]) {
-        match reply {
-            [b'-', ..] => {}
-            _ if Self::is_miss(reply) => self.misses += 1,
-            _ => self.hits += 1,
-        }
-    }
-
     /// Whether most reads missed.
     pub(crate) fn have_mostly_missed(self) -> bool {
         self.hits < self.misses
@@ -198,8 +173,53 @@ pub struct Point {
     pub us: f64,
 }
 
-/// The [`Counts`] of one load thread, which the main thread drains at each interval.
-pub type SharedCounts = Mutex<Counts>;
+/// What one thread or all have seen in some time.
+#[derive(Debug, Default)]
+pub(super) struct Sample {
+    /// The counts of each command.
+    pub(super) commands: Vec<Counts>,
+    pub(super) first_error: Option<String>,
+    pub(super) connections_lost: u64,
+    pub(super) first_loss: Option<String>,
+    /// Operations that were answered well after the end of the run.
+    pub(super) late: u64,
+    /// When the last reply came, in nanoseconds since the start of the warm-up.
+    pub(super) last_reply_ns: u64,
+    /// The operations that were unanswered when the sample was taken.
+    pub(super) waits: Vec<Wait>,
+}
+
+/// How long some unanswered operations have waited so far.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Wait {
+    pub(super) ns: u64,
+    pub(super) operations: u64,
+}
+
+impl Sample {
+    pub(super) fn new(commands: usize) -> Self {
+        Self { commands: vec![Counts::default(); commands], ..Self::default() }
+    }
+
+    /// Moves all of `other` but its waits into this sample.
+    pub(super) fn absorb(&mut self, other: &mut Self) {
+        for (own, other) in self.commands.iter_mut().zip(&mut other.commands) {
+            own.add(other);
+            other.reset();
+        }
+        let (error, loss) = (other.first_error.take(), other.first_loss.take());
+        self.first_error = self.first_error.take().or(error);
+        self.first_loss = self.first_loss.take().or(loss);
+        self.connections_lost += std::mem::take(&mut other.connections_lost);
+        self.late += std::mem::take(&mut other.late);
+        self.last_reply_ns = self.last_reply_ns.max(other.last_reply_ns);
+    }
+
+    /// The measured time. It lasts until the last reply, or a server that falls behind would seem to keep the rate.
+    pub(super) fn duration(&self, options: &Options) -> Duration {
+        Duration::from_nanos(self.last_reply_ns).saturating_sub(options.warmup).max(options.duration)
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -211,7 +231,8 @@ mod tests {
         part.record(1_000, 98);
         part.record(2_000_000, 1);
         part.record(u64::MAX, 1);
-        total.absorb(&mut part);
+        total.add(&part);
+        part.reset();
         assert_eq!((total.operations, part.operations), (100, 0));
         let latency = total.latency();
         assert!((0.99..1.01).contains(&latency.p50_us), "{latency:?}");

@@ -1,137 +1,314 @@
-//! Pre-encoded commands. Generating a command copies a template and fills in a few digits.
+//! Commands with placeholders. A template is encoded once, and each use copies it and fills in a few digits.
 
+use std::ops::Range;
+
+use ringfort_resp::commands::is_option;
+
+use super::keys::Chooser;
+use super::lookup::{Lookup, key_indexes};
+use super::words::{self, Words};
+use super::workload::{Span, Workload};
 use crate::encode;
-use crate::rng::Rng;
+use crate::rng::{Rng, mix};
 
 /// Decimal digits of a key's number.
-const DIGITS: usize = 12;
-/// Decimal digits of the number of an element of a collection.
-pub(super) const ELEMENT_DIGITS: usize = 5;
-/// Maximum number of elements in one collection.
-pub const ELEMENTS_MAX: u32 = 100_000;
-/// The lowest score; its last [`ELEMENT_DIGITS`] digits are replaced.
-const SCORE: &[u8] = b"100000";
+const KEY_DIGITS: usize = 12;
+/// Decimal digits of a score, and of the number of an element of a collection.
+const ELEMENT_DIGITS: usize = 5;
+/// Commands that do not get exactly one reply, end the connection, or would put a password into the report.
+const REFUSED: [&str; 13] = [
+    "auth",
+    "hello",
+    "monitor",
+    "psubscribe",
+    "psync",
+    "punsubscribe",
+    "quit",
+    "reset",
+    "ssubscribe",
+    "subscribe",
+    "sunsubscribe",
+    "sync",
+    "unsubscribe",
+];
 
-/// An encoded command with gaps for the digits of its keys.
-#[derive(Debug)]
-pub(super) struct Template {
-    name: &'static str,
-    head: Vec<u8>,
-    before_digits: Vec<u8>,
-    /// The end of the key's line, and the arguments after it.
-    after_digits: Vec<u8>,
-    keys: usize,
-    element: Option<Element>,
+/// Why a text is no template.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TemplateError {
+    /// The quotes are unbalanced.
+    #[error("a quote must be closed at the end of its word, and \\x needs two hexadecimal digits")]
+    Quote,
+    /// The text has no word.
+    #[error("a command is empty")]
+    Empty,
+    /// The command changes the state of its connection.
+    #[error("{0} cannot be measured, because it changes its connection")]
+    Refused(&'static str),
+    /// A transaction would span operations.
+    #[error("write a transaction as one command: 'MULTI; ...; EXEC'")]
+    OpenTransaction,
+    /// A word looks like a placeholder, but is none.
+    #[error("unknown placeholder {0}: --help lists the known ones")]
+    Placeholder(String),
+    /// The workload has no expiry to fill in.
+    #[error("__ttl__ and __ttl_ms__ need --ttl")]
+    NoTtl,
 }
 
-/// The variable parts of a command on one element of a collection.
+/// One or more encoded commands, with gaps for their placeholders.
+#[derive(Debug, Default)]
+pub(super) struct Template {
+    parts: Vec<Part>,
+    /// One for each command.
+    pub(super) lookups: Vec<Lookup>,
+    /// Whether a placeholder stands for the expiry.
+    pub(super) has_ttl: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Part {
+    Text(Vec<u8>),
+    /// The number of the operation's key.
+    Key,
+    /// The number of a further key.
+    OtherKey,
+    Element,
+    Score,
+    /// A value whose size varies.
+    Value(Span),
+    /// What follows the element's number in a member whose size varies. The number decides the size, so that a member
+    /// can be found again.
+    MemberRest(Span),
+    /// An expiry, in units of `unit_ms`.
+    Ttl {
+        span_ms: Span,
+        unit_ms: u64,
+    },
+    /// An argument whose length varies, with its header and line end.
+    Argument(Vec<Part>),
+}
+
+/// Chooses what fills the placeholders of one client.
 #[derive(Debug)]
-struct Element {
-    /// Offset of the element's digits in `after_digits`.
-    at: usize,
-    /// Offset of the score's digits in `after_digits`, for ZADD.
-    score_at: Option<usize>,
-    /// Number of arguments per element.
-    args: usize,
-    /// Number of distinct elements per key.
-    count: u32,
+pub(super) struct Draws {
+    pub(super) rng: Rng,
+    pub(super) chooser: Chooser,
+    /// Whether the elements of an operation are taken in order, as for a fill, and not at random.
+    pub(super) is_in_order: bool,
+    /// Number of distinct elements per collection.
+    pub(super) elements: u64,
+}
+
+/// The state of one use of a template.
+struct Writer<'a> {
+    draws: &'a mut Draws,
+    noise: &'a [u8],
+    key: u64,
+    /// The element that was written last.
+    element: Option<u64>,
+}
+
+/// The state of one compilation.
+struct Compiler<'a> {
+    workload: &'a Workload,
+    noise: &'a [u8],
+    /// Whether a placeholder stands for the operation's key already, so that others need keys of their own.
+    has_key: bool,
+    has_ttl: bool,
 }
 
 impl Template {
-    /// Creates a template for the command `name` on `keys` keys. Each key is `prefix` plus digits, followed by `args`.
-    pub(super) fn new(name: &'static str, prefix: &str, keys: usize, args: &[&[u8]]) -> Self {
-        let mut head = Vec::new();
-        encode::header(&mut head, b'*', 1 + keys * (1 + args.len()));
-        encode::bulk(&mut head, name.as_bytes());
-        let mut before_digits = Vec::new();
-        encode::header(&mut before_digits, b'$', prefix.len() + DIGITS);
-        before_digits.extend_from_slice(prefix.as_bytes());
-        let mut after_digits = b"\r\n".to_vec();
-        for arg in args {
-            encode::bulk(&mut after_digits, arg);
-        }
-        Self { name, head, before_digits, after_digits, keys, element: None }
-    }
-
-    /// Creates a template for the command `name` on one of a key's `count` elements. The element's name is `before`,
-    /// its digits and `after`. It is followed by `value`, if there is one.
-    pub(super) fn of_element(
-        (name, prefix): (&'static str, &str),
-        count: u32,
-        (before, after): (&[u8], &[u8]),
-        value: Option<&[u8]>,
-    ) -> Self {
-        let element = [before, &[b'0'; ELEMENT_DIGITS], after].concat();
-        let args: Vec<&[u8]> = [element.as_slice()].into_iter().chain(value).collect();
-        let mut line = b"\r\n".to_vec();
-        encode::header(&mut line, b'$', element.len());
-        let place = Element { at: line.len() + before.len(), score_at: None, args: args.len(), count };
-        Self { element: Some(place), ..Self::new(name, prefix, 1, &args) }
-    }
-
-    /// Creates a template for the command `name` with a score and one of a key's `count` members. The member's name is
-    /// its digits followed by `after`.
-    pub(super) fn of_scored((name, prefix): (&'static str, &str), count: u32, after: &[u8]) -> Self {
-        let member = [&[b'0'; ELEMENT_DIGITS], after].concat();
-        let mut lines = b"\r\n".to_vec();
-        encode::bulk(&mut lines, SCORE);
-        let score_at = Some(lines.len() - 2 - ELEMENT_DIGITS);
-        encode::header(&mut lines, b'$', member.len());
-        let place = Element { at: lines.len(), score_at, args: 2, count };
-        Self { element: Some(place), ..Self::new(name, prefix, 1, &[SCORE, &member]) }
-    }
-
-    /// Appends the command. It names element 0 of its key unless [`Self::choose_element`] is called next.
-    pub(super) fn write(&self, out: &mut Vec<u8>, mut key: impl FnMut() -> u64) {
-        out.extend_from_slice(&self.head);
-        for _ in 0..self.keys {
-            out.extend_from_slice(&self.before_digits);
-            out.extend_from_slice(&digits(key()));
-            out.extend_from_slice(&self.after_digits);
-        }
-    }
-
-    /// Rewrites the command at the end of `out` to name a random element and score. Does nothing if it names no
-    /// element.
-    pub(super) fn choose_element(&self, out: &mut [u8], rng: &mut Rng) {
-        if let Some(element) = &self.element {
-            self.number(out, element.at, rng.below(u64::from(element.count)));
-            if let Some(at) = element.score_at {
-                self.number(out, at, rng.next_u64());
+    /// Compiles `text`. Values are cut from `noise`.
+    pub(super) fn new(text: &str, workload: &Workload, noise: &[u8]) -> Result<Self, TemplateError> {
+        let commands = words::split(text).ok_or(TemplateError::Quote)?;
+        check(&commands)?;
+        let mut compiler = Compiler { workload, noise, has_key: false, has_ttl: false };
+        let mut parts = Vec::new();
+        for words in &commands {
+            push(&mut parts, header(b'*', words.len()));
+            let mut keys = key_indexes(words.len(), |index| &words[index]).peekable();
+            for (index, word) in words.iter().enumerate() {
+                let content = compiler.compile(word, keys.next_if_eq(&index).is_some())?;
+                push_argument(&mut parts, content);
             }
         }
+        let lookups = commands.iter().map(|words| Lookup::of(words)).collect();
+        Ok(Self { parts, lookups, has_ttl: compiler.has_ttl })
     }
 
-    /// Appends the command that creates `key`. A collection gets all of its elements at once.
-    pub(super) fn write_first(&self, out: &mut Vec<u8>, key: u64) {
-        let Some(element) = &self.element else {
-            return self.write(out, || key);
-        };
-        encode::header(out, b'*', 2 + element.count as usize * element.args);
-        encode::bulk(out, self.name.as_bytes());
-        out.extend_from_slice(&self.before_digits);
-        out.extend_from_slice(&digits(key));
-        for number in 0..element.count {
-            // `after_digits` starts with the CRLF that ends the key, which only the first element needs.
-            let end = if number == 0 { 0 } else { 2 };
-            out.extend_from_slice(&self.after_digits[end..]);
-            self.number(out, element.at, u64::from(number));
-            if let Some(at) = element.score_at {
-                self.number(out, at, crate::rng::mix(u64::from(number)));
-            }
-        }
-    }
-
-    /// Writes the last digits of `number` into the element at the end of `out`, at offset `at` of `after_digits`.
-    fn number(&self, out: &mut [u8], at: usize, number: u64) {
-        let at = out.len() - self.after_digits.len() + at;
-        out[at..at + ELEMENT_DIGITS].copy_from_slice(&digits(number)[DIGITS - ELEMENT_DIGITS..]);
+    /// Appends the commands for the key with the number `key`.
+    pub(super) fn write(&self, key: u64, draws: &mut Draws, noise: &[u8], out: &mut Vec<u8>) {
+        Writer { draws, noise, key, element: None }.write(&self.parts, out);
     }
 }
 
-/// The twelve decimal digits of `n`.
-pub(super) fn digits(mut n: u64) -> [u8; DIGITS] {
-    let mut text = [b'0'; DIGITS];
+/// Refuses commands that would disturb the other operations of their connection.
+fn check(commands: &[Words]) -> Result<(), TemplateError> {
+    let mut is_in_transaction = false;
+    for words in commands {
+        let is = |name| is_option(&words[0], name);
+        if let Some(name) = REFUSED.into_iter().find(|name| is(name)) {
+            return Err(TemplateError::Refused(name));
+        }
+        is_in_transaction = (is_in_transaction || is("multi")) && !is("exec") && !is("discard");
+    }
+    match commands {
+        [] => Err(TemplateError::Empty),
+        _ if is_in_transaction => Err(TemplateError::OpenTransaction),
+        _ => Ok(()),
+    }
+}
+
+impl Compiler<'_> {
+    /// Returns the parts of one argument, without its header.
+    fn compile(&mut self, word: &[u8], is_key: bool) -> Result<Vec<Part>, TemplateError> {
+        let Workload { key_prefix, value_bytes, .. } = self.workload;
+        let text = |bytes: &[u8]| Part::Text(bytes.to_vec());
+        let prefix_if = |is_wanted| text(if is_wanted { key_prefix.as_bytes() } else { b"" });
+        let fixed_value = value_bytes.only().map(|len| &self.noise[..len as usize]);
+        let mut parts = vec![prefix_if(is_key)];
+        let mut rest = word;
+        while let Some(place) = find_placeholder(rest) {
+            parts.push(text(&rest[..place.start]));
+            let before = &word[..word.len() - rest.len() + place.start];
+            // All hash tags of an operation get the same number, so that its keys share a slot.
+            let is_in_tag = is_key && before.contains(&b'{') && !before.contains(&b'}');
+            match &rest[place.clone()] {
+                b"__key__" => parts.extend([prefix_if(!is_key), text(b"key:"), self.key(is_in_tag)]),
+                b"__prefix__" => parts.push(prefix_if(!is_key)),
+                b"__rand_int__" => parts.push(self.key(is_in_tag)),
+                b"__rand_1st__" => parts.push(self.key(true)),
+                b"__data__" | b"__value__" => parts.push(fixed_value.map_or(Part::Value(*value_bytes), text)),
+                b"__element__" => parts.push(Part::Element),
+                b"__member__" => {
+                    let fixed = fixed_value.map(|value| text(member_rest(value)));
+                    parts.extend([Part::Element, fixed.unwrap_or(Part::MemberRest(*value_bytes))]);
+                }
+                b"__score__" => parts.extend([text(b"1"), Part::Score]),
+                b"__ttl__" => parts.push(self.ttl(1000)?),
+                b"__ttl_ms__" => parts.push(self.ttl(1)?),
+                other => return Err(TemplateError::Placeholder(other.escape_ascii().to_string())),
+            }
+            rest = &rest[place.end..];
+        }
+        parts.push(text(rest));
+        Ok(parts)
+    }
+
+    /// The first placeholder for a key stands for the operation's key, and so does each that is repeating it.
+    fn key(&mut self, is_repetition: bool) -> Part {
+        let is_first = !std::mem::replace(&mut self.has_key, true);
+        if is_first || is_repetition { Part::Key } else { Part::OtherKey }
+    }
+
+    fn ttl(&mut self, unit_ms: u64) -> Result<Part, TemplateError> {
+        self.has_ttl = true;
+        Ok(Part::Ttl { span_ms: self.workload.ttl_ms.ok_or(TemplateError::NoTtl)?, unit_ms })
+    }
+}
+
+/// Finds the first `__name__` whose name starts with a letter, and has only letters, digits and `_`.
+fn find_placeholder(word: &[u8]) -> Option<Range<usize>> {
+    (0..word.len()).find_map(|start| {
+        let name = word[start..]
+            .strip_prefix(b"__")
+            .filter(|name| name.first().is_some_and(u8::is_ascii_lowercase))?;
+        let len = memchr::memmem::find(name, b"__")?;
+        let is_name = name[..len].iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
+        is_name.then_some(start..start + len + 4)
+    })
+}
+
+fn push_argument(parts: &mut Vec<Part>, content: Vec<Part>) {
+    let Some(len) = content.iter().map(Part::fixed_len).sum() else {
+        return parts.push(Part::Argument(content));
+    };
+    push(parts, header(b'$', len));
+    content.into_iter().for_each(|part| push(parts, part));
+    push(parts, Part::Text(b"\r\n".to_vec()));
+}
+
+/// Joins adjacent texts, so that they take one copy.
+fn push(parts: &mut Vec<Part>, part: Part) {
+    match (parts.last_mut(), part) {
+        (Some(Part::Text(last)), Part::Text(text)) => last.extend(text),
+        (_, part) => parts.push(part),
+    }
+}
+
+fn header(kind: u8, len: usize) -> Part {
+    let mut text = Vec::new();
+    encode::header(&mut text, kind, len);
+    Part::Text(text)
+}
+
+impl Part {
+    fn fixed_len(&self) -> Option<usize> {
+        match self {
+            Self::Text(text) => Some(text.len()),
+            Self::Key | Self::OtherKey => Some(KEY_DIGITS),
+            Self::Element | Self::Score => Some(ELEMENT_DIGITS),
+            Self::Value(_) | Self::MemberRest(_) | Self::Ttl { .. } | Self::Argument(_) => None,
+        }
+    }
+}
+
+impl Writer<'_> {
+    fn write(&mut self, parts: &[Part], out: &mut Vec<u8>) {
+        for part in parts {
+            let Draws { rng, chooser, is_in_order, elements } = self.draws;
+            match part {
+                Part::Text(text) => out.extend_from_slice(text),
+                Part::Key => out.extend_from_slice(&key_digits(self.key)),
+                Part::OtherKey => out.extend_from_slice(&key_digits(chooser.choose(rng))),
+                Part::Element => {
+                    let next = self.element.map_or(0, |last| last + 1);
+                    let element = if *is_in_order { next % *elements } else { rng.below(*elements) };
+                    self.element = Some(element);
+                    out.extend_from_slice(&digits::<ELEMENT_DIGITS>(element));
+                }
+                Part::Score => out.extend_from_slice(&digits::<ELEMENT_DIGITS>(rng.next_u64())),
+                Part::Value(bytes) => out.extend_from_slice(&self.noise[..bytes.at(rng.next_u64()) as usize]),
+                Part::MemberRest(bytes) => {
+                    let len = bytes.at(mix(self.element.unwrap_or(0)));
+                    out.extend_from_slice(member_rest(&self.noise[..len as usize]));
+                }
+                Part::Ttl { span_ms, unit_ms } => {
+                    let units =
+                        Span { min: span_ms.min.div_ceil(*unit_ms), max: span_ms.max.div_ceil(*unit_ms) };
+                    let mut text = [0; ringfort_resp::I64_DIGITS_MAX];
+                    out.extend_from_slice(ringfort_resp::format_i64(
+                        units.at(rng.next_u64()) as i64,
+                        &mut text,
+                    ));
+                }
+                Part::Argument(content) => {
+                    let start = out.len();
+                    self.write(content, out);
+                    let end = out.len();
+                    // The length is known only now, so the header is written last, and moved to the front.
+                    encode::header(out, b'$', end - start);
+                    let header_len = out.len() - end;
+                    out[start..].rotate_right(header_len);
+                    out.extend_from_slice(b"\r\n");
+                }
+            }
+        }
+    }
+}
+
+/// A member is a value whose start is replaced by the element's number.
+fn member_rest(value: &[u8]) -> &[u8] {
+    value.get(ELEMENT_DIGITS..).unwrap_or_default()
+}
+
+pub(super) fn key_digits(number: u64) -> [u8; KEY_DIGITS] {
+    digits(number)
+}
+
+/// The last `N` decimal digits of `n`.
+fn digits<const N: usize>(mut n: u64) -> [u8; N] {
+    let mut text = [b'0'; N];
     for digit in text.iter_mut().rev() {
         if n == 0 {
             break;
@@ -140,16 +317,4 @@ pub(super) fn digits(mut n: u64) -> [u8; DIGITS] {
         n /= 10;
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::load::workload::KEYS_MAX;
-
-    #[test]
-    fn numbers_have_twelve_digits() {
-        assert_eq!(digits(KEYS_MAX - 1), *b"999999999999");
-        assert_eq!(digits(1203), *b"000000001203");
-    }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::stats::Counts;
+use super::stats::{Counts, Wait};
 
 /// One interval of a run. An operation counts in the row in which its reply arrives.
 ///
-/// In an open loop, latency counts from the scheduled time. So a stall appears as rows without operations in which
-/// `waiting` grows, followed by one row with the latencies of all the delayed operations.
+/// The latencies also include how long the unanswered operations have waited at the row's end, so that a stall shows
+/// while it lasts.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Row {
     /// End of the interval, in seconds since the start of the run.
@@ -23,7 +23,7 @@ pub struct Row {
     pub succeeded: u64,
     /// Error replies, broken and unsent operations.
     pub errors: u64,
-    /// Operations that were due but still unanswered at the end of the interval (open loop).
+    /// Operations that were due but still unanswered at the end of the interval.
     pub waiting: u64,
     /// Median latency in microseconds.
     pub p50_us: f64,
@@ -62,12 +62,11 @@ pub(super) struct RowBuilder {
     /// Start of the current row, relative to the start of the run.
     began: Duration,
     counts: Counts,
-    waiting: u64,
 }
 
 impl RowBuilder {
     pub(super) fn new(interval: Duration) -> Self {
-        Self { interval, began: Duration::ZERO, counts: Counts::default(), waiting: 0 }
+        Self { interval, began: Duration::ZERO, counts: Counts::default() }
     }
 
     /// When the current row should end, relative to the start of the run.
@@ -80,16 +79,16 @@ impl RowBuilder {
     /// Adds `counts` to the current row.
     pub(super) fn add(&mut self, counts: &Counts) {
         self.counts.add(counts);
-        self.waiting =
-            (self.waiting + counts.due).saturating_sub(counts.operations + counts.broken + counts.not_sent);
     }
 
     /// Ends the current row at `now`. Returns `None` for an empty row shorter than half an interval, as at the end of a
     /// run.
-    pub(super) fn finish_row(&mut self, now: Duration) -> Option<Row> {
+    pub(super) fn finish_row(&mut self, now: Duration, waits: &[Wait]) -> Option<Row> {
+        waits.iter().for_each(|wait| self.counts.record_wait(wait.ns, wait.operations));
+        let waiting = waits.iter().map(|wait| wait.operations).sum();
         let length = now.saturating_sub(self.began);
         let is_empty = self.counts.operations + self.counts.failed() == 0 && length < self.interval / 2;
-        let row = (!is_empty).then(|| Row::new(now, length, &self.counts, self.waiting));
+        let row = (!is_empty).then(|| Row::new(now, length, &self.counts, waiting));
         self.began = now;
         self.counts.reset();
         row
@@ -149,10 +148,9 @@ pub fn write<'a>(
 mod tests {
     use super::*;
 
-    fn counts(operations: u64, due: u64) -> Counts {
+    fn counts(operations: u64) -> Counts {
         let mut counts = Counts::default();
         counts.record(1_000_000, operations);
-        counts.due = due;
         counts
     }
 
@@ -162,21 +160,21 @@ mod tests {
     fn rows_stay_aligned_and_count_waiting_operations() {
         let mut builder = RowBuilder::new(MS(100));
         assert_eq!(builder.next(), MS(100));
-        builder.add(&counts(3, 5));
-        let row = builder.finish_row(MS(130)).expect("a row");
+        builder.add(&counts(3));
+        let row = builder.finish_row(MS(130), &[Wait { ns: 1, operations: 2 }]).expect("a row");
         assert_eq!((row.operations, row.waiting, row.is_outage()), (3, 2, false), "{row:?}");
         assert_eq!(builder.next(), MS(200));
-        builder.add(&counts(0, 5));
-        let row = builder.finish_row(MS(200)).expect("a row");
+        let row = builder.finish_row(MS(200), &[Wait { ns: 80_000_000, operations: 7 }]).expect("a row");
         assert_eq!((row.operations, row.waiting, row.is_outage()), (0, 7, true), "{row:?}");
-        let mut late = counts(6, 0);
+        assert!((80_000.0..80_100.0).contains(&row.p50_us), "{row:?}");
+        let mut late = counts(6);
         late.broken = 1;
         builder.add(&late);
-        let row = builder.finish_row(MS(300)).expect("a row");
+        let row = builder.finish_row(MS(300), &[]).expect("a row");
         assert_eq!((row.operations, row.succeeded, row.errors, row.waiting), (6, 6, 1, 0), "{row:?}");
         assert!((row.seconds - 0.1).abs() < 1e-9);
-        assert!(builder.finish_row(MS(310)).is_none(), "a rest with nothing in it");
-        assert!(builder.finish_row(MS(400)).is_some(), "an interval with nothing in it");
+        assert!(builder.finish_row(MS(310), &[]).is_none(), "a rest with nothing in it");
+        assert!(builder.finish_row(MS(400), &[]).is_some(), "an interval with nothing in it");
     }
 
     #[test]

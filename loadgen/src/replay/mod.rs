@@ -23,8 +23,9 @@ use ringfort_resp::internal::ErrorClass;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::conn::Conn;
+use crate::conn::{Conn, Endpoint};
 use crate::encode;
+use crate::load::{LATE_MIN, LATE_ONE_OF};
 use crate::reply::Reply;
 use crate::rng::Rng;
 use crate::routes::Routes;
@@ -40,16 +41,22 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Number of redirections after which a request counts as an error.
 const REDIRECTS_MAX: u8 = 5;
 
-#[derive(Debug)]
-pub(crate) struct Options {
-    pub(crate) target: String,
-    pub(crate) is_cluster: bool,
+/// How a trace is replayed.
+#[derive(Debug, Default, Serialize)]
+pub struct Options {
+    /// The trace's name, for reports.
+    pub trace: String,
+    /// The text before every key.
+    pub key_prefix: String,
+    /// Whether each request goes to the node that serves its key.
+    #[serde(skip)]
+    pub is_cluster: bool,
     /// Maximum number of commands in a batch.
-    pub(crate) pipeline: usize,
+    pub pipeline: usize,
     /// Number of requests at the start whose hits and misses do not count.
-    pub(crate) warmup: u64,
-    /// Maximum number of requests per second.
-    pub(crate) rate: Option<NonZeroU32>,
+    pub warmup: u64,
+    /// Number of requests per second.
+    pub rate: Option<NonZeroU32>,
 }
 
 /// The results of a replay.
@@ -65,12 +72,22 @@ pub struct ReplaySummary {
     pub hit_bytes: u64,
     /// The sum of the sizes that the trace states for the misses.
     pub missed_bytes: u64,
+    /// Deletions and conditional writes after the warm-up that did not find their key.
+    pub missed_writes: u64,
     /// Error replies, also in the warm-up.
     pub errors: u64,
     /// The first error reply.
     pub first_error: Option<String>,
     /// Duration in seconds.
     pub seconds: f64,
+}
+
+impl ReplaySummary {
+    /// Whether the replay has taken clearly longer than `rate` allows.
+    pub(crate) fn has_missed(&self, rate: NonZeroU32) -> bool {
+        let due_s = self.requests as f64 / f64::from(rate.get());
+        self.seconds > due_s * (1.0 + 1.0 / LATE_ONE_OF as f64) + LATE_MIN.as_secs_f64()
+    }
 }
 
 /// Why a replay stopped before the end of its trace.
@@ -91,6 +108,7 @@ struct Pending {
 
 pub(crate) struct Replay<'a> {
     options: &'a Options,
+    endpoint: &'a Endpoint,
     trace: Trace,
     /// The requests that precede the rest of the trace: at most those of one batch, and one more.
     queue: VecDeque<Pending>,
@@ -102,9 +120,10 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    pub(crate) fn new(options: &'a Options, trace: Trace) -> Self {
+    pub(crate) fn new(options: &'a Options, endpoint: &'a Endpoint, trace: Trace) -> Self {
         Self {
             options,
+            endpoint,
             trace,
             queue: VecDeque::new(),
             routes: Routes::default(),
@@ -119,10 +138,9 @@ impl<'a> Replay<'a> {
         mut self,
         mut progress: impl FnMut(&ReplaySummary),
     ) -> Result<ReplaySummary, ReplayError> {
-        let target = &self.options.target;
-        self.conn(target).await.map_err(ReplayError::Connect)?;
+        self.conn(&self.endpoint.address).await.map_err(ReplayError::Connect)?;
         if self.options.is_cluster {
-            self.routes = self.routes.renewed(target).await.map_err(ReplayError::Connect)?;
+            self.routes = Routes::fetch([self.endpoint.clone()]).await.map_err(ReplayError::Connect)?;
         }
         let start = Instant::now();
         loop {
@@ -164,14 +182,15 @@ impl<'a> Replay<'a> {
         if let Some(pending) = self.queue.pop_front() {
             return Ok(Some(pending));
         }
-        let Some(request) = self.trace.read()? else { return Ok(None) };
+        let Some(mut request) = self.trace.read()? else { return Ok(None) };
+        request.key.splice(..0, self.options.key_prefix.bytes());
         self.summary.requests += 1;
         Ok(Some(Pending { request, is_warmup: self.summary.requests <= self.options.warmup, redirects: 0 }))
     }
 
     /// Sends each request to its server, and returns the address of each request.
     async fn send(&mut self, batch: &[Pending]) -> Result<Vec<String>, ReplayError> {
-        let address_of = |key| self.routes.of_key(key).unwrap_or(&self.options.target).to_owned();
+        let address_of = |key| self.routes.of_key(key).unwrap_or(&self.endpoint.address).to_owned();
         let addresses: Vec<_> = batch.iter().map(|pending| address_of(&pending.request.key)).collect();
         let mut commands: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
         for (pending, address) in batch.iter().zip(&addresses) {
@@ -197,7 +216,14 @@ impl<'a> Replay<'a> {
                     let text = String::from_utf8_lossy(text).into_owned();
                     follow_ups.extend(self.handle_error(pending, text).map_err(failed)?);
                 }
-                _ if !pending.is_read() => {}
+                reply if !pending.is_read() => {
+                    let is_missed = matches!(
+                        (pending.request.operation, reply),
+                        (Operation::Delete, Reply::Integer(0))
+                            | (Operation::Replace | Operation::Increment, Reply::Null)
+                    );
+                    self.summary.missed_writes += u64::from(is_missed && !pending.is_warmup);
+                }
                 Reply::Null if keys_to_set.contains(&pending.request.key) => follow_ups.push_back(pending),
                 Reply::Null => {
                     pending.count(&mut self.summary.misses, &mut self.summary.missed_bytes);
@@ -233,7 +259,7 @@ impl<'a> Replay<'a> {
 
     async fn conn(&mut self, address: &str) -> io::Result<&mut Conn> {
         if !self.conns.contains_key(address) {
-            self.conns.insert(address.to_owned(), Conn::connect(address, WAIT_MAX).await?);
+            self.conns.insert(address.to_owned(), Conn::connect(self.endpoint.at(address), WAIT_MAX).await?);
         }
         Ok(self.conns.get_mut(address).expect("a missing connection has been inserted"))
     }

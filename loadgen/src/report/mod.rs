@@ -1,17 +1,19 @@
-//! Renders a self-contained HTML report: a table, latency by percentile, and throughput and latency over time.
+//! Renders a self-contained HTML report: the figures, latency by percentile, and throughput and latency over time.
 
 mod chart;
 mod context;
+pub(crate) mod figures;
 
 use std::fmt::Write as _;
 
-use crate::compare::{Comparison, Figures, Spread};
-use crate::load::Summary;
-use crate::load::stats::{Counts, Latency, Point};
+use crate::compare::{self, Comparison};
+use crate::load::stats::Point;
 use crate::load::timeline::Row;
+use crate::load::{Options, Summary};
 use chart::{Axis, Chart, Line, Unit};
+use figures::Block;
 
-pub(crate) use context::Context;
+pub use context::{Context, Document, Server};
 
 /// Maximum number of points in a time series. Beyond it, adjacent rows are merged.
 const POINTS_MAX: usize = 600;
@@ -25,73 +27,41 @@ const NARROW: (f64, f64) = (360.0, 260.0);
 const BEYOND_MAX: f64 = 0.1;
 
 /// Renders the report of one run. `title` describes the workload.
-pub fn of_run(title: &str, target: &str, summary: &Summary) -> String {
-    of_run_in(&Context::now(), title, target, summary)
+pub(crate) fn of_run(context: &Context<Options>, title: &str, summary: &Summary) -> String {
+    let name = context.servers.first().map_or("", |server| &server.address);
+    let series = [Series { name, curve: &summary.latency_curve, runs: vec![summary] }];
+    let head = head(context, &format!("Load: {title}"), &figures::of_run(summary));
+    [head, charts(&series), notes(&context.setup, &series)].concat()
 }
 
 /// Renders the report of a comparison. `title` describes the workload.
-pub fn of_comparison(title: &str, comparison: &Comparison) -> String {
-    of_comparison_in(&Context::now(), title, comparison)
-}
-
-/// Renders [`of_run`] with the date and the version in `context`.
-pub(crate) fn of_run_in(context: &Context, title: &str, target: &str, summary: &Summary) -> String {
-    let series = Series {
-        name: target,
-        address: target,
-        latency: &summary.latency,
-        curve: &summary.latency_curve,
-        figures: None,
-        errors: summary.counts.failed(),
-        runs: vec![summary],
-    };
-    page(context, "Load", title, &[series], None)
-}
-
-/// Renders [`of_comparison`] with the date and the versions in `context`.
-pub(crate) fn of_comparison_in(context: &Context, title: &str, comparison: &Comparison) -> String {
+pub(crate) fn of_comparison(
+    context: &Context<compare::Options>,
+    title: &str,
+    comparison: &Comparison,
+) -> String {
     let series: Vec<_> = comparison
         .targets
         .iter()
         .map(|target| Series {
             name: &target.name,
-            address: &target.address,
-            latency: &target.latency,
             curve: &target.latency_curve,
-            figures: Some(&target.figures),
-            errors: target.errors,
             runs: target.rounds.iter().collect(),
         })
         .collect();
-    page(context, "Comparison", title, &series, Some(comparison))
+    let head = head(context, &format!("Comparison: {title}"), &figures::of_comparison(comparison));
+    [head, charts(&series), notes(&context.setup.load, &series)].concat()
 }
 
 /// The data of one target.
 #[derive(Debug)]
 struct Series<'a> {
     name: &'a str,
-    address: &'a str,
-    latency: &'a Latency,
     curve: &'a [Point],
-    /// Medians and ranges over the rounds; `None` outside a comparison.
-    figures: Option<&'a Figures<Spread>>,
-    errors: u64,
     runs: Vec<&'a Summary>,
 }
 
 impl Series<'_> {
-    /// Whether a round had mostly errors, so that the figures say nothing about the server's speed.
-    fn has_mostly_failed(&self) -> bool {
-        self.runs.iter().any(|run| run.counts.has_mostly_failed())
-    }
-
-    /// The hit rate of all rounds together; `None` without reads.
-    fn hit_rate(&self) -> Option<String> {
-        let mut counts = Counts::default();
-        self.runs.iter().for_each(|run| counts.add(&run.counts));
-        counts.reads.hit_rate()
-    }
-
     /// Concatenates the rows of all rounds on one time axis, without the pauses between rounds.
     fn rows(&self) -> Vec<Row> {
         let mut before = 0.0;
@@ -133,31 +103,52 @@ fn joined(rows: &[Row]) -> Row {
     joined
 }
 
-fn page(
-    context: &Context,
-    kind: &str,
-    title: &str,
-    series: &[Series<'_>],
-    comparison: Option<&Comparison>,
-) -> String {
-    let rows: Vec<_> = series.iter().map(Series::rows).collect();
+/// Renders the start of a page, up to its figures.
+fn head<S>(context: &Context<S>, title: &str, figures: &[Block]) -> String {
     let mut html = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" \
-         content=\"width=device-width, initial-scale=1\">\n<title>{kind}: {title}</title>\n<style>\n{}</style>\n<h1>{kind}: \
-         {title}</h1>\n",
+         content=\"width=device-width, initial-scale=1\">\n<title>{title}</title>\n<style>\n{}</style>\n<h1>{title}</h1>\n",
         include_str!("page.css"),
         title = escape(title),
     );
-    let _ = write!(html, "<p>{}", context.date());
-    for Series { address, .. } in series {
-        let _ = write!(html, "<br>{}: {}", escape(address), escape(context.version(address)));
+    let _ = write!(html, "<p>{}, ringfort-loadgen {}", context.date, context.version);
+    for Server { address, version, .. } in &context.servers {
+        let _ = write!(
+            html,
+            "<br>{}: {}",
+            escape(address),
+            escape(version.as_deref().unwrap_or("unknown version"))
+        );
     }
     html.push_str("</p>\n");
-    html.push_str(&targets_table(series));
-    if let Some(comparison) = comparison {
-        html.push_str(&ratios_table(comparison));
+    for block in figures {
+        let _ = match block {
+            Block::Line(line) => writeln!(html, "<p class=\"figures\">{}</p>", escape(line)),
+            Block::Problem(line) => writeln!(html, "<p class=\"bad\">{}</p>", escape(line)),
+            Block::Table(rows) => {
+                writeln!(html, "<div class=\"scroll\"><table>\n{}</table></div>", table_rows(rows))
+            }
+        };
     }
-    html.push_str("<h2>Latency by percentile</h2>\n");
+    html
+}
+
+fn table_rows(rows: &[Vec<String>]) -> String {
+    let mut html = String::new();
+    for (row, cells) in rows.iter().enumerate() {
+        html.push_str("<tr>");
+        for (column, cell) in cells.iter().enumerate() {
+            let tag = if row == 0 || column == 0 { "th" } else { "td" };
+            let _ = write!(html, "<{tag}>{}</{tag}>", escape(cell));
+        }
+        html.push_str("</tr>\n");
+    }
+    html
+}
+
+fn charts(series: &[Series<'_>]) -> String {
+    let rows: Vec<_> = series.iter().map(Series::rows).collect();
+    let mut html = "<h2>Latency by percentile</h2>\n".to_owned();
     html.push_str(&legend(series));
     html.push_str(&drawn(&percentiles(series), "wide", WIDE));
     html.push_str("<h2>Throughput over time</h2>\n");
@@ -165,77 +156,7 @@ fn page(
     html.push_str(&drawn(&throughput(series, &rows), "wide", WIDE));
     html.push_str("<h2>Latency over time</h2>\n");
     html.push_str(&latencies(series, &rows));
-    html.push_str(&notes(series, comparison.is_some()));
     html
-}
-
-fn targets_table(series: &[Series<'_>]) -> String {
-    let has_cpu = series.iter().any(|series| series.figures.is_some_and(|figures| figures.cpu_us.is_some()));
-    let mut html = "<div class=\"scroll\"><table><thead><tr><th>Latency in ms</th><th>op/s</th><th>errors</th><th>hit rate</th><th>mean</th>\
-                    <th>p50</th><th>p90</th><th>p99</th><th>p99.9</th><th>p99.99</th><th>max</th>"
-        .to_owned();
-    if has_cpu {
-        html.push_str("<th>CPU µs/op</th>");
-    }
-    html.push_str("</tr></thead><tbody>\n");
-    for series in series {
-        let _ = write!(html, "<tr><th>{}</th>", escape(series.name));
-        if series.has_mostly_failed() {
-            let _ = writeln!(
-                html,
-                "<td class=\"bad\">mostly errors</td><td class=\"bad\">{}</td></tr>",
-                series.errors
-            );
-            continue;
-        }
-        match (series.figures, &series.runs[..]) {
-            (Some(figures), _) => html.push_str(&spread_cell(Some(figures.ops_per_second), 0)),
-            (None, runs) => {
-                let rate: f64 = runs.iter().map(|run| run.ops_per_second).sum();
-                let _ = write!(html, "<td>{rate:.0}</td>");
-            }
-        }
-        let bad = if series.errors > 0 { " class=\"bad\"" } else { "" };
-        let _ = write!(html, "<td{bad}>{}</td>", series.errors);
-        let _ = write!(html, "<td>{}</td>", series.hit_rate().as_deref().unwrap_or("-"));
-        let Latency { mean_us, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us } = series.latency;
-        for us in [mean_us, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us] {
-            let _ = write!(html, "<td>{:.3}</td>", us / 1000.0);
-        }
-        if has_cpu {
-            html.push_str(&spread_cell(series.figures.and_then(|figures| figures.cpu_us), 2));
-        }
-        html.push_str("</tr>\n");
-    }
-    html.push_str("</tbody></table></div>\n");
-    html
-}
-
-fn ratios_table(comparison: &Comparison) -> String {
-    let has_cpu = comparison.ratios.iter().any(|ratio| ratio.figures.cpu_us.is_some());
-    let mut html = "<div class=\"scroll\"><table><thead><tr><th>Ratio</th><th>op/s</th><th>p50</th><th>p99</th><th>p99.9</th>"
-        .to_owned();
-    html.push_str(if has_cpu { "<th>CPU</th>" } else { "" });
-    html.push_str("</tr></thead><tbody>\n");
-    for ratio in comparison.ratios.iter().filter(|ratio| comparison.is_meaningful(ratio)) {
-        let _ = write!(html, "<tr><th>{} / {}</th>", escape(&ratio.of), escape(&ratio.to));
-        let Figures { ops_per_second, p50_us, p99_us, p999_us, cpu_us } = ratio.figures;
-        for spread in [ops_per_second, p50_us, p99_us, p999_us] {
-            html.push_str(&spread_cell(Some(spread), 3));
-        }
-        if has_cpu {
-            html.push_str(&spread_cell(cpu_us, 3));
-        }
-        html.push_str("</tr>\n");
-    }
-    html.push_str("</tbody></table></div>\n");
-    html
-}
-
-/// Renders a table cell with a median above its range, or a dash for `None`.
-fn spread_cell(spread: Option<Spread>, digits: usize) -> String {
-    let Some(Spread { median, min, max }) = spread else { return "<td>-</td>".to_owned() };
-    format!("<td>{median:.digits$}<small>{min:.digits$} – {max:.digits$}</small></td>")
 }
 
 /// Renders the legend of target names and colours. Empty if there is only one target.
@@ -397,15 +318,15 @@ const LATENCIES: [Kind; 3] = [
     Kind { class: "max", name: "longest", of: |row| row.max_us },
 ];
 
-/// Builds the segments of a line, with a gap at each row without replies.
+/// Builds the segments of a line, with a gap at each row in which nothing was answered or waited.
 fn parts(rows: &[Row], of: fn(&Row) -> f64) -> Vec<Vec<(f64, f64)>> {
     let point = |row: &Row| (row.at_s - row.seconds / 2.0, of(row));
-    let parts = rows.split(|row| row.operations == 0);
+    let parts = rows.split(|row| row.max_us == 0.0);
     parts.filter(|part| !part.is_empty()).map(|part| part.iter().map(point).collect()).collect()
 }
 
-fn notes(series: &[Series<'_>], is_comparison: bool) -> String {
-    let is_open = series.iter().flat_map(|series| &series.runs).any(|run| run.counts.due > 0);
+fn notes(options: &Options, series: &[Series<'_>]) -> String {
+    let is_open = options.rate.is_some() || options.p99_max.is_some();
     let mut html = "<h2>How it was measured</h2>\n<p>".to_owned();
     html.push_str(if is_open {
         "Open loop: requests are sent on schedule whether or not replies have arrived. Latency counts from the scheduled time, so \
@@ -414,28 +335,16 @@ fn notes(series: &[Series<'_>], is_comparison: bool) -> String {
         "Closed loop: each client waits for the replies to a batch before it sends the next. Latency counts from the write of the \
          batch. It omits the requests that a slow server prevented from being sent."
     });
-    html.push_str(" In the charts over time, an operation counts when its reply arrives.</p>\n");
-    if is_comparison {
+    html.push_str(
+        " A request without a reply counts as waiting until two seconds after the end. In the charts over time, an operation \
+         counts when its reply arrives, and its wait also counts while it lasts.</p>\n",
+    );
+    if series.len() > 1 {
         html.push_str(
-            "<p>The targets received the same load in turn; thin vertical lines mark the ends of rounds. Percentiles \
-             cover all rounds; op/s, CPU and ratios are medians over the rounds, shown with their minimum and maximum.</p>\n",
+            "<p>The targets received the same load in turn; thin vertical lines mark the ends of rounds. The table has \
+             medians over the rounds, with their minimum and maximum. The chart of percentiles covers all rounds together.</p>\n",
         );
     }
-    for series in series {
-        let operations: u64 = series.runs.iter().map(|run| run.operations).sum();
-        let seconds: f64 = series.runs.iter().map(|run| run.seconds).sum();
-        let cpu: f64 = series.runs.iter().map(|run| run.generator_cpu_us * run.operations as f64).sum();
-        let _ = writeln!(
-            html,
-            "<p>{}: {operations} operations in {seconds:.1} s; the load generator itself took {:.2} µs of CPU per operation.</p>",
-            escape(series.address),
-            cpu / operations.max(1) as f64,
-        );
-        if let Some(error) = series.runs.iter().find_map(|run| run.first_error.as_ref()) {
-            let _ = writeln!(html, "<p>First error: {}</p>", escape(error));
-        }
-    }
-    let _ = writeln!(html, "<p>ringfort-loadgen {}</p>", env!("CARGO_PKG_VERSION"));
     html
 }
 
@@ -453,7 +362,7 @@ mod tests {
     use super::*;
 
     fn row(at_s: f64, operations: u64) -> Row {
-        let (p50_us, p99_us, max_us) = (100.0, 200.0, 300.0);
+        let [p50_us, p99_us, max_us] = if operations > 0 { [100.0, 200.0, 300.0] } else { [0.0; 3] };
         Row {
             at_s,
             seconds: 1.0,
@@ -478,7 +387,7 @@ mod tests {
     fn a_report_needs_nothing_but_itself() {
         let mut summary = summary(&[row(1.0, 5), row(2.0, 0), row(3.0, 5)]);
         summary.first_error = Some("ERR <script>".to_owned());
-        let html = of_run("get \"quoted\" & <b>", "127.0.0.1:1", &summary);
+        let html = of_run(&Context::now(Options::default(), Vec::new()), "get \"quoted\" & <b>", &summary);
         assert!(
             html.starts_with("<!doctype html>") && html.contains("get &quot;quoted&quot; &amp; &lt;b&gt;")
         );
@@ -493,22 +402,14 @@ mod tests {
 
     #[test]
     fn an_empty_run_has_a_report_too() {
-        let html = of_run("get", "127.0.0.1:1", &Summary::default());
+        let html = of_run(&Context::now(Options::default(), Vec::new()), "get", &Summary::default());
         assert!(!html.contains("NaN") && !html.contains("inf"), "{html}");
     }
 
     #[test]
     fn rounds_follow_each_other_and_long_runs_are_drawn_together() {
         let (first, second) = (summary(&[row(1.0, 5), row(2.0, 5)]), summary(&[row(1.0, 7)]));
-        let mut series = Series {
-            name: "a",
-            address: "h:1",
-            latency: &first.latency,
-            curve: &first.latency_curve,
-            figures: None,
-            errors: 0,
-            runs: vec![&first, &second],
-        };
+        let mut series = Series { name: "a", curve: &first.latency_curve, runs: vec![&first, &second] };
         let places: Vec<_> = series.rows().iter().map(|row| (row.at_s, row.operations)).collect();
         assert_eq!(places, [(1.0, 5), (2.0, 5), (3.0, 7)]);
         assert_eq!(series.ends(), [2.0]);

@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-use ringfort_loadgen::compare::{self, Options, Target};
-use ringfort_loadgen::load::LoadError;
+use ringfort_loadgen::compare::{self, Options};
+use ringfort_loadgen::load::{LoadError, Target};
 
-use crate::load::options as load;
+use crate::load::{options as load, server};
 use crate::server::{Fault, serve};
 
-fn target(name: &str, address: String) -> Target {
-    Target { name: name.to_owned(), address, pids: vec![std::process::id()] }
+fn targets() -> Vec<(String, Target)> {
+    let target = |fault| Target { pids: vec![std::process::id()], ..server(&serve(fault)) };
+    vec![("good".to_owned(), target(Fault::None)), ("bad".to_owned(), target(Fault::Refuses))]
 }
 
 fn options() -> Options {
-    let mut load = load(String::new());
+    let mut load = load("get,set");
     load.duration = Duration::from_millis(100);
-    let targets = vec![target("good", serve(Fault::None)), target("bad", serve(Fault::Refuses))];
-    Options { load, targets, rounds: 3 }
+    Options { load, rounds: 3 }
 }
 
 #[test]
 fn every_target_has_its_turn_in_every_round() {
-    let comparison = compare::run(&options()).expect("the servers run");
+    let comparison = compare::run(&options(), &targets()).expect("the servers run");
     let [good, bad] = &comparison.targets[..] else { panic!("{comparison:?}") };
     assert_eq!((good.name.as_str(), bad.name.as_str()), ("good", "bad"));
     assert_eq!((good.rounds.len(), bad.rounds.len()), (3, 3));
@@ -43,17 +43,14 @@ fn every_target_has_its_turn_in_every_round() {
 
 #[test]
 fn wrong_comparisons_are_refused() {
-    let good = options();
-    let mut wrong = vec![Options { rounds: 0, ..good.clone() }];
-    wrong.push(Options { targets: good.targets[..1].to_vec(), ..good.clone() });
-    wrong.push(Options { targets: vec![good.targets[0].clone(); 2], ..good.clone() });
-    let mut cluster = good.clone();
-    cluster.load.is_cluster = true;
-    wrong.push(cluster);
-    for wrong in wrong {
-        assert!(matches!(compare::run(&wrong), Err(LoadError::Usage(_))), "{wrong:?}");
+    let mut good = targets();
+    for (rounds, wrong) in [(0, good.clone()), (1, good[..1].to_vec()), (1, vec![good[0].clone(); 2])] {
+        assert!(
+            matches!(compare::run(&Options { rounds, ..options() }, &wrong), Err(LoadError::Usage(_))),
+            "{wrong:?}"
+        );
     }
-    let mut gone = good;
-    gone.targets[1].pids = vec![u32::MAX];
-    assert!(matches!(compare::run(&gone), Err(LoadError::Process { .. })));
+    assert!(matches!(compare::find_clusters(&mut good), Err(LoadError::NoCluster)));
+    good[1].1.pids = vec![u32::MAX];
+    assert!(matches!(compare::run(&options(), &good), Err(LoadError::Process { .. })));
 }

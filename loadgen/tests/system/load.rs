@@ -3,50 +3,38 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringfort_loadgen::load::workload::{Commands, Distribution, Mix, Verb, Workload};
+use ringfort_loadgen::load::workload::{Commands, Span, Workload};
 use ringfort_loadgen::load::ycsb::{Form, Letter, Ycsb};
-use ringfort_loadgen::load::{self, LoadError, Options};
+use ringfort_loadgen::load::{self, LoadError, Options, Target};
 
-use crate::server::{Data, Fault, serve, serve_cluster, serve_data};
+use crate::server::{Answer, Data, Fault, serve, serve_cluster, serve_data, serve_follower, serve_with};
 
 const KEYS: u64 = 1_000;
 
-pub(crate) fn options(target: String) -> Options {
+pub(crate) fn options(mix: &str) -> Options {
+    let default = Options::default();
+    let commands = Commands::Mix(mix.parse().expect("a mix"));
     Options {
-        target,
+        workload: Workload { commands, keys: KEYS, value_bytes: Span::of(10), ..default.workload },
         clients: 7,
         threads: 2,
-        pipeline: 16,
         duration: Duration::from_millis(500),
-        rate: None,
-        burst: 1,
-        is_cluster: false,
-        workload: Workload {
-            commands: mix("get=1,set=1"),
-            distribution: Some(Distribution::Uniform),
-            keys: KEYS,
-            value_bytes: 10,
-            multi_keys: 1,
-            seed: 1,
-        },
         interval: Duration::from_millis(100),
-        progress: false,
+        ..default
     }
 }
 
-fn mix(text: &str) -> Commands {
-    Commands::Mix(text.parse().expect("a mix"))
+pub(crate) fn server(address: &str) -> Target {
+    Target { endpoint: address.into(), is_cluster: false, pids: Vec::new() }
 }
 
-fn fill_options(target: String) -> Options {
-    let mut options = options(target);
-    options.workload.commands = Commands::Mix(Mix::only(Verb::Set));
-    options
+fn cluster(address: &str) -> Target {
+    Target { is_cluster: true, ..server(address) }
 }
 
-fn start(fault: Fault) -> (String, Arc<Mutex<Data>>) {
+fn start(fault: Fault) -> (Target, Arc<Mutex<Data>>) {
     let data = Arc::new(Mutex::new(Data::default()));
-    (serve_data(Arc::clone(&data), fault), data)
+    (server(&serve_data(Arc::clone(&data), fault)), data)
 }
 
 fn assert_filled(data: &Mutex<Data>) {
@@ -59,7 +47,7 @@ fn assert_filled(data: &Mutex<Data>) {
 #[test]
 fn fill_writes_every_key_once() {
     let (target, data) = start(Fault::None);
-    let summary = load::fill(&fill_options(target)).expect("the server runs");
+    let summary = load::fill(&options("set"), &target).expect("the server runs");
     assert_eq!((summary.operations, summary.errors, summary.broken), (KEYS, 0, 0), "{summary:?}");
     assert_filled(&data);
     assert_eq!(data.lock().expect("no thread panicked").count, KEYS);
@@ -69,7 +57,8 @@ fn fill_writes_every_key_once() {
 fn fill_repeats_what_was_refused_or_cut() {
     for fault in [Fault::Refuses, Fault::CutsConnections] {
         let (target, data) = start(fault);
-        load::fill(&fill_options(target)).expect("the server runs");
+        let summary = load::fill(&options("set"), &target).expect("the server runs");
+        assert_eq!(summary.problems.is_empty(), fault == Fault::Refuses, "{summary:?}");
         assert_filled(&data);
     }
 }
@@ -77,9 +66,9 @@ fn fill_repeats_what_was_refused_or_cut() {
 #[test]
 fn fill_ends_when_a_write_will_never_be_taken() {
     let (target, data) = start(Fault::None);
-    let mut options = fill_options(target);
-    options.workload.commands = mix("mset");
-    let Err(LoadError::Fill(problem)) = load::fill(&options) else { panic!("the server has no MSET") };
+    let Err(LoadError::Fill(problem)) = load::fill(&options("mset"), &target) else {
+        panic!("the server has no MSET")
+    };
     assert_eq!(problem.to_string(), "ERR unknown command");
     assert!(data.lock().expect("no thread panicked").values.is_empty());
 }
@@ -87,9 +76,7 @@ fn fill_ends_when_a_write_will_never_be_taken() {
 #[test]
 fn closed_loop_counts_every_operation() {
     let (target, data) = start(Fault::None);
-    let mut options = options(target);
-    options.workload.commands = mix("set");
-    let summary = load::run(&options).expect("the server runs");
+    let summary = load::run(&options("set"), &target).expect("the server runs");
     assert!(summary.operations > 1_000, "{summary:?}");
     assert_eq!(summary.operations, data.lock().expect("no thread panicked").count);
     assert!((1..=5).contains(&summary.timeline.len()), "{summary:?}");
@@ -102,18 +89,17 @@ fn closed_loop_counts_every_operation() {
 fn in_a_cluster_every_key_goes_to_its_node() {
     let data = Arc::new(Mutex::new(Data::default()));
     let [first, second] = serve_cluster(&data);
-    let filled = load::fill(&Options { is_cluster: true, ..fill_options(first) }).expect("the nodes run");
+    let filled = load::fill(&options("set"), &cluster(&first)).expect("the nodes run");
     assert_eq!((filled.operations, filled.errors, filled.broken), (KEYS, 0, 0), "{filled:?}");
     assert_filled(&data);
 
     for rate in [None, Some(2_000.0)] {
-        let options = Options { is_cluster: true, rate, ..options(second.clone()) };
-        let summary = load::run(&options).expect("the nodes run");
+        let summary =
+            load::run(&Options { rate, ..options("get,set") }, &cluster(&second)).expect("the nodes run");
         assert!(summary.operations >= 1_000, "{summary:?}");
         assert_eq!((summary.errors, summary.broken, summary.not_sent), (0, 0, 0), "{summary:?}");
     }
-    let not_a_cluster = Options { is_cluster: false, ..options(second) };
-    let summary = load::run(&not_a_cluster).expect("the nodes run");
+    let summary = load::run(&options("get,set"), &server(&second)).expect("the nodes run");
     assert!(summary.first_error.is_some_and(|error| error.starts_with("MOVED")));
 }
 
@@ -122,10 +108,8 @@ fn hashes_and_sets_work_in_a_cluster() {
     for (fill, run) in [("hset", "hset=1,hget=1,hgetall=1"), ("sadd", "sadd=1,srem=1,sismember=1,smembers=1")]
     {
         let [target, _] = serve_cluster(&Arc::default());
-        let mut options = Options { is_cluster: true, ..options(target) };
-        for (commands, work) in [(fill, load::fill as fn(&Options) -> _), (run, load::run)] {
-            options.workload.commands = mix(commands);
-            let summary = work(&options).expect("the nodes run");
+        for (commands, work) in [(fill, load::fill as fn(&Options, &Target) -> _), (run, load::run)] {
+            let summary = work(&options(commands), &cluster(&target)).expect("the nodes run");
             assert!(summary.operations >= KEYS, "{summary:?}");
             assert_eq!((summary.errors, summary.broken), (0, 0), "{summary:?}");
         }
@@ -146,7 +130,7 @@ fn workloads_of_ycsb_run_on_the_records_that_fill_wrote() {
 
 fn fill_and_run(letter: Letter, form: Form, rate: Option<f64>) {
     let (target, data) = start(Fault::None);
-    let mut options = Options { rate, duration: Duration::from_millis(200), ..options(target) };
+    let mut options = Options { rate, duration: Duration::from_millis(200), ..options("get") };
     if letter == Letter::E && rate.is_some() {
         // A scan reads many records, and a busy machine would not answer as many of them before the run ends.
         options.rate = rate.map(|rate| rate / 25.0);
@@ -157,14 +141,14 @@ fn fill_and_run(letter: Letter, form: Form, rate: Option<f64>) {
         options.duration *= 10;
     }
     options.workload.commands = Commands::Ycsb(Ycsb { letter, form });
-    options.workload.distribution = None;
-    let filled = load::fill(&options).expect("the server runs");
+    options.workload.distribution = options.workload.commands.default_distribution();
+    let filled = load::fill(&options, &target).expect("the server runs");
     assert_eq!((filled.errors, filled.broken), (0, 0), "{filled:?}");
     let names: Vec<_> = (0..KEYS).map(|n| format!("user:{n:012}").into_bytes()).collect();
     let records = || data.lock().expect("no thread panicked").values.clone();
     assert!(records().keys().eq(&names));
 
-    let summary = load::run(&options).expect("the server runs");
+    let summary = load::run(&options, &target).expect("the server runs");
     assert!(summary.operations > 10, "{letter:?} {form:?} {summary:?}");
     assert_eq!((summary.errors, summary.broken), (0, 0), "{letter:?} {form:?} {summary:?}");
     let after = records();
@@ -182,10 +166,12 @@ fn fill_and_run(letter: Letter, form: Form, rate: Option<f64>) {
 fn broken_connections_and_errors_are_counted_and_the_run_goes_on() {
     for rate in [None, Some(5_000.0)] {
         let summary =
-            load::run(&Options { rate, ..options(serve(Fault::CutsConnections)) }).expect("the server runs");
+            load::run(&Options { rate, ..options("get,set") }, &server(&serve(Fault::CutsConnections)))
+                .expect("the server runs");
         assert!(summary.broken > 0 && summary.operations > 200, "{summary:?}");
-        let summary =
-            load::run(&Options { rate, ..options(serve(Fault::Refuses)) }).expect("the server runs");
+        assert!(summary.connections_lost > 0 && summary.problems[0].contains("lost"), "{summary:?}");
+        let summary = load::run(&Options { rate, ..options("get,set") }, &server(&serve(Fault::Refuses)))
+            .expect("the server runs");
         assert!(summary.errors > 0 && summary.operations > summary.errors, "{summary:?}");
         assert_eq!(summary.first_error.as_deref(), Some("TRYAGAIN later"));
     }
@@ -204,8 +190,8 @@ fn open_loop_keeps_its_schedule_and_counts_a_stall_in_full() {
         // This sleep is the stall being measured, not a wait for a condition.
         std::thread::sleep(Duration::from_millis(400));
     });
-    let options = Options { rate: Some(1_000.0), duration: Duration::from_secs(1), ..options(target) };
-    let summary = load::run(&options).expect("the server runs");
+    let options = Options { rate: Some(1_000.0), duration: Duration::from_secs(1), ..options("get,set") };
+    let summary = load::run(&options, &target).expect("the server runs");
     stall.join().expect("no panic");
     // Each of the two threads rounds its share up.
     assert!((1_000..=1_002).contains(&summary.operations), "{summary:?}");
@@ -222,16 +208,89 @@ fn open_loop_keeps_its_schedule_and_counts_a_stall_in_full() {
 }
 
 #[test]
+fn requests_without_a_reply_count_in_the_percentiles() {
+    // Each connection gets ten replies, and then an empty one for each command.
+    let hanging = server(&serve_with(|count: &mut u32, _| {
+        *count += 1;
+        Answer::Reply(if *count <= 10 { "+OK\r\n" } else { "" }.into())
+    }));
+    let open = Options { rate: Some(200.0), threads: 1, ..options("set") };
+    let closed = Options { pipeline: 1, ..options("set") };
+    // The sockets and the backlog hold only a few such values, so most of these requests are not sent.
+    let mut unsent = Options { clients: 1, ..open.clone() };
+    unsent.workload.value_bytes = Span::of(3 << 20);
+    let deaf = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let deaf = server(&deaf.local_addr().unwrap().to_string());
+    let [open, closed, unsent] = std::thread::scope(|scope| {
+        let runs = [(&open, &hanging), (&closed, &hanging), (&unsent, &deaf)];
+        runs.map(|(options, target)| scope.spawn(move || load::run(options, target).unwrap()))
+            .map(|run| run.join().unwrap())
+    });
+    assert_eq!((open.operations, open.broken), (70, 30), "{open:?}");
+    assert_eq!((closed.operations, closed.broken), (70, 7), "{closed:?}");
+    assert!(unsent.not_sent > 50 && unsent.latency.p50_us > 2e6, "{unsent:?}");
+    for summary in [&open, &closed, &unsent] {
+        assert!(summary.latency.p99_us > 2e6 && summary.commands[0].latency.p99_us > 2e6, "{summary:?}");
+        assert!(summary.timeline.last().is_some_and(|row| row.max_us > 2e6), "{summary:?}");
+        assert!(summary.timeline.iter().all(|row| row.waiting == 0 || row.max_us > 0.0), "{summary:?}");
+        assert!(summary.problems[0].ends_with("got no reply"), "{summary:?}");
+    }
+    assert!(open.problems[1].starts_with("the rate of 200/s was not reached"), "{open:?}");
+}
+
+#[test]
+fn a_server_that_answers_after_the_end_has_not_reached_the_rate() {
+    let slow = serve_with(|(), _| {
+        // This sleep is the server's speed, not a wait for a condition.
+        std::thread::sleep(Duration::from_millis(10));
+        Answer::Reply("+OK\r\n".into())
+    });
+    let summary =
+        load::run(&Options { rate: Some(300.0), clients: 1, ..options("set") }, &server(&slow)).unwrap();
+    assert!(summary.problems.iter().any(|problem| problem.contains("not reached")), "{summary:?}");
+    assert!(summary.ops_per_second <= 100.0, "{summary:?}");
+}
+
+#[test]
+fn a_cluster_gets_the_same_keys_as_a_single_server() {
+    for (clients, rate) in [(1, None), (3, None), (1, Some(4_000.0)), (3, Some(4_000.0))] {
+        let data = Arc::new(Mutex::new(Data::default()));
+        let mut options = Options { clients, rate, ..options("incr") };
+        options.workload.distribution = "hotspot:0.001:0.9".parse().unwrap();
+        let summary = load::run(&options, &cluster(&serve_cluster(&data)[0])).unwrap();
+        let data = data.lock().unwrap();
+        let counters: Vec<u64> =
+            data.values.values().map(|value| str::from_utf8(value).unwrap().parse().unwrap()).collect();
+        let (hot, all) = (counters[0], counters.iter().sum());
+        assert_eq!((summary.operations, summary.counts.failed()), (all, 0), "{summary:?}");
+        assert!((80..97).contains(&(100 * hot / all)), "{hot} of {all}");
+    }
+}
+
+#[test]
+fn a_redirected_command_is_sent_again_and_is_no_error() {
+    let data = Arc::new(Mutex::new(Data::default()));
+    // The map names a node that only redirects.
+    let outdated = serve_follower(&serve_follower(&serve_data(Arc::clone(&data), Fault::None)));
+    let summary = load::fill(&options("set"), &cluster(&outdated)).unwrap();
+    assert_eq!((summary.operations, summary.errors, summary.connections_lost), (KEYS, 0, 0), "{summary:?}");
+    assert_filled(&data);
+}
+
+#[test]
+fn the_warmup_is_sent_and_not_counted() {
+    let (target, data) = start(Fault::None);
+    let options =
+        Options { rate: Some(200.0), threads: 1, warmup: Duration::from_millis(250), ..options("set") };
+    let summary = load::run(&options, &target).unwrap();
+    assert_eq!((summary.operations, data.lock().unwrap().count), (100, 150), "{summary:?}");
+}
+
+#[test]
 fn bursts_of_an_open_loop_are_whole_and_keep_its_rate() {
     let (target, data) = start(Fault::None);
-    let options = Options {
-        rate: Some(1_000.0),
-        burst: 50,
-        threads: 1,
-        workload: Workload { commands: mix("incr=1"), ..options(String::new()).workload },
-        ..options(target)
-    };
-    let summary = load::run(&options).expect("the server runs");
+    let options = Options { rate: Some(1_000.0), burst: 50, threads: 1, ..options("incr") };
+    let summary = load::run(&options, &target).expect("the server runs");
     // A burst is due every 50 ms, starting at once.
     assert_eq!((summary.operations, summary.errors, summary.not_sent), (500, 0, 0), "{summary:?}");
     assert!(!data.lock().expect("no thread panicked").values.is_empty());
@@ -239,13 +298,13 @@ fn bursts_of_an_open_loop_are_whole_and_keep_its_rate() {
 
 #[test]
 fn wrong_options_and_no_server_are_refused() {
-    let good = options("127.0.0.1:1".to_owned());
+    let (good, nowhere) = (options("get"), server("127.0.0.1:1"));
     for wrong in [
         Options { clients: 0, ..good.clone() },
         Options { rate: Some(-1.0), ..good.clone() },
         Options { rate: Some(1.0), burst: 0, ..good.clone() },
     ] {
-        assert!(matches!(load::run(&wrong), Err(LoadError::Usage(_))), "{wrong:?}");
+        assert!(matches!(load::run(&wrong, &nowhere), Err(LoadError::Usage(_))), "{wrong:?}");
     }
-    assert!(matches!(load::run(&good), Err(LoadError::Connect { .. })));
+    assert!(matches!(load::run(&good, &nowhere), Err(LoadError::Connect { .. })));
 }

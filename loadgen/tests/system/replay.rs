@@ -80,6 +80,20 @@ fn each_operation_of_twitter_has_its_command() {
 }
 
 #[test]
+fn a_replay_prefixes_keys_and_counts_deletions_that_find_nothing() {
+    let data = Arc::new(Mutex::new(Data::default()));
+    let target = serve_data(Arc::clone(&data), Fault::None);
+    replay(
+        &target,
+        &["--key-prefix", "p:"],
+        "0,a,1,3,1,delete,0\n0,a,1,3,1,get,0\n",
+        0,
+        "1 write found nothing",
+    );
+    assert!(data.lock().unwrap().values.keys().eq([b"p:a"]));
+}
+
+#[test]
 fn a_replay_that_measures_nothing_or_too_little_fails() {
     let trace = "a 1\nb 1\n";
     replay(&serve(Fault::None), &[], "a 1\nb\n", 2, "standard input: line 2: \"b\"");
@@ -94,6 +108,12 @@ fn a_replay_that_measures_nothing_or_too_little_fails() {
         Answer::Reply(if args[0] == b"SET" { "-OOM full\r\n" } else { "$-1\r\n" }.into())
     });
     replay(&full, &[], trace, 1, "first error: OOM full");
+    let slow = serve_with(|(), _| {
+        // This sleep is the server's speed, not a wait for a condition.
+        std::thread::sleep(std::time::Duration::from_millis(150));
+        Answer::Reply("$0\r\n\r\n".into())
+    });
+    replay(&slow, &["--rate", "1000"], trace, 1, "the rate of 1000/s was not reached");
 }
 
 #[test]

@@ -3,12 +3,16 @@
 use super::json::Fields;
 use super::list::List;
 use ringfort_loadgen::check;
-use ringfort_loadgen::compare::{Comparison, Figures, Outcome, Ratio, Spread};
-use ringfort_loadgen::internal::ReplaySummary;
-use ringfort_loadgen::load::Summary;
+use ringfort_loadgen::compare::{self, Comparison, Figures, Outcome, Ratio, Spread};
+use ringfort_loadgen::internal::{ReplayOptions, ReplaySummary};
+use ringfort_loadgen::load::search::{Search, Trial};
 use ringfort_loadgen::load::stats::{Latency, Point};
 use ringfort_loadgen::load::timeline::{self, Origin, Row};
+use ringfort_loadgen::load::workload::{Commands, Span};
+use ringfort_loadgen::load::ycsb::{Form, Letter, Ycsb};
+use ringfort_loadgen::load::{CommandSummary, Options, Summary};
 use ringfort_loadgen::nemesis::{self, Done, Kind};
+use ringfort_loadgen::report::{Context, Document, Server};
 use serde::Serialize;
 use serde_json::Value as Json;
 
@@ -18,15 +22,25 @@ pub(super) fn add(list: &mut List) {
         first_error: Some("ERR".to_owned()),
         latency_curve: vec![Point { beyond: 1.0, us: 1.0 }],
         timeline: vec![Row::default()],
+        problems: vec!["lost".to_owned()],
+        first_loss: Some("closed".to_owned()),
+        commands: vec![CommandSummary::default()],
+        search: Some(Search { rate: Some(1.0), trials: vec![Trial::default()] }),
         ..Summary::default()
     };
+    let fruitless = Summary { search: Some(Search::default()), ..Summary::default() };
+    let (plain, rich) = (Options::default(), rich_options());
     // `fill` writes the same report as `run`.
-    Fields::of([json(&full), json(&Summary::default())]).add_to(list, "ringfort-loadgen run --json");
-    Fields::of([json(&comparison(full))]).add_to(list, "ringfort-loadgen compare --json");
+    Fields::of([document(&rich, &full), document(&rich, &fruitless), document(&plain, &Summary::default())])
+        .add_to(list, "ringfort-loadgen run --json");
+    let comparison = comparison(vec![full, fruitless, Summary::default()]);
+    Fields::of([rich, plain].map(|load| document(compare::Options { load, rounds: 1 }, &comparison)))
+        .add_to(list, "ringfort-loadgen compare --json");
     Fields::of([json(&checked()), json(&check::Report::default())])
         .add_to(list, "ringfort-loadgen check --json");
     let replay = ReplaySummary { first_error: Some("ERR".to_owned()), ..ReplaySummary::default() };
-    Fields::of([json(&replay), json(&ReplaySummary::default())])
+    let paced = ReplayOptions { rate: Some(std::num::NonZeroU32::MIN), ..ReplayOptions::default() };
+    Fields::of([document(paced, &replay), document(ReplayOptions::default(), &ReplaySummary::default())])
         .add_to(list, "ringfort-loadgen replay --json");
     add_timeline(list);
 }
@@ -35,7 +49,21 @@ fn json(report: &impl Serialize) -> Json {
     serde_json::to_value(report).expect("a report is JSON")
 }
 
-fn comparison(round: Summary) -> Comparison {
+fn document(setup: impl Serialize, results: &impl Serialize) -> Json {
+    let known = Server { version: Some("1".to_owned()), user: Some("u".to_owned()), ..Server::default() };
+    json(&Document { context: &Context::now(setup, vec![known, Server::default()]), results })
+}
+
+/// Options with the fields that the default ones leave out.
+fn rich_options() -> Options {
+    let mut options =
+        Options { rate: Some(1.0), p99_max: Some(std::time::Duration::ZERO), ..Options::default() };
+    options.workload.commands = Commands::Ycsb(Ycsb { letter: Letter::A, form: Form::Hash });
+    options.workload.ttl_ms = Some(Span::of(1));
+    options
+}
+
+fn comparison(rounds: Vec<Summary>) -> Comparison {
     let spread = Spread::default();
     let figures =
         |cpu_us| Figures { ops_per_second: spread, p50_us: spread, p99_us: spread, p999_us: spread, cpu_us };
@@ -45,8 +73,8 @@ fn comparison(round: Summary) -> Comparison {
         figures,
         errors: 0,
         latency: Latency::default(),
-        latency_curve: round.latency_curve.clone(),
-        rounds: vec![round.clone(), Summary::default()],
+        latency_curve: rounds[0].latency_curve.clone(),
+        rounds: rounds.clone(),
     };
     let ratio = |figures| Ratio { of: "a".to_owned(), to: "b".to_owned(), figures };
     let figures = [figures(Some(spread)), figures(None)];
