@@ -76,8 +76,8 @@ pub use record::{DATABASES, LargeValue, Name};
 pub use snapshot::restore::{RestoreError, Restorer};
 pub use snapshot::snapshot_bytes;
 pub use task::Task;
-pub use types::Thresholds;
 pub use types::lock::LockTokens;
+pub use types::{Thresholds, bloom::BloomDefaults};
 
 /// What Ringfort's other crates need, and other programs are not offered.
 #[doc(hidden)]

@@ -27,6 +27,12 @@ pub const MAXMEMORY_SAMPLES: &str = "maxmemory-samples";
 pub const LFU_LOG_FACTOR: &str = "lfu-log-factor";
 /// Minutes after which the LFU access counter is decremented.
 pub const LFU_DECAY_TIME: &str = "lfu-decay-time";
+/// The error rate of a new Bloom filter.
+pub const BF_ERROR_RATE: &str = "bf-error-rate";
+/// How much larger each further layer of a new Bloom filter is.
+pub const BF_EXPANSION_FACTOR: &str = "bf-expansion-factor";
+/// The capacity of a new Bloom filter.
+pub const BF_INITIAL_SIZE: &str = "bf-initial-size";
 /// Maximum number of fields of a compact hash.
 pub const HASH_MAX_LISTPACK_ENTRIES: &str = "hash-max-listpack-entries";
 /// Longest field or value of a compact hash, bytes.
@@ -159,6 +165,10 @@ impl Setting {
             Kind::Percentiles => percentiles(self.name, text),
             Kind::Text if self.name == NOTIFY_KEYSPACE_EVENTS => Ok(EventLetters::parse(text)?.text()),
             Kind::Text if self.name == CLIENT_OUTPUT_BUFFER_LIMIT => Ok(output_limit::parse(text)?),
+            Kind::Text if self.name == BF_ERROR_RATE => match text.parse::<f64>() {
+                Ok(rate) if rate > 0.0 && rate < 1.0 => Ok(text.to_owned()),
+                _ => Err("argument must be a number above 0 and below 1".to_owned()),
+            },
             Kind::Text => Ok(text.to_owned()),
         }
     }

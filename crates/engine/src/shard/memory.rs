@@ -29,13 +29,13 @@ use budget::Account;
 use equal_share::{VICTIMS_MAX, VICTIMS_PER_WRITE};
 use eviction::{Hand, Shortage};
 use ringfort_resp::Command;
-use ringfort_store::{Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds, Victim};
+use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds, Victim};
 use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::settings::{
-    HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY_POLICY,
-    MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES, SET_MAX_LISTPACK_VALUE,
-    ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
+    BF_ERROR_RATE, BF_EXPANSION_FACTOR, BF_INITIAL_SIZE, HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE,
+    LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY_POLICY, MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES,
+    SET_MAX_LISTPACK_ENTRIES, SET_MAX_LISTPACK_VALUE, ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
 };
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, GroupId, level};
@@ -128,6 +128,14 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
         samples: word(MAXMEMORY_SAMPLES),
         lfu_log_factor: word(LFU_LOG_FACTOR),
         lfu_decay_min: word(LFU_DECAY_TIME),
+        bloom: match map.setting(BF_ERROR_RATE).parse() {
+            Ok(error) if map.feature_level >= level::internal::LARGE_INPUTS => BloomDefaults {
+                error_bits: f64::to_bits(error),
+                capacity: word(BF_INITIAL_SIZE),
+                expansion: word(BF_EXPANSION_FACTOR),
+            },
+            _ => BloomDefaults::default(),
+        },
         thresholds: if map.feature_level < level::COLLECTIONS {
             usual
         } else {

@@ -14,7 +14,7 @@ use crate::{
     keyspace::Reader,
     record::Kind,
     task::{BYTES_PER_STEP, Pace, Pause, Started},
-    types::bloom::{BlankFilter, BloomError, Filter, ItemHash, LastLayer},
+    types::bloom::{BlankFilter, BloomDefaults, BloomError, Filter, ItemHash, LastLayer},
 };
 use args::{Addition, parse_cursor, parse_reserve};
 
@@ -35,7 +35,10 @@ pub(super) fn write(
     match (command, args) {
         (Command::BfReserve, [key, rest @ ..]) => reserve(store, key, rest)?,
         (Command::BfLoadChunk, [key, cursor, chunk]) => loadchunk(store, key, parse_cursor(cursor)?, chunk)?,
-        (_, [key, rest @ ..]) => return add::add(store, key, Addition::parse(command, rest)?, reply),
+        (_, [key, rest @ ..]) => {
+            let addition = Addition::parse(command, rest, store.limit().bloom)?;
+            return add::add(store, key, addition, reply);
+        }
         _ => return Err(arity(command)),
     }
     reply.ok();
@@ -76,17 +79,20 @@ pub(super) fn read(
 }
 
 /// An upper bound on the bytes that a write adds to the filter `old`. `args` are the arguments after the key.
-pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]], level: u16) -> u64 {
+pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]], store: &Store) -> u64 {
+    let defaults = store.limit().bloom;
     let len_max = || match (command, old, args) {
-        (Command::BfReserve, None, _) => Some(BlankFilter::new(parse_reserve(args).ok()?).ok()?.len),
+        (Command::BfReserve, None, _) => {
+            Some(BlankFilter::new(parse_reserve(args, defaults).ok()?).ok()?.len)
+        }
         (Command::BfLoadChunk, None, [_, chunk]) => Some(BlankFilter::decode(chunk).ok()?.len),
         _ => {
-            let addition = Addition::parse(command, args).ok()?;
+            let addition = Addition::parse(command, args, defaults).ok()?;
             let last = match old {
                 Some(old) => Filter::new(old).last_layer(),
                 None => BlankFilter::new(addition.parameters?).ok()?.last_layer(),
             };
-            last.layers_for(addition.items.len(), level).flatten().last().map(LastLayer::end)
+            last.layers_for(addition.items.len(), store.level).flatten().last().map(LastLayer::end)
         }
     };
     len_max().map_or(0, |len| len - old.map_or(0, <[u8]>::len)) as u64
@@ -94,12 +100,13 @@ pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]], level
 
 /// The items of BF.ADD, BF.MADD or BF.INSERT. `args` start with the key.
 pub(crate) fn items<'a>(command: Command, args: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
-    Addition::parse(command, args.get(1..).unwrap_or_default()).map_or(&[], |addition| addition.items)
+    Addition::parse(command, args.get(1..).unwrap_or_default(), BloomDefaults::default())
+        .map_or(&[], |addition| addition.items)
 }
 
 /// `BF.RESERVE key error capacity [EXPANSION n] [NONSCALING]`: OK.
 fn reserve(store: &mut Store, key: &[u8], args: &[&[u8]]) -> Done {
-    let parameters = parse_reserve(args)?;
+    let parameters = parse_reserve(args, store.limit().bloom)?;
     if store.touch_flat(key, Kind::Bloom)?.1.is_some() {
         return Err(BloomError::Exists.into());
     }

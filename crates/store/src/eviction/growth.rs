@@ -123,7 +123,7 @@ impl Estimator<'_> {
                 flat(key, Kind::Json, &|old| json::growth(command, old, rest))
             }
             (_, [key, rest @ ..]) if command.is_bloom() => {
-                flat(key, Kind::Bloom, &|old| bloom::growth(command, old, rest, self.store.level))
+                flat(key, Kind::Bloom, &|old| bloom::growth(command, old, rest, self.store))
             }
             (Command::PfMerge, [key, ..]) => pair(key, &|_| hyperloglog::DENSE_BYTES as u64),
             (Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember, _) => {

@@ -5,7 +5,7 @@ use core::cell::Cell;
 use ringfort_resp::level;
 
 use super::ghosts::Ghosts;
-use crate::Thresholds;
+use crate::{BloomDefaults, Thresholds};
 
 /// Highest value of `maxmemory-samples` that has an effect.
 pub(crate) const SAMPLES_MAX: u32 = 64;
@@ -114,7 +114,12 @@ pub struct MemoryLimit {
     pub lfu_decay_min: u32,
     /// The sizes up to which collections use the compact encoding.
     pub thresholds: Thresholds,
+    /// The sizes of new Bloom filters.
+    pub bloom: BloomDefaults,
 }
+
+/// Where each optional group begins among the numbers of an encoded [`MemoryLimit`].
+const OPTIONAL_GROUPS: [usize; 3] = [3, 8, 10];
 
 impl Default for MemoryLimit {
     /// No limit, and Redis's defaults for the other settings.
@@ -126,6 +131,7 @@ impl Default for MemoryLimit {
             lfu_log_factor: 10,
             lfu_decay_min: 1,
             thresholds: Thresholds::default(),
+            bloom: BloomDefaults::default(),
         }
     }
 }
@@ -138,20 +144,27 @@ impl MemoryLimit {
     /// Encodes the limit, little endian: quota (8 bytes), policy (1), samples (4), LFU log factor (4), LFU decay time
     /// (4).
     ///
-    /// The thresholds follow (4 bytes each) unless all have their defaults, as they always do below
-    /// [`level::COLLECTIONS`]. The last two, for sorted sets, are written only if
-    /// they differ from their defaults.
+    /// Three groups of numbers (4 bytes each) follow: five thresholds of hashes and sets, two of sorted sets, and four for
+    /// Bloom filters. Trailing groups that have their defaults are left out, as they always are below their feature levels.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.quota_bytes.to_le_bytes().to_vec();
         bytes.push(self.policy as u8);
-        let words = [self.samples, self.lfu_log_factor, self.lfu_decay_min];
-        let (first, last) = self.thresholds.to_words();
-        let (default_first, default_last) = Thresholds::default().to_words();
-        let last = if last == default_last { &[][..] } else { &last };
-        let first = if first == default_first && last.is_empty() { &[][..] } else { &first };
-        let words = words.iter().chain(first).chain(last).copied();
-        bytes.extend(words.flat_map(u32::to_le_bytes));
+        let mut words = self.words();
+        let defaults = Self::default().words();
+        for start in OPTIONAL_GROUPS.into_iter().rev() {
+            if words[start..] != defaults[start..words.len()] {
+                break;
+            }
+            words.truncate(start);
+        }
+        bytes.extend(words.into_iter().flat_map(u32::to_le_bytes));
         bytes
+    }
+
+    fn words(&self) -> Vec<u32> {
+        let (hashes_and_sets, sorted_sets) = self.thresholds.to_words();
+        let eviction = [self.samples, self.lfu_log_factor, self.lfu_decay_min];
+        [&eviction[..], &hashes_and_sets, &sorted_sets, &self.bloom.to_words()].concat()
     }
 
     /// Decodes what [`MemoryLimit::encode`] wrote; `None` if it is malformed.
@@ -159,23 +172,21 @@ impl MemoryLimit {
         let (quota, rest) = bytes.split_first_chunk()?;
         let (policy, words) = rest.split_first()?;
         let (words, []) = words.as_chunks::<4>() else { return None };
-        let words: Vec<u32> = words.iter().map(|word| u32::from_le_bytes(*word)).collect();
-        let (&[samples, lfu_log_factor, lfu_decay_min], thresholds) = words.split_first_chunk()?;
+        let mut words: Vec<u32> = words.iter().map(|word| u32::from_le_bytes(*word)).collect();
+        if OPTIONAL_GROUPS.contains(&words.len()) {
+            words.extend_from_slice(&Self::default().words()[words.len()..]);
+        }
+        let (&[samples, lfu_log_factor, lfu_decay_min], rest) = words.split_first_chunk()?;
+        let (hashes_and_sets, rest) = rest.split_first_chunk()?;
+        let (sorted_sets, bloom) = rest.split_first_chunk()?;
         Some(Self {
             quota_bytes: u64::from_le_bytes(*quota),
             policy: Policy::ALL.iter().find(|(_, p)| *p as u8 == *policy).map(|(_, policy)| *policy)?,
             samples,
             lfu_log_factor,
             lfu_decay_min,
-            thresholds: match thresholds {
-                [] => Thresholds::default(),
-                words => {
-                    let (first, last) = words.split_first_chunk()?;
-                    let defaults = Thresholds::default().to_words().1;
-                    let last = if last.is_empty() { defaults } else { last.try_into().ok()? };
-                    Thresholds::from_words(*first, last)
-                }
-            },
+            thresholds: Thresholds::from_words(*hashes_and_sets, *sorted_sets),
+            bloom: BloomDefaults::from_words(bloom.try_into().ok()?),
         })
     }
 }
@@ -391,9 +402,12 @@ mod tests {
                 ..limit
             };
             assert_eq!((MemoryLimit::decode(&limit.encode()), limit.encode().len()), (Some(limit), 49));
+            let bloom = BloomDefaults { error_bits: 0.003_f64.to_bits(), ..Default::default() };
+            let limit = MemoryLimit { bloom, ..Default::default() };
+            assert_eq!((MemoryLimit::decode(&limit.encode()), limit.encode().len()), (Some(limit), 65));
         }
         assert_eq!(Policy::parse("allkeys"), None);
-        for len in (0..60).filter(|len| ![21, 41, 49].contains(len)) {
+        for len in (0..80).filter(|len| ![21, 41, 49, 65].contains(len)) {
             assert_eq!(MemoryLimit::decode(&vec![0; len]), None, "{len} bytes");
         }
         assert_eq!(MemoryLimit::decode(&[9; 21]), None);

@@ -20,6 +20,7 @@ use ringfort_resp::level;
 
 use crate::{VALUE_BYTES_MAX, types::hyperloglog::murmur};
 
+pub use build::BloomDefaults;
 pub(crate) use build::{BlankFilter, FilterBuilder, Parameters, is_valid};
 pub(crate) use layout::{Header, Layer};
 

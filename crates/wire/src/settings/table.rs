@@ -55,6 +55,11 @@ const fn of_scripts(name: &'static str, kind: Kind, default: &'static str, doc: 
     Setting { level: level::SCRIPTS, ..own(name, kind, default, doc) }
 }
 
+/// A default of new Bloom filters.
+const fn of_filters(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
+    Setting { level: level::internal::LARGE_INPUTS, ..own(name, kind, default, doc) }
+}
+
 const BUSY_REPLY: Setting = of_scripts(
     "busy-reply-threshold",
     Kind::Integer { min: 0, max: i64::MAX },
@@ -98,6 +103,24 @@ pub static ALL: &[Setting] = &[
     },
     fixed("auto-aof-rewrite-min-size", "67108864", LOG),
     fixed("auto-aof-rewrite-percentage", "100", LOG),
+    of_filters(
+        "bf-error-rate",
+        Kind::Text,
+        "0.01",
+        "The error rate of a new Bloom filter, above 0 and below 1.",
+    ),
+    of_filters(
+        "bf-expansion-factor",
+        Kind::Integer { min: 0, max: 32_768 },
+        "2",
+        "The factor by which a new Bloom filter grows. 0 = it does not grow.",
+    ),
+    of_filters(
+        "bf-initial-size",
+        Kind::Integer { min: 1, max: 1 << 30 },
+        "100",
+        "The capacity of a new Bloom filter.",
+    ),
     fixed("bind", "", FILE),
     BUSY_REPLY,
     Setting {

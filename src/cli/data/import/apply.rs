@@ -212,7 +212,7 @@ impl<'a> Applier<'a> {
             && !std::mem::replace(&mut self.has_warned_of_filters, true)
         {
             self.live.progress.warn(
-                "the source's bf-* settings are unknown, so new Bloom filters get Redis's default sizes here; \
+                "the source's bf-* settings are unknown, so new Bloom filters get this cluster's default sizes; \
                  if the source has other settings, check the filters with `ringfort compare`",
             );
         }

@@ -131,7 +131,7 @@ fn of_filters(name: &str, source: &SourceModules) -> Option<&'static str> {
     source
         .bloom_defaults
         .is_none()
-        .then_some("whose new filters get Redis's default sizes here, because CONFIG GET bf-* shows none")
+        .then_some("whose new filters get this cluster's default sizes, because CONFIG GET bf-* shows none")
 }
 
 /// The options in a reply to COMMAND DOCS that are not among the `known` words.

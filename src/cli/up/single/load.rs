@@ -19,6 +19,7 @@ use crate::cli::data::import::append_only::{self, AppendOnly};
 use crate::cli::data::load::{self, Scope, Setup};
 use crate::cli::terminal::progress::{self, Progress, Stdout};
 use crate::node::{self, FirstLoad};
+use crate::replication::internal::SourceModules;
 use ringfort_engine::internal::files;
 
 /// Where the data of a run comes from.
@@ -32,7 +33,7 @@ pub(super) struct Start {
 struct Load {
     folder: Option<PathBuf>,
     chosen: Chosen,
-    origin: Origin,
+    modules: SourceModules,
     options: load::Options,
     allows_truncation: bool,
     damaged_bytes_max: u64,
@@ -53,7 +54,9 @@ pub(super) fn prepare(
     let mut present = files.list(true, appends);
     let chosen = files.choose(appends).map_err(|error| with_cure(&error));
     let first_file = chosen.as_ref().ok().and_then(|chosen| chosen.as_ref()?.paths().first());
-    let origin = Origin::of(first_file.map(PathBuf::as_path), options.is_named_valkey);
+    // An append-only file without an RDB base names no writer, but the RDB file beside it may.
+    let suggests_valkey = Origin::of(Some(&files.dump()), options.is_named_valkey).is_valkey;
+    let origin = Origin::of(first_file.map(PathBuf::as_path), suggests_valkey);
     if !options.uses_dir() && !loads_own_dump(options, files) {
         return Ok(Start { record: Record::default(), origin, load: None });
     }
@@ -86,7 +89,7 @@ pub(super) fn prepare(
         Box::new(Load {
             folder: folder.path.clone(),
             chosen,
-            origin: origin.clone(),
+            modules: modules(&origin, options),
             options: load_options(options),
             allows_truncation: !options.refuses_truncated,
             damaged_bytes_max: options.damaged_bytes_max,
@@ -163,6 +166,13 @@ fn finish_load(folder: &Path) -> std::io::Result<()> {
     files::rename_durably(&folder.join(LOADING_FILE), &folder.join(LOADED_FILE))
 }
 
+/// As in Redis, the commands of an append-only file get the `bf-*` settings of the server that loads them.
+fn modules(origin: &Origin, options: &Options) -> SourceModules {
+    let mut modules = origin.modules();
+    modules.bloom_defaults = Some(SourceModules::BLOOM_SETTINGS.map(|name| options.settings[name].clone()));
+    modules
+}
+
 fn load_options(options: &Options) -> load::Options {
     load::Options {
         skip_unsupported: options.skips_unsupported,
@@ -192,7 +202,7 @@ impl FirstLoad for Load {
             Chosen::AppendOnly(parts) => {
                 let aof = AppendOnly {
                     parts,
-                    modules: self.origin.modules(),
+                    modules: self.modules.clone(),
                     allows_truncation: self.allows_truncation,
                     damaged_bytes_max: self.damaged_bytes_max,
                 };

@@ -15,18 +15,18 @@ const AUX: u8 = 0xfa;
 /// A server and its version.
 #[derive(Debug, Clone)]
 pub(super) struct Origin {
-    is_valkey: bool,
-    /// Empty if only the name of the program suggests this server.
+    pub(super) is_valkey: bool,
+    /// Empty if the server is only a guess.
     version: String,
 }
 
 impl Origin {
-    /// The server that has written `file`, or that Ringfort has written it for. Without one, the program's name decides.
-    pub(super) fn of(file: Option<&Path>, is_named_valkey: bool) -> Self {
-        Self::of_head(&file.map(head).unwrap_or_default(), is_named_valkey)
+    /// The server that has written `file`, or that Ringfort has written it for. Without one, `suggests_valkey` decides.
+    pub(super) fn of(file: Option<&Path>, suggests_valkey: bool) -> Self {
+        Self::of_head(&file.map(head).unwrap_or_default(), suggests_valkey)
     }
 
-    fn of_head(head: &[u8], is_named_valkey: bool) -> Self {
+    fn of_head(head: &[u8], suggests_valkey: bool) -> Self {
         let new = |is_valkey, version: &str| Self { is_valkey, version: version.to_owned() };
         let of_save = aux(head, SAVE_AUX_NAME).and_then(|text| text.split_once(' '));
         let writer = match (of_save, aux(head, "valkey-ver")) {
@@ -35,8 +35,8 @@ impl Origin {
             (None, None) => aux(head, "redis-ver").map(|version| new(false, version)),
         };
         // Valkey also opens the files of Redis before 7.4.
-        let fits_name = |writer: &Self| !is_named_valkey || writer.is_valkey || writer.is_from([7, 4]);
-        writer.filter(fits_name).unwrap_or_else(|| new(is_named_valkey, ""))
+        let fits_guess = |writer: &Self| !suggests_valkey || writer.is_valkey || writer.is_from([7, 4]);
+        writer.filter(fits_guess).unwrap_or_else(|| new(suggests_valkey, ""))
     }
 
     /// The text by which [`Origin::of`] recognises this origin in a file of Ringfort.
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn the_file_decides_unless_it_could_be_of_the_named_server() {
-        for (head, is_named_valkey, server) in [
+        for (head, suggests_valkey, server) in [
             (&b""[..], false, Server::Redis),
             (b"", true, Server::Valkey),
             (b"VALKEY080\xfa\x0avalkey-ver\x059.1.0", false, Server::ValkeyFrom9_1),
@@ -100,7 +100,7 @@ mod tests {
             (b"REDIS0010\xfa\x0dringfort-save\x0cValkey 9.0.1", false, Server::Valkey),
             (b"REDIS0010\xfa\x0dringfort-save\x03yes", true, Server::Valkey),
         ] {
-            assert_eq!(Origin::of_head(head, is_named_valkey).server(), server, "{}", head.escape_ascii());
+            assert_eq!(Origin::of_head(head, suggests_valkey).server(), server, "{}", head.escape_ascii());
         }
     }
 }

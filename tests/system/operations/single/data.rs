@@ -164,12 +164,22 @@ fn appendonly_chooses_an_old_file_whose_keys_do_not_expire_early() {
 }
 
 #[test]
-fn filters_of_unknown_sizes_cause_one_warning_and_a_full_one_no_error() {
+fn new_filters_get_the_sizes_of_the_options_and_a_full_one_is_no_error() {
     let place = Place::new();
-    place.write("appendonly.aof", &commands("BF.RESERVE f 0.001 1 NONSCALING; BF.ADD f a; BF.ADD f b"));
-    let (server, mut client) = place.serve("--appendonly yes");
+    place.write(
+        "appendonly.aof",
+        &commands("BF.RESERVE f 0.001 1 NONSCALING; BF.ADD f a; BF.ADD f b; BF.ADD g a"),
+    );
+    let (mut server, mut client) =
+        place.serve("--appendonly yes --bf-initial-size 700 --bf-error-rate 0.001");
     assert_eq!(client.call("BF.CARD f"), ":1\r\n");
-    assert_eq!(server.output().matches("bf-* settings are unknown").count(), 1, "{}", server.output());
+    assert_eq!(client.call("CONFIG SET bf-expansion-factor 5"), OK);
+    assert_eq!(client.call("EVAL return(redis.call('bf.add',KEYS[1],'a')) 1 h"), ":1\r\n");
+    server.kill();
+    let (_server, mut client) = place.serve("--appendonly yes");
+    for (line, value) in [("g CAPACITY", 700), ("g EXPANSION", 2), ("h CAPACITY", 700), ("h EXPANSION", 5)] {
+        assert_eq!(client.call(&format!("BF.INFO {line}")), format!("*1\r\n:{value}\r\n"), "{line}");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::{
     error::CommandError,
     number::parse_i64,
     types::{
-        bloom::{BloomError, BloomError::Argument, Parameters},
+        bloom::{BloomDefaults, BloomError, BloomError::Argument, Parameters},
         score,
     },
 };
@@ -31,10 +31,14 @@ pub(super) struct Addition<'a> {
 
 impl<'a> Addition<'a> {
     #[inline]
-    pub(super) fn parse(command: Command, mut args: &'a [&'a [u8]]) -> Result<Self, CommandError> {
+    pub(super) fn parse(
+        command: Command,
+        mut args: &'a [&'a [u8]],
+        defaults: BloomDefaults,
+    ) -> Result<Self, CommandError> {
         let parameters = match (command, args) {
-            (Command::BfAdd, [_]) | (Command::BfMAdd, _) => Some(Parameters::default()),
-            (Command::BfInsert, _) => take_insert_options(&mut args)?,
+            (Command::BfAdd, [_]) | (Command::BfMAdd, _) => Some(parameters_of(defaults)),
+            (Command::BfInsert, _) => take_insert_options(&mut args, defaults)?,
             _ => return Err(arity(command)),
         };
         if args.is_empty() { Err(arity(command)) } else { Ok(Self { command, parameters, items: args }) }
@@ -42,13 +46,13 @@ impl<'a> Addition<'a> {
 }
 
 /// Parses `error capacity [EXPANSION n] [NONSCALING]`. As in Redis, other words are ignored.
-pub(super) fn parse_reserve(args: &[&[u8]]) -> Result<Parameters, CommandError> {
+pub(super) fn parse_reserve(args: &[&[u8]], defaults: BloomDefaults) -> Result<Parameters, CommandError> {
     let [error, capacity, options @ ..] = args else { return Err(arity(Command::BfReserve)) };
     let mut parameters = Parameters {
         error: parse_error(error)?,
         capacity: parse_capacity(capacity)?,
         is_nonscaling: options.iter().any(|word| is_option(word, "nonscaling")),
-        ..Parameters::default()
+        ..parameters_of(defaults)
     };
     if let Some(at) = options.iter().rposition(|word| is_option(word, "expansion")) {
         parameters.expansion = parse_expansion(options.get(at + 1).ok_or(Argument("no expansion"))?)?;
@@ -64,9 +68,12 @@ pub(super) fn parse_cursor(text: &[u8]) -> Result<i64, BloomError> {
 }
 
 /// Takes `[CAPACITY n] [ERROR e] [EXPANSION n] [NOCREATE] [NONSCALING] ITEMS` from the front of `args`.
-fn take_insert_options(args: &mut &[&[u8]]) -> Result<Option<Parameters>, CommandError> {
+fn take_insert_options(
+    args: &mut &[&[u8]],
+    defaults: BloomDefaults,
+) -> Result<Option<Parameters>, CommandError> {
     let mut next = || args.split_off_first().copied().ok_or_else(|| arity(Command::BfInsert));
-    let mut parameters = Parameters::default();
+    let mut parameters = parameters_of(defaults);
     let mut can_create = true;
     loop {
         match next()? {
@@ -81,6 +88,15 @@ fn take_insert_options(args: &mut &[&[u8]]) -> Result<Option<Parameters>, Comman
                 None => return Err(Argument("Unknown argument received").into()),
             },
         }
+    }
+}
+
+fn parameters_of(defaults: BloomDefaults) -> Parameters {
+    Parameters {
+        error: f64::from_bits(defaults.error_bits).min(ERROR_MAX),
+        capacity: defaults.capacity.into(),
+        expansion: defaults.expansion.into(),
+        is_nonscaling: false,
     }
 }
 

@@ -190,7 +190,7 @@ fn growth_is_predicted() {
         for line in [first, "BF.ADD {t} c", "BF.ADD {t} d", &format!("BF.MADD {{t}} {}", numbers(0..150))] {
             let (command, args) = split(line);
             let old_len = stored(&session).map_or(0, <[u8]>::len);
-            let bound = growth(command, stored(&session), &args[1..], level::NEWEST);
+            let bound = growth(command, stored(&session), &args[1..], &session.store);
             session.run(line);
             let new = stored(&session).unwrap();
             assert_eq!((new.len() - old_len) as u64, bound, "{line}");

@@ -5,7 +5,18 @@ use super::{
     layout::{NONSCALING, SCALING},
 };
 
-/// What a client chooses for a new filter. The defaults are Redis's.
+/// The `bf-*` settings, which a new filter gets where its command names no value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BloomDefaults {
+    /// The bits of `bf-error-rate`, an `f64`.
+    pub error_bits: u64,
+    /// `bf-initial-size`.
+    pub capacity: u32,
+    /// `bf-expansion-factor`.
+    pub expansion: u32,
+}
+
+/// What a client chooses for a new filter.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Parameters {
     pub(crate) error: f64,
@@ -28,9 +39,21 @@ pub(crate) struct BlankFilter {
 #[derive(Debug)]
 pub(crate) struct FilterBuilder(Vec<u8>);
 
-impl Default for Parameters {
+impl Default for BloomDefaults {
+    /// The defaults of Redis.
     fn default() -> Self {
-        Self { error: 0.01, capacity: 100, expansion: 2, is_nonscaling: false }
+        Self { error_bits: 0.01_f64.to_bits(), capacity: 100, expansion: 2 }
+    }
+}
+
+impl BloomDefaults {
+    pub(crate) fn to_words(self) -> [u32; 4] {
+        [self.error_bits as u32, (self.error_bits >> 32) as u32, self.capacity, self.expansion]
+    }
+
+    /// The inverse of [`BloomDefaults::to_words`].
+    pub(crate) fn from_words([error_low, error_high, capacity, expansion]: [u32; 4]) -> Self {
+        Self { error_bits: u64::from(error_high) << 32 | u64::from(error_low), capacity, expansion }
     }
 }
 

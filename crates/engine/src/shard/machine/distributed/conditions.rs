@@ -1,7 +1,7 @@
 //! What a command's result depends on, besides its keys and its seed.
 
 use crate::shard::machine::PartitionMachine;
-use ringfort_store::{MemoryLimit, Store, Thresholds};
+use ringfort_store::{BloomDefaults, MemoryLimit, Store, Thresholds};
 use ringfort_wire::distributed::StepAnswer;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::internal::put_grant_time;
@@ -14,6 +14,7 @@ pub(crate) struct Conditions {
     pub(in crate::shard::machine) time_ms: u64,
     pub(in crate::shard::machine) level: u16,
     thresholds: Thresholds,
+    bloom: BloomDefaults,
     /// Whether the hold is that of an import.
     pub(in crate::shard::machine) is_import: bool,
 }
@@ -25,6 +26,7 @@ impl PartitionMachine {
             time_ms: self.log_time_ms,
             level: self.level,
             thresholds: *self.store.thresholds(),
+            bloom: self.store.limit().bloom,
             is_import: false,
         }
     }
@@ -56,19 +58,23 @@ impl Conditions {
         store.set_log_time(self.time_ms);
         store.set_level(self.level);
         store.set_importing(self.is_import);
-        store.set_limit(MemoryLimit { thresholds: self.thresholds, ..*store.limit() });
+        store.set_limit(self.applied_to(*store.limit()));
     }
 
-    /// Appends the time (8), the level (2), and the length (4) and the bytes of a default limit with the thresholds.
+    fn applied_to(self, limit: MemoryLimit) -> MemoryLimit {
+        MemoryLimit { thresholds: self.thresholds, bloom: self.bloom, ..limit }
+    }
+
+    /// Appends the time (8), the level (2), and the length (4) and the bytes of a default limit with these sizes.
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.time_ms.to_le_bytes());
         out.extend_from_slice(&self.level.to_le_bytes());
-        put_bytes(out, &MemoryLimit { thresholds: self.thresholds, ..MemoryLimit::default() }.encode());
+        put_bytes(out, &self.applied_to(MemoryLimit::default()).encode());
     }
 
     pub(super) fn decode(r: &mut Reader<'_>, is_import: bool) -> Result<Self, WireError> {
         let (time_ms, level) = (r.u64()?, r.u16()?);
         let limit = MemoryLimit::decode(r.bytes()?).ok_or_else(|| r.malformed())?;
-        Ok(Self { time_ms, level, thresholds: limit.thresholds, is_import })
+        Ok(Self { time_ms, level, thresholds: limit.thresholds, bloom: limit.bloom, is_import })
     }
 }
