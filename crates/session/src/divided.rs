@@ -131,6 +131,8 @@ impl Session {
         self.input.splice(..0, piece);
         self.is_starved = false;
         self.divided = Some(divided);
+        // A client that has closed its connection gets the whole command executed, however long that takes.
+        self.departed_us = self.departed_us.map(|_| self.connection.clients.now_us());
         // A host that answers at once would otherwise execute all pieces in one turn.
         self.yield_before_next_command();
     }

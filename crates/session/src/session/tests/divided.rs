@@ -76,6 +76,22 @@ fn a_failed_piece_ends_the_command_and_tells_what_was_done() {
 }
 
 #[test]
+fn all_pieces_run_after_the_client_has_gone() {
+    let (mut pair, mut pieces) = (Pair::new(), 0);
+    pair.sessions[0].push_input(&heavy("SADD k"));
+    while pair.sessions[0].outlives_connection() {
+        pair.set_now(pieces * 1_000_000);
+        let session = &mut pair.sessions[0];
+        session.resume();
+        if let Some(ticket) = session.next(&pair.host).map(|command| command.ticket) {
+            session.answer(ticket, b":5\r\n");
+            pieces += 1;
+        }
+    }
+    assert_eq!(pieces, 60);
+}
+
+#[test]
 fn a_refusal_names_the_limit() {
     let refused = "-ERR this command may have at most 1048576 arguments and 48 MiB";
     let output = |input: &[&[u8]]| run(&proxy(), input, |_, _| panic!("nothing is executed"));
