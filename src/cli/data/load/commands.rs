@@ -207,7 +207,8 @@ pub(super) fn write_pieces(key: &[u8], value: &Value, sink: &mut impl Sink) -> a
         )?,
         Value::Hash(hash) => pieces.in_chunks(
             hash.iter(),
-            |it| it.0.len() + it.1.len(),
+            // The command that sets a field's expiry repeats the key.
+            |(field, value, at)| field.len() + value.len() + at.map_or(0, |_| key.len()),
             |pieces, fields| {
                 pieces
                     .command(Command::HSet, fields.iter().flat_map(|(field, value, _)| [*field, *value]))?;
