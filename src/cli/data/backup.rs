@@ -144,6 +144,7 @@ fn write_cluster(
     for partition in cluster.map.partitions.iter() {
         let machine = reader.read(partition)?;
         pins.release_through(partition);
+        check_complete(&machine)?;
         writer.write(&machine)?;
     }
     let written = writer.finish()?;

@@ -14,6 +14,7 @@ use serde_json::json;
 use super::file::RdbFile;
 use super::writer::{Head, Server, Writer, Written};
 use crate::cli::admin::users;
+use crate::cli::data::promote::databases_named;
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::cli::terminal::time;
@@ -39,7 +40,7 @@ pub(super) struct FolderArgs {
     #[arg(long, value_name = "TIME", requires = "data_dir", conflicts_with_all = ["config", "at"])]
     #[arg(value_parser = |text: &str| time::parse(text, SystemClock.now().wall_ms))]
     until: Option<u64>,
-    /// Write the file although the folder lacks partitions, or parts of transactions and thereby the writes after them
+    /// Write the file although the folder lacks partitions, or parts of a restore or of transactions
     #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
     accept_loss: bool,
     /// Has no effect: the last logged writes are always applied
@@ -144,11 +145,26 @@ pub(super) fn back_up(
     };
     let mut writer = Writer::begin(file, server, &head, progress)?;
     progress.phase("writing", Total::Keys(partitions.keys()));
+    let mut loading = 0;
     for &partition in cut.indexes.keys() {
         let machine = partitions.rebuild(partition, &cut);
-        writer.write(&machine.map_err(|why| anyhow::anyhow!("partition {}: {why}", partition.0))?)?;
+        let machine = machine.map_err(|why| anyhow::anyhow!("partition {}: {why}", partition.0))?;
+        loading |= machine.store().loading();
+        anyhow::ensure!(
+            loading == 0 || args.accept_loss,
+            "{}; --accept-loss writes that part",
+            describe_loading(loading)
+        );
+        writer.write(&machine)?;
+    }
+    if loading != 0 {
+        progress.warn(&describe_loading(loading));
     }
     writer.finish()
+}
+
+fn describe_loading(databases: u32) -> String {
+    format!("a restore or an import had loaded only a part of {}", databases_named(databases))
 }
 
 impl<'a> Reader<'a> {

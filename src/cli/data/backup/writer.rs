@@ -142,7 +142,6 @@ impl<'a> Writer<'a> {
 
     /// Writes the keys of a partition.
     pub(super) fn write(&mut self, machine: &PartitionMachine) -> anyhow::Result<()> {
-        super::check_complete(machine)?;
         let Self { file, progress, written } = self;
         let backlen = written.server.backlen();
         let on_key = &mut |database: u8, key: &[u8], features: Features| {
