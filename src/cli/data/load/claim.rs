@@ -140,6 +140,13 @@ impl Claim {
         drop(entry);
         wait_for_partitions(&map)
     }
+
+    /// Whether the map shows that the restore has lost its databases, as after a long stall.
+    pub(super) fn is_taken(&self) -> bool {
+        let Entry { registry, id, .. } = &mut *self.0.lock();
+        let own = |map: &ClusterMap| id.and_then(|id| map.following().import(id));
+        registry.current_map().is_ok_and(|map| own(&map).is_none_or(|own| own.is_replaced))
+    }
 }
 
 impl Drop for Claim {

@@ -3,6 +3,7 @@
 use rustix::process::Signal;
 
 use super::{File, LIBRARY, command, restore};
+use crate::operations::backup::folder::back_up_folder;
 use crate::support::client::{pipeline, wait_for_part};
 use crate::support::cluster::{Cluster, START};
 use crate::support::process::Process;
@@ -96,13 +97,21 @@ fn an_interrupted_restore_leaves_its_databases_loading_and_names_the_way_out() {
 }
 
 #[test]
-fn a_killed_restore_is_replaced_by_the_next() {
-    let cluster = Cluster::one_node();
-    paused_restore(&cluster).kill();
-    unpause(&cluster);
+fn a_silent_restore_is_replaced_by_the_next_also_after_a_crash_of_the_cluster() {
+    let mut cluster = Cluster::one_node();
+    let mut silent = paused_restore(&cluster);
+    silent.signal(Signal::STOP);
+    cluster.kill(0);
+    let folder = cluster.node_folder(0);
+    assert!(back_up_folder(&folder, &[]).is_err_and(|said| said.contains("only a part of database 0")));
+    assert!(back_up_folder(&folder, &["--accept-loss"]).is_ok());
+    cluster.start_node(0);
+    wait_for_part(&mut cluster.client(), "GET a", "LOADING Ringfort is loading");
     assert_tool_says(&cluster, "status", "if it has died, run it again with --replace or --merge");
     // The new file has no key in the database that was left.
     restore(&cluster, &File::new().database(1).string("c", "file").end(), "--replace").unwrap();
+    silent.signal(Signal::CONT);
+    silent.fails_with("has taken the databases of this restore");
     assert_eq!(cluster.client().call("DBSIZE"), ":0\r\n");
 }
 
