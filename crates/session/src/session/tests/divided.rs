@@ -1,6 +1,7 @@
 //! Commands that are too large for one request.
 
 use super::*;
+use crate::Args;
 
 /// Encodes a command of `head` and of `count` further arguments, each of which has `len` bytes.
 fn large(head: &str, count: usize, len: usize) -> Vec<u8> {
