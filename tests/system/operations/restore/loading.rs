@@ -3,11 +3,10 @@
 use rustix::process::Signal;
 
 use super::{File, LIBRARY, command, restore};
-use crate::operations::backup::folder::back_up_folder;
 use crate::support::client::{pipeline, wait_for_part};
 use crate::support::cluster::{Cluster, START};
 use crate::support::process::Process;
-use crate::support::tool::outcome;
+use crate::support::tool::{exits_with, outcome, subcommand};
 
 fn two_keys() -> Vec<u8> {
     File::new().string("a", "file").string("b", "file").end()
@@ -102,9 +101,11 @@ fn a_silent_restore_is_replaced_by_the_next_also_after_a_crash_of_the_cluster() 
     let mut silent = paused_restore(&cluster);
     silent.signal(Signal::STOP);
     cluster.kill(0);
-    let folder = cluster.node_folder(0);
-    assert!(back_up_folder(&folder, &[]).is_err_and(|said| said.contains("only a part of database 0")));
-    assert!(back_up_folder(&folder, &["--accept-loss"]).is_ok());
+    for (flags, code) in [(&[][..], 1), (&["--accept-loss"], 0)] {
+        let mut backup = subcommand(["backup", "-", "--data-dir"]);
+        exits_with(backup.arg(cluster.node_folder(0)).args(flags), code, "only a part of database 0")
+            .unwrap();
+    }
     cluster.start_node(0);
     wait_for_part(&mut cluster.client(), "GET a", "LOADING Ringfort is loading");
     assert_tool_says(&cluster, "status", "if it has died, run it again with --replace or --merge");
