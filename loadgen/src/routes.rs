@@ -24,8 +24,6 @@ pub struct Routes {
     by_slot: Vec<Option<u16>>,
     /// The rule of a Ringfort cluster for the slots of keys, which spares a redirection for each implied tag.
     tags: ImpliedTags,
-    /// The database of the keys. In Ringfort, some databases have all their keys in one slot.
-    database: u8,
 }
 
 impl Routes {
@@ -40,7 +38,7 @@ impl Routes {
             match Self::fetch_from(&endpoint).await {
                 Ok(routes) => {
                     look_up(&routes.addresses).await;
-                    return Ok(Self { database: endpoint.database, ..routes });
+                    return Ok(routes);
                 }
                 Err(error) => last = error,
             }
@@ -133,7 +131,7 @@ impl Routes {
     }
 
     pub(crate) fn slot_of(&self, key: &[u8]) -> Slot {
-        self.tags.slot_in(self.database, key)
+        self.tags.slot_of(key)
     }
 
     /// The index in [`Self::addresses`] of the node that serves `slot`, if any does.
@@ -212,8 +210,7 @@ mod tests {
     #[test]
     fn ask_moves_an_implied_tag_and_not_the_slot_that_it_names() {
         let tags = ImpliedTags::new(["key:"]).expect("a valid prefix");
-        let mut routes =
-            Routes { addresses: vec!["a:1".into()], by_slot: vec![Some(0); SLOTS.into()], tags, database: 0 };
+        let mut routes = Routes { addresses: vec!["a:1".into()], by_slot: vec![Some(0); SLOTS.into()], tags };
         assert!(routes.learn(b"ASK 7 b:2"));
         assert_eq!([routes.of_key(b"key:1"), routes.address(Slot(7))], [Some("b:2"), Some("a:1")]);
     }

@@ -16,6 +16,8 @@ const FIRST_RATE: f64 = 1000.0;
 const STEP: f64 = 4.0;
 /// The search ends when a failed rate is at most this factor above a passed one.
 const PRECISION: f64 = 1.05;
+/// The share of its duration by which a trial may overrun, beyond its median latency.
+const LAG_MAX: f64 = 0.02;
 /// Number of requests that a trial needs for a 99th percentile.
 const REQUESTS_MIN: f64 = 100.0;
 /// Bounds the search even if a server keeps every rate.
@@ -59,7 +61,9 @@ pub(super) fn search(
         let summary = run(&Options { rate: Some(rate), round, progress: false, ..options.clone() })?;
         let is_sound = summary.problems.is_empty() && 100 * summary.errors <= summary.operations;
         let (ops_per_second, p99_us) = (summary.ops_per_second, summary.latency.p99_us);
-        let passed = is_sound && p99_us <= p99_max.as_secs_f64() * 1e6;
+        // In a short trial, a backlog can keep growing and still stay within the percentile.
+        let seconds_max = options.duration.as_secs_f64() * (1.0 + LAG_MAX) + summary.latency.p50_us / 1e6;
+        let passed = is_sound && p99_us <= p99_max.as_secs_f64() * 1e6 && summary.seconds <= seconds_max;
         let is_repetition = search.trials.last().is_some_and(|trial| trial.rate == rate);
         search.trials.push(Trial { rate, ops_per_second, p99_us, passed });
         if options.progress {
@@ -128,6 +132,16 @@ mod tests {
                 assert!(summary.latency.p99_us == 1000.0 && summary.problems.is_empty());
             }
         }
+    }
+
+    #[test]
+    fn a_rate_that_the_server_falls_behind_is_not_kept() {
+        let run = |options: &Options| {
+            let seconds = options.duration.as_secs_f64() * options.rate.unwrap() / 5000.0;
+            Ok(Summary { seconds, ..Summary::default() })
+        };
+        let search = search(&Options::default(), Duration::MAX, run).unwrap().search.unwrap();
+        assert!((4800.0..=5100.0).contains(&search.rate.unwrap()), "{search:?}");
     }
 
     #[test]

@@ -482,7 +482,10 @@ fn the_tools_connect_by_tls() {
             format!("bench fill --target {node} --cluster --keys 8 --clients 1 --value-bytes 300000"),
             "fill".to_owned(),
         ),
-        (format!("bench --target {proxy} --keys 8 --clients 2 --rate 50 --duration 200ms"), "p99".to_owned()),
+        (
+            format!("bench --target {proxy} --keys 8 --clients 2 --pipeline 1 --duration 200ms"),
+            "p99".to_owned(),
+        ),
         (format!("check --target {proxy} --clients 2 --duration 200ms"), "lost 0".to_owned()),
     ] {
         let (is_ok, text) = run(format!("{line} --cacert ca.crt --cert client.pem"));

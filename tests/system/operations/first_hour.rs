@@ -212,7 +212,7 @@ fn the_one_binary_fills_measures_and_checks() {
     assert!(
         ends(home.ringfort(&format!("bench replay --at {at}")).arg(trace), 0).contains("hits 1, misses 2")
     );
-    assert!(run("bench --duration 1s --rate 200").contains(&format!("-> {at}")));
+    assert!(run("bench --duration 1s --clients 1 --pipeline 1").contains(&format!("-> {at}")));
     assert!(run("check --duration 1s --rate 200").contains("lost 0, stale 0, duplicated 0"));
     assert!(ends(&mut home.ringfort("bench"), 2).contains("--target"));
     up.stop();
