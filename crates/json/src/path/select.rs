@@ -171,15 +171,15 @@ impl<'a> Evaluation<'a, '_, '_> {
         segment: &Segment,
         found: &mut Vec<Node<'a>>,
     ) -> Result<(), Error> {
+        // The filters of other servers also test a scalar. Valkey's do not if the segment has descended to it.
+        let tests_scalars =
+            self.meaning == Meaning::OlderRedis || self.meaning == Meaning::Valkey && !segment.is_descendant;
         let mut open = Vec::new();
         let mut next = Some(input);
         loop {
             self.budget.spend(1).await?;
             match next {
-                // Valkey's filters also test a scalar, unless the segment has descended to it.
-                Some(node)
-                    if node.count() > 0 || self.meaning == Meaning::Valkey && !segment.is_descendant =>
-                {
+                Some(node) if node.count() > 0 || tests_scalars => {
                     for selector in &segment.selectors {
                         self.selector(node, selector, found).await?;
                     }
@@ -221,9 +221,19 @@ impl<'a> Evaluation<'a, '_, '_> {
                     self.push(found, node)?;
                 }
             }
+            // Only some of the earlier versions of Redis select a scalar by a filter on itself.
+            Selector::Filter(expression) if self.meaning == Meaning::OlderRedis && !node.is_container() => {
+                if self.test(node, expression).await? {
+                    return Err(Error::OtherMeaning);
+                }
+            }
             Selector::Filter(expression) => {
                 for child in node.children() {
                     if self.test(child.value, expression).await? {
+                        // Some of those versions write to the object in the place of its member.
+                        if self.meaning == Meaning::OlderRedis && node.json_type() == Type::Object {
+                            return Err(Error::OtherMeaning);
+                        }
                         self.push(found, child.value)?;
                     }
                 }

@@ -113,6 +113,9 @@ fn writes_of_redis_have_the_results_of_its_version_or_are_refused() {
         [1]; DEL $[0] -> []
         {}; SET ["A\\B"] 1 -> refused
         {}; MSET .a 1 k .a 2 -> refused
+        {"a":1}; SET $.a[?(@==1)] 2 -> refused
+        {"a":{"b":1}}; SET $.a[?(@==1)] 2 -> refused
+        {"a":[{"b":1}]}; SET $..[?(@.b==1)].b 2 -> {"a":[{"b":2}]}
         [[1,2],3]; DEL $[?(@[*]==1)] -> refused
         {"a":{"a":1}}; SET $..a {"a":2} -> refused
         [9223372036854775807]; NUMINCRBY $[0] 1 -> refused"#;
