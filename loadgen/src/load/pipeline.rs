@@ -13,13 +13,13 @@ use super::stats::Reads;
 pub(super) struct Op {
     /// When the operation was due, in nanoseconds since the start. `u64::MAX` until it is due.
     pub(super) due_ns: u64,
-    /// The number of its first key.
+    /// The number of the first key.
     pub(super) key: u64,
     /// An index into the program's operations.
     pub(super) operation: u8,
-    /// How often a node has redirected it.
+    /// How often a node has redirected the operation.
     pub(super) redirects: u8,
-    /// Whether its first part has been answered, as the read of a read-modify-write.
+    /// Whether the first part has been answered, as the read of a read-modify-write.
     pub(super) is_follow_up: bool,
 }
 
@@ -92,12 +92,14 @@ impl Pipeline {
 
     /// Moves all of `other`, of which nothing has been sent, to the end.
     pub(super) fn append(&mut self, other: &mut Self) {
-        if self.out.is_empty() {
+        // A closed loop's connection is idle between batches, so a batch is never copied.
+        if self.out.is_empty() && self.expected.is_empty() {
             std::mem::swap(&mut self.out, &mut other.out);
+            std::mem::swap(&mut self.expected, &mut other.expected);
         } else {
             self.out.append(&mut other.out);
+            self.expected.append(&mut other.expected);
         }
-        self.expected.append(&mut other.expected);
         self.operations += std::mem::take(&mut other.operations);
     }
 

@@ -36,7 +36,7 @@ pub(super) struct Operation {
 #[derive(Debug)]
 pub(super) enum Kind {
     Plain,
-    /// Its key is a new record.
+    /// The key is that of a new record.
     Insert,
     /// If the read misses, this template writes the key.
     WriteOnMiss(Template),

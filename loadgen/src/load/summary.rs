@@ -26,7 +26,7 @@ pub struct Summary {
     pub not_sent: u64,
     /// Connections that broke, or could not be opened at the start.
     pub connections_lost: u64,
-    /// The address of the first of those, and the reason.
+    /// The address of the first lost connection, and the reason.
     pub first_loss: Option<String>,
     /// The duration in seconds, or the time until the last reply if that is longer.
     pub seconds: f64,

@@ -88,7 +88,7 @@ struct Client {
 /// The operations of one link.
 #[derive(Debug, Default)]
 struct Queues {
-    /// Those that are not due yet.
+    /// The operations that are not due yet.
     drawn: Pipeline,
     due: Pipeline,
 }
