@@ -92,7 +92,10 @@ impl Saver {
         let folder = files::folder_of(&target);
         files::create_folder(folder).at("create", folder)?;
         let file_name = name.file_name().unwrap_or_default().display();
-        let temporary = RemovedOnDrop(folder.join(format!("temp-{}-{file_name}", std::process::id())));
+        // With one name, a save replaces what a crash has left. But servers without a folder may share a `dbfilename`.
+        let owner =
+            if self.folder.is_some() { "ringfort".to_owned() } else { std::process::id().to_string() };
+        let temporary = RemovedOnDrop(folder.join(format!("temp-{owner}-{file_name}")));
         Ok(NewFile { name: name.to_owned(), target, temporary })
     }
 

@@ -96,7 +96,9 @@ fn a_file_that_is_not_loaded_wholly_outlives_the_save() {
     let file = commands("TS.ADD t 1 1; INCR k");
     place.write("dump.rdb", &dump(5));
     place.write("appendonly.aof", &file);
+    place.write("temp-ringfort-dump.rdb", b"of a save that has crashed");
     place.serve("--appendonly yes --skip-unsupported").0.stop();
+    assert!(!place.path("temp-ringfort-dump.rdb").exists());
     assert_eq!([place.unloaded("dump.rdb"), place.unloaded("appendonly.aof")], [dump(5), file]);
     fs::remove_dir_all(place.path("dump.ringfort")).unwrap();
     assert_eq!(place.serve("--appendonly yes").1.call("INCR k"), ":2\r\n");
