@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::events::{Event, EventKind, shortened};
 use crate::multi::transaction::Transaction;
 use crate::{Answer, Args, Ticket};
-use ringfort_resp::internal::{ErrorClass, NOTHING_CHANGED};
+use ringfort_resp::internal::{DATABASE_LOADING, ErrorClass, NOTHING_CHANGED};
 use ringfort_resp::{Command, parse_i64};
 use ringfort_script::Sha;
 use ringfort_wire::internal::FlushTime;
@@ -95,6 +95,7 @@ impl Session {
             // RINGFORT DISCONNECT has acted on this port, whatever the others answer.
             Some(_) if audit.event.kind == EventKind::Clients => record_unknown(audit.event),
             Some(ErrorClass::Rejected(_) | ErrorClass::ReadOnly) => {}
+            Some(ErrorClass::Loading) if answer.bytes()[1..].starts_with(DATABASE_LOADING.as_bytes()) => {}
             // One partition's error does not undo the flush in the others.
             Some(_) if audit.event.kind == EventKind::Flush => record_unknown(audit.event),
             Some(_) => {}
