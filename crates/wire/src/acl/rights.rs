@@ -204,7 +204,11 @@ impl Grant {
         // These commands read the values of keys that their arguments do not name.
         let unnamed = match spec.command {
             Command::Sort | Command::SortRo => sort_pattern(call).map(|i| (Reason::SortPattern, i)),
-            Command::Ringfort if spec.short_name() == "backup" => Some((Reason::Key, 0)),
+            Command::Ringfort if spec.short_name() == "backup" => {
+                // A probe only counts keys, and a restore by a user with key patterns needs it.
+                let is_probe = argc > 2 && arg(2).eq_ignore_ascii_case(b"probe");
+                (!is_probe).then_some((Reason::Key, 0))
+            }
             _ => None,
         };
         unnamed.filter(|_| !self.keys.include(b"*", READ, work_left)).map_or(Ok(()), Err)

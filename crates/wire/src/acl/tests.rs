@@ -148,11 +148,12 @@ fn one_selector_must_allow_all_that_a_command_uses() {
 
 #[test]
 fn reading_unnamed_keys_needs_the_right_to_read_all() {
-    for command in ["SORT k BY x*", "RINGFORT BACKUP PROBE 1"] {
+    for command in ["SORT k BY x*", "RINGFORT BACKUP READ 1 7 0 100"] {
         assert_ne!(verdict(&rights("+@all ~?*"), command), "OK");
         assert_eq!(verdict(&rights("+@all %R~*"), command), "OK");
     }
     assert_eq!(verdict(&rights("+@all %R~*"), "GET "), "Key ");
+    assert_eq!(verdict(&rights("+@all ~app:*"), "RINGFORT BACKUP PROBE 1"), "OK");
 }
 
 #[test]
