@@ -4,7 +4,7 @@ use rustix::process::Signal;
 
 use super::several::follow;
 use super::{Pair, ends, wait_for};
-use crate::support::client::{Client, encode};
+use crate::support::client::Client;
 use crate::support::cluster::START;
 use crate::support::contents::contents;
 use crate::support::wait::eventually;
@@ -52,8 +52,7 @@ fn a_transaction_beyond_the_limits_is_hidden_until_it_is_whole() {
     let mut client = pair.cluster.client();
     pair.write("MULTI; INCR a");
     for _ in 0..50 {
-        pair.source.send(&encode(&[b"SET", b"large", &vec![b'x'; 1 << 20]])).unwrap();
-        pair.source.reply();
+        pair.source.call_words(&[&b"SET"[..], b"large", &vec![b'x'; 1 << 20]]);
     }
     pair.write("INCR b; EXEC");
     read_until(&mut client, 1);

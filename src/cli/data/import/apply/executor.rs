@@ -8,6 +8,9 @@
 //! - With `--state`, a step that is not safe to repeat is committed with its place, or runs behind a place that is not done.
 //!   A restart that finds such a place takes a new copy.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_resp::Command;
@@ -35,20 +38,31 @@ pub(super) struct Executor<'a> {
     live: &'a Live<'a>,
     feed: &'a Feed<'a>,
     transactions: Transactions<'a>,
+    /// For each transaction of the present run that has changed anything, the number of its complete entries.
+    begun: RefCell<BTreeMap<u64, usize>>,
 }
 
 impl<'a> Executor<'a> {
     pub(super) fn new(live: &'a Live<'a>, feed: &'a Feed<'a>, kept: Option<&'a KeptStream>) -> Self {
-        Self { live, feed, transactions: Transactions::new(live, kept) }
+        Self { live, feed, transactions: Transactions::new(live, kept), begun: RefCell::default() }
     }
 
     /// Executes whole transactions. The databases that it hides stay so until [`Executor::reveal`].
     pub(super) fn run(&self, entries: &[Entry]) -> anyhow::Result<()> {
-        plan(entries).into_iter().try_for_each(|task| match task {
+        let was_whole = self.hidden() == 0;
+        let outcome = plan(entries).into_iter().try_for_each(|task| match task {
             Task::Hide(databases) => self.hide(databases),
             Task::Batch(batch) => self.execute(&batch),
             Task::Alone(entry) => self.execute_alone(entry),
-        })
+        });
+        let begun = self.begun.take();
+        let is_partial = |all: &[Entry]| begun.get(&all[0].transaction).is_some_and(|len| *len < all.len());
+        let mut transactions = entries.chunk_by(|one, next| one.transaction == next.transaction);
+        // An import that stops between two transactions leaves its databases readable.
+        if outcome.is_err() && was_whole && !transactions.any(is_partial) {
+            return outcome.and(self.reveal());
+        }
+        outcome
     }
 
     /// The set of the databases that refuse reads because of this primary.
@@ -64,6 +78,16 @@ impl<'a> Executor<'a> {
         self.set_hidden(self.hidden() | databases)
     }
 
+    /// Prepares for a change that takes several commands.
+    fn begin_pieces(&self, entry: &Entry) -> anyhow::Result<()> {
+        self.begun.borrow_mut().entry(entry.transaction).or_default();
+        self.hide(entry.change.databases())
+    }
+
+    fn note_complete(&self, entry: &Entry) {
+        *self.begun.borrow_mut().entry(entry.transaction).or_default() += 1;
+    }
+
     fn set_hidden(&self, databases: u32) -> anyhow::Result<()> {
         if databases == self.hidden() {
             return Ok(());
@@ -73,6 +97,7 @@ impl<'a> Executor<'a> {
 
     fn execute(&self, batch: &[&Entry]) -> anyhow::Result<()> {
         if self.commit(batch)? {
+            batch.iter().for_each(|entry| self.note_complete(entry));
             return Ok(());
         }
         let Some(halves) = halve(batch) else { return self.execute_alone(batch[0]) };
@@ -150,9 +175,9 @@ impl<'a> Executor<'a> {
             self.transactions.store(database, entry.step, false)?;
         }
         match &entry.change {
-            Change::Write(write) => self.write_alone(write, entry.change.databases())?,
+            Change::Write(write) => self.write_alone(write, entry)?,
             Change::Flush(databases) | Change::FlushPrimary(databases) => {
-                self.hide(*databases)?;
+                self.begin_pieces(entry)?;
                 databases_in(*databases).try_for_each(|it| flush::run(live, it, &self.feed.primary.slots))?;
             }
             // After an error the databases may be swapped, so the command cannot be sent again.
@@ -165,15 +190,16 @@ impl<'a> Executor<'a> {
                 })?;
             }
         }
+        self.note_complete(entry);
         self.transactions.store(database, entry.step, true)
     }
 
-    /// Executes a write that changes `databases` outside any transaction, and if need be in pieces.
-    fn write_alone(&self, write: &Write, databases: u32) -> anyhow::Result<()> {
+    /// Executes a write for `entry` outside any transaction, and if need be in pieces.
+    fn write_alone(&self, write: &Write, entry: &Entry) -> anyhow::Result<()> {
         let (live, what) = (self.live, write.describe());
         if !write.fits_a_request() {
             return if write.spec.command == Command::Restore {
-                self.hide(databases)?;
+                self.begin_pieces(entry)?;
                 large_keys::restore(live, write)
             } else if write.args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) {
                 let mib = VALUE_BYTES_MAX >> 20;
@@ -191,7 +217,7 @@ impl<'a> Executor<'a> {
                     return Ok(refusal);
                 }
             }
-            self.hide(databases)?;
+            self.begin_pieces(entry)?;
             large_keys::execute(live, connection, write)
         })?;
         let Some(error) = refusal else { return Ok(()) };
@@ -202,7 +228,7 @@ impl<'a> Executor<'a> {
             live.copy_again(why)
         } else if write.spec.command.is_json() && ErrorClass::of_cause(&error) != ErrorClass::WrongType {
             live.need_whole_value(&why)?;
-            self.write_alone(&write.replaced(Command::Del, &[&write.args[1]]), databases)
+            self.write_alone(&write.replaced(Command::Del, &[&write.args[1]]), entry)
         } else {
             live.skip(&why)
         }
