@@ -151,9 +151,10 @@ fn nothing_waits_for_a_stopped_import() {
     let Some(mut pair) = Pair::start() else { return };
     let import = follow(&mut pair, "URL");
     let mut client = pair.cluster.client();
+    assert_eq!(client.call("ACL SETUSER batch on nopass"), "+OK\r\n");
     for signal in [Signal::STOP, Signal::KILL] {
         import.signal(signal);
-        assert_eq!(client.call("RINGFORT DISCONNECT nobody"), ":0\r\n");
+        assert_eq!(client.call("RINGFORT DISCONNECT batch"), ":0\r\n");
         assert_eq!(client.call("CLIENT UNPAUSE"), "+OK\r\n");
     }
 }
