@@ -54,7 +54,7 @@ Environment:
   RINGFORT_SOURCE_PASSWORD  the other side's password, unless the URL has one")]
 pub(in crate::cli) struct Args {
     /// The other side: redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; rediss:// uses TLS
-    #[arg(value_name = "URL", required_unless_present = "twemproxy", conflicts_with = "twemproxy")]
+    #[arg(value_name = "URL", required = true, conflicts_with = "twemproxy")]
     urls: Vec<String>,
     /// Look at only about N keys of each side
     #[arg(long, value_name = "N")]

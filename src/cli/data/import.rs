@@ -86,7 +86,7 @@ Environment:
   RINGFORT_SOURCE_PASSWORD  the source's password, unless the URL has one")]
 pub(in crate::cli) struct Args {
     /// An RDB file, - for stdin, or redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; rediss:// uses TLS
-    #[arg(value_name = "SOURCE", required_unless_present = "twemproxy", conflicts_with = "twemproxy")]
+    #[arg(value_name = "SOURCE", required = true, conflicts_with = "twemproxy")]
     sources: Vec<OsString>,
     /// Only read the source, and print what it holds, what would stop an import, and how its settings differ; needs no cluster
     #[arg(long)]
