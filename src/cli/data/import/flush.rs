@@ -10,6 +10,7 @@ use super::apply::repeat;
 use super::cluster::{RETRY_PAUSE, may_pass};
 use super::large_keys::scan;
 use super::live::Live;
+use super::pool::Pool;
 use crate::cli::access::client::Client;
 use crate::cli::data::load::Slots;
 use crate::cli::process::pause;
@@ -22,8 +23,8 @@ const FLUSHED_KEYS: &str = "256";
 const DELETIONS_MAX: usize = 1 << 15;
 /// The count with which CLUSTER GETKEYSINSLOT lists a whole slot, or else fails.
 const ALL_KEYS: &str = "2147483647";
-/// Slots that one step of a flush lists whole.
-const LISTED_SLOTS: usize = 32;
+/// Most slots that one step of a flush lists whole.
+const LISTED_SLOTS_MAX: usize = 512;
 
 /// Whether a key is to be removed.
 type IsOwn<'a> = &'a dyn Fn(&[u8]) -> bool;
@@ -64,7 +65,10 @@ pub(super) fn of_pool(live: &Live<'_>, database: u8, is_own: IsOwn<'_>) -> anyho
             return empty_unsharded(connection, is_own);
         }
         let slots: Vec<u16> = (0..SLOTS).collect();
-        slots.chunks(LISTED_SLOTS).try_for_each(|slots| empty_slots(connection, is_own, slots, ALL_KEYS))
+        // A step lists about as many keys as it can delete at once.
+        let keys_per_slot = live.pool.as_ref().map_or(0, Pool::keys) / slots.len() + 1;
+        let step = (DELETIONS_MAX / keys_per_slot).clamp(1, LISTED_SLOTS_MAX);
+        slots.chunks(step).try_for_each(|slots| empty_slots(connection, is_own, slots, ALL_KEYS))
     })
 }
 

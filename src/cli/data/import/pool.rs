@@ -121,6 +121,11 @@ impl<'a> Pool<'a> {
         Ok(())
     }
 
+    /// The number of keys on all servers.
+    pub(super) fn keys(&self) -> usize {
+        self.owners.lock().len()
+    }
+
     /// The server whose value the cluster has for a key.
     pub(super) fn owner(&self, database: u8, name: &[u8]) -> Option<usize> {
         let owners = self.owners.lock();
