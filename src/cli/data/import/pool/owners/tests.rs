@@ -2,7 +2,7 @@ use super::*;
 use crate::replication::{Action, Rewriter};
 
 /// Takes lines of `SERVER COMMAND -> RESULT`, each as one batch. The result has the writes that the cluster executes,
-/// with `_` for an absent key, and then the dropped keys behind `!`. All keys that may be removed are.
+/// with `_` for an absent key, and then the dropped keys behind `!`. Only DEL removes a key.
 #[track_caller]
 fn run(table: &str) -> Owners {
     let mut owners = Owners::new(7);
@@ -14,6 +14,7 @@ fn run(table: &str) -> Owners {
                 shown.push(String::from_utf8(write.args.join(&b' ')).unwrap());
             }
         }
+        changes.removed.retain(|_, removal| *removal == Removal::Certain);
         changes.removed.keys().for_each(|key| owners.remove(server, owners.id_of(key)));
         for Dropped { key, .. } in changes.dropped {
             owners.confirm_deletion(owners.id_of(&key));
