@@ -11,7 +11,7 @@ use ringfort_wire::{ClusterMap, level};
 
 use crate::cli::access::client::{AccessDenied, Client};
 use crate::cli::access::cluster::with_connection;
-use crate::cli::access::find::{Target, address_of, connect, query_json};
+use crate::cli::access::find::{OtherCluster, Target, address_of, connect, query_json};
 use crate::cli::access::poller::Poller;
 use crate::cli::terminal::waiting::name_wait;
 
@@ -113,6 +113,13 @@ impl Registry {
             if outcome.as_ref().is_err_and(anyhow::Error::is::<AccessDenied>) {
                 return outcome;
             }
+            // Another cluster at the address of one dead node is no reason to stop asking the others.
+            let outcome = match outcome {
+                Err(error) if error.is::<OtherCluster>() && self.addresses.len() > 1 => {
+                    Err(anyhow::anyhow!("{error:#}"))
+                }
+                outcome => outcome,
+            };
             if let Some(answer) = poller.record(outcome).context("the cluster does not list its imports")? {
                 return Ok(answer);
             }
