@@ -55,6 +55,7 @@ pub mod internal {
     pub use crate::path::{
         Path, Syntax,
         imported::{Meaning, PathOptions},
+        prefixes::check_prefixes,
         select::Matcher,
     };
     pub use crate::print::{Format, Printer, print};

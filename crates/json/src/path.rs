@@ -1,13 +1,14 @@
 //! Paths: JSONPath (RFC 9535), with the legacy paths and the further forms of Redis.
 //!
 //! `parse` makes the tree that is defined here. `select` finds its matches, with `filter` for the expressions, `pattern` for
-//! regular expressions, and `lookup` for children by name or index. `imported` has the rules of other servers.
+//! regular expressions, and `lookup` for children by name or index. `imported` and `prefixes` have the rules of other servers.
 
 mod filter;
 pub(crate) mod imported;
 mod lookup;
 mod parse;
 mod pattern;
+pub(crate) mod prefixes;
 pub(crate) mod select;
 
 use crate::{builder::Document, error::Error};

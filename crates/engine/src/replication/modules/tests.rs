@@ -113,6 +113,10 @@ fn writes_of_redis_have_the_results_of_its_version_or_are_refused() {
         [1]; DEL $[0] -> []
         {}; SET ["A\\B"] 1 -> refused
         {}; MSET .a 1 k .a 2 -> refused
+        [0,1,2,3,4,5,6,7,8,9,10]; DEL $[1:] -> refused
+        [0,1,2,3,4,5,6,7,8,9,10]; DEL $[2:] -> [0,1]
+        {"x":1,"xy":{"x":1}}; DEL $..x -> refused
+        {"x":{"x":1},"y":{"x":1}}; DEL $..x -> {"y":{}}
         {"a":1}; SET $.a[?(@==1)] 2 -> refused
         {"a":{"b":1}}; SET $.a[?(@==1)] 2 -> refused
         {"a":[{"b":1}]}; SET $..[?(@.b==1)].b 2 -> {"a":[{"b":2}]}

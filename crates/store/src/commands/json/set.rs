@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringfort_json::internal::{
-    Budget, Change, Document, Edits, Error, Matcher, Meaning, Node, Path, Type, parse,
+    Budget, Change, Document, Edits, Error, Matcher, Meaning, Node, Path, Type, check_prefixes, parse,
 };
 use ringfort_resp::Command;
 
@@ -148,6 +148,7 @@ impl<'a> Plan<'a> {
         self.edits.next_part();
         let matches = self.matcher.select(path, budget).await?;
         self.matcher.check_disjoint(path, matches.iter().copied(), budget).await?;
+        check_prefixes(self.root, path, &matches, budget).await?;
         let is_valkey = path.options().meaning == Meaning::Valkey;
         if is_valkey {
             Box::pin(self.add_missing_members(path, value, budget)).await?;

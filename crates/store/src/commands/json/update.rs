@@ -2,7 +2,7 @@
 
 use ringfort_json::internal::{
     Budget, Change, Document, Edits, Error, Format, IntegerArrays, Matcher, Meaning, Node, Number, Operation,
-    Path, Type, parse, parse_elements,
+    Path, Type, check_prefixes, parse, parse_elements,
 };
 use ringfort_resp::{Command, Protocol};
 
@@ -74,7 +74,11 @@ async fn change_and_count(
 ) -> Result<Option<Outcome>, CommandError> {
     let budget = &mut context.budget;
     let mut edits = Edits::unrepeatable(root, path);
-    for node in Matcher::new(root).select(path, budget).await? {
+    let matches = Matcher::new(root).select(path, budget).await?;
+    if context.command != Command::JsonClear {
+        check_prefixes(root, path, &matches, budget).await?;
+    }
+    for node in matches {
         budget.spend(MATCH_STEPS).await?;
         if let Some(change) = change_of(node)? {
             edits.push(node, change, budget).await?;
