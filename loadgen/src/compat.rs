@@ -1,7 +1,5 @@
 //! Names and entry points of earlier releases, kept so that old callers still compile.
 
-use crate::check::history::{History, Violations};
-
 /// The public forms of `Check::run`.
 pub(crate) mod check {
     use crate::check::{Check, CheckError, Delivery, Findings, Locking, Options, Report, Transactions};
@@ -71,19 +69,5 @@ pub(crate) mod check {
             .with_locking(extras.locking)
             .with_leader_writes(extras.has_leader_writes)
             .run(end)
-    }
-}
-
-/// Old names in `check::history`.
-pub(crate) mod history {
-    #[doc(no_inline)]
-    pub use crate::check::history::Violations as Tally;
-}
-
-impl History {
-    /// The violations found so far, over all keys.
-    #[deprecated(since = "0.3.0", note = "renamed to `violations`")]
-    pub fn tally(&self) -> Violations {
-        self.violations()
     }
 }

@@ -23,7 +23,6 @@
 //! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
 //! offered to other programs, and may change in any release.
 
-mod compat;
 pub mod core;
 pub mod forwarder;
 pub mod gather;
@@ -42,8 +41,6 @@ pub use limits::Limits;
 pub use ringfort_session::link::LinkId;
 pub use server::{ProxyOptions, Running, ServerError, run, start};
 pub use upstream::{NODE_WORKERS_MAX, WantedLink};
-
-pub use crate::compat::root::*;
 
 #[cfg(test)]
 mod testing;

@@ -410,5 +410,3 @@ fn admit(shared: &Shared, worker: &mpsc::Sender<Accepted>, socket: ClientSocket)
         None => socket.turn_away(b"-ERR max number of clients reached\r\n"),
     }
 }
-
-pub use crate::compat::server::*;

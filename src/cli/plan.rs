@@ -18,9 +18,7 @@ use super::status::{self, NodeState, Status, fetch_status_of};
 use super::terminal::output::{ColorChoice, Style, counted, out, width};
 use crate::cli::terminal::waiting::name_wait;
 use crate::config::{Config, ConfigError, Place};
-use crate::meta::plan::{
-    ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan, plan_change,
-};
+use crate::meta::plan::{ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change};
 use restarts::Restarts;
 use ringfort_cluster::internal::split_plan::plan_split;
 use ringfort_ring::{NodeId, PartitionCount};
@@ -330,7 +328,7 @@ fn with_places(error: anyhow::Error, config: &Config, file: &Path) -> anyhow::Er
     let refusals = error.downcast_ref::<OtherName>().and_then(|other| {
         let map = ClusterMap::from_json(other.map.to_string().as_bytes()).ok()?;
         let wanted = Wanted { partitions: map.partitions, ..Wanted::of_config(config) };
-        plan(&map, &wanted, &ObservedCluster::default()).err()
+        plan_change(&map, &wanted, map.leader_preference(), &ObservedCluster::default()).err()
     });
     refusals.map_or(error, |refusals| refused(file, refusals))
 }

@@ -2,7 +2,6 @@
 //!
 //! Other programs use these modules through the crate `ringfort`, which re-exports those that are offered.
 
-mod compat;
 pub mod config;
 pub mod folders;
 #[doc(hidden)]

@@ -8,7 +8,6 @@
 //! Other programs use these modules through the crate `ringfort`, which re-exports those that are offered.
 
 pub mod clock;
-mod compat;
 pub mod failpoint;
 #[doc(hidden)]
 pub mod feed;

@@ -133,7 +133,7 @@ fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> WorkerCore<MemDisk> {
     map.nodes
         .iter()
         .filter(|node| node.id != *id)
-        .for_each(|node| core.peer_up_at(node.id.clone(), 1, FEATURE_LEVEL));
+        .for_each(|node| core.peer_up(node.id.clone(), 1, FEATURE_LEVEL));
     core
 }
 
@@ -237,8 +237,8 @@ impl Proxied {
         let mut proxy = Proxy::new(1, DEADLINE_US, shared.worker(0));
         assert!(proxy.update_map(cluster.map.clone()), "the proxy had no map");
         let link = proxy.wanted_links()[0].link;
-        assert!(proxy.link_up_at(link, 1, FEATURE_LEVEL, NOW.boot_us), "the proxy wanted the link");
-        let node_link = cluster.nodes[0].link_open_at(FEATURE_LEVEL);
+        assert!(proxy.link_up(link, 1, FEATURE_LEVEL, NOW.boot_us), "the proxy wanted the link");
+        let node_link = cluster.nodes[0].link_open(FEATURE_LEVEL);
         let open = |_| {
             let admission = shared.accept(100_000).expect("there is room for a client");
             proxy.client_open(admission, &Address::default())

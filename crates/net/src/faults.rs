@@ -16,7 +16,6 @@ use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use parking_lot::{Condvar, Mutex};
-use ringfort_session::internal::FAULTS_NOT_ENABLED;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -100,7 +99,6 @@ pub fn enable(nodes: impl IntoIterator<Item = (String, SocketAddr)>) -> io::Resu
         is_disk_slow: AtomicBool::new(false),
         quick: Condvar::new(),
     };
-    crate::compat::register_process_commands();
     if FAULTS.set(faults).is_ok() {
         tracing::warn!("faults are enabled: anyone who reaches a client port can cut links of this process");
         std::thread::Builder::new().name("faults".to_owned()).spawn(keep_time)?;
@@ -187,7 +185,9 @@ pub async fn greeted(stream: &TcpStream, name: &str) {
 /// # Errors
 /// The text of the error reply: faults are not enabled, the arguments are invalid, or the process cannot cut links.
 pub fn command(args: &[&[u8]]) -> Result<String, String> {
-    let faults = FAULTS.get().ok_or(FAULTS_NOT_ENABLED)?;
+    let faults = FAULTS
+        .get()
+        .ok_or("ERR faults are for tests and not enabled in this process: start it with --faults")?;
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let time = |millis: &[u8]| {
         let millis = core::str::from_utf8(millis).ok().and_then(|text| text.parse().ok());

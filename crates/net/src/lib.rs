@@ -27,7 +27,6 @@
 
 pub mod access_lease;
 mod cluster_queries;
-mod compat;
 pub mod current_map;
 pub mod directory;
 mod events;

@@ -90,7 +90,6 @@ pub fn start(format: Format, levels: &str) -> Result<(), String> {
             lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed()
         }
     };
-    crate::compat::register_process_commands();
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
         let log = Log { format, filter: handle, levels: Mutex::new(levels.to_owned()) };
         LOG.set(log).expect("whoever could install the subscriber is the first");

@@ -16,7 +16,6 @@
 //! offered to other programs, and may change in any release.
 
 pub mod commands;
-mod compat;
 mod decimal;
 pub mod decode;
 mod effect;

@@ -52,7 +52,6 @@ mod client_command;
 pub mod clients;
 mod cluster_queries;
 mod commands;
-mod compat;
 mod connection;
 pub mod data_stats;
 mod dispatch;
@@ -102,7 +101,6 @@ pub mod internal {
     };
     pub use crate::commands::client_list::{KillFilter, PauseRequest};
     pub use crate::commands::info::REDIS_VERSION;
-    pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
     pub use crate::divided::layout::Layout;
     pub use crate::events::{Episode, Event, EventKind, Journal, Sender, journal};
     pub use crate::platform::process_usage;

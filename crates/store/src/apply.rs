@@ -221,6 +221,24 @@ impl Store {
         (reader.large, reader.task)
     }
 
+    /// Executes a read in database 0. It changes nothing but usage marks and counters, which are local to this replica.
+    ///
+    /// If keys have expired at `now_ms`, they are added to `expired` and no reply is written. The caller commits their
+    /// conditional deletion ([`Store::expire`]) and reads again, so that a key which one client saw expire cannot
+    /// reappear under a leader with a slower clock. Otherwise one reply is written. A key that is named twice may be
+    /// added twice.
+    pub fn read(
+        &self,
+        now_ms: u64,
+        command: Command,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        expired: &mut Vec<ExpiredKey>,
+    ) {
+        let reader = &mut Reader::new(self, 0, now_ms, Self::is_use(true, command));
+        Self::finish(reader, command, args, reply, expired);
+    }
+
     /// Whether `command` counts as a use of its keys. `is_use` is `false` under CLIENT NO-TOUCH.
     pub(crate) fn is_use(is_use: bool, command: Command) -> bool {
         if is_use { commands::is_use(command) } else { command == Command::Touch }

@@ -37,7 +37,6 @@
 
 mod apply;
 mod commands;
-mod compat;
 mod effects;
 mod error;
 mod eviction;
@@ -57,8 +56,6 @@ mod types;
 
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
 pub use commands::stream::parse_stream_id;
-#[doc(no_inline)]
-pub use compat::{Reach, Spot, Supply};
 pub use error::Limit;
 pub use eviction::memory::{MemoryLimit, Policy};
 pub use eviction::{Evictor, Victim};

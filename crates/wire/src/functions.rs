@@ -182,5 +182,3 @@ impl<'de> Deserialize<'de> for Text {
         text.chars().map(u8::try_from).collect::<Result<_, _>>().map(Self).map_err(D::Error::custom)
     }
 }
-
-pub use crate::compat::functions::*;

@@ -251,8 +251,6 @@ impl HubEvent<'_> {
     }
 }
 
-pub use crate::compat::hub::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -94,8 +94,6 @@ impl Leads {
     }
 }
 
-pub use crate::compat::leads::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -137,5 +137,3 @@ impl core::fmt::Display for GroupId {
 ///
 /// A frame or field that a level introduced is sent only to a peer whose `Hello` or `HelloAck` reports that level.
 pub const FEATURE_LEVEL: u16 = level::NEWEST;
-
-pub use crate::compat::root::*;

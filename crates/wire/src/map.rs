@@ -607,5 +607,3 @@ mod hex {
         u128::from_str_radix(&text, 16).map_err(|_| D::Error::custom("an id is 32 hexadecimal digits"))
     }
 }
-
-pub use crate::compat::map::*;

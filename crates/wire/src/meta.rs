@@ -223,8 +223,6 @@ impl MetaAnswer {
     }
 }
 
-pub use crate::compat::meta::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -83,5 +83,3 @@ impl<'a> Iterator for Commands<'a> {
         Some(command)
     }
 }
-
-pub use crate::compat::transaction::*;

@@ -101,8 +101,6 @@ impl WorkerStats {
     }
 }
 
-pub use crate::compat::worker_stats::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -453,5 +453,3 @@ fn list_value(reply: Reply<'_>) -> &[u8] {
         _ => b"not a string",
     }
 }
-
-pub use crate::compat::history::*;

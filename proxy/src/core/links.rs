@@ -23,7 +23,7 @@ impl Proxy {
 
     /// Marks a link as up after its handshake. The node has `workers` workers, and supports the feature levels up to
     /// `level`. Returns `false` if the link is unusable and should be closed.
-    pub fn link_up_at(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
+    pub fn link_up(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
         self.set_now(now_us);
         let is_used = self.upstream.link_up(link, workers, level);
         if is_used && ringfort_wire::hub::LEVEL <= level {

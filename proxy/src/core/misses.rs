@@ -8,7 +8,7 @@ use super::deferred_reads::command_of;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::SLOTS;
 use ringfort_session::Answer;
-use ringfort_store::Store;
+use ringfort_store::{ReadContext, Store};
 use ringfort_wire::request::CommandBody;
 use std::cell::LazyCell;
 
@@ -47,7 +47,9 @@ impl Proxy {
 /// The reply of an empty store, which also checks the arguments and counts the misses.
 fn read(empty: &Store, command: Command, body: &CommandBody<'_>) -> Vec<u8> {
     let (args, mut reply) = (body.each_arg().collect::<Vec<_>>(), Vec::new());
-    empty.peek(0, command, &args, &mut ReplyWriter::new(&mut reply, body.protocol), &mut Vec::new());
+    let context = ReadContext { now_ms: 0, is_use: false, is_replica: false, steps: usize::MAX };
+    let mut writer = ReplyWriter::new(&mut reply, body.protocol);
+    empty.read_begin_in(0, &context, command, &args, &mut writer, &mut Vec::new());
     reply
 }
 

@@ -287,7 +287,7 @@ impl Sim {
                 if link.worker >= workers || self.links[&link].is_up {
                     return;
                 }
-                if self.proxy.link_up(link, workers, self.now_us) {
+                if self.proxy.link_up(link, workers, ringfort_wire::level::FIRST, self.now_us) {
                     let model = self.links.get_mut(&link).unwrap();
                     model.is_up = true;
                     (model.to_node_us, model.to_proxy_us) = (self.now_us, self.now_us);

@@ -234,7 +234,9 @@ mod tests {
         let partition = map.partitions.of(slot_of(b"k"));
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         assert!(proxy.update_map(map));
-        (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
+        (0..3).for_each(|node| {
+            assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, ringfort_wire::level::FIRST, 0))
+        });
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());
         proxy.client_data(client, b"GET k\r\n");
         let asked = |proxy: &mut Proxy| {

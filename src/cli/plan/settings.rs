@@ -126,9 +126,8 @@ fn excess(plan: &Plan, map: &ClusterMap, is_evicting: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::plan::{Wanted, plan};
-    use ringfort_cluster::internal::samples::observe;
-    use ringfort_cluster::internal::samples::sample_map;
+    use crate::meta::plan::{Wanted, plan_change};
+    use ringfort_cluster::internal::samples::{observe, sample_map};
 
     #[test]
     fn a_plan_warns_before_keys_are_evicted() {
@@ -149,7 +148,9 @@ mod tests {
                     .collect()
             };
             let map = ClusterMap { settings: values(after), ..sample_map() };
-            let mut plan = plan(&map, &Wanted::of_map(&map), &observe(&map, 10, 1000)).unwrap();
+            let mut plan =
+                plan_change(&map, &Wanted::of_map(&map), map.leader_preference(), &observe(&map, 10, 1000))
+                    .unwrap();
             let changes = compare(&map.settings, &values(before), map.feature_level).0;
             let mut settings = SettingsPlan { changes, ..SettingsPlan::default() };
             settings.add_to(&mut plan, &map);

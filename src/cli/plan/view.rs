@@ -226,15 +226,15 @@ fn duration(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::plan::{Wanted, plan};
-    use ringfort_cluster::internal::samples::sample_map;
-    use ringfort_cluster::internal::samples::{add, observe};
+    use crate::meta::plan::{Wanted, plan_change};
+    use ringfort_cluster::internal::samples::{add, observe, sample_map};
 
     fn text(change: impl FnOnce(&mut Wanted), style: Style, width: usize) -> String {
         let map = sample_map();
         let mut wanted = Wanted::of_map(&map);
         change(&mut wanted);
-        let plan = plan(&map, &wanted, &observe(&map, 1000, 3 << 20)).expect("it is not refused");
+        let plan = plan_change(&map, &wanted, map.leader_preference(), &observe(&map, 1000, 3 << 20))
+            .expect("it is not refused");
         render(&plan, &[], &map, wanted.moving, "demo.toml", style, width)
     }
 

@@ -24,7 +24,10 @@ impl World {
         let c = &mut self.conns[conn];
         let (from, to) = (c.ends[0], &mut self.nodes[c.ends[1]]);
         let (id, workers) = (to.id.clone(), to.workers_len());
-        c.number = to.workers[usize::from(worker)].core.as_mut().map_or(0, |core| core.link_open());
+        c.number = to.workers[usize::from(worker)]
+            .core
+            .as_mut()
+            .map_or(0, |core| core.link_open(ringfort_wire::FEATURE_LEVEL));
         let core = self.nodes[from].workers[usize::from(hub)].core.as_mut();
         c.hub_link = core.map(|core| (hub, core.hub_link_up(&id, worker, workers)));
         self.want_turn(from, hub.into());

@@ -412,7 +412,7 @@ impl World {
                     let workers = self.nodes[there].workers_len();
                     for w in &mut self.nodes[here].workers {
                         if let Some(core) = &mut w.core {
-                            core.peer_up_at(id.clone(), workers, level);
+                            core.peer_up(id.clone(), workers, level);
                         }
                     }
                 }
@@ -421,9 +421,9 @@ impl World {
                 let (proxy, now) = (a - self.nodes.len(), self.now);
                 let (level, workers) = (self.proxies[proxy].level, self.nodes[b].workers_len());
                 let core = self.nodes[b].workers[usize::from(worker)].core.as_mut();
-                self.conns[conn].number = core.map_or(0, |core| core.link_open_at(level));
+                self.conns[conn].number = core.map_or(0, |core| core.link_open(level));
                 if let Some(link) = self.link_of(proxy, b, worker) {
-                    self.proxies[proxy].core.link_up_at(link, workers, level.min(self.nodes[b].level), now);
+                    self.proxies[proxy].core.link_up(link, workers, level.min(self.nodes[b].level), now);
                 }
                 self.want_proxy_turn(proxy, 50);
             }

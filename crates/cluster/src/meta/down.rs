@@ -93,8 +93,6 @@ fn places(
     Some((next, meta_seats(Some(meta_now), &nodes)))
 }
 
-pub use crate::compat::down::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -414,5 +414,3 @@ fn differences(now: &Wanted, wanted: &Wanted) -> Vec<Difference> {
 
 #[cfg(test)]
 mod tests;
-
-pub use crate::compat::plan::*;

@@ -316,8 +316,6 @@ pub fn quarantine_report(replica: u64, is_suspect: bool, (term, index): (u64, u6
     MapQuarantine { replica, is_suspect, term, index }
 }
 
-pub use crate::compat::recover::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -774,5 +774,3 @@ fn longest_run(group: &Group, at: u64, hi: u64, bytes_max: usize, forced: bool) 
     }
     Some((run, count))
 }
-
-pub use crate::compat::log::*;

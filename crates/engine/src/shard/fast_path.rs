@@ -105,5 +105,3 @@ impl Group {
         true
     }
 }
-
-pub use crate::compat::fast_path::*;

@@ -206,8 +206,6 @@ impl View {
     }
 }
 
-pub use crate::compat::invariants::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

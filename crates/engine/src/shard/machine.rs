@@ -379,20 +379,6 @@ impl PartitionMachine {
         }
     }
 
-    /// [`PartitionMachine::apply`] with the signature of version 0.1.
-    ///
-    /// # Errors
-    /// The entry is malformed.
-    pub fn apply_fetched(
-        &mut self,
-        index: u64,
-        entry: &[u8],
-        _is_fetched: bool,
-        answer: impl FnMut(usize, Status<'_>),
-    ) -> Result<(), WireError> {
-        self.apply(index, entry, answer)
-    }
-
     /// Like [`PartitionMachine::apply`], but pauses when the turn's budget is spent.
     ///
     /// While `turns` [is stopped](Turns::is_stopped), the caller must pass the same entry again, and must neither read
@@ -830,5 +816,3 @@ impl PartitionMachine {
 
 #[cfg(test)]
 mod tests;
-
-pub use crate::compat::machine::*;

@@ -848,5 +848,3 @@ impl Group {
             && log_bytes + self.long.log_weight() > bytes_min.max(data)
     }
 }
-
-pub use crate::compat::shard::*;

@@ -280,7 +280,7 @@ impl Core {
         self.ports.peers.workers(node).max(1)
     }
 
-    fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
+    fn peer_up(&mut self, node: NodeId, workers: u16, level: u16) {
         self.time.mark_active();
         self.ports.peers.mark_linked(node, workers, level);
         self.clocks.ask_soon();

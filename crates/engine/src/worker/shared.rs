@@ -886,8 +886,6 @@ impl View {
     }
 }
 
-pub use crate::compat::shared::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,6 @@
 //! What a session asks of the proxy or node that holds it.
 
 use crate::ProcessInfo;
-use crate::compat::process_commands::ProcessCommands;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::{ClusterMap, settings};
 
@@ -17,8 +16,6 @@ pub enum RingfortQuery {
 }
 
 /// What a session must know of the process that holds it.
-///
-/// By default, RINGFORT LOG and RINGFORT FAULT act on the log and the faults of `ringfort-net`.
 pub trait Host {
     /// The cluster map; `None` until one is known (then commands with keys answer LOADING).
     fn map(&self) -> Option<&ClusterMap>;
@@ -73,21 +70,15 @@ pub trait Host {
         None
     }
     /// The levels that the process logs, for RINGFORT LOG. `None` if logging has not been started.
-    fn log_levels(&self) -> Option<String> {
-        (ProcessCommands::get().log_levels)()
-    }
+    fn log_levels(&self) -> Option<String>;
     /// Changes the levels that the process logs.
     ///
     /// # Errors
     /// The text of the error reply after `ERR `.
-    fn set_log_levels(&self, levels: &str) -> Result<(), String> {
-        (ProcessCommands::get().set_log_levels)(levels)
-    }
+    fn set_log_levels(&self, levels: &str) -> Result<(), String>;
     /// Executes RINGFORT FAULT with the arguments after its name, and returns the active faults as JSON.
     ///
     /// # Errors
     /// The whole text of the error reply.
-    fn fault(&self, args: &[&[u8]]) -> Result<String, String> {
-        (ProcessCommands::get().fault)(args)
-    }
+    fn fault(&self, args: &[&[u8]]) -> Result<String, String>;
 }

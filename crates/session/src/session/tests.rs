@@ -65,6 +65,18 @@ impl Host for Fake {
             RingfortQuery::Node | RingfortQuery::Digest => Err("not a node".to_owned()),
         }
     }
+
+    fn log_levels(&self) -> Option<String> {
+        None
+    }
+
+    fn set_log_levels(&self, _: &str) -> Result<(), String> {
+        Err("this process has no log".to_owned())
+    }
+
+    fn fault(&self, _: &[&[u8]]) -> Result<String, String> {
+        Err("ERR faults are not enabled".to_owned())
+    }
 }
 
 fn proxy() -> Fake {

@@ -226,7 +226,13 @@ mod tests {
         let read = |session: &Session, command, args: &[&[u8]]| {
             let (mut out, mut expired) = (Vec::new(), Vec::new());
             let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
-            let large = session.store.read_large(true, session.now_ms, command, args, reply, &mut expired);
+            let context = crate::ReadContext {
+                now_ms: session.now_ms,
+                is_use: true,
+                is_replica: false,
+                steps: usize::MAX,
+            };
+            let (large, _) = session.store.read_begin_in(0, &context, command, args, reply, &mut expired);
             (out, large)
         };
         let (head, large) = read(&session, Command::Get, &[b"k"]);

@@ -63,7 +63,7 @@ impl Bench {
         let clients = Clients::new(1);
         let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
         proxy.update_map(ClusterMap { feature_level, ..testing::map(3, 16) });
-        (0..3).for_each(|node| assert!(proxy.link_up_at(link(node), 1, FEATURE_LEVEL, 0)));
+        (0..3).for_each(|node| assert!(proxy.link_up(link(node), 1, FEATURE_LEVEL, 0)));
         let mut bench =
             Self { proxy, clients, now_us: 0, unread: Default::default(), subscriber: ClientId(0) };
         bench.subscriber = bench.open("SUBSCRIBE c");

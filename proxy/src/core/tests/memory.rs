@@ -23,7 +23,7 @@ impl Bench {
         let clients = Clients::with_held_max(1, HELD_MAX);
         let mut proxy = Proxy::new(1, u64::MAX / 2, clients.worker(0));
         proxy.update_map(testing::map(3, 16));
-        (0..3).for_each(|node| assert!(proxy.link_up_at(LinkId { node, worker: 0 }, 1, level, 0)));
+        (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, level, 0)));
         Self { proxy, clients, now_us: 0, version: 0 }
     }
 

@@ -36,7 +36,7 @@ impl Rig {
         let clients = Clients::new(1);
         let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
         assert!(proxy.update_map(ringfort_wire::ClusterMap { feature_level: level, ..testing::map(1, 16) }));
-        assert!(proxy.link_up_at(LINK, 1, level, 0));
+        assert!(proxy.link_up(LINK, 1, level, 0));
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());
         Self { proxy, client, now_us: 0, ids: Vec::new() }
     }
@@ -134,7 +134,7 @@ fn the_lanes_take_over_whatever_goes_wrong_and_keep_the_deadline() {
         |rig| rig.now_us = SILENCE_US,
         |rig| {
             rig.proxy.link_down(LINK, 0);
-            rig.proxy.link_up_at(LINK, 1, many::LEVEL, 0);
+            rig.proxy.link_up(LINK, 1, many::LEVEL, 0);
         },
     ];
     for fault in faults {

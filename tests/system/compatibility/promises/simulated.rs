@@ -8,7 +8,7 @@ use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 use ringfort::config::Config;
 use ringfort::meta::form::first_map;
-use ringfort::meta::plan::{ObservedCluster, ObservedGroup, Wanted, plan};
+use ringfort::meta::plan::{ObservedCluster, ObservedGroup, Wanted, plan_change};
 use ringfort::shard::membership::Membership;
 use ringfort::shard::scripts::{LongScript, ScriptStatus};
 use ringfort::shard::{Activity, FollowerStatus, GroupStatus};
@@ -324,8 +324,12 @@ fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 3] {
         let live = map.nodes.iter().map(|node| node.id.clone()).collect();
         let group = ObservedGroup { leader: Some(map.nodes[0].id.clone()), live, keys: 1, bytes: 1 };
         let partitions = vec![group.clone(); map.groups.len()];
-        let plan =
-            plan(map, wanted, &ObservedCluster { partitions, meta: group, ..ObservedCluster::default() });
+        let plan = plan_change(
+            map,
+            wanted,
+            map.leader_preference(),
+            &ObservedCluster { partitions, meta: group, ..ObservedCluster::default() },
+        );
         serde_json::to_value(plan.expect("it is not refused")).expect("a plan is JSON")
     };
     let mut other = Wanted::of_map(map);

@@ -46,11 +46,16 @@ fn done(map: &ClusterMap, wanted: &Wanted, plan: &Plan) -> ClusterMap {
 }
 
 fn planned(map: &ClusterMap, wanted: &Wanted) -> Plan {
-    plan(map, wanted, &observe(map, 10, 1000)).expect("a healthy cluster is refused nothing")
+    plan_change(map, wanted, map.leader_preference(), &observe(map, 10, 1000))
+        .expect("a healthy cluster is refused nothing")
 }
 
 fn refused(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Vec<String> {
-    plan(map, wanted, observed).expect_err("it must be refused").into_iter().map(|r| r.text).collect()
+    plan_change(map, wanted, map.leader_preference(), observed)
+        .expect_err("it must be refused")
+        .into_iter()
+        .map(|r| r.text)
+        .collect()
 }
 
 /// Checks the guarantees that hold for every plan.
@@ -244,7 +249,7 @@ fn a_change_of_durability_moves_nothing_and_names_the_nodes_that_it_waits_for() 
     let wanted = Wanted { fsync: true, ..Wanted::of_map(&map) };
     let mut observed = observe(&map, 0, 0);
     observed.nodes.insert(id(2), ObservedNode::default());
-    let plan = plan(&map, &wanted, &observed).unwrap();
+    let plan = plan_change(&map, &wanted, map.leader_preference(), &observed).unwrap();
     let (from, to) = (Some("buffered".to_owned()), Some("fsync".to_owned()));
     assert_eq!(plan.changes, [Difference { node: None, key: "durability", from, to }]);
     assert!(plan.moves.is_empty() && plan.leaders.is_empty());
@@ -255,7 +260,8 @@ fn a_change_of_durability_moves_nothing_and_names_the_nodes_that_it_waits_for() 
 fn giving_up_fsync_is_warned_of() {
     let map = ClusterMap { fsync: true, ..sample_map() };
     let wanted = Wanted { fsync: false, ..Wanted::of_map(&map) };
-    let warnings = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap().warnings;
+    let warnings =
+        plan_change(&map, &wanted, map.leader_preference(), &observe(&map, 0, 0)).unwrap().warnings;
     assert!(warnings[0].starts_with("writes will no longer wait for the disk"), "{warnings:?}");
 }
 
@@ -264,7 +270,7 @@ fn five_replicas_need_the_upgrade_to_be_finished() {
     let map = ClusterMap { feature_level: ringfort_wire::level::BOUNDS - 1, ..sample_map() };
     let mut wanted = Wanted { replicas: 5, ..Wanted::of_map(&map) };
     (4..=5).for_each(|n| add(&mut wanted, n, ""));
-    let refusals = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap_err();
+    let refusals = plan_change(&map, &wanted, map.leader_preference(), &observe(&map, 0, 0)).unwrap_err();
     assert_eq!(refusals[0].place, Place::Cluster("replicas"));
 }
 
@@ -275,7 +281,7 @@ fn five_replicas_in_three_zones_survive_a_zone_and_in_two_do_not() {
         let mut wanted = Wanted { replicas: 5, ..Wanted::of_map(&map) };
         (4..=5).for_each(|n| add(&mut wanted, n, ""));
         wanted.nodes.values_mut().zip(zones).for_each(|(node, zone)| node.zone = zone.to_owned());
-        let plan = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap();
+        let plan = plan_change(&map, &wanted, map.leader_preference(), &observe(&map, 0, 0)).unwrap();
         assert_eq!((plan.replicas_moved, plan.meta.replicas.len()), (2 * 64, 5));
         assert_eq!(
             plan.warnings.iter().any(|warning| warning.contains("share a zone")),
@@ -294,7 +300,7 @@ fn what_never_changes_and_ids_of_nodes_that_left_are_refused_together() {
     wanted.partitions = PartitionCount::new(128).unwrap();
     (wanted.fsync, map.feature_level) = (true, ringfort_wire::level::SCRIPTS);
     add(&mut wanted, 4, "");
-    let refusals = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap_err();
+    let refusals = plan_change(&map, &wanted, map.leader_preference(), &observe(&map, 0, 0)).unwrap_err();
     let places: Vec<Place> = refusals.iter().map(|r| r.place.clone()).collect();
     assert_eq!(
         places,
@@ -309,7 +315,7 @@ fn what_never_changes_and_ids_of_nodes_that_left_are_refused_together() {
     assert!(refusals[3].text.starts_with("id 'n4' was that of a node that left"), "{refusals:?}");
     map.former_nodes = (10..10 + FORMER_NODES_MAX).map(id).collect();
     let mut fewer = Wanted::of_map(&map);
-    assert!(plan(&map, &fewer, &observe(&map, 0, 0)).is_ok());
+    assert!(plan_change(&map, &fewer, map.leader_preference(), &observe(&map, 0, 0)).is_ok());
     add(&mut fewer, 5, "");
     fewer.nodes.remove(&id(3));
     assert!(refused(&map, &fewer, &observe(&map, 0, 0))[0].starts_with("more than 4096 nodes"));
@@ -332,7 +338,8 @@ fn a_dead_node_can_be_replaced_and_a_group_without_a_majority_cannot_change() {
     add(&mut wanted, 4, "c");
     let mut observed = observe(&map, 1, 1);
     silence(&mut observed, &id(3));
-    let plan = plan(&map, &wanted, &observed).expect("two of three replicas live");
+    let plan =
+        plan_change(&map, &wanted, map.leader_preference(), &observed).expect("two of three replicas live");
     assert_eq!((plan.replicas_moved, plan.minimum, plan.meta_moves.len()), (64, 64, 1));
     assert!(plan.moves.iter().all(|m| (&m.from, &m.to) == (&Some(id(3)), &Some(id(4)))));
     silence(&mut observed, &id(2));
@@ -377,7 +384,7 @@ fn warnings_name_what_is_too_small_or_missing() {
         *node = ObservedNode { is_up: true, workers: Some(8), memory_bytes: Some(100 << 20) };
     }
     observed.nodes.insert(id(9), ObservedNode::default());
-    let warnings = plan(&map, &wanted, &observed).unwrap().warnings;
+    let warnings = plan_change(&map, &wanted, map.leader_preference(), &observed).unwrap().warnings;
     for part in [
         "64 partitions are few for 9 nodes",
         "64 partitions are few for 24 workers",
@@ -390,7 +397,8 @@ fn warnings_name_what_is_too_small_or_missing() {
         assert!(warnings.iter().any(|warning| warning.contains(part)), "{part} is missing in {warnings:#?}");
     }
     assert_eq!(warnings.len(), 7, "{warnings:#?}");
-    let same = plan(&map, &Wanted::of_map(&map), &observe(&map, 1, 1)).unwrap();
+    let same =
+        plan_change(&map, &Wanted::of_map(&map), map.leader_preference(), &observe(&map, 1, 1)).unwrap();
     assert!(same.warnings.is_empty(), "{:?}", same.warnings);
 }
 
@@ -401,7 +409,7 @@ fn a_large_partition_that_exceeds_a_smaller_budget_is_warned_of() {
     add(&mut wanted, 4, "");
     let mut observed = observe(&map, 1, 1);
     let over = |observed: &ObservedCluster| {
-        let warnings = plan(&map, &wanted, observed).unwrap().warnings;
+        let warnings = plan_change(&map, &wanted, map.leader_preference(), observed).unwrap().warnings;
         warnings.iter().filter(|warning| warning.contains("MiB with a budget of 768 MiB")).count()
     };
     observed.partitions[0].bytes = 700 << 20;
@@ -416,7 +424,9 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let mut wanted = Wanted::of_map(&map);
     add(&mut wanted, 4, "");
     // 48 replicas of 64 MiB are transferred at 64 MiB/s, in 24 rounds of 0.125 s.
-    let plan_with = |wanted: &Wanted| plan(&map, wanted, &observe(&map, 1, 64 << 20)).unwrap().cost;
+    let plan_with = |wanted: &Wanted| {
+        plan_change(&map, wanted, map.leader_preference(), &observe(&map, 1, 64 << 20)).unwrap().cost
+    };
     assert_eq!(plan_with(&wanted).seconds, 48 + 3);
     wanted.moving.at_once = 48;
     assert_eq!(plan_with(&wanted).seconds, 49);
@@ -435,7 +445,7 @@ fn time_is_that_of_the_node_with_most_to_do() {
     let map = done(&map, &five, &planned(&map, &five));
     let mut three = five.clone();
     three.nodes.retain(|id, _| !matches!(id.0.as_str(), "n4" | "n5"));
-    let plan = plan(&map, &three, &observe(&map, 1, 64 << 20)).unwrap();
+    let plan = plan_change(&map, &three, map.leader_preference(), &observe(&map, 1, 64 << 20)).unwrap();
     let most = plan.nodes.iter().map(|node| node.receives + node.sends).max().unwrap();
     assert_eq!(plan.nodes.iter().map(|node| node.sends).sum::<usize>(), plan.replicas_moved);
     assert!((40..=44).contains(&most), "{:?}", plan.nodes);

@@ -1,8 +1,7 @@
 use super::*;
-use crate::meta::plan::{Wanted, placement_of, plan};
+use crate::meta::plan::{Wanted, placement_of, plan_change};
 use crate::meta::{MetaMachine, down, successor};
-use crate::samples::sample_map;
-use crate::samples::{add, observe};
+use crate::samples::{add, observe, sample_map};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::internal::{MetaChange, replaces, succeeds};
 use ringfort_wire::map::{DurabilityStep, MapQuarantine};
@@ -54,7 +53,7 @@ fn replacement(map: &ClusterMap, node: usize) -> MetaChange {
 fn membership(map: &ClusterMap, edit: impl FnOnce(&mut Wanted)) -> MetaChange {
     let mut wanted = Wanted::of_map(map);
     edit(&mut wanted);
-    let plan = plan(map, &wanted, &observe(map, 0, 0)).expect("a plan");
+    let plan = plan_change(map, &wanted, map.leader_preference(), &observe(map, 0, 0)).expect("a plan");
     MetaChange::Apply(Box::new(plan.request(map, &wanted)))
 }
 

@@ -243,7 +243,7 @@ impl<D: Disk> WorkerCore<D> {
         /// Number of workers of a node, or 1 while that is unknown.
         pub fn peer_workers(&self, node: &NodeId) -> u16;
         /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
-        pub fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16);
+        pub fn peer_up(&mut self, node: NodeId, workers: u16, level: u16);
         /// Records that a node is no longer reachable.
         pub fn peer_down(&mut self, node: &NodeId);
         /// Records that the link to one worker of a node broke. Messages in flight may be lost.
@@ -291,7 +291,7 @@ impl<D: Disk> WorkerCore<D> {
         // Links of proxies.
 
         /// Registers the link of a proxy that knows feature levels up to `level`, and returns its id.
-        pub fn link_open_at(&mut self, level: u16) -> u64;
+        pub fn link_open(&mut self, level: u16) -> u64;
         /// Removes a proxy's link. Its requests are still executed, but their replies are dropped.
         pub fn link_close(&mut self, link: u64);
         /// Handles bytes received on a proxy's link.

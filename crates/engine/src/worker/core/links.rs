@@ -35,7 +35,7 @@ pub(super) const LEVEL_TOO_LOW: &[u8] =
     b"-ERR this command is not supported by the feature level of the cluster\r\n";
 
 impl Core {
-    pub(super) fn link_open_at(&mut self, level: u16) -> u64 {
+    pub(super) fn link_open(&mut self, level: u16) -> u64 {
         let link = self.ports.links.insert(Link { level, ..Link::default() });
         self.announcements.add_link(link);
         link

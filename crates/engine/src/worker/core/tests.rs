@@ -61,7 +61,7 @@ fn start_adjusted(
     let mut options = options_of(n, has_run);
     adjust(&mut options);
     let mut core = WorkerCore::new(options, shared, map, disk.clone()).unwrap();
-    map.nodes.iter().for_each(|node| core.peer_up_at(node.id.clone(), 1, FEATURE_LEVEL));
+    map.nodes.iter().for_each(|node| core.peer_up(node.id.clone(), 1, FEATURE_LEVEL));
     core
 }
 
@@ -441,16 +441,16 @@ fn the_level_rises_when_every_node_and_every_proxy_knows_it() {
         }
     };
     let other = NodeId(format!("n{}", (leader + 1) % 3 + 1));
-    let link = cluster.nodes[leader].link_open_at(1);
+    let link = cluster.nodes[leader].link_open(1);
     let old = "knows feature levels up to 1";
     assert!(ask(&mut cluster).starts_with(&format!("ERR a proxy that is linked {old}")));
     cluster.nodes[leader].link_close(link);
     cluster.nodes[leader].peer_worker_down(&other, 0);
     assert!(ask(&mut cluster).starts_with(&format!("ERR node {other} cannot be reached")));
-    cluster.nodes[leader].peer_up_at(other.clone(), 1, 1);
+    cluster.nodes[leader].peer_up(other.clone(), 1, 1);
     assert!(ask(&mut cluster).starts_with(&format!("ERR node {other} {old}")));
     assert_eq!(cluster.nodes[leader].shared().admit("it", 1), Ok(()));
-    cluster.nodes[leader].peer_up_at(other, 1, 2);
+    cluster.nodes[leader].peer_up(other, 1, 2);
     assert_eq!(ask(&mut cluster), "");
     assert!(
         cluster.nodes[leader].shared().admit("it", 1).is_err(),

@@ -68,7 +68,7 @@ impl Shell {
             ringfort_net::event!(WARN, %error, "a proxy's link is dropped");
             return;
         }
-        let id = self.core.borrow_mut().link_open_at(level);
+        let id = self.core.borrow_mut().link_open(level);
         let connection = Rc::new(Connection { stream, is_broken: Cell::new(false), wake: Notify::new() });
         self.links.borrow_mut().insert(id, Rc::clone(&connection));
         let mut buffer = vec![0; READ_BYTES];

@@ -237,7 +237,7 @@ impl LinkHandler for PeerHandler<'_> {
 
     fn up(&self, ack: &HelloAck) -> Option<()> {
         failpoint::pass(Point::PeerConnected);
-        self.shell.core.borrow_mut().peer_up_at(self.node.clone(), ack.workers, ack.feature_level);
+        self.shell.core.borrow_mut().peer_up(self.node.clone(), ack.workers, ack.feature_level);
         self.shell.inbox.turns.request();
         for worker in 1..ack.workers {
             self.shell.open_peer(self.node, worker);

@@ -136,7 +136,7 @@ impl Shell {
                 let link = *proxy
                     .served
                     .entry(from)
-                    .or_insert_with(|| self.core.borrow_mut().link_open_at(FEATURE_LEVEL));
+                    .or_insert_with(|| self.core.borrow_mut().link_open(FEATURE_LEVEL));
                 let taken = self.core.borrow_mut().link_data(link, &bytes, self.clock.now());
                 if let Err(error) = taken {
                     ringfort_net::event!(ERROR, %error, "the link of the node's own proxy is dropped");
@@ -177,7 +177,7 @@ impl Shell {
         (proxy.link, proxy.input) = (Some(first), vec![Vec::new(); usize::from(workers)]);
         for to in 0..workers {
             if let Some(worker) = &proxy.worker {
-                worker.core().link_up_at(LinkId { worker: to, ..first }, workers, FEATURE_LEVEL, now_us);
+                worker.core().link_up(LinkId { worker: to, ..first }, workers, FEATURE_LEVEL, now_us);
             }
             self.send_local(proxy, to, ProxyInput::Requests(self.worker, Vec::new()));
         }

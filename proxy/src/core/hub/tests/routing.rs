@@ -208,7 +208,7 @@ fn some_time_after_the_switch_old_subscriptions_depend_only_on_the_last_partitio
 fn a_worker_without_the_last_partition_forgets_old_subscriptions() {
     let mut bench = Bench::before_the_switch();
     // The last partition belongs to the second of a node's two workers.
-    assert!(bench.proxy.link_up_at(link(2), 2, FEATURE_LEVEL, 0));
+    assert!(bench.proxy.link_up(link(2), 2, FEATURE_LEVEL, 0));
     bench.open("PSUBSCRIBE news.*");
     bench.raise_level();
     (0..3).for_each(|node| drop(bench.serve(node)));

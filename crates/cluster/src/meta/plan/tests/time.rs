@@ -113,7 +113,8 @@ impl Model {
 /// Returns the duration that the plan estimates and the duration in the model, in seconds.
 fn planned_and_taken(map: &ClusterMap, wanted: &Wanted, bytes: u64) -> (f64, f64) {
     // In a snapshot, a key takes 25 bytes less than its logical size.
-    let plan = plan(map, wanted, &observe(map, 1, bytes + 25)).expect("a healthy cluster is refused nothing");
+    let plan = plan_change(map, wanted, map.leader_preference(), &observe(map, 1, bytes + 25))
+        .expect("a healthy cluster is refused nothing");
     let mut next = map.clone();
     moves::apply(&mut next, &plan.request(map, wanted), 1).expect("it was just planned");
     for node in &mut next.nodes {

@@ -40,7 +40,7 @@ impl Linked {
         let leads =
             |node: &WorkerCore<MemDisk>| node.group(GroupId::of(partition)).unwrap().raft().is_leader();
         let leader = cluster.nodes.iter().position(leads).unwrap();
-        let link = cluster.nodes[leader].link_open();
+        let link = cluster.nodes[leader].link_open(ringfort_wire::FEATURE_LEVEL);
         let mut linked = Self { cluster, leader, link, partition };
         linked.set(&["k", "v"]);
         linked

@@ -261,7 +261,7 @@ fn parked_reads_keep_their_order_while_the_lease_is_renewed() {
 /// cancels the first reply.
 fn replies_after_a_cancellation(level: u16) -> Vec<String> {
     let (mut leader, mut cancellation) = (Leader::new(&sample_map()), Vec::new());
-    leader.link = leader.node().link_open_at(level);
+    leader.link = leader.node().link_open(level);
     let keys = leader.led_keys();
     keys[..2].iter().for_each(|key| leader.set(&[key, &"v".repeat(100_000)]));
     for connection in 1..=2 {
