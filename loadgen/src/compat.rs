@@ -39,7 +39,6 @@ pub(crate) mod check {
 
     /// Optional workloads that are checked in addition to single commands.
     #[derive(Debug, Clone, Default)]
-    #[non_exhaustive]
     pub struct Extras {
         /// Whether a transaction replaces every fourth batch, as in [`run_with_transactions`].
         pub has_transactions: bool,

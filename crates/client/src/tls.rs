@@ -99,7 +99,6 @@ pub(crate) fn install_none() {
 
 /// What a [`Connector`] is made from. The default trusts the system's authorities and shows no certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Options {
     /// PEM: the authorities to trust, or a server's self-signed certificate.
     pub ca: Option<PathBuf>,

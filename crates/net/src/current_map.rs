@@ -28,7 +28,6 @@ const OTHERS_MAX: usize = 3;
 
 /// The result of asking the other nodes for their maps.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Survey {
     /// The newest map that was seen.
     pub map: ClusterMap,

@@ -54,7 +54,6 @@ pub type Handler = Arc<dyn Fn(&str) -> Option<Response> + Send + Sync>;
 
 /// The parts of a GET or HEAD request that a response may depend on.
 #[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Request {
     /// The path, without the query.
     pub path: String,

@@ -35,7 +35,6 @@ pub struct Resolver(Arc<Shared>);
 
 /// A name whose lookup is slow or fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LookupProblem {
     /// The host name.
     pub host: String,

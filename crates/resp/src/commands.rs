@@ -26,7 +26,6 @@ use table::{INTERNAL, SPECS};
 /// The number is part of the log format, so it never changes and is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u16)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each variant is the Redis command of that name")]
 pub enum Command {
     Get = 1,

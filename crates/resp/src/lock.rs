@@ -21,7 +21,6 @@ const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// The arguments of `LOCK.ACQUIRE name owner ttl-ms [WAIT ms]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AcquireArgs<'a> {
     /// The lock's key.
     pub name: &'a [u8],

@@ -38,7 +38,6 @@ pub struct AcceptedWrites {
 
 /// What has become of the writes that a process has answered before their commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AcceptedCounts {
     /// All such writes since the start of the process. A split MSET counts once for each partition.
     pub accepted: u64,

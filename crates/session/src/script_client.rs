@@ -61,7 +61,6 @@ struct Restriction {
 
 /// The state that the commands of one run of a script share.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ScriptClient {
     /// The selected database.
     pub database: u8,
@@ -338,7 +337,6 @@ pub fn limit_name(exceeded: Exceeded) -> Option<&'static str> {
         Exceeded::Pattern => "the longest pattern (64 KiB)",
         Exceeded::Source => "the longest source that Lua compiles",
         Exceeded::LibraryWrite | Exceeded::Panic => return None,
-        _ => "a fixed size in Lua",
     })
 }
 

@@ -13,7 +13,6 @@ pub const IN_WORKER_STATS: [PartitionId; 3] = WorkerReport::TRANSACTION_IDS;
 
 /// The transactions of some partitions, as their leaders see them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PartitionStats {
     /// Slots that a transaction holds now.
     pub held_slots: u64,
@@ -53,7 +52,6 @@ impl PartitionStats {
 
 /// What a proxy counts. Each transaction has exactly one of the first four events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionEvent {
     /// A transaction was executed.
     Committed,

@@ -32,7 +32,6 @@ pub(crate) fn top_json(report: &str, viewer: Viewer, now_ms: u64) -> serde_json:
 
 /// Whether somebody may see the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Admission {
     /// Yes, as a user who may run RINGFORT NODE and needs no password.
     Open,

@@ -19,7 +19,6 @@ const QUOTING_BYTES_MAX: usize = LINE_BYTES_MAX / 2;
 /// A limit of Ringfort that refuses a command which Redis may execute. It displays as a noun phrase, such as "the largest
 /// reply (48 MiB)".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Limit {
     /// The longest key of the feature level, in bytes.
     Key(usize),

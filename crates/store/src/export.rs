@@ -21,7 +21,6 @@ const NO_EXPIRING_FIELDS: &str = "the format of the file cannot hold hash fields
 
 /// What [`Store::export`] has met.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Exported {
     /// The keys that were written.
     pub keys: u64,

@@ -17,7 +17,6 @@ pub const LAST_RESTORE: &str = "last-restore";
 
 /// What a backup asks of one replica. `backup` is a random number that names the backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Request {
     /// Compact the log if it is much larger than the data. The reply is 1 until it no longer is.
     Compact,

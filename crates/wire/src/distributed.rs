@@ -92,7 +92,6 @@ impl core::fmt::Display for AttemptId {
 
 /// One step of a distributed transaction, for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step<'a> {
     /// Asks for slots, in databases 0 to 15 at once.
     Hold {

@@ -72,7 +72,6 @@ pub mod internal {
 
 /// One run of `ringfort import`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Import {
     /// A random number that the run has drawn.
     pub id: u32,
@@ -115,7 +114,6 @@ impl Import {
 /// A change of the import with the given id. Each is idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Change {
     /// Adds a set of databases to the import, and takes them from any other.
     Begin(u32, u32),

@@ -19,7 +19,6 @@ use crate::internal::{FrameKind, put_frame};
 
 /// A follower's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReadIndexRequest<'a> {
     /// The number that the reply repeats.
     pub number: u64,
@@ -78,7 +77,6 @@ pub fn put_use(uses: &mut Vec<u8>, database: u8, key: &[u8]) {
 
 /// A leader's answer for one group, given under its lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReadIndex {
     /// The group.
     pub group: u16,

@@ -21,7 +21,6 @@ const TIMING_BYTES: usize = 15;
 
 /// What a node is working on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Working {
     /// The partition runs a long command, or its reads wait for other replies on the link.
     Partition(PartitionId),
@@ -43,7 +42,6 @@ pub enum Working {
 /// Where the requests that a worker has just answered spent their time. It follows their replies, because a worker reads
 /// its clock only after it has written those.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Timing {
     /// The requests that the times apply to.
     pub subject: Subject,
@@ -57,7 +55,6 @@ pub struct Timing {
 
 /// The requests that a [`Timing`] describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Subject {
     /// All requests of the worker's last turn. Those that arrived meanwhile have waited for it.
     Turn,

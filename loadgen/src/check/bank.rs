@@ -26,7 +26,6 @@ const AMOUNT_MAX: u64 = 1000;
 
 /// Counts of completed transactions. Their violations are counted in the [`super::Report`].
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-#[non_exhaustive]
 pub struct Transactions {
     /// Transfers without WATCH that were committed.
     pub transfers: u64,
@@ -43,7 +42,6 @@ pub struct Transactions {
 
 /// Counts of completed transactions on keys without a hash tag.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
-#[non_exhaustive]
 pub struct CrossSlot {
     /// Transfers without WATCH that were committed.
     pub transfers: u64,

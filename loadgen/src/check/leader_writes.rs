@@ -30,7 +30,6 @@ const REST: Duration = Duration::from_millis(5);
 
 /// What has become of the writes under `CLIENT ACKNOWLEDGE LEADER`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct LeaderWrites {
     /// Writes that were acknowledged.
     pub acknowledged: u64,

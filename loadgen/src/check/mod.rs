@@ -268,7 +268,6 @@ impl fmt::Display for Report {
 
 /// A report, together with how much work the [`Extras`] did.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Findings {
     /// The report, which includes the violations that the extras found.
     #[serde(flatten)]

@@ -96,7 +96,6 @@ impl FromStr for Kind {
 
 /// A fault of the proxy under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ProxyFault {
     /// SIGKILL for the proxy. `ringfort up` restarts it.
     Kill,

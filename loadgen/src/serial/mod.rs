@@ -28,7 +28,6 @@ const PRINTED_VALUES_MAX: usize = 6;
 
 /// A transaction, or a single command as a transaction of one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Operation {
     /// When the client sent the operation, or any earlier time. All times have one clock, of any unit.
     pub invoked: u64,
@@ -42,7 +41,6 @@ pub struct Operation {
 
 /// How an operation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Outcome {
     /// The operation was executed, and its reply arrived at this time. It precedes all that are invoked strictly later.
     Done(u64),
@@ -54,7 +52,6 @@ pub enum Outcome {
 
 /// One command of an operation, with its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Step {
     /// `RPUSH key value`.
     Append {
@@ -76,7 +73,6 @@ pub enum Step {
 
 /// A kind of violation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Anomaly {
     /// A list holds a value, or has a length, that the appends to it do not explain.
     Garbage,
@@ -98,7 +94,6 @@ pub enum Anomaly {
 
 /// Evidence that no strict serial order explains a history. `Display` names each operation by its index in the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Violation {
     /// The kind of violation.
     pub anomaly: Anomaly,

@@ -60,7 +60,6 @@ pub enum Action {
 
 /// A command on keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Write {
     /// The selected database.
     pub database: u64,
@@ -74,7 +73,6 @@ pub struct Write {
 
 /// Why a stream cannot be followed any further.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum StreamError {
     /// The bytes are no command, or one beyond the reader's limits.
     #[error("a command is malformed or too large ({0})")]

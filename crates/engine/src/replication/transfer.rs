@@ -16,7 +16,6 @@ const LINE_BYTES_MAX: usize = 4096;
 
 /// A part of the answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Piece<'a> {
     /// A whole copy begins.
     Full {
@@ -37,7 +36,6 @@ pub enum Piece<'a> {
 
 /// Why there is no transfer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TransferError {
     /// The server has answered PSYNC with this error.
     #[error("it refuses PSYNC: {}", .0.escape_ascii())]

@@ -24,7 +24,6 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 /// What a payload holds that cannot be decoded, though it need not be damaged. The text completes the sentence "The
 /// payload holds".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Foreign {
     /// A version of the format that is newer than those of Redis 8.8 and Valkey 9.1.
     #[error(

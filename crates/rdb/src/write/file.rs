@@ -10,7 +10,6 @@ pub const END: u8 = 255;
 
 /// The version of a file. Each holds expiring hash fields in its own way, or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Format {
     /// Version 10, for Redis since 7.0 and every Valkey. No hash field expires, and a consumer of a stream has no time of
     /// its last activity.

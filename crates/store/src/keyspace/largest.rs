@@ -10,7 +10,6 @@ const NAME_BYTES_MAX: usize = 128;
 
 /// A key and its size.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SizedKey {
     /// The first 128 bytes of the key's name.
     pub name: Vec<u8>,

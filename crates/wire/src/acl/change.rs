@@ -21,7 +21,6 @@ pub fn is_conflict(error: &str) -> bool {
 
 /// A client's command that changes users. It never leaves its process, and has no password in clear.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Request {
     /// ACL SETUSER, with the user's name and the rules.
     Set(String, Vec<String>),

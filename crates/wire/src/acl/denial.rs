@@ -5,7 +5,6 @@ const OBJECT_BYTES_MAX: usize = 1024;
 
 /// What a user lacks. If several selectors deny a command, the greatest reason is reported, as in Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Reason {
     /// The right to the command.
     Command,
@@ -20,7 +19,6 @@ pub enum Reason {
 
 /// The verdict on a command that its user may not send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Denial {
     /// What the user lacks.
     pub reason: Reason,

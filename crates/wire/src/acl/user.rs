@@ -31,7 +31,6 @@ pub struct User {
 
 /// Why rules are refused. It is displayed as the error reply of ACL SETUSER, which never has a password in clear.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum RuleError {
     /// A rule is invalid, or does not fit the user.
     #[error("ERR Error in ACL SETUSER modifier '{rule}': {why}")]

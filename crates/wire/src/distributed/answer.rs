@@ -7,7 +7,6 @@ use ringfort_ring::Slot;
 
 /// The answer to a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StepAnswer<'a> {
     /// `G`, index (8): the hold was granted at this log index.
     Granted(u64),

@@ -16,7 +16,6 @@ const MOVES_BETWEEN_NODES: u8 = 32;
 /// KEYS, SCAN, DBSIZE and RANDOMKEY see the draft of the named hold only, which must therefore have all slots whose
 /// keys they can return.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TryOptions {
     /// Distinguishes the `Try` from all others of its attempt. Numbers ascend, and start at 1 if there are several.
     pub number: u32,

@@ -10,7 +10,6 @@ pub const WRITES_BYTES_MAX: usize = 48 << 20;
 /// One write: seed (8), checksum of its reply (4), hold (1), and then either the length (4) and the bytes of a command, or a length
 /// of 0 and an offset (4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Write<'a> {
     /// The seed with which the command was tried.
     pub seed: u64,
@@ -24,7 +23,6 @@ pub struct Write<'a> {
 
 /// Where the command of a write is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriteSource<'a> {
     /// The encoded command. A `Run` has only such writes.
     Command(&'a [u8]),

@@ -23,7 +23,6 @@ pub struct DurabilityChange {
 /// A step of a change of the durability. Each is idempotent, and needs [`level::BOUNDS`](crate::level::BOUNDS).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum DurabilityStep {
     /// An operator asks for a durability.
     Request {

@@ -26,7 +26,6 @@ use super::Shared;
 
 /// A kind of delivery to check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Delivery {
     /// BLPOP and BZPOPMIN over several keys, and BLMOVE
     Queues,

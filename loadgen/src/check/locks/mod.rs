@@ -17,7 +17,6 @@ use super::Shared;
 
 /// A way to lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Locking {
     /// LOCK.ACQUIRE with WAIT, and writes behind LOCK.FENCE
     Fenced,
@@ -27,7 +26,6 @@ pub enum Locking {
 
 /// What the check of locks has counted. Its violations are also in the [`Report`](super::Report).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Locks {
     /// Locks that were granted.
     pub grants: u64,

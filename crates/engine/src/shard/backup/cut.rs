@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 
 /// What a leader reports of its partition, as a linearizable read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Probe {
     /// The group's incarnation, to whose log the indexes belong.
     pub incarnation: u32,

@@ -4,7 +4,6 @@ use super::{CheckResult, require};
 
 /// Why a command must see a write that was acknowledged before it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Assurance {
     /// No other replica has led since the write was sent.
     LeaderLives,

@@ -9,7 +9,6 @@ use ringfort_wire::internal::HoldName;
 
 /// A hold in the queues of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HoldView {
     /// The attempt that has asked for the hold.
     pub attempt: AttemptId,

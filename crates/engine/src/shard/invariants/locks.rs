@@ -4,7 +4,6 @@ use super::{CheckResult, require};
 
 /// What a client has done with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TokenUse {
     /// A new owner has got the token.
     Granted(u64),

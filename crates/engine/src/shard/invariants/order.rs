@@ -10,7 +10,6 @@ use crate::shard::Group;
 
 /// The place of an entry among those that leaders have proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Proposal {
     /// The term of the leader that proposed the entry.
     pub term: u64,

@@ -423,7 +423,6 @@ impl Sessions {
 
 /// One session's reply sizes, as checked by [`bounded_replies`](crate::shard::invariants::bounded_replies).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SessionBytes {
     /// The session's id.
     pub session: u64,

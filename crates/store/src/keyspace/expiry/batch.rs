@@ -21,7 +21,6 @@ const SHORT_SEARCH_KEYS: usize = 128;
 
 /// Expired keys, and hashes with expired fields.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ExpiredBatch {
     /// The arguments for [`Store::expire`], the oldest expiry first. A hash is repeated as often as it must be swept.
     pub keys: Vec<ExpiredKey>,
