@@ -33,12 +33,11 @@ pub(crate) use stopped::StoppedFolder;
 
 use super::witness::SeenFolders;
 use crate::failpoint::{self, Point};
-use crate::log::{FsDisk, LastStop, LogError, LogOptions, parse_stored_id};
+use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions, SyncJob, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE, PEERS_FILE};
 use note::Note;
 use parking_lot::Mutex;
-use ringfort_engine::internal::OfflineLog;
 use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions};
 use ringfort_engine::internal::names::{is_recordings, is_segment, parse_snapshot_name};
 use ringfort_ring::NodeId;
@@ -48,7 +47,7 @@ use std::cell::Cell;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 /// The path of a [`Folder::without_disk`]. No real folder can have it.
@@ -431,7 +430,7 @@ impl Folder {
         let mut targets = Vec::new();
         for worker in 0..workers {
             let path = layout::worker_path(&root, worker);
-            targets.push((OfflineLog::open(FsDisk::open(&path)?, options)?.0, path));
+            targets.push((Log::open(Arc::new(FsDisk::open(&path)?), options)?.0, path));
         }
         failpoint::hit(Point::RehomeBegin)?;
         for worker in 0..self.identity.workers {
@@ -439,7 +438,7 @@ impl Folder {
             if !from.try_exists().at("examine", &from)? || files::list(&from, is_segment)?.is_empty() {
                 continue;
             }
-            let (log, groups) = OfflineLog::open(FsDisk::open(&from)?, options)
+            let (log, groups) = Log::open(Arc::new(FsDisk::open(&from)?), options)
                 .with_context(|| format!("in {}", from.display()))?;
             for group in groups {
                 let (id, _) = parse_stored_id(group.group);
@@ -458,7 +457,7 @@ impl Folder {
         }
         // Sync all copies before `node.json` points to them. Writing that file is the atomic switch.
         for (mut log, path) in targets {
-            log.sync()?;
+            log.sync_job().map_or(Ok(()), SyncJob::run)?;
             files::sync(&path)?;
         }
         files::sync(&root)?;

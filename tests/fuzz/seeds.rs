@@ -21,6 +21,7 @@ use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Request, RequestKind, Status};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
 use ringfort_wire::{MetaAnswer, MetaWrite, carried};
+use std::sync::Arc;
 
 /// The name and bytes of each seed of a target, sorted by name.
 type Seeds = Vec<(String, Vec<u8>)>;
@@ -199,7 +200,7 @@ fn reply() -> Vec<(&'static str, Vec<u8>)> {
 fn log() -> Vec<(&'static str, Vec<u8>)> {
     let disk = MemDisk::new();
     let options = LogOptions { segment_bytes: 400, ..LogOptions::default() };
-    let (mut log, _) = Log::open(disk.clone(), options).unwrap();
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), options).unwrap();
     for index in 1..=4 {
         let entry = LogEntry { index, term: index / 3, kind: 0, data: Bytes::from_static(b"0123456789") };
         log.stage_entries(1, &[entry]).unwrap();
@@ -372,7 +373,7 @@ fn snapshot() -> Vec<(&'static str, Vec<u8>)> {
     let mut machine = PartitionMachine::new(0, crate::targets::machine::LAST_SLOT);
     machine.apply(1, &entry(), |_, _| ()).unwrap();
     let bytes = crate::targets::machine::snapshot(&mut machine);
-    let mut files = SnapshotFiles::load(MemDisk::new()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(MemDisk::new())).unwrap();
     let conf = Bytes::from(Membership::founded(&[1, 2, 3]).encode());
     let header = SnapshotHeader { group: 3, feature_level: 1, incarnation: 1, index: 9, term: 2, conf };
     let mut writer = files.create(header).unwrap();

@@ -3,7 +3,7 @@
 //! It injects only damage that a restart can prove. Damage to a log's last write would look like an ordinary torn
 //! write.
 
-use ringfort_engine::log::{Disk, DiskFile, LastStop, MemDisk};
+use ringfort_engine::log::{Disk, LastStop, MemDisk};
 use ringfort_testing::Rng;
 
 /// Sizes of a segment's header and of a write's header; see the tables in `crates/engine/src/log/mod.rs`.

@@ -8,7 +8,7 @@ use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::shard::raft::TICK_MS;
-use ringfort_engine::worker::{Job, JobDone, Shared, WorkerCore, WorkerMessage, WorkerOptions, worker_of};
+use ringfort_engine::worker::{Core, Job, JobDone, Shared, WorkerMessage, WorkerOptions, worker_of};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::Cell;
@@ -94,11 +94,11 @@ pub(crate) enum Death {
 pub(crate) struct Worker {
     pub(crate) disk: MemDisk,
     pub(crate) appends: Appends,
-    pub(crate) core: Option<WorkerCore<MemDisk>>,
+    pub(crate) core: Option<Core>,
     /// Jobs queued for the log thread, oldest first.
-    pub(crate) jobs: VecDeque<Job<MemDisk>>,
+    pub(crate) jobs: VecDeque<Job>,
     pub(crate) is_job_running: bool,
-    pub(crate) done: Option<JobDone<MemDisk>>,
+    pub(crate) done: Option<JobDone>,
     pub(crate) has_turn: bool,
     pub(crate) has_flush: bool,
     pub(crate) mail: VecDeque<WorkerMessage>,
@@ -220,7 +220,7 @@ impl Node {
                 limits: Limits { feature_level: self.level, ..options.limits },
             };
             worker.appends = Appends::new(start.seed);
-            let core = WorkerCore::new(start, Arc::clone(&shared), map, worker.disk.clone())?;
+            let core = Core::new(start, Arc::clone(&shared), map, Arc::new(worker.disk.clone()))?;
             worker.core.insert(core).set_append_thread(Box::new(worker.appends.clone()));
         }
         self.is_up = true;
@@ -235,7 +235,7 @@ impl Node {
     }
 
     /// The cores of the running process.
-    pub(crate) fn cores(&self) -> impl Iterator<Item = &WorkerCore<MemDisk>> {
+    pub(crate) fn cores(&self) -> impl Iterator<Item = &Core> {
         self.workers.iter().flat_map(|worker| &worker.core)
     }
 

@@ -19,8 +19,8 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use crate::segments::{Extent, Reader as BacklogReader};
-pub use backlog::{Backlog, OpenSegment, Recovered};
+pub use crate::segments::Extent;
+pub use backlog::{Backlog, BacklogReader, OpenSegment, Recovered};
 pub use checkpoint::Checkpoint;
 pub use dialect::{Dialect, Lacking, Server};
 pub use request::{ReaderRequest, RequestDecoder};

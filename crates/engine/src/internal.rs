@@ -1,8 +1,7 @@
 //! Items for the other crates of Ringfort. They are not offered to other programs.
 
 pub use crate::log::append::AppendThread;
-pub use crate::log::offline::OfflineLog;
-pub use crate::log::read_only::{ReadOnlyDisk, ReadOnlyFile};
+pub use crate::log::read_only::ReadOnlyDisk;
 pub use crate::platform::{memory_file, preallocate};
 pub use crate::shard::divergence::Diverged;
 pub use crate::shard::invariants::succession::separate_successor;

@@ -9,6 +9,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use ringfort_engine::log::{Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader};
 use ringfort_measure::requests::{PIPELINE, Pipelines, Spread};
 use ringfort_measure::{Direct, Proxied};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Number of writes to one log. Each has `ENTRIES` entries.
@@ -54,9 +55,10 @@ fn log(c: &mut Criterion) {
         (first..first + ENTRIES).map(entry).collect()
     };
     let writes: Vec<_> = (0..WRITES).map(|write| entries(1 + write * ENTRIES)).collect();
-    let empty = || Log::open(MemDisk::new(), LogOptions::default()).expect("an empty disk is right").0;
+    let empty =
+        || Log::open(Arc::new(MemDisk::new()), LogOptions::default()).expect("an empty disk is right").0;
     group.bench_function("append 4 entries of 128 bytes", |b| {
-        let append = |mut log: Log<MemDisk>| {
+        let append = |mut log: Log| {
             for entries in &writes {
                 log.stage_entries(1, entries).expect("the entries follow each other");
                 log.write().expect("a disk in memory does not fail");
@@ -67,8 +69,8 @@ fn log(c: &mut Criterion) {
     });
 }
 
-fn write_snapshot(chunk: &[u8]) -> SnapshotFiles<MemDisk> {
-    let mut files = SnapshotFiles::load(MemDisk::new()).expect("an empty disk is right");
+fn write_snapshot(chunk: &[u8]) -> SnapshotFiles {
+    let mut files = SnapshotFiles::load(Arc::new(MemDisk::new())).expect("an empty disk is right");
     let header =
         SnapshotHeader { group: 1, feature_level: 1, incarnation: 0, index: 9, term: 1, conf: Bytes::new() };
     let mut writer = files.create(header).expect("a disk in memory does not fail");

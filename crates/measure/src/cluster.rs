@@ -5,7 +5,7 @@ use ringfort_cluster::meta::form::first_map;
 use ringfort_engine::clock::{Clock, Now};
 use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
 use ringfort_engine::shard::limits::Limits;
-use ringfort_engine::worker::{Shared, WorkerCore, WorkerOptions};
+use ringfort_engine::worker::{Core, Shared, WorkerOptions};
 use ringfort_proxy::{ClientId, Proxy};
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Address, Clients};
@@ -40,7 +40,7 @@ impl Clock for FrozenClock {
 #[derive(Debug)]
 pub struct Cluster {
     map: ClusterMap,
-    nodes: Vec<WorkerCore<MemDisk>>,
+    nodes: Vec<Core>,
 }
 
 impl Cluster {
@@ -87,7 +87,7 @@ impl Cluster {
                 self.nodes[from].turn(&FrozenClock).expect("a disk in memory does not fail");
                 self.deliver_output(from);
             }
-            if !self.nodes.iter().any(WorkerCore::wants_turn) {
+            if !self.nodes.iter().any(Core::wants_turn) {
                 return;
             }
         }
@@ -113,7 +113,7 @@ impl Cluster {
     }
 }
 
-fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> WorkerCore<MemDisk> {
+fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> Core {
     let shared = Arc::new(Shared::new(id.clone(), store_id, 1, 1, 7000, 10));
     shared.set_map(map);
     let options = WorkerOptions {
@@ -128,7 +128,7 @@ fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> WorkerCore<MemDisk> {
         disk_free_min: 0,
         limits: Limits::default(),
     };
-    let mut core = WorkerCore::new(options, shared, map, MemDisk::new()).expect("an empty disk is right");
+    let mut core = Core::new(options, shared, map, Arc::new(MemDisk::new())).expect("an empty disk is right");
     core.enable_timings();
     map.nodes
         .iter()

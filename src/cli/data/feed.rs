@@ -126,7 +126,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
         "a feed needs a higher feature level: upgrade all nodes, and run `ringfort upgrade --finish`"
     );
     let number = folder.claim(&map)?;
-    let (backlog, recovered) = Backlog::open(folder.disk.clone(), args.backlog)?;
+    let (backlog, recovered) = Backlog::open(Arc::new(folder.disk.clone()), args.backlog)?;
     let mut feed = Feed::new(Arc::new(map), dialect, recovered.clone(), QUEUED_BYTES_MAX);
     if args.accept_loss {
         feed.accept_loss();

@@ -245,6 +245,7 @@ mod tests {
     use super::*;
     use crate::log::{FsDisk, Log, LogOptions};
     use ringfort_testing::TempFolder;
+    use std::sync::Arc;
     use std::sync::atomic::Ordering;
 
     #[test]
@@ -260,8 +261,9 @@ mod tests {
             let (folder, shared) = (open(), Shared::new(node.clone(), store_id, 2, 1, 1, 1));
             folder.record_boot().and_then(|()| folder.record_run()).unwrap();
             folder.begin_run(&shared, "here");
-            let open_log =
-                |worker| Log::open(FsDisk::open(folder.worker_path(worker)).unwrap(), LogOptions::default());
+            let open_log = |worker| {
+                Log::open(Arc::new(FsDisk::open(folder.worker_path(worker)).unwrap()), LogOptions::default())
+            };
             let [_, (mut log, _)] = [0, 1].map(|worker| open_log(worker).unwrap());
             let copy = || [&segment, &run_file].map(|file| (file, fs::read(file).unwrap()));
             let live = copy();
@@ -300,7 +302,8 @@ mod tests {
         let (temporary, node) = (TempFolder::new(), NodeId("n1".into()));
         let folder = Folder::open(&temporary.0, &node, 1, 7, None).unwrap();
         let worker = folder.worker_path(0);
-        let (mut log, _) = Log::open(FsDisk::open(&worker).unwrap(), LogOptions::default()).unwrap();
+        let (mut log, _) =
+            Log::open(Arc::new(FsDisk::open(&worker).unwrap()), LogOptions::default()).unwrap();
         log.stage_remove_group(1).unwrap();
         folder.record_clean_stop(&[log.write().unwrap()]).unwrap();
         drop((log, folder));

@@ -1,6 +1,7 @@
 use super::*;
 use crate::log::{HardState, Identity as ReplicaIdentity, Log, LogEntry};
 use ringfort_testing::TempFolder;
+use std::sync::Arc;
 
 fn open(path: &Path, node: &NodeId, workers: u16, store_id: u128) -> anyhow::Result<Folder> {
     Folder::open(path, node, workers, store_id, Some("this boot".to_owned()))
@@ -115,7 +116,7 @@ fn another_number_of_workers_keeps_every_log() {
     let folder = open(&path, &n1, 1, 7).unwrap();
     let entry = |index| LogEntry { index, term: 3, kind: 0, data: vec![index as u8; 10].into() };
     let (mut log, _) =
-        Log::open(FsDisk::open(folder.worker_path(0)).unwrap(), LogOptions::default()).unwrap();
+        Log::open(Arc::new(FsDisk::open(folder.worker_path(0)).unwrap()), LogOptions::default()).unwrap();
     for group in 1..=4 {
         log.stage_identity(
             group,
@@ -131,7 +132,7 @@ fn another_number_of_workers_keeps_every_log() {
     let mut found = Vec::new();
     for worker in 0..3 {
         let disk = FsDisk::open(folder.worker_path(worker)).unwrap();
-        let (log, groups) = Log::open(disk, LogOptions::default()).unwrap();
+        let (log, groups) = Log::open(Arc::new(disk), LogOptions::default()).unwrap();
         for group in groups {
             assert_eq!(worker, (group.group - 1) % 3);
             assert_eq!((group.last_index, group.hard_state.commit), (2, 2));
@@ -148,7 +149,8 @@ fn another_number_of_workers_keeps_every_log() {
 fn used(path: &Path, workers: u16, store_id: u128) -> Folder {
     let folder = open(path, &NodeId("n1".into()), workers, store_id).unwrap();
     for worker in 0..workers {
-        Log::open(FsDisk::open(folder.worker_path(worker)).unwrap(), LogOptions::default()).unwrap();
+        Log::open(Arc::new(FsDisk::open(folder.worker_path(worker)).unwrap()), LogOptions::default())
+            .unwrap();
     }
     folder.record_run().unwrap();
     folder

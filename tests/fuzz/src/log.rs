@@ -7,9 +7,10 @@
 
 use bytes::Bytes;
 use ringfort_engine::log::{
-    Disk, DiskFile, HardState, Identity, LastStop, Log, LogEntry, LogError, LogOptions, MemDisk, Recovered,
-    RewriteJob, SnapshotPoint,
+    Disk, HardState, Identity, LastStop, Log, LogEntry, LogError, LogOptions, MemDisk, Recovered, RewriteJob,
+    SnapshotPoint,
 };
+use std::sync::Arc;
 
 use super::input::Input;
 
@@ -29,7 +30,7 @@ pub fn run(data: &[u8]) {
 /// The observable state of a log: the recovered state and the entries of each group.
 type State = Vec<(Option<Recovered>, Vec<LogEntry>)>;
 
-fn state(log: &Log<MemDisk>, groups: impl IntoIterator<Item = u16>) -> State {
+fn state(log: &Log, groups: impl IntoIterator<Item = u16>) -> State {
     let of = |group| {
         let (first, last) = (log.first_index(group), log.last_index(group));
         // Read all live entries at once, and then check each one's index and term.
@@ -57,13 +58,13 @@ fn options(last_stop: LastStop) -> LogOptions {
 
 /// Opens the log. If that succeeds, checks that it can be read, reopened, appended to and recovered after a crash.
 fn open_and_use(mut disk: MemDisk, last_stop: LastStop) {
-    let Ok((mut log, recovered)) = Log::open(disk.clone(), options(last_stop)) else { return };
+    let Ok((mut log, recovered)) = Log::open(Arc::new(disk.clone()), options(last_stop)) else { return };
     log.check_invariants();
     let groups: Vec<u16> = recovered.iter().map(|r| r.group).collect();
     let before = state(&log, groups.clone());
     assert!(before.iter().map(|(group, _)| group.as_ref()).eq(recovered.iter().map(Some)));
 
-    let again = Log::open(disk.clone(), options(last_stop));
+    let again = Log::open(Arc::new(disk.clone()), options(last_stop));
     let (again, _) = again.expect("what was recovered once is whole");
     assert!(state(&again, groups.clone()) == before, "recovered twice");
     drop(again);
@@ -78,7 +79,7 @@ fn open_and_use(mut disk: MemDisk, last_stop: LastStop) {
         job.run().expect("the disk works");
     }
     disk.crash(1);
-    let (log, _) = Log::open(disk, options(last_stop)).expect("what was synced is whole");
+    let (log, _) = Log::open(Arc::new(disk), options(last_stop)).expect("what was synced is whole");
     assert!(state(&log, groups) == after, "written and recovered");
 }
 
@@ -182,7 +183,8 @@ fn seal(out: &mut Vec<u8>, start: usize) {
 /// Builds a real log, and then crashes or corrupts it. Layout: steps as decoded below, ended by step 0.
 fn crashed(input: &mut Input<'_>) {
     let mut disk = MemDisk::new();
-    let (mut log, _) = Log::open(disk.clone(), options(LastStop::Machine)).expect("an empty disk is a log");
+    let (mut log, _) =
+        Log::open(Arc::new(disk.clone()), options(LastStop::Machine)).expect("an empty disk is a log");
     // The state after each write, indexed by the write's number.
     let mut states = vec![state(&log, 0..GROUPS)];
     // A segment rewrite is finished one maintenance step after it was started, so that other writes come in between.
@@ -254,8 +256,8 @@ fn crashed(input: &mut Input<'_>) {
     match input.u8() % 3 {
         0 => {
             disk.crash(input.u64());
-            let (log, _) =
-                Log::open(disk.clone(), options(LastStop::Machine)).expect("a torn tail is no damage");
+            let (log, _) = Log::open(Arc::new(disk.clone()), options(LastStop::Machine))
+                .expect("a torn tail is no damage");
             assert!(
                 states[synced..].contains(&state(&log, 0..GROUPS)),
                 "after a crash of the machine the log is as after one of the writes from the last synced one on"
@@ -263,8 +265,8 @@ fn crashed(input: &mut Input<'_>) {
         }
         1 => {
             disk.kill();
-            let (log, _) =
-                Log::open(disk.clone(), options(LastStop::Process)).expect("the process lost nothing");
+            let (log, _) = Log::open(Arc::new(disk.clone()), options(LastStop::Process))
+                .expect("the process lost nothing");
             assert!(state(&log, 0..GROUPS) == states[written], "the process lost nothing");
         }
         _ => {
@@ -273,7 +275,7 @@ fn crashed(input: &mut Input<'_>) {
                 damage(&disk, input);
             }
             let stop = last_stop(input.u8());
-            match Log::open(disk.clone(), options(stop)) {
+            match Log::open(Arc::new(disk.clone()), options(stop)) {
                 Ok((log, _)) => assert!(
                     states.contains(&state(&log, 0..GROUPS)),
                     "after damage the log is as after one of its writes, or refused"

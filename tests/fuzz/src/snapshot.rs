@@ -7,8 +7,9 @@
 
 use bytes::Bytes;
 use ringfort_cluster::meta::MetaMachine;
-use ringfort_engine::log::{Disk, DiskFile, LogError, MemDisk, SnapshotFiles, SnapshotHeader};
+use ringfort_engine::log::{Disk, LogError, MemDisk, SnapshotFiles, SnapshotHeader};
 use ringfort_engine::shard::machine::PartitionMachine;
+use std::sync::Arc;
 
 use super::input::{Input, pieces};
 use super::machine::{self, LAST_SLOT};
@@ -47,7 +48,7 @@ fn receive<'a>(
     group: u16,
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<(SnapshotHeader, Vec<u8>), LogError> {
-    let mut files = SnapshotFiles::load(MemDisk::new())?;
+    let mut files = SnapshotFiles::load(Arc::new(MemDisk::new()))?;
     let mut incoming = files.create_incoming(group)?;
     let (mut bytes, mut content) = (0, Vec::new());
     for piece in pieces {
@@ -66,7 +67,7 @@ fn read(group: u16, index: u64, bytes: &[u8]) -> Result<(SnapshotHeader, Vec<Byt
     let disk = MemDisk::new();
     let put = || disk.create(&format!("snap-{group}-{index}.snap"))?.write_at(0, bytes);
     put().expect("the disk works");
-    let files = SnapshotFiles::load(disk)?;
+    let files = SnapshotFiles::load(Arc::new(disk))?;
     let mut reader = files.open(group)?.expect("its name is that of a snapshot");
     let mut chunks = Vec::new();
     while let Some(chunk) = reader.next_chunk()? {
@@ -133,7 +134,7 @@ fn damaged(input: &mut Input<'_>, seed: u8) {
     let restored = contents(&[&bytes], seed).expect("a snapshot restores");
     assert_eq!(restored.digest(), machine.digest());
 
-    let mut files = SnapshotFiles::load(MemDisk::new()).expect("the disk works");
+    let mut files = SnapshotFiles::load(Arc::new(MemDisk::new())).expect("the disk works");
     let conf = Bytes::from_static(b"members");
     let header = SnapshotHeader { group: 3, feature_level: 1, incarnation: 1, index: 9, term: 2, conf };
     let mut writer = files.create(header).expect("the disk works");

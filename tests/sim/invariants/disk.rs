@@ -1,16 +1,16 @@
 //! Checks that a replica's votes and acknowledgements would survive a crash.
 
 use super::Invariants;
-use ringfort_engine::internal::OfflineLog;
-use ringfort_engine::log::{LastStop, LogOptions, MemDisk, Recovered, stored_id};
+use ringfort_engine::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored_id};
 use ringfort_engine::shard::invariants as laws;
 use ringfort_engine::shard::raft::Message;
-use ringfort_engine::worker::WorkerCore;
+use ringfort_engine::worker::Core;
 use ringfort_wire::GroupId;
 use ringfort_wire::frame::Reader;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::{FrameKind, next_frame};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// One batch of Raft messages in this many is checked against the disk, because each check reads a whole log.
 const PROMISE_EVERY: u64 = 128;
@@ -23,7 +23,7 @@ impl Invariants {
         batches: impl Iterator<Item = &'a [u8]>,
         disk: &MemDisk,
         is_fsync: bool,
-        core: &WorkerCore<MemDisk>,
+        core: &Core,
     ) -> Result<(), String> {
         self.promising += 1;
         if !self.promising.is_multiple_of(PROMISE_EVERY) {
@@ -74,6 +74,6 @@ pub(crate) fn recover(disk: &MemDisk, needs_sync: bool) -> Result<BTreeMap<u16, 
         if needs_sync { (disk.synced(), LastStop::Machine) } else { (disk.written(), LastStop::Process) };
     let options = LogOptions { last_stop, ..LogOptions::default() };
     let (_, recovered) =
-        OfflineLog::open(image, options).map_err(|e| format!("a crash now would damage the log: {e}"))?;
+        Log::open(Arc::new(image), options).map_err(|e| format!("a crash now would damage the log: {e}"))?;
     Ok(recovered.into_iter().map(|r| (r.group, r)).collect())
 }

@@ -68,7 +68,7 @@ pub(super) struct FeedHost {
 
 struct Process {
     feed: Feed,
-    backlog: Backlog<MemDisk>,
+    backlog: Backlog,
     durable: Checkpoint,
     unwritten: Option<Batch>,
     /// By node and worker.
@@ -174,7 +174,7 @@ impl FeedHost {
             (0..world.nodes.len()).for_each(|node| self.losses.note_loss(world, node));
         }
         let (backlog, recovered) =
-            Backlog::open(self.disk.clone(), BACKLOG_BYTES).map_err(|it| it.to_string())?;
+            Backlog::open(Arc::new(self.disk.clone()), BACKLOG_BYTES).map_err(|it| it.to_string())?;
         world.line(|| format!("the feed starts with {recovered:?}"));
         let durable = recovered.checkpoint.clone();
         self.disk_copy = (durable.is_open() && !recovered.is_damaged).then(|| self.disk.fork());

@@ -8,6 +8,7 @@ use ringfort_engine::shard::backup::internal::{LogPlace, StoredLog, StoredPartit
 use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::GroupId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl World {
     pub(super) fn back_up_a_folder(&mut self) -> Result<(), String> {
@@ -21,7 +22,7 @@ impl World {
         let copies = self.invariants.logs.as_ref().unwrap().after(map.splits());
         let open = |worker: &crate::node::Worker| {
             StoredLog::open(
-                if is_crash { worker.disk.synced() } else { worker.disk.written() },
+                Arc::new(if is_crash { worker.disk.synced() } else { worker.disk.written() }),
                 LastStop::Machine,
             )
         };

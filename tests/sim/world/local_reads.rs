@@ -5,9 +5,8 @@
 //! reads are declined.
 
 use super::World;
-use ringfort_engine::log::MemDisk;
 use ringfort_engine::shard::invariants::current_read;
-use ringfort_engine::worker::WorkerCore;
+use ringfort_engine::worker::Core;
 use ringfort_proxy::LocalReplicas;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::{PartitionCount, Slot};
@@ -46,7 +45,7 @@ impl LocalBatches {
 
 /// A node's replicas, which check each read that they answer.
 struct CheckedReplicas<'a> {
-    core: Option<&'a mut WorkerCore<MemDisk>>,
+    core: Option<&'a mut Core>,
     batches: &'a mut LocalBatches,
     /// The count of the node's worker.
     count: PartitionCount,
@@ -163,7 +162,7 @@ impl World {
             return Ok(());
         };
         let own = self.nodes[node].cores().next();
-        let splits = own.map_or(0, WorkerCore::splits);
+        let splits = own.map_or(0, Core::splits);
         let count = self.nodes[node]
             .map()
             .and_then(|map| map.partitions_after(splits))
@@ -172,7 +171,7 @@ impl World {
             self.options.splits() && own.is_some_and(|core| core.groups().any(|group| group.is_sealing()));
         let mut commits = vec![(0, 0); count.get().into()];
         let cores = self.nodes.iter().flat_map(|node| node.cores()).filter(|core| core.splits() == splits);
-        for group in cores.flat_map(WorkerCore::groups) {
+        for group in cores.flat_map(Core::groups) {
             if let Some(p) = group.id().partition() {
                 let highest = &mut commits[usize::from(p.0)];
                 *highest = (group.incarnation(), group.raft().commit_index()).max(*highest);

@@ -11,7 +11,7 @@ use ringfort_engine::shard::invariants::internal::{
     few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing,
 };
 use ringfort_engine::shard::raft::Message;
-use ringfort_engine::worker::WorkerCore;
+use ringfort_engine::worker::Core;
 use ringfort_wire::GroupId;
 use ringfort_wire::internal::FrameKind;
 
@@ -107,7 +107,7 @@ pub(crate) fn adjust(options: Options) -> Options {
 }
 
 /// Checks a frame that `core` has just handled.
-pub(super) fn check_transfer(core: &WorkerCore<MemDisk>, kind: FrameKind, body: &[u8]) -> Result<(), String> {
+pub(super) fn check_transfer(core: &Core, kind: FrameKind, body: &[u8]) -> Result<(), String> {
     if let (FrameKind::Raft, [low, high, _, _, _, _, message @ ..]) = (kind, body)
         && let Some(group) = core.group(GroupId(u16::from_le_bytes([*low, *high])))
         && let Ok(message) = Message::decode(message)

@@ -1,7 +1,6 @@
 //! Simulates snapshot transfers between nodes.
 
 use super::{Event, World};
-use ringfort_engine::log::MemDisk;
 use ringfort_engine::shard::raft::Message;
 use ringfort_engine::worker::SnapshotSend;
 use ringfort_wire::GroupId;
@@ -21,7 +20,7 @@ pub(super) struct Transfer {
 }
 
 impl World {
-    pub(super) fn send_snapshot(&mut self, node: usize, worker: usize, mut send: SnapshotSend<MemDisk>) {
+    pub(super) fn send_snapshot(&mut self, node: usize, worker: usize, mut send: SnapshotSend) {
         let to = self.node_number(&send.to.0);
         let mut message = Vec::new();
         send.message.encode(&mut message);

@@ -13,10 +13,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use super::{Batch, Checkpoint};
 use crate::log::{Disk, DiskFile};
-use crate::segments::{Extent, Queue, Storage};
+use crate::segments::{Extent, Queue, Reader, Storage};
 
 const HEADER_BYTES: u64 = 16;
 /// Most bytes of the stream in a record. A reader keeps one record in memory.
@@ -25,10 +26,13 @@ const RECORD_BYTES_MAX: usize = 256 << 10;
 const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// The writing side of a backlog.
-pub struct Backlog<D: Disk> {
-    queue: Queue<D>,
+pub struct Backlog {
+    queue: Queue<Arc<dyn Disk>>,
     bytes_max: u64,
 }
+
+/// Reads the stream from the files of a [`Backlog`].
+pub type BacklogReader = Reader<Arc<dyn Disk>>;
 
 /// Where an earlier process has left off.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,19 +47,19 @@ pub struct Recovered {
 
 /// A segment that is being read.
 #[derive(Debug)]
-pub struct OpenSegment<F> {
-    file: F,
+pub struct OpenSegment {
+    file: Arc<dyn DiskFile>,
     /// Where the next record begins, in the file and in the stream.
     file_offset: u64,
     offset: u64,
 }
 
-impl<D: Disk> Backlog<D> {
+impl Backlog {
     /// Opens a backlog that may take about `bytes_max` on the disk.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn open(disk: D, bytes_max: u64) -> io::Result<(Self, Recovered)> {
+    pub fn open(disk: Arc<dyn Disk>, bytes_max: u64) -> io::Result<(Self, Recovered)> {
         let mut segments = BTreeMap::new();
         for start in disk.list()?.iter().filter_map(|name| start_of(name)) {
             segments.insert(start, disk.open(&name_of(start))?.bytes()?);
@@ -103,7 +107,7 @@ impl<D: Disk> Backlog<D> {
             self.queue.close_segment();
         }
         if let Err(error) =
-            self.queue.append(batch.bytes.len(), |disk, file, size| write(disk, file, size, batch))
+            self.queue.append(batch.bytes.len(), |disk, file, size| write(&**disk, &**file, size, batch))
         {
             // A second sync of the same file would prove nothing.
             self.queue.close_segment();
@@ -121,12 +125,12 @@ impl<D: Disk> Backlog<D> {
     }
 }
 
-impl<D: Disk> Storage for D {
-    type File = D::File;
-    type Records = OpenSegment<D::File>;
+impl Storage for Arc<dyn Disk> {
+    type File = Arc<dyn DiskFile>;
+    type Records = OpenSegment;
     type WriteError = io::Error;
 
-    fn create_segment(&self, start: u64) -> io::Result<D::File> {
+    fn create_segment(&self, start: u64) -> io::Result<Arc<dyn DiskFile>> {
         self.create(&name_of(start))
     }
 
@@ -146,7 +150,7 @@ impl<D: Disk> Storage for D {
     }
 }
 
-impl<F: DiskFile> OpenSegment<F> {
+impl OpenSegment {
     /// Finds the last whole batch. Returns whether there is one.
     fn recover(&mut self, recovered: &mut Recovered) -> io::Result<bool> {
         let mut last = None;
@@ -192,7 +196,7 @@ impl<F: DiskFile> OpenSegment<F> {
 }
 
 /// Adds a batch durably to a file of `size` bytes, and returns the new size.
-fn write<D: Disk>(disk: &D, file: &D::File, size: u64, batch: &Batch) -> io::Result<u64> {
+fn write(disk: &dyn Disk, file: &dyn DiskFile, size: u64, batch: &Batch) -> io::Result<u64> {
     let mut end = size;
     let mut pieces = batch.bytes.chunks(RECORD_BYTES_MAX).peekable();
     while let Some(piece) = pieces.next() {

@@ -58,7 +58,7 @@ pub(super) struct Append {
 }
 
 /// The result of an append, with the file of the segment if that is new.
-type Outcome<F> = Result<Option<F>, Failure>;
+type Outcome = Result<Option<Arc<dyn DiskFile>>, Failure>;
 
 #[derive(Debug)]
 struct Failure {
@@ -69,25 +69,25 @@ struct Failure {
 
 /// Decides which thread appends, and holds the append in flight.
 #[derive(Debug)]
-pub(super) struct Appender<F> {
+pub(super) struct Appender {
     thread: Box<dyn AppendThread>,
     /// The last write that the newest sync covers, and when that sync was handed out, µs.
     sync: (u64, u64),
     suspect_until_us: u64,
     late_in_a_row: u32,
-    in_flight: Option<InFlight<F>>,
+    in_flight: Option<InFlight>,
 }
 
 #[derive(Debug)]
-struct InFlight<F> {
+struct InFlight {
     append: Append,
     started_us: u64,
     /// Whether the records are dropped if the disk is full.
     is_optional: bool,
-    outcome: Arc<Mutex<Option<Outcome<F>>>>,
+    outcome: Arc<Mutex<Option<Outcome>>>,
 }
 
-impl<D: Disk> Log<D> {
+impl Log {
     /// Lets appends be late. [`Self::write`] may then leave records staged, and must be called again.
     pub(crate) fn set_append_thread(&mut self, thread: Box<dyn AppendThread>) {
         self.appender =
@@ -107,13 +107,13 @@ impl<D: Disk> Log<D> {
     /// Whether a file operation would probably block now: an append is late, or a sync is overdue.
     pub(crate) fn is_stalled(&self) -> bool {
         let is_overdue =
-            |appender: &Appender<_>| appender.is_sync_overdue(self.synced(), appender.thread.now_us());
+            |appender: &Appender| appender.is_sync_overdue(self.synced(), appender.thread.now_us());
         self.is_append_late() || self.appender.as_ref().is_some_and(is_overdue)
     }
 
     /// Whether the disk is stalled, or has been so recently that it may stall again.
     pub(crate) fn is_suspect(&self) -> bool {
-        let has_blocked = |appender: &Appender<_>| appender.thread.now_us() < appender.suspect_until_us;
+        let has_blocked = |appender: &Appender| appender.thread.now_us() < appender.suspect_until_us;
         self.is_stalled() || self.appender.as_ref().is_some_and(has_blocked)
     }
 
@@ -164,8 +164,8 @@ impl<D: Disk> Log<D> {
                 return self.append_on_thread(append, started_us);
             }
         }
-        let file = self.segments.get(&append.sequence).map(|segment| &segment.file);
-        let outcome = append.run(&self.disk, file, &self.staging[append.start..]);
+        let file = self.segments.get(&append.sequence).map(|segment| &*segment.file);
+        let outcome = append.run(&*self.disk, file, &self.staging[append.start..]);
         self.finish_append(append, started_us, outcome)
     }
 
@@ -180,7 +180,7 @@ impl<D: Disk> Log<D> {
             Some(InFlight { append, started_us, is_optional: false, outcome: Arc::clone(&outcome) });
         appender
             .thread
-            .start(Box::new(move || *outcome.lock() = Some(append.run(&disk, file.as_ref(), &bytes))));
+            .start(Box::new(move || *outcome.lock() = Some(append.run(&*disk, file.as_deref(), &bytes))));
 
         let doublings = appender.late_in_a_row.min(WAIT_DOUBLINGS_MAX);
         let is_in_time = self.await_append(Some(WAIT_US << doublings))?;
@@ -209,12 +209,7 @@ impl<D: Disk> Log<D> {
     /// Updates the state in memory. That happens only now, so that a failed write can be retried and the index never points at
     /// bytes that are not in the file.
     #[inline]
-    fn finish_append(
-        &mut self,
-        append: Append,
-        started_us: u64,
-        outcome: Outcome<D::File>,
-    ) -> Result<(), LogError> {
+    fn finish_append(&mut self, append: Append, started_us: u64, outcome: Outcome) -> Result<(), LogError> {
         if let Some(appender) = &mut self.appender {
             appender.append_ended(started_us, append.end);
         }
@@ -249,12 +244,12 @@ impl<D: Disk> Log<D> {
     }
 
     #[inline]
-    fn in_flight(&self) -> Option<&InFlight<D::File>> {
+    fn in_flight(&self) -> Option<&InFlight> {
         self.appender.as_ref()?.in_flight.as_ref()
     }
 }
 
-impl<F> Appender<F> {
+impl Appender {
     /// Records that a sync of the writes up to number `through` is handed out.
     pub(super) fn sync_started(&mut self, through: u64) {
         self.sync = (through, self.thread.now_us());
@@ -286,7 +281,7 @@ impl Append {
 
     /// Writes `bytes` to `file`, or else to a new segment. Blocks on the disk.
     #[inline]
-    fn run<D: Disk>(self, disk: &D, file: Option<&D::File>, bytes: &[u8]) -> Outcome<D::File> {
+    fn run(self, disk: &dyn Disk, file: Option<&dyn DiskFile>, bytes: &[u8]) -> Outcome {
         let Some(file) = file else { return self.create_segment(disk, bytes) };
         failpoint::hit(Point::LogAppend)
             .and_then(|()| {
@@ -298,7 +293,7 @@ impl Append {
     }
 
     #[cold]
-    fn create_segment<D: Disk>(self, disk: &D, bytes: &[u8]) -> Outcome<D::File> {
+    fn create_segment(self, disk: &dyn Disk, bytes: &[u8]) -> Outcome {
         let name = segment_name(self.sequence);
         let created = failpoint::hit(Point::LogSegmentCreate).and_then(|()| disk.create(&name));
         let file = created.map_err(|error| self.failure("create", error, true))?;

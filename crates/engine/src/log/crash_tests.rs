@@ -7,6 +7,7 @@
 
 use super::tests::{Model, entry, maintain, options};
 use super::*;
+use std::sync::Arc;
 
 /// Number of groups in the script.
 const GROUPS: u16 = 3;
@@ -17,8 +18,8 @@ const ROUNDS: u64 = 3;
 
 /// A log, its snapshots, and the expected state after each of its writes.
 struct Workload {
-    log: Log<MemDisk>,
-    files: SnapshotFiles<MemDisk>,
+    log: Log,
+    files: SnapshotFiles,
     staged: Model,
     /// The state after each write, by its number.
     history: Vec<Model>,
@@ -34,8 +35,8 @@ fn snapshot_data(group: u16, index: u64) -> String {
 
 impl Workload {
     fn start(disk: &MemDisk) -> Result<Self, LogError> {
-        let (log, _) = Log::open(disk.clone(), options(SEGMENT_BYTES))?;
-        let files = SnapshotFiles::load(disk.clone())?;
+        let (log, _) = Log::open(Arc::new(disk.clone()), options(SEGMENT_BYTES))?;
+        let files = SnapshotFiles::load(Arc::new(disk.clone()))?;
         let history = vec![Model::new()];
         Ok(Self { log, files, staged: Model::new(), history, durable: 0, snapshots: BTreeMap::new() })
     }
@@ -93,7 +94,7 @@ impl Workload {
         let header =
             SnapshotHeader { group, feature_level: 1, incarnation: 1, index, term, conf: conf.clone() };
         let job = if is_received {
-            let mut other = SnapshotFiles::load(MemDisk::new())?;
+            let mut other = SnapshotFiles::load(Arc::new(MemDisk::new()))?;
             let mut writer = other.create(header)?;
             writer.chunk(snapshot_data(group, index).as_bytes())?;
             writer.finish()?.run()?;
@@ -185,7 +186,7 @@ impl Workload {
 
     /// Recovers `disk` after a crash and asserts every guarantee. Returns the number of the last recovered write.
     fn check(&self, disk: &MemDisk, context: &str) -> u64 {
-        let (log, recovered) = match Log::open(disk.clone(), options(SEGMENT_BYTES)) {
+        let (log, recovered) = match Log::open(Arc::new(disk.clone()), options(SEGMENT_BYTES)) {
             Ok(opened) => opened,
             Err(error) => panic!("{context}: {error}"),
         };
@@ -201,7 +202,7 @@ impl Workload {
             assert!(entries.iter().eq(group.entries.values()), "{context}: entries of group {id}");
         }
         log.check_invariants();
-        let files = SnapshotFiles::load(disk.clone()).expect("the snapshots can be listed");
+        let files = SnapshotFiles::load(Arc::new(disk.clone())).expect("the snapshots can be listed");
         for (&id, group) in model {
             let needed = group.mark.index.max(self.snapshots.get(&id).copied().unwrap_or(0));
             let found = files.open(id).unwrap_or_else(|error| panic!("{context}: {error}"));
@@ -226,12 +227,13 @@ impl Workload {
     /// Checks that the log survives one more write and a restart, so that nothing left over from the crash is mistaken
     /// for valid data.
     fn check_next_write(mut disk: MemDisk, now: u64, context: &str) {
-        let (mut log, _) = Log::open(disk.clone(), options(SEGMENT_BYTES)).expect("it has opened before");
+        let (mut log, _) =
+            Log::open(Arc::new(disk.clone()), options(SEGMENT_BYTES)).expect("it has opened before");
         log.stage_entries(9, &[entry(1, 1, "")]).expect("a new group");
         log.write().unwrap_or_else(|error| panic!("{context}: {error}"));
         disk.kill();
         let process = LogOptions { last_stop: LastStop::Process, ..options(SEGMENT_BYTES) };
-        match Log::open(disk, process) {
+        match Log::open(Arc::new(disk), process) {
             Ok((log, _)) => assert_eq!(log.written(), now + 1, "{context}: one more write"),
             Err(error) => panic!("{context}: after one more write: {error}"),
         }
@@ -262,7 +264,7 @@ fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
             let context = format!("crash after {ops} operations to {image:?}");
             crashes += 1;
             let Some(workload) = &workload else {
-                let opened = Log::open(disk, options(SEGMENT_BYTES));
+                let opened = Log::open(Arc::new(disk), options(SEGMENT_BYTES));
                 assert!(opened.is_ok_and(|(_, groups)| groups.is_empty()), "{context}");
                 continue;
             };
@@ -272,8 +274,8 @@ fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
             for steps in (ops % stride..).step_by(stride as usize) {
                 let mut cut = disk.fork();
                 cut.power_off_after(steps);
-                let result = Log::open(cut.clone(), options(SEGMENT_BYTES))
-                    .and_then(|_| SnapshotFiles::load(cut.clone()));
+                let result = Log::open(Arc::new(cut.clone()), options(SEGMENT_BYTES))
+                    .and_then(|_| SnapshotFiles::load(Arc::new(cut.clone())));
                 if result.is_ok() {
                     break;
                 }
@@ -335,10 +337,11 @@ fn what_a_restart_reads_after_a_failed_sync_is_durable_before_it_counts() {
                 disk.kill();
                 if fails_again {
                     disk.fail_next_sync();
-                    assert!(Log::open(disk.clone(), options(SEGMENT_BYTES)).is_err(), "{context}");
+                    assert!(Log::open(Arc::new(disk.clone()), options(SEGMENT_BYTES)).is_err(), "{context}");
                     disk.kill();
                 }
-                let (log, _) = Log::open(disk.clone(), options(SEGMENT_BYTES)).expect("all is there");
+                let (log, _) =
+                    Log::open(Arc::new(disk.clone()), options(SEGMENT_BYTES)).expect("all is there");
                 let now = log.synced();
                 drop(log);
                 disk.crash_to(image);

@@ -21,23 +21,20 @@ use std::thread::JoinHandle;
 
 /// A folder that holds the log and the snapshots of one worker.
 ///
-/// A clone is another handle to the same folder. Nothing is durable until it is synced: a file's data by
+/// Nothing is durable until it is synced: a file's data by
 /// [`DiskFile::sync`], and the creation, renaming and removal of names by [`Disk::sync_folder`].
-pub trait Disk: Clone + fmt::Debug + Send + 'static {
-    /// A handle to one file in this folder.
-    type File: DiskFile;
-
+pub trait Disk: fmt::Debug + Send + Sync {
     /// Creates the empty file `name` for reading and writing, replacing any existing file of that name.
     ///
     /// # Errors
     /// Any error of the operating system.
-    fn create(&self, name: &str) -> io::Result<Self::File>;
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Opens the existing file `name` for reading and writing.
     ///
     /// # Errors
     /// [`io::ErrorKind::NotFound`], or any other error of the operating system.
-    fn open(&self, name: &str) -> io::Result<Self::File>;
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Renames `from` to `to`, atomically replacing any file of that name.
     ///
@@ -70,8 +67,8 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
     fn free_bytes(&self) -> io::Result<u64>;
 }
 
-/// An open file of a [`Disk`]. A clone is another handle to the same file.
-pub trait DiskFile: Clone + fmt::Debug + Send + 'static {
+/// An open file of a [`Disk`].
+pub trait DiskFile: fmt::Debug + Send + Sync {
     /// Whether the handle has one of the descriptors that are [reserved](ringfort_session::open_files) for logs and links.
     fn is_reserved(&self) -> bool {
         false
@@ -135,14 +132,14 @@ pub struct FsDisk {
 
 /// Files in memory, by name. Each is freed with its last handle.
 #[derive(Debug, Default)]
-struct MemoryFiles(std::panic::AssertUnwindSafe<Mutex<BTreeMap<String, FsFile>>>);
+struct MemoryFiles(std::panic::AssertUnwindSafe<Mutex<BTreeMap<String, Arc<dyn DiskFile>>>>);
 
 impl MemoryFiles {
-    fn insert(&self, name: &str, file: FsFile) {
+    fn insert(&self, name: &str, file: Arc<dyn DiskFile>) {
         self.0.lock().insert(name.to_owned(), file);
     }
 
-    fn remove(&self, name: &str) -> io::Result<FsFile> {
+    fn remove(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         Ok(self.0.lock().remove(name).ok_or(io::ErrorKind::NotFound)?)
     }
 }
@@ -237,28 +234,26 @@ impl FsDisk {
 }
 
 impl Disk for FsDisk {
-    type File = FsFile;
-
-    fn create(&self, name: &str) -> io::Result<FsFile> {
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.path(name);
         if let Some(memory) = &self.memory {
-            let file = Arc::new(crate::platform::memory_file(name).at("create", &path)?);
-            memory.insert(name, FsFile { file, path: path.into(), is_in_memory: true });
+            let file = crate::platform::memory_file(name).at("create", &path)?;
+            memory.insert(name, Arc::new(FsFile { file, path, is_in_memory: true }));
             return self.open(name);
         }
         refuse_when_full().at("create", &path)?;
         let file = files::private().read(true).create(true).truncate(true).open(&path).at("create", &path)?;
         note(|| format!("create {}", path.display()));
-        Ok(FsFile { file: Arc::new(file), path: path.into(), is_in_memory: false })
+        Ok(Arc::new(FsFile { file, path, is_in_memory: false }))
     }
 
-    fn open(&self, name: &str) -> io::Result<FsFile> {
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(memory) = &self.memory {
             return Ok(memory.0.lock().get(name).ok_or(io::ErrorKind::NotFound)?.clone());
         }
         let path = self.path(name);
         let file = fs::File::options().read(true).write(true).open(&path).at("open", &path)?;
-        Ok(FsFile { file: Arc::new(file), path: path.into(), is_in_memory: false })
+        Ok(Arc::new(FsFile { file, path, is_in_memory: false }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -340,17 +335,17 @@ fn refuse_when_full() -> io::Result<()> {
 }
 
 /// A file of an [`FsDisk`].
-#[derive(Clone, Debug)]
-pub struct FsFile {
-    file: Arc<fs::File>,
+#[derive(Debug)]
+struct FsFile {
+    file: fs::File,
     /// The path by which the file was opened.
-    path: Arc<Path>,
+    path: PathBuf,
     is_in_memory: bool,
 }
 
 impl DiskFile for FsFile {
     fn is_reserved(&self) -> bool {
-        ringfort_session::open_files::is_reserved(&*self.file)
+        ringfort_session::open_files::is_reserved(&self.file)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

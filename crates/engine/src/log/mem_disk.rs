@@ -58,8 +58,8 @@ pub struct MemDisk {
 }
 
 /// A file of a [`MemDisk`].
-#[derive(Clone, Debug)]
-pub struct MemFile {
+#[derive(Debug)]
+struct MemFile {
     shared: Arc<Mutex<Folder>>,
     generation: u64,
     inode: u64,
@@ -325,8 +325,8 @@ impl MemDisk {
         f(&mut folder)
     }
 
-    fn file(&self, inode: u64) -> MemFile {
-        MemFile { shared: Arc::clone(&self.shared), generation: self.generation, inode }
+    fn file(&self, inode: u64) -> Arc<dyn DiskFile> {
+        Arc::new(MemFile { shared: Arc::clone(&self.shared), generation: self.generation, inode })
     }
 }
 
@@ -512,9 +512,7 @@ impl Inode {
 }
 
 impl Disk for MemDisk {
-    type File = MemFile;
-
-    fn create(&self, name: &str) -> io::Result<MemFile> {
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         self.with(|folder| {
             folder.start_op()?;
             let inode = folder.next_inode;
@@ -526,7 +524,7 @@ impl Disk for MemDisk {
         })
     }
 
-    fn open(&self, name: &str) -> io::Result<MemFile> {
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         self.with(|folder| match folder.names.get(name) {
             Some(inode) => Ok(self.file(*inode)),
             None => Err(io::ErrorKind::NotFound.into()),

@@ -84,13 +84,12 @@ pub(crate) mod append;
 #[cfg(test)]
 mod crash_tests;
 mod disk;
-mod dyn_disk;
 mod error;
 mod index;
 mod mem_disk;
 #[doc(hidden)]
 pub(crate) mod names;
-pub(crate) mod offline;
+mod offline;
 mod pinned;
 pub(crate) mod read_only;
 mod record;
@@ -109,10 +108,9 @@ use std::sync::Arc;
 use crate::failpoint::{self, Point};
 use bytes::{Bytes, BytesMut};
 
-pub use disk::{Disk, DiskFile, FsDisk, FsFile};
-pub(crate) use dyn_disk::{Cast, DynDisk};
+pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::LogError;
-pub use mem_disk::{CrashImage, MemDisk, MemFile};
+pub use mem_disk::{CrashImage, MemDisk};
 #[doc(hidden)]
 pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
@@ -257,10 +255,10 @@ impl Default for LogOptions {
 /// - `staging` holds space for a segment header, space for a write header, and then the staged records.
 /// - The in-memory index always equals what recovery would rebuild from the files as written.
 #[derive(Debug)]
-pub struct Log<D: Disk> {
-    disk: D,
+pub struct Log {
+    disk: Arc<dyn Disk>,
     options: LogOptions,
-    segments: BTreeMap<u32, Segment<D::File>>,
+    segments: BTreeMap<u32, Segment>,
     index: Index,
     staging: Vec<u8>,
     staged_records: u32,
@@ -276,19 +274,19 @@ pub struct Log<D: Disk> {
     shared: Arc<Shared>,
     rewrite: Rewrite,
     /// `None` if every append runs on the calling thread.
-    appender: Option<Appender<D::File>>,
+    appender: Option<Appender>,
 }
 
 /// An open segment file that is still part of the log.
 #[derive(Debug)]
-struct Segment<F> {
-    file: F,
+struct Segment {
+    file: Arc<dyn DiskFile>,
     bytes: u64,
     first_write: u64,
     last_write: u64,
 }
 
-impl<D: Disk> Log<D> {
+impl Log {
     /// Opens the log on `disk`, and returns it with the recovered state of each group. An empty disk gives an empty
     /// log.
     ///
@@ -297,9 +295,9 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// After [`LogError::Damaged`] or [`LogError::Version`] the node must not start with this data. [`LogError::Io`] if
     /// a file operation fails.
-    pub fn open(disk: D, options: LogOptions) -> Result<(Self, Vec<Recovered>), LogError> {
+    pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Self, Vec<Recovered>), LogError> {
         let options = LogOptions { segment_bytes: options.segment_bytes.min(SEGMENT_BYTES_MAX), ..options };
-        let recovery = recover::recover(&disk, options.last_stop, options.feature_level)?;
+        let recovery = recover::recover(&*disk, options.last_stop, options.feature_level)?;
         let recovered = recovery.index.groups.iter_from(0).map(|(id, group)| group.recovered(id)).collect();
         let log = Self {
             disk,
@@ -476,7 +474,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// The job reports errors when it runs. After a failed job the log accepts nothing more.
     #[must_use]
-    pub fn sync_job(&mut self) -> Option<SyncJob<D>> {
+    pub fn sync_job(&mut self) -> Option<SyncJob> {
         let synced = self.shared.take_request(self.written)?;
         if let Some(appender) = &mut self.appender {
             appender.sync_started(self.written);
@@ -486,14 +484,14 @@ impl<D: Disk> Log<D> {
 
     /// Returns the final job for a planned shutdown. It succeeds only if every write is durable, including those
     /// covered by earlier jobs whose results the caller has not seen.
-    pub fn last_sync_job(&mut self) -> SyncJob<D> {
+    pub fn last_sync_job(&mut self) -> SyncJob {
         // Make a job even if earlier ones cover every write: one of them may still be running and fail.
         let synced = self.shared.take_request(self.written).unwrap_or_else(|| self.shared.synced());
         self.job_from(synced)
     }
 
     /// Builds a job that syncs the writes after number `synced`.
-    fn job_from(&self, synced: u64) -> SyncJob<D> {
+    fn job_from(&self, synced: u64) -> SyncJob {
         let dirty = || self.segments.iter().filter(|(_, segment)| synced < segment.last_write);
         let files = dirty().map(|(&sequence, segment)| (sequence, segment.file.clone())).collect();
         // A new segment needs a sync of the folder too, or a crash could lose its name and all its writes.
@@ -553,7 +551,7 @@ impl<D: Disk> Log<D> {
         while at < hi {
             let Some((run, count)) = longest_run(live, at, hi, bytes_left, entries.is_empty()) else { break };
             let segment = self.segments.get(&run.segment).ok_or(LogError::Failed)?;
-            read_run(&segment.file, group, at, run, count, &mut entries)?;
+            read_run(&*segment.file, group, at, run, count, &mut entries)?;
             bytes_left = bytes_left.saturating_sub(run.bytes as usize);
             at += count;
         }
@@ -720,7 +718,7 @@ impl<D: Disk> Log<D> {
 
 /// Reads and verifies `count` adjacent entry records at `run` in `file`, and appends them to `entries`.
 fn read_run(
-    file: &impl DiskFile,
+    file: &dyn DiskFile,
     group: u16,
     first: u64,
     run: Location,

@@ -8,6 +8,7 @@
 //! nothing, because [`PinnedDecoder`] verifies every checksum at the other end.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
@@ -15,22 +16,22 @@ use super::index::Location;
 use super::names::segment_name;
 use super::record::{self, RECORD_HEADER_BYTES, Record};
 use super::snapshot::Verifier;
-use super::{Disk, DiskFile as _, Log, LogError, SnapshotReader, WRITE_BYTES_MAX};
+use super::{DiskFile, Log, LogError, SnapshotReader, WRITE_BYTES_MAX};
 
 /// The files and locations of a group's state at one index. Reading blocks on the disk.
 #[derive(Debug)]
-pub(crate) struct Pinned<D: Disk> {
+pub(crate) struct Pinned {
     snapshot_index: u64,
     snapshot_bytes: u64,
     first_segment: Option<u32>,
     /// A lock, because a file's handle need not be `Sync`.
-    files: Mutex<Files<D>>,
+    files: Mutex<Files>,
 }
 
 #[derive(Debug)]
-struct Files<D: Disk> {
-    snapshot: Option<D::File>,
-    segments: BTreeMap<u32, D::File>,
+struct Files {
+    snapshot: Option<Arc<dyn DiskFile>>,
+    segments: BTreeMap<u32, Arc<dyn DiskFile>>,
     places: Vec<Location>,
     /// The entry at which the last read ended, so that the next one need not count from the start.
     cursor: Cursor,
@@ -43,15 +44,10 @@ struct Cursor {
     offset: u64,
 }
 
-impl<D: Disk> Log<D> {
+impl Log {
     /// Pins `snapshot`, and the entries of `group` that follow it up to `index`. The caller must know that those entries
     /// are committed. Returns `None` if the snapshot is newer than `index`, or the log lacks an entry.
-    pub(crate) fn pin(
-        &self,
-        group: u16,
-        snapshot: Option<SnapshotReader<D>>,
-        index: u64,
-    ) -> Option<Pinned<D>> {
+    pub(crate) fn pin(&self, group: u16, snapshot: Option<SnapshotReader>, index: u64) -> Option<Pinned> {
         let snapshot_index = snapshot.as_ref().map_or(0, |reader| reader.header().index);
         let mut places: Vec<Location> = Vec::new();
         if index.checked_sub(snapshot_index)? != 0 {
@@ -73,7 +69,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-impl<D: Disk> Pinned<D> {
+impl Pinned {
     /// Whether the snapshot's handle has a reserved descriptor.
     pub(crate) fn is_reserved(&self) -> bool {
         self.files.lock().snapshot.as_ref().is_some_and(|file| file.is_reserved())
@@ -86,7 +82,7 @@ impl<D: Disk> Pinned<D> {
 
     /// Whether a file that has been removed still takes disk space for this. `snapshot_index` is that of the group's
     /// current snapshot.
-    pub(crate) fn keeps_removed_files(&self, log: &Log<D>, snapshot_index: u64) -> bool {
+    pub(crate) fn keeps_removed_files(&self, log: &Log, snapshot_index: u64) -> bool {
         self.snapshot_index != 0 && self.snapshot_index != snapshot_index
             || self.first_segment.is_some_and(|first| !log.segments.contains_key(&first))
     }
@@ -107,7 +103,7 @@ impl<D: Disk> Pinned<D> {
     }
 }
 
-impl<D: Disk> Files<D> {
+impl Files {
     fn read_entries(&mut self, mut offset: u64, out: &mut [u8]) -> Result<usize, LogError> {
         if offset < self.cursor.offset {
             self.cursor = Cursor::default();
@@ -218,7 +214,7 @@ mod tests {
     use bytes::Bytes;
 
     /// Gives group 1 a snapshot at `index` that holds `state`, and drops the entries up to there.
-    fn compact(log: &mut Log<MemDisk>, files: &mut SnapshotFiles<MemDisk>, index: u64, state: &[u8]) {
+    fn compact(log: &mut Log, files: &mut SnapshotFiles, index: u64, state: &[u8]) {
         let header =
             SnapshotHeader { group: 1, feature_level: 1, incarnation: 0, index, term: 1, conf: Bytes::new() };
         let mut writer = files.create(header).unwrap();
@@ -230,11 +226,7 @@ mod tests {
     }
 
     /// The state and the entries of a stream, joined.
-    fn decode(
-        pinned: &Pinned<MemDisk>,
-        stream: &[u8],
-        piece_len: usize,
-    ) -> Result<(Vec<u8>, Option<u64>), String> {
+    fn decode(pinned: &Pinned, stream: &[u8], piece_len: usize) -> Result<(Vec<u8>, Option<u64>), String> {
         let (mut decoder, mut all) = (PinnedDecoder::new(1, pinned.snapshot_bytes()), Vec::new());
         for piece in stream.chunks(piece_len) {
             decoder.push(piece, |part| {
@@ -250,14 +242,13 @@ mod tests {
     #[test]
     fn a_pin_outlives_compaction_and_no_damage_passes() {
         let disk = MemDisk::new();
-        let ((mut log, _), mut files) = (open(&disk, 256), SnapshotFiles::load(disk.clone()).unwrap());
+        let ((mut log, _), mut files) =
+            (open(&disk, 256), SnapshotFiles::load(Arc::new(disk.clone())).unwrap());
         for index in 1..=9 {
             put(&mut log, 1, &[entry(index, 1, &index.to_string())]).unwrap();
         }
         compact(&mut log, &mut files, 3, b"state");
-        let pin = |log: &Log<MemDisk>, files: &SnapshotFiles<MemDisk>, index| {
-            log.pin(1, files.open(1).unwrap(), index)
-        };
+        let pin = |log: &Log, files: &SnapshotFiles, index| log.pin(1, files.open(1).unwrap(), index);
         assert!(
             pin(&log, &files, 2).is_none()
                 && pin(&log, &files, 3).is_some()

@@ -3,7 +3,7 @@
 //! Opening a log or its snapshots repairs them: it cuts off a torn tail, writes the last bytes again, and removes obsolete
 //! files. None of that alters what is read afterwards, so this [`Disk`] ignores those repairs.
 
-use super::{Disk, DiskFile, DynDisk, LastStop, LogError, Recovered, names, recover};
+use super::{Disk, DiskFile, LastStop, LogError, Recovered, names, recover};
 use crate::files::{self, PathContext as _};
 use std::fs::File;
 use std::io;
@@ -21,9 +21,9 @@ pub struct ReadOnlyDisk {
 }
 
 /// A file of a [`ReadOnlyDisk`].
-#[derive(Clone, Debug)]
-pub struct ReadOnlyFile {
-    file: Arc<File>,
+#[derive(Debug)]
+struct ReadOnlyFile {
+    file: File,
     bytes_max: u64,
 }
 
@@ -38,7 +38,7 @@ impl ReadOnlyDisk {
         if matches!(self.path.try_exists(), Ok(false)) {
             return Ok((0, Vec::new()));
         }
-        let log = recover::inspect(&DynDisk::new(self), last_stop)?;
+        let log = recover::inspect(&self, last_stop)?;
         Ok(log.map_or((0, Vec::new()), |log| {
             (log.written, log.index.groups.iter_from(0).map(|(id, group)| group.recovered(id)).collect())
         }))
@@ -46,17 +46,15 @@ impl ReadOnlyDisk {
 }
 
 impl Disk for ReadOnlyDisk {
-    type File = ReadOnlyFile;
-
-    fn create(&self, _name: &str) -> io::Result<ReadOnlyFile> {
+    fn create(&self, _name: &str) -> io::Result<Arc<dyn DiskFile>> {
         Err(io::Error::other("the log is missing or empty, and the folder is only read"))
     }
 
-    fn open(&self, name: &str) -> io::Result<ReadOnlyFile> {
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let path = self.path.join(name);
         let bytes_max =
             self.end.as_ref().filter(|(last, _)| last == name).map_or(u64::MAX, |(_, bytes)| *bytes);
-        Ok(ReadOnlyFile { file: Arc::new(File::open(&path).at("open", &path)?), bytes_max })
+        Ok(Arc::new(ReadOnlyFile { file: File::open(&path).at("open", &path)?, bytes_max }))
     }
 
     fn rename(&self, _from: &str, _to: &str) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! Replays the segments at startup and repairs a torn tail. See *Recovery* in the [module](super).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use super::disk::{Disk, DiskFile};
 use super::index::{Index, Location, Replay};
@@ -15,8 +16,8 @@ use crate::failpoint::{self, Point};
 const COPY_BYTES: usize = 1 << 20;
 
 /// What a log holds. After [`recover`], all of it is durable.
-pub(super) struct Recovery<D: Disk> {
-    pub(super) segments: BTreeMap<u32, Segment<D::File>>,
+pub(super) struct Recovery {
+    pub(super) segments: BTreeMap<u32, Segment>,
     pub(super) index: Index,
     /// Number of the last write.
     pub(super) written: u64,
@@ -30,8 +31,8 @@ struct Stop {
 }
 
 /// The state of the replay so far.
-struct Scan<D: Disk> {
-    segments: BTreeMap<u32, Segment<D::File>>,
+struct Scan {
+    segments: BTreeMap<u32, Segment>,
     replay: Replay,
     written: u64,
     /// The writes that no later write reports as durable, each as its number, segment and offset.
@@ -39,11 +40,11 @@ struct Scan<D: Disk> {
 }
 
 /// Replays the segments of `disk`, truncates a torn tail, and makes the rest durable.
-pub(super) fn recover<D: Disk>(
-    disk: &D,
+pub(super) fn recover(
+    disk: &dyn Disk,
     last_stop: LastStop,
     feature_level: u16,
-) -> Result<Recovery<D>, LogError> {
+) -> Result<Recovery, LogError> {
     let sequences = list_or_create(disk, feature_level)?;
     let (scan, stop) = scan(disk, &sequences, last_stop)?;
     // Truncate only after every segment has been searched: if this is damage, the files must stay untouched.
@@ -64,7 +65,7 @@ pub(super) fn recover<D: Disk>(
 }
 
 /// Like [`recover`], but changes nothing. Returns `None` if the log has no write.
-pub(super) fn inspect<D: Disk>(disk: &D, last_stop: LastStop) -> Result<Option<Recovery<D>>, LogError> {
+pub(super) fn inspect(disk: &dyn Disk, last_stop: LastStop) -> Result<Option<Recovery>, LogError> {
     let sequences = list_segments(disk)?;
     if !has_begun(disk, &sequences)? {
         return Ok(None);
@@ -73,13 +74,9 @@ pub(super) fn inspect<D: Disk>(disk: &D, last_stop: LastStop) -> Result<Option<R
 }
 
 /// Replays the segments, and returns where a torn tail starts.
-fn scan<D: Disk>(
-    disk: &D,
-    sequences: &[u32],
-    last_stop: LastStop,
-) -> Result<(Scan<D>, Option<Stop>), LogError> {
+fn scan(disk: &dyn Disk, sequences: &[u32], last_stop: LastStop) -> Result<(Scan, Option<Stop>), LogError> {
     let mut scan =
-        Scan::<D> { segments: BTreeMap::new(), replay: Replay::default(), written: 0, tail: VecDeque::new() };
+        Scan { segments: BTreeMap::new(), replay: Replay::default(), written: 0, tail: VecDeque::new() };
     // Replay up to the first bad write. After that, only search the remaining bytes for proof that it was durable.
     let mut stop: Option<Stop> = None;
     for &sequence in sequences {
@@ -101,7 +98,7 @@ fn scan<D: Disk>(
     Ok((scan, stop))
 }
 
-fn finish<D: Disk>(scan: Scan<D>) -> Result<Recovery<D>, LogError> {
+fn finish(scan: Scan) -> Result<Recovery, LogError> {
     let last = scan.segments.last_key_value().map(|(&sequence, segment)| (sequence, segment.bytes));
     // Gaps can be detected only now, because moved entries are replayed after the entries that follow them.
     let index = scan.replay.finish().map_err(|_missing| {
@@ -115,7 +112,7 @@ fn finish<D: Disk>(scan: Scan<D>) -> Result<Recovery<D>, LogError> {
     Ok(Recovery { segments: scan.segments, index, written: scan.written })
 }
 
-fn list_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, LogError> {
+fn list_segments(disk: &dyn Disk) -> Result<Vec<u32>, LogError> {
     let names = disk.list().map_err(|error| LogError::io("list the folder of", "the log", error))?;
     let mut sequences: Vec<u32> = names.iter().filter_map(|name| segment_sequence(name)).collect();
     sequences.sort_unstable();
@@ -123,7 +120,7 @@ fn list_segments<D: Disk>(disk: &D) -> Result<Vec<u32>, LogError> {
 }
 
 /// Whether the log's creation was completed.
-fn has_begun<D: Disk>(disk: &D, sequences: &[u32]) -> Result<bool, LogError> {
+fn has_begun(disk: &dyn Disk, sequences: &[u32]) -> Result<bool, LogError> {
     Ok(match sequences {
         [] => false,
         // A crash or a failed sync may have interrupted the log's creation. The file then holds at most a header, so it
@@ -138,7 +135,7 @@ fn has_begun<D: Disk>(disk: &D, sequences: &[u32]) -> Result<bool, LogError> {
 }
 
 /// Returns the sequences of all segments. If the log is new, creates the first segment, which [`recover`] then syncs.
-fn list_or_create<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, LogError> {
+fn list_or_create(disk: &dyn Disk, feature_level: u16) -> Result<Vec<u32>, LogError> {
     let sequences = list_segments(disk)?;
     if has_begun(disk, &sequences)? {
         return Ok(sequences);
@@ -153,7 +150,7 @@ fn list_or_create<D: Disk>(disk: &D, feature_level: u16) -> Result<Vec<u32>, Log
     Ok(vec![1])
 }
 
-fn read_segment<D: Disk>(disk: &D, name: &str) -> Result<(D::File, Vec<u8>), LogError> {
+fn read_segment(disk: &dyn Disk, name: &str) -> Result<(Arc<dyn DiskFile>, Vec<u8>), LogError> {
     let read = || {
         let file = disk.open(name)?;
         let bytes = usize::try_from(file.bytes()?).map_err(|_| std::io::ErrorKind::FileTooLarge)?;
@@ -164,7 +161,7 @@ fn read_segment<D: Disk>(disk: &D, name: &str) -> Result<(D::File, Vec<u8>), Log
     read().map_err(|error| LogError::io("read", name, error))
 }
 
-impl<D: Disk> Scan<D> {
+impl Scan {
     /// Returns a stop at the end of the last replayed segment if `sequence` does not directly follow it.
     fn missing_before(&self, sequence: u32) -> Option<Stop> {
         let (&last, segment) = self.segments.last_key_value()?;
@@ -180,7 +177,7 @@ impl<D: Disk> Scan<D> {
     fn replay_segment(
         &mut self,
         sequence: u32,
-        file: D::File,
+        file: Arc<dyn DiskFile>,
         bytes: &[u8],
     ) -> Result<Option<Stop>, LogError> {
         let stop = |offset, what| Some(Stop { segment: sequence, offset, what });
@@ -277,7 +274,7 @@ impl<D: Disk> Scan<D> {
 /// sync succeeds without writing them (Rebello et al., *Can Applications Recover from fsync Failures?*, USENIX ATC
 /// 2020). Writing the same bytes at the same offset makes the pages dirty again, and cannot harm what is already on
 /// disk.
-fn rewrite_tail<D: Disk>(scan: &Scan<D>) -> Result<(), LogError> {
+fn rewrite_tail(scan: &Scan) -> Result<(), LogError> {
     let Some(&(_, first, offset)) = scan.tail.front() else { return Ok(()) };
     failpoint::pass(Point::LogTail);
     for (&sequence, segment) in scan.segments.range(first..) {
@@ -331,7 +328,7 @@ fn check_torn(
 
 /// Removes everything from `stop` on. The order does not matter: no new write is made until the caller has synced the
 /// result, and if a crash leaves a part behind, the next recovery stops at the same place.
-fn truncate_tail<D: Disk>(disk: &D, sequences: &[u32], stop: &Stop, scan: &Scan<D>) -> Result<(), LogError> {
+fn truncate_tail(disk: &dyn Disk, sequences: &[u32], stop: &Stop, scan: &Scan) -> Result<(), LogError> {
     for &sequence in sequences.iter().filter(|sequence| !scan.segments.contains_key(*sequence)) {
         let name = segment_name(sequence);
         disk.remove(&name).map_err(|error| LogError::io("remove", &name, error))?;

@@ -7,10 +7,10 @@
 #[cfg(test)]
 mod tests;
 
-use super::disk::Disk;
 use super::index::Location;
-use super::{Cast, Log, LogEntry, LogError, read_run, record};
+use super::{DiskFile, Log, LogEntry, LogError, read_run, record};
 use crate::failpoint::{self, Point};
+use std::sync::Arc;
 
 /// Maximum bytes of live entries that one [`Log::maintain`] copies out of an old segment. The last record may exceed
 /// it.
@@ -76,8 +76,8 @@ struct Batch {
 /// disk. Pass its result to [`Log::rewrite_read`]; until then the log copies nothing more.
 #[must_use = "the log waits for it"]
 #[derive(Debug)]
-pub struct RewriteJob<D: Disk> {
-    file: D::File,
+pub struct RewriteJob {
+    file: Arc<dyn DiskFile>,
     batch: Batch,
 }
 
@@ -89,7 +89,7 @@ pub struct RewriteRead {
     entries: Vec<LogEntry>,
 }
 
-impl<D: Disk> RewriteJob<D> {
+impl RewriteJob {
     /// Reads and verifies the entries.
     ///
     /// # Errors
@@ -97,18 +97,14 @@ impl<D: Disk> RewriteJob<D> {
     pub fn run(self) -> Result<RewriteRead, LogError> {
         let mut entries = Vec::with_capacity(self.batch.entries.len());
         for &(group, index, place) in &self.batch.entries {
-            read_run(&self.file, group, index, place, 1, &mut entries)
+            read_run(&*self.file, group, index, place, 1, &mut entries)
                 .map_err(|source| LogError::Unreadable { group, index, source: Box::new(source) })?;
         }
         Ok(RewriteRead { batch: self.batch, entries })
     }
-
-    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> RewriteJob<E> {
-        RewriteJob { file: (cast.file)(&self.file), batch: self.batch }
-    }
 }
 
-impl<D: Disk> Log<D> {
+impl Log {
     /// Does a bounded amount of work to free disk space.
     ///
     /// It hands dead segments to the next [`SyncJob`](super::SyncJob) for deletion. It also copies live records out of
@@ -169,7 +165,7 @@ impl<D: Disk> Log<D> {
     /// Returns the job that reads the next batch to copy. Returns `None` if no batch is waiting or its job is already
     /// handed out.
     #[must_use]
-    pub fn rewrite_job(&mut self) -> Option<RewriteJob<D>> {
+    pub fn rewrite_job(&mut self) -> Option<RewriteJob> {
         match std::mem::take(&mut self.rewrite.step) {
             Step::Wanted(batch) => {
                 // If the segment was retired in the meantime, there is nothing to copy.

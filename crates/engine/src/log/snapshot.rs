@@ -40,11 +40,11 @@
 //! staged. So after a crash a group's snapshot may be ahead of its snapshot point, but never behind it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ringfort_wire::level;
 
-use super::Cast;
 use super::LogError;
 use super::disk::{Disk, DiskFile};
 use super::names::{is_temporary, parse_snapshot_name, snapshot_name, temporary_name};
@@ -197,20 +197,20 @@ fn chunk_header(data: &[u8]) -> Result<[u8; CHUNK_HEADER_BYTES], LogError> {
 
 /// The snapshot files of all groups of one worker. Each group has at most one current snapshot.
 #[derive(Debug)]
-pub struct SnapshotFiles<D: Disk> {
-    disk: D,
+pub struct SnapshotFiles {
+    disk: Arc<dyn Disk>,
     /// Index of the current snapshot of each group that has one.
     current: BTreeMap<u16, u64>,
     /// Number in the name of the next temporary file.
     next_temporary: u64,
 }
 
-impl<D: Disk> SnapshotFiles<D> {
+impl SnapshotFiles {
     /// Finds the snapshots on `disk`. Removes unfinished files, and all but the newest snapshot of each group.
     ///
     /// # Errors
     /// [`LogError::Io`].
-    pub fn load(disk: D) -> Result<Self, LogError> {
+    pub fn load(disk: Arc<dyn Disk>) -> Result<Self, LogError> {
         let folder = |action, error| LogError::io(action, "the snapshots", error);
         // Sync the folder first. A newer snapshot's name may be visible but not durable, and after removing the older
         // one a crash would then lose both.
@@ -241,7 +241,7 @@ impl<D: Disk> SnapshotFiles<D> {
     ///
     /// # Errors
     /// [`LogError::Full`], [`LogError::Io`], [`LogError::TooLarge`] for the membership.
-    pub fn create(&mut self, header: SnapshotHeader) -> Result<SnapshotWriter<D>, LogError> {
+    pub fn create(&mut self, header: SnapshotHeader) -> Result<SnapshotWriter, LogError> {
         let encoded = header.encode()?;
         let mut output = self.create_temporary(header.group)?;
         output.append(&encoded)?;
@@ -252,7 +252,7 @@ impl<D: Disk> SnapshotFiles<D> {
     ///
     /// # Errors
     /// [`LogError::Full`], [`LogError::Io`].
-    pub fn create_incoming(&mut self, group: u16) -> Result<IncomingSnapshot<D>, LogError> {
+    pub fn create_incoming(&mut self, group: u16) -> Result<IncomingSnapshot, LogError> {
         let output = self.create_temporary(group)?;
         Ok(IncomingSnapshot { output, verifier: Verifier::new(group) })
     }
@@ -262,7 +262,7 @@ impl<D: Disk> SnapshotFiles<D> {
     ///
     /// # Errors
     /// [`LogError::Received`] if bytes are missing. The file is then removed.
-    pub fn finish_incoming(&mut self, incoming: IncomingSnapshot<D>) -> Result<SnapshotJob<D>, LogError> {
+    pub fn finish_incoming(&mut self, incoming: IncomingSnapshot) -> Result<SnapshotJob, LogError> {
         let IncomingSnapshot { output, verifier } = incoming;
         match (verifier.state, verifier.header) {
             (State::Done, Some(header)) => Ok(SnapshotJob { output, header }),
@@ -319,16 +319,16 @@ impl<D: Disk> SnapshotFiles<D> {
     /// # Errors
     /// After [`LogError::Damaged`] or [`LogError::Version`] the node must stop. [`LogError::Io`] if the file cannot be
     /// read.
-    pub fn open(&self, group: u16) -> Result<Option<SnapshotReader<D>>, LogError> {
+    pub fn open(&self, group: u16) -> Result<Option<SnapshotReader>, LogError> {
         match self.current.get(&group) {
             Some(&index) => {
-                SnapshotReader::open(&self.disk, snapshot_name(group, index), group, index).map(Some)
+                SnapshotReader::open(&*self.disk, snapshot_name(group, index), group, index).map(Some)
             }
             None => Ok(None),
         }
     }
 
-    fn create_temporary(&mut self, group: u16) -> Result<Output<D>, LogError> {
+    fn create_temporary(&mut self, group: u16) -> Result<Output, LogError> {
         let name = temporary_name(group, self.next_temporary);
         self.next_temporary += 1;
         let created = failpoint::hit(Point::SnapshotCreate).and_then(|()| self.disk.create(&name));
@@ -344,15 +344,15 @@ impl<D: Disk> SnapshotFiles<D> {
 
 /// A temporary file that is being written. It is removed on drop unless it has been renamed.
 #[derive(Debug)]
-struct Output<D: Disk> {
-    disk: D,
-    file: D::File,
+struct Output {
+    disk: Arc<dyn Disk>,
+    file: Arc<dyn DiskFile>,
     name: String,
     bytes: u64,
     is_kept: bool,
 }
 
-impl<D: Disk> Output<D> {
+impl Output {
     fn append(&mut self, mut bytes: &[u8]) -> Result<(), LogError> {
         while !bytes.is_empty() {
             let room = (WRITE_BACK_BYTES - self.bytes % WRITE_BACK_BYTES) as usize;
@@ -374,16 +374,9 @@ impl<D: Disk> Output<D> {
         self.bytes += bytes.len() as u64;
         Ok(())
     }
-
-    fn cast<E: Disk>(mut self, cast: &Cast<D, E>) -> Output<E> {
-        // The file passes to the new value, so dropping this one must not remove it.
-        let is_kept = std::mem::replace(&mut self.is_kept, true);
-        let (disk, file) = ((cast.disk)(&self.disk), (cast.file)(&self.file));
-        Output { disk, file, name: std::mem::take(&mut self.name), bytes: self.bytes, is_kept }
-    }
 }
 
-impl<D: Disk> Drop for Output<D> {
+impl Drop for Output {
     fn drop(&mut self) {
         if !self.is_kept {
             // If the removal fails, the next load removes the file.
@@ -394,13 +387,13 @@ impl<D: Disk> Drop for Output<D> {
 
 /// Writes a snapshot, chunk by chunk.
 #[derive(Debug)]
-pub struct SnapshotWriter<D: Disk> {
-    output: Output<D>,
+pub struct SnapshotWriter {
+    output: Output,
     header: SnapshotHeader,
     totals: Totals,
 }
 
-impl<D: Disk> SnapshotWriter<D> {
+impl SnapshotWriter {
     /// Appends one chunk of at most [`CHUNK_BYTES_MAX`] bytes. An empty chunk is skipped.
     ///
     /// # Errors
@@ -428,24 +421,20 @@ impl<D: Disk> SnapshotWriter<D> {
     ///
     /// # Errors
     /// [`LogError::Full`] or [`LogError::Io`]. The file is then removed.
-    pub fn finish(mut self) -> Result<SnapshotJob<D>, LogError> {
+    pub fn finish(mut self) -> Result<SnapshotJob, LogError> {
         self.output.write(&self.totals.encode())?;
         Ok(SnapshotJob { output: self.output, header: self.header })
-    }
-
-    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotWriter<E> {
-        SnapshotWriter { output: self.output.cast(cast), header: self.header, totals: self.totals }
     }
 }
 
 /// Receives a snapshot as raw bytes, in order, and verifies them as they arrive.
 #[derive(Debug)]
-pub struct IncomingSnapshot<D: Disk> {
-    output: Output<D>,
+pub struct IncomingSnapshot {
+    output: Output,
     verifier: Verifier,
 }
 
-impl<D: Disk> IncomingSnapshot<D> {
+impl IncomingSnapshot {
     /// Appends the next bytes, and passes the chunk data in them to `content`, piece by piece.
     ///
     /// A chunk's checksum is verified only at its end, so nothing built from that data may be used until
@@ -474,21 +463,17 @@ impl<D: Disk> IncomingSnapshot<D> {
     pub fn header(&self) -> Option<&SnapshotHeader> {
         self.verifier.header.as_ref()
     }
-
-    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> IncomingSnapshot<E> {
-        IncomingSnapshot { output: self.output.cast(cast), verifier: self.verifier }
-    }
 }
 
 /// Makes a snapshot durable under its final name. It can run on any thread, and blocks on the disk.
 #[must_use = "the snapshot is dropped unless the job runs"]
 #[derive(Debug)]
-pub struct SnapshotJob<D: Disk> {
-    output: Output<D>,
+pub struct SnapshotJob {
+    output: Output,
     header: SnapshotHeader,
 }
 
-impl<D: Disk> SnapshotJob<D> {
+impl SnapshotJob {
     /// Returns the snapshot's header.
     #[must_use]
     pub fn header(&self) -> &SnapshotHeader {
@@ -500,9 +485,9 @@ impl<D: Disk> SnapshotJob<D> {
     /// # Errors
     /// After [`LogError::Damaged`] or [`LogError::Version`] the snapshot is unusable. [`LogError::Io`] if the file
     /// cannot be read.
-    pub fn open(&self) -> Result<SnapshotReader<D>, LogError> {
+    pub fn open(&self) -> Result<SnapshotReader, LogError> {
         let Output { disk, name, .. } = &self.output;
-        SnapshotReader::open(disk, name.clone(), self.header.group, self.header.index)
+        SnapshotReader::open(&**disk, name.clone(), self.header.group, self.header.index)
     }
 
     /// Syncs the file, renames it to its final name, and syncs the folder.
@@ -530,16 +515,12 @@ impl<D: Disk> SnapshotJob<D> {
         failpoint::pass(Point::SnapshotDurable);
         Ok(())
     }
-
-    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotJob<E> {
-        SnapshotJob { output: self.output.cast(cast), header: self.header }
-    }
 }
 
 /// Reads a snapshot file.
 #[derive(Debug)]
-pub struct SnapshotReader<D: Disk> {
-    file: D::File,
+pub struct SnapshotReader {
+    file: Arc<dyn DiskFile>,
     name: String,
     header: SnapshotHeader,
     bytes: u64,
@@ -554,8 +535,8 @@ pub struct SnapshotReader<D: Disk> {
     verifier: Verifier,
 }
 
-impl<D: Disk> SnapshotReader<D> {
-    fn open(disk: &D, name: String, group: u16, index: u64) -> Result<Self, LogError> {
+impl SnapshotReader {
+    fn open(disk: &dyn Disk, name: String, group: u16, index: u64) -> Result<Self, LogError> {
         let io_error = |error| LogError::io("read", &name, error);
         let fault = |fault| match fault {
             Fault::Damaged(what) => LogError::Damaged { file: name.clone(), offset: 0, what },
@@ -601,7 +582,7 @@ impl<D: Disk> SnapshotReader<D> {
     }
 
     /// Returns the open file and its size.
-    pub(super) fn into_file(self) -> (D::File, u64) {
+    pub(super) fn into_file(self) -> (Arc<dyn DiskFile>, u64) {
         (self.file, self.bytes)
     }
 
@@ -678,12 +659,6 @@ impl<D: Disk> SnapshotReader<D> {
 
     fn damaged(&self, what: &'static str) -> LogError {
         LogError::Damaged { file: self.name.clone(), offset: self.at, what }
-    }
-
-    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotReader<E> {
-        let Self { file, name, header, bytes, at, chunks_end, totals, expected, raw_at, verifier } = self;
-        let file = (cast.file)(&file);
-        SnapshotReader { file, name, header, bytes, at, chunks_end, totals, expected, raw_at, verifier }
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile};
-use super::{Cast, LogError, segment_name};
+use super::{LogError, segment_name};
 use crate::failpoint::{self, Point};
 use std::sync::Arc;
 
@@ -86,10 +86,10 @@ impl Shared {
 /// running, the next one covers its work.
 #[must_use = "nothing is durable until the job has run"]
 #[derive(Debug)]
-pub struct SyncJob<D: Disk> {
-    disk: D,
+pub struct SyncJob {
+    disk: Arc<dyn Disk>,
     shared: Arc<Shared>,
-    files: Vec<(u32, D::File)>,
+    files: Vec<(u32, Arc<dyn DiskFile>)>,
     /// The length to which the last of `files` may grow, in bytes.
     segment_bytes: u64,
     /// Whether any of `files` is new, so that the folder must be synced too.
@@ -101,11 +101,11 @@ pub struct SyncJob<D: Disk> {
     has_run: bool,
 }
 
-impl<D: Disk> SyncJob<D> {
+impl SyncJob {
     pub(super) fn new(
-        disk: D,
+        disk: Arc<dyn Disk>,
         shared: Arc<Shared>,
-        files: Vec<(u32, D::File)>,
+        files: Vec<(u32, Arc<dyn DiskFile>)>,
         segment_bytes: u64,
         has_new_names: bool,
         through: u64,
@@ -204,19 +204,9 @@ impl<D: Disk> SyncJob<D> {
     fn sync_folder(&self) -> Result<(), LogError> {
         self.disk.sync_folder().map_err(|error| LogError::io("sync the folder of", "the log", error))
     }
-
-    pub(crate) fn cast<E: Disk>(mut self, cast: &Cast<D, E>) -> SyncJob<E> {
-        let Self { segment_bytes, has_new_names, through, delete_up_to, has_run, .. } = self;
-        // The request passes to the new job, so dropping this one must not withdraw it.
-        self.has_run = true;
-        let disk = (cast.disk)(&self.disk);
-        let shared = Arc::clone(&self.shared);
-        let files = self.files.iter().map(|(sequence, file)| (*sequence, (cast.file)(file))).collect();
-        SyncJob { disk, shared, files, segment_bytes, has_new_names, through, delete_up_to, has_run }
-    }
 }
 
-impl<D: Disk> Drop for SyncJob<D> {
+impl Drop for SyncJob {
     fn drop(&mut self) {
         if !self.has_run {
             // Withdraw this job's request. Otherwise no later job would be made for its writes and deletions.

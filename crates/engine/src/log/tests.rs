@@ -1,6 +1,7 @@
 //! Unit tests of the log, and random runs against a model with crashes at any step.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ringfort_testing::{TempFolder, repetitions};
 
@@ -15,18 +16,18 @@ pub(super) fn options(segment_bytes: u64) -> LogOptions {
     LogOptions { segment_bytes, ..LogOptions::default() }
 }
 
-pub(super) fn open(disk: &MemDisk, segment_bytes: u64) -> (Log<MemDisk>, Vec<Recovered>) {
-    Log::open(disk.clone(), options(segment_bytes)).expect("the log opens")
+pub(super) fn open(disk: &MemDisk, segment_bytes: u64) -> (Log, Vec<Recovered>) {
+    Log::open(Arc::new(disk.clone()), options(segment_bytes)).expect("the log opens")
 }
 
-pub(super) fn sync(log: &mut Log<MemDisk>) {
+pub(super) fn sync(log: &mut Log) {
     if let Some(job) = log.sync_job() {
         job.run().expect("the sync succeeds");
     }
 }
 
 /// Runs maintenance like a worker whose rewrite job finishes immediately. Makes at most one write.
-pub(super) fn maintain<D: Disk>(log: &mut Log<D>) -> Result<(), LogError> {
+pub(super) fn maintain(log: &mut Log) -> Result<(), LogError> {
     let before = log.written();
     log.maintain()?;
     let Some(job) = log.rewrite_job() else { return Ok(()) };
@@ -38,7 +39,7 @@ pub(super) fn segments(disk: &MemDisk) -> Vec<String> {
     disk.list().expect("a list in memory").into_iter().filter(|name| name.starts_with("log-")).collect()
 }
 
-pub(super) fn put(log: &mut Log<MemDisk>, group: u16, entries: &[LogEntry]) -> Result<u64, LogError> {
+pub(super) fn put(log: &mut Log, group: u16, entries: &[LogEntry]) -> Result<u64, LogError> {
     log.stage_entries(group, entries)?;
     log.write()
 }
@@ -287,7 +288,7 @@ fn reports_every_flipped_byte_that_was_durable() {
         for at in 0..end {
             let disk = synced_log(300);
             assert!(disk.flip(name, at, 4));
-            let error = Log::open(disk, options(300)).map(drop).unwrap_err();
+            let error = Log::open(Arc::new(disk), options(300)).map(drop).unwrap_err();
             match error {
                 LogError::Damaged { file, offset, .. } => {
                     assert!(file == *name && offset <= at, "{name} {at}: found in {file} at {offset}");
@@ -302,7 +303,7 @@ fn reports_every_flipped_byte_that_was_durable() {
 fn the_message_about_damage_says_what_to_do() {
     let disk = synced_log(300);
     disk.flip("log-0000000001.seg", 100, 1);
-    let message = Log::open(disk, options(300)).map(drop).unwrap_err().to_string();
+    let message = Log::open(Arc::new(disk), options(300)).map(drop).unwrap_err().to_string();
     assert!(message.starts_with("log-0000000001.seg is damaged at byte 48: "), "{message}");
     assert!(message.contains("must not run"), "{message}");
 }
@@ -312,7 +313,10 @@ fn a_missing_segment_is_damage() {
     for name in segments(&synced_log(300)).iter().rev().skip(1) {
         let disk = synced_log(300);
         disk.remove(name).unwrap();
-        assert!(matches!(Log::open(disk, options(300)).map(drop), Err(LogError::Damaged { .. })), "{name}");
+        assert!(
+            matches!(Log::open(Arc::new(disk), options(300)).map(drop), Err(LogError::Damaged { .. })),
+            "{name}"
+        );
     }
 }
 
@@ -330,12 +334,12 @@ fn a_gap_in_unsynced_writes_is_torn_after_a_crash_of_the_machine_and_damage_othe
     disk.kill();
     disk.flip("log-0000000001.seg", u64::from(place.offset) + 20, 1);
     let process = LogOptions { last_stop: LastStop::Process, ..options(4096) };
-    assert!(matches!(Log::open(disk.clone(), process), Err(LogError::Damaged { .. })));
+    assert!(matches!(Log::open(Arc::new(disk.clone()), process), Err(LogError::Damaged { .. })));
     let (log, recovered) = open(&disk, 4096);
     assert_eq!(recovered[0].last_index, 3);
     assert_eq!(log.written(), 3);
     drop(log);
-    assert!(Log::open(disk, process).is_ok(), "the cut is complete");
+    assert!(Log::open(Arc::new(disk), process).is_ok(), "the cut is complete");
 }
 
 #[test]
@@ -347,7 +351,7 @@ fn a_later_release_is_not_taken_for_damage() {
     let crc = crc32c::crc32c(&header[..44]).to_le_bytes();
     header[44..].copy_from_slice(&crc);
     file.write_at(0, &header).unwrap();
-    assert!(matches!(Log::open(disk, options(300)), Err(LogError::Version { .. })));
+    assert!(matches!(Log::open(Arc::new(disk), options(300)), Err(LogError::Version { .. })));
 }
 
 #[test]
@@ -365,7 +369,7 @@ fn works_in_a_folder_and_syncs_on_another_thread() {
     let folder = TempFolder::missing();
     let disk = FsDisk::open(&folder.0).unwrap();
     assert!(0 < disk.free_bytes().unwrap());
-    let (mut log, _) = Log::open(disk.clone(), options(500)).unwrap();
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), options(500)).unwrap();
     for index in 1..=50 {
         log.stage_entries(1, &[entry(index, 1, &"x".repeat(50))]).unwrap();
         log.stage_hard_state(1, &HardState { term: 1, vote: 2, commit: index }).unwrap();
@@ -384,7 +388,7 @@ fn works_in_a_folder_and_syncs_on_another_thread() {
     let entries = log.read(1, 47, 51, 9999).unwrap();
     assert!(log.disk_bytes() < 3000);
     drop(log);
-    let (log, recovered) = Log::open(disk, options(500)).unwrap();
+    let (log, recovered) = Log::open(Arc::new(disk), options(500)).unwrap();
     assert_eq!(recovered, [state]);
     assert_eq!(log.read(1, 47, 51, 9999).unwrap(), entries);
 }
@@ -422,7 +426,7 @@ struct Simulation {
     rng: Rng,
     seed: u64,
     disk: MemDisk,
-    log: Log<MemDisk>,
+    log: Log,
     options: LogOptions,
     /// The expected state including the staged records.
     staged: Model,
@@ -430,8 +434,8 @@ struct Simulation {
     history: Vec<Model>,
     /// Number of the last write that a finished job made durable.
     durable: u64,
-    jobs: Vec<SyncJob<MemDisk>>,
-    rewrite: Option<RewriteJob<MemDisk>>,
+    jobs: Vec<SyncJob>,
+    rewrite: Option<RewriteJob>,
     crashes: [u64; 2],
     lost_writes: u64,
     deleted_segments: u32,
@@ -443,7 +447,7 @@ impl Simulation {
         let mut rng = Rng::new(seed);
         let options = options([400, 1000, 5000][rng.below(3)]);
         let disk = MemDisk::new();
-        let (log, _) = Log::open(disk.clone(), options).expect("an empty disk");
+        let (log, _) = Log::open(Arc::new(disk.clone()), options).expect("an empty disk");
         Self {
             rng,
             seed,
@@ -622,12 +626,12 @@ impl Simulation {
         // Sometimes recovery itself is interrupted, at any step.
         while self.rng.below(3) == 0 {
             self.disk.power_off_after(self.rng.next() % 5);
-            let _ = Log::open(self.disk.clone(), self.options);
+            let _ = Log::open(Arc::new(self.disk.clone()), self.options);
             self.disk.crash(self.rng.next());
             is_lossy = true;
         }
         self.options.last_stop = if is_lossy { LastStop::Machine } else { LastStop::Process };
-        let (log, recovered) = match Log::open(self.disk.clone(), self.options) {
+        let (log, recovered) = match Log::open(Arc::new(self.disk.clone()), self.options) {
             Ok(opened) => opened,
             Err(error) => panic!("seed {}: {error}", self.seed),
         };
@@ -730,7 +734,7 @@ fn survives_any_bytes() {
         }
         let disk = MemDisk::new();
         disk.create(name).unwrap().write_at(0, &bytes).unwrap();
-        if let Ok((mut log, _)) = Log::open(disk, options(4096)) {
+        if let Ok((mut log, _)) = Log::open(Arc::new(disk), options(4096)) {
             log.check_invariants();
             let next = log.last_index(1) + 1;
             put(&mut log, 1, &[entry(next, 1, "goes on")]).unwrap();

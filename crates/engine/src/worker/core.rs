@@ -1,8 +1,8 @@
 //! The worker without its sockets: its Raft groups, their shared log, and the buffers of its peers, links and clients.
 //!
 //! A worker runs many groups on one thread. If each group wrote and sent for itself, the cost of I/O would grow with
-//! the number of partitions. So inputs are only queued as they arrive ([`WorkerCore::link_data`],
-//! [`WorkerCore::client_data`], [`WorkerCore::peer_frame`]), and a *turn* then does the work of all groups together.
+//! the number of partitions. So inputs are only queued as they arrive ([`Core::link_data`],
+//! [`Core::client_data`], [`Core::handle_peer_frame`]), and a *turn* then does the work of all groups together.
 //! The core opens no socket and starts no thread. It reaches files only through [`Disk`](crate::log::Disk), and hands syncs and other
 //! slow work to the *shell* (`shell.rs`, which owns the sockets and threads) as [`Job`]s.
 //!
@@ -10,10 +10,10 @@
 //! *hub* serves the subscribers, caches and blocked clients of one worker of a proxy or a node.
 //!
 //! A proxy's write enters in `core/links.rs`, and is queued at its group at once (`crates/engine/src/shard/writes.rs`).
-//! `core/rounds.rs` proposes and applies it, and its reply leaves through `WorkerCore::link_output`.
+//! `core/rounds.rs` proposes and applies it, and its reply leaves through `Core::link_output`.
 //!
 //! # The turn
-//! [`WorkerCore::turn`] has these steps:
+//! [`Core::turn`] has these steps:
 //!
 //! 1. **Follow the cluster map**, if there is a newer one: replicas start and end.
 //! 2. **Execute the queued input.** Writes join their partition's next log entry. Reads that wait for nothing are executed
@@ -98,7 +98,6 @@ mod turn_budget;
 
 pub use backups::{BackupPiece, BackupRead};
 use groups::Groups;
-pub use interface::WorkerCore;
 pub use jobs::{Job, JobDone};
 use lifecycle::Lifecycle;
 use log_writer::LogWriter;
@@ -116,7 +115,7 @@ use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::{DatabaseSizes, WorkerStatus};
 use crate::clock::{Clock, Now};
-use crate::log::{DynDisk, Log, LogEntry, LogError, LogOptions, SyncJob};
+use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SyncJob};
 use crate::shard::fitness::Fitness;
 use crate::shard::limits::Limits;
 use crate::shard::raft::{EntryReader, FastMessage, Message, TICK_MS};
@@ -156,7 +155,7 @@ const REPORT_TICKS: u64 = 200 / TICK_MS;
 /// Ticks between two publications of the groups' status, and two checks of their membership (100 ms; 1 s when idle).
 const PUBLISH_TICKS: u64 = 100 / TICK_MS;
 
-/// Options for creating a [`WorkerCore`].
+/// Options for creating a [`Core`].
 #[derive(Debug, Clone)]
 pub struct WorkerOptions {
     /// The worker's number within its node.
@@ -181,12 +180,9 @@ pub struct WorkerOptions {
     pub limits: Limits,
 }
 
-/// Sends bytes to one worker of a node.
-type SendToPeer<'a> = dyn FnMut(&NodeId, u16, &[u8]) + 'a;
-
 /// Reads the entries of one replica.
 struct LogReader {
-    log: Rc<RefCell<Log<DynDisk>>>,
+    log: Rc<RefCell<Log>>,
     stored_id: u16,
 }
 
@@ -201,8 +197,8 @@ impl EntryReader for LogReader {
     }
 }
 
-/// The state behind a [`WorkerCore`], which documents the methods that it passes on.
-struct Core {
+/// One worker: the replicas of its partitions, and everything that drives them.
+pub struct Core {
     options: WorkerOptions,
     shared: Arc<Shared>,
     view: View,
@@ -226,7 +222,7 @@ struct Core {
     leaving: Option<commit_records::CommitWait>,
 
     // The disk.
-    log: Rc<RefCell<Log<DynDisk>>>,
+    log: Rc<RefCell<Log>>,
     log_writer: LogWriter,
     health: health::Health,
     disk_space: disk_space::DiskSpace,
@@ -236,7 +232,7 @@ struct Core {
     backups: backups::Backups,
     feeds: feeds::Feeds,
     /// Blocking work that the shell has not taken yet.
-    jobs: Vec<Job<DynDisk>>,
+    jobs: Vec<Job>,
 
     // Commands.
     clients: WorkerClients,
@@ -276,11 +272,13 @@ impl Core {
         self.run_queue.push(group);
     }
 
-    fn peer_workers(&self, node: &NodeId) -> u16 {
+    /// Number of workers of a node, or 1 while that is unknown.
+    pub fn peer_workers(&self, node: &NodeId) -> u16 {
         self.ports.peers.workers(node).max(1)
     }
 
-    fn peer_up(&mut self, node: NodeId, workers: u16, level: u16) {
+    /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
+    pub fn peer_up(&mut self, node: NodeId, workers: u16, level: u16) {
         self.time.mark_active();
         self.ports.peers.mark_linked(node, workers, level);
         self.clocks.ask_soon();
@@ -288,11 +286,13 @@ impl Core {
         self.announcements.request();
     }
 
-    fn peer_down(&mut self, node: &NodeId) {
+    /// Records that a node is no longer reachable.
+    pub fn peer_down(&mut self, node: &NodeId) {
         self.peer_worker_down(node, 0);
     }
 
-    fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
+    /// Records that the link to one worker of a node broke. Messages in flight may be lost.
+    pub fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.time.mark_active();
         self.ports.peers.forget(node, worker);
         self.partitions.bulk.link_down(node, worker);
@@ -306,7 +306,11 @@ impl Core {
         }
     }
 
-    fn handle_peer_frame(&mut self, kind: FrameKind, body: &[u8], now: Now) -> Result<(), WireError> {
+    /// Handles a frame from a worker of another node.
+    ///
+    /// # Errors
+    /// The frame is malformed. The caller drops the link.
+    pub fn handle_peer_frame(&mut self, kind: FrameKind, body: &[u8], now: Now) -> Result<(), WireError> {
         // Count overdue ticks before the message. Counted after it, they would shorten the time for which this voter
         // supports its leader, on which the leader's lease relies.
         self.pass_time(now);
@@ -373,12 +377,14 @@ impl Core {
         Ok(())
     }
 
-    fn send_ordinary_output(&mut self, send: &mut SendToPeer<'_>) {
+    /// Like [`Self::send_raft_output`], without the frames that are meant for a second connection.
+    pub fn send_ordinary_output(&mut self, mut send: impl FnMut(&NodeId, u16, &[u8])) {
         let holds_answers = self.time.holds_answers();
-        self.ports.peers.flush(holds_answers, send);
+        self.ports.peers.flush(holds_answers, &mut send);
     }
 
-    fn wants_turn(&self) -> bool {
+    /// Whether a turn would have work to do.
+    pub fn wants_turn(&self) -> bool {
         !self.run_queue.is_empty()
             || !self.batch.is_empty()
             || !self.fast_path.clients.is_empty()
@@ -393,7 +399,11 @@ impl Core {
             || self.has_background_work()
     }
 
-    fn turn(&mut self, clock: &dyn Clock) -> anyhow::Result<()> {
+    /// Runs one turn, which processes all input since the last one. The [module's documentation](self) lists the steps.
+    ///
+    /// # Errors
+    /// The worker cannot continue (damaged data, a failed sync). The process must stop.
+    pub fn turn(&mut self, clock: &dyn Clock) -> anyhow::Result<()> {
         if self.view.map_after_split().is_some() {
             self.follow_split(clock.now());
         }
@@ -559,14 +569,19 @@ impl Core {
         self.ports.end_turn(started.boot_us + took_us, took_us);
     }
 
-    fn last_sync(&mut self) -> SyncJob<DynDisk> {
+    /// Returns the job that makes the log durable at a planned stop.
+    pub fn last_sync(&mut self) -> SyncJob {
         if let Err(error) = self.write_last_records() {
             ringfort_net::event!(WARN, %error, "the last commit indexes are not written to the log");
         }
         self.log.borrow_mut().last_sync_job()
     }
 
-    fn job_done(&mut self, done: JobDone<DynDisk>) -> anyhow::Result<()> {
+    /// Handles the result of a finished [`Job`].
+    ///
+    /// # Errors
+    /// A sync failed, so the contents of the disk are unknown. The process must stop.
+    pub fn job_done(&mut self, done: JobDone) -> anyhow::Result<()> {
         match done {
             JobDone::Synced(result) => {
                 // Never retry a failed sync: the kernel may have dropped the dirty pages, and a second sync would
@@ -604,7 +619,14 @@ impl Core {
         Ok(())
     }
 
-    fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
+    /// Advances the worker by `ticks` ticks, and does the periodic work that is due.
+    ///
+    /// [`Self::pass_time`] decides when to call this. Only the last of the ticks may be a multiple of the idle
+    /// interval, or periodic work would be skipped.
+    ///
+    /// # Errors
+    /// The log cannot be maintained. The process must stop.
+    pub fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
         self.time.advance(ticks);
         self.libraries_allowance = Default::default();
         let is_beat = self.time.is_beat();
@@ -799,7 +821,8 @@ impl Core {
         );
     }
 
-    fn leave(&mut self) {
+    /// Starts transferring every leadership, for a planned stop. Ticks retry until [`Self::has_left`].
+    pub fn leave(&mut self) {
         self.leaving = Some(commit_records::CommitWait::start(self.time.ticks()));
         self.local_hub.hub.stop_claims();
         self.hand_over();
@@ -825,7 +848,9 @@ impl Core {
         }
     }
 
-    fn has_left(&self) -> bool {
+    /// Whether the worker may stop: it leads no group that another replica could lead, and no popped element is still
+    /// on its way to a client. It also waits briefly to learn whether its last entries are committed.
+    pub fn has_left(&self) -> bool {
         !self.local_hub.hub.has_claims()
             && !self.local_hub.hub.has_unconfirmed_runs()
             && self.leaving.as_ref().is_none_or(|wait| wait.is_over(&self.groups, self.time.ticks()))

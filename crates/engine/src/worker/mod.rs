@@ -1,6 +1,6 @@
 //! A worker: one thread that owns the replicas of every partition p for which p mod workers is its number.
 //!
-//! [`WorkerCore`] is the state machine, which the simulator also runs. [`shell`] gives it a thread, sockets and a
+//! [`Core`] is the state machine, which the simulator also runs. [`shell`] gives it a thread, sockets and a
 //! clock.
 
 pub(crate) mod cluster_clock;
@@ -29,7 +29,7 @@ pub mod status;
 pub(crate) mod totals;
 pub(crate) mod unreached;
 
-pub use core::{Job, JobDone, SnapshotReceive, SnapshotSend, WorkerCore, WorkerOptions};
+pub use core::{Core, Job, JobDone, SnapshotReceive, SnapshotSend, WorkerOptions};
 pub use exchange::Batch;
 pub use ports::{PEER_BYTES_MAX, WorkerMessage, worker_of};
 pub use shared::{Shared, View};

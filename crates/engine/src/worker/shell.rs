@@ -1,4 +1,4 @@
-//! A worker's thread: moves bytes between sockets and the [`WorkerCore`], and runs its turns.
+//! A worker's thread: moves bytes between sockets and the [`Core`], and runs its turns.
 //!
 //! A link's task only feeds its input to the core and requests a turn. The turn runs after those tasks, and itself
 //! reads the clients that are ready. No send is awaited: bytes that a socket does not accept stay in a bounded buffer,
@@ -20,7 +20,7 @@ mod threads;
 
 pub use inbox::{Inbox, Input};
 
-use super::core::{Job, JobDone, WorkerCore, WorkerOptions};
+use super::core::{Core, Job, JobDone, WorkerOptions};
 use super::shared::Shared;
 use crate::clock::{Clock as _, Now, SystemClock};
 use crate::failpoint::{self, Point};
@@ -81,8 +81,8 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
 /// Has no type parameter, so that the shell is compiled in this crate and not in the caller's.
 fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Result<()> {
     let disk = if options.shared.has_disk { FsDisk::open(&options.folder)? } else { FsDisk::in_memory() };
-    let mut core =
-        WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk.clone())?;
+    let disk = Arc::new(disk);
+    let mut core = Core::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk.clone())?;
     core.enable_timings();
     if std::env::var_os(IGNORE_LOST_TIME).is_none_or(|value| value != "1") {
         core.count_lost_time(crate::clock::thread_cpu_us);
@@ -132,7 +132,7 @@ fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Resu
     let result = shell.main(&runtime);
     let last_sync = shell.core.borrow_mut().last_sync();
     if result.is_ok() {
-        shell.core.borrow_mut().save_recordings(&disk);
+        shell.core.borrow_mut().save_recordings(&*disk);
     }
     let (inbox, shared) = (Arc::clone(&shell.inbox), Arc::clone(&shell.shared));
     // Drop the shell, and the tasks that hold it, before joining: the job threads end when their senders are gone.
@@ -186,14 +186,14 @@ fn late_failure(inbox: &Inbox) -> anyhow::Result<()> {
 }
 
 struct Shell {
-    core: Rc<RefCell<WorkerCore<FsDisk>>>,
+    core: Rc<RefCell<Core>>,
     clock: SystemClock,
     inbox: Arc<Inbox>,
     inboxes: Vec<Arc<Inbox>>,
     shared: Arc<Shared>,
     secret: Option<PeerSecret>,
-    syncs: crossbeam::channel::Sender<Job<FsDisk>>,
-    snapshots: crossbeam::channel::Sender<Job<FsDisk>>,
+    syncs: crossbeam::channel::Sender<Job>,
+    snapshots: crossbeam::channel::Sender<Job>,
     transfers: snapshots::Transfers,
     /// Received snapshots, by group and index, whose sender waits for them to become durable.
     received: RefCell<BTreeMap<(u16, u64), oneshot::Sender<bool>>>,
@@ -209,7 +209,7 @@ struct Shell {
     /// The read buffer that all outgoing links share.
     read_buffer: RefCell<Box<[u8]>>,
     links: RefCell<BTreeMap<u64, Rc<Connection>>>,
-    clients: Rc<Sockets<WorkerCore<FsDisk>>>,
+    clients: Rc<Sockets<Core>>,
     hub_links: RefCell<hub::HubLinks>,
     is_leaving: Cell<bool>,
     /// Paces multi-megabyte replies to clients and proxies.

@@ -5,6 +5,7 @@ mod until;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ringfort_engine::internal::files::folder_of;
 use ringfort_resp::reply::Value;
@@ -124,7 +125,7 @@ pub(super) fn back_up(
     super::lower_priority();
     progress.phase("preparing", Total::Unknown);
     let open_logs = |folder: &StoppedFolder| {
-        folder.disks.iter().map(|disk| StoredLog::open(disk.clone(), folder.last_stop)).collect()
+        folder.disks.iter().map(|disk| StoredLog::open(Arc::new(disk.clone()), folder.last_stop)).collect()
     };
     let logs: Vec<Vec<_>> = folders.iter().map(open_logs).collect();
     let mut readers: Vec<_> =

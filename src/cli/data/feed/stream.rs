@@ -9,7 +9,6 @@ use crate::cli::data::backup::copies::Partitions;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::feed::{Backlog, Batch};
-use crate::log::FsDisk;
 
 /// Pause after a failure, and longest time between two looks at the core.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -18,7 +17,7 @@ const BATCH_PAUSE: Duration = Duration::from_millis(3);
 const SMALL_BYTES: usize = 1 << 20;
 
 /// Writes the first batch of a stream that goes on, so that its readers find it, and starts the threads.
-pub(super) fn start(shared: &Arc<Shared>, mut backlog: Backlog<FsDisk>) -> anyhow::Result<()> {
+pub(super) fn start(shared: &Arc<Shared>, mut backlog: Backlog) -> anyhow::Result<()> {
     let was_closed = !shared.durable().checkpoint.is_open();
     if let Some(stop) = shared.feed.lock().stopped().filter(|_| was_closed) {
         tracing::error!("the feed has stopped: {stop}");
@@ -82,7 +81,7 @@ fn next_batch(shared: &Shared) -> Batch {
 }
 
 /// Stores a batch however long that takes, and only then shows it to readers and nodes.
-fn write(shared: &Shared, backlog: &mut Backlog<FsDisk>, batch: Batch) {
+fn write(shared: &Shared, backlog: &mut Backlog, batch: Batch) {
     if batch.checkpoint.gaps != shared.durable().checkpoint.gaps {
         let cause = &batch.checkpoint.last_gap;
         if shared.feed.lock().stopped().is_some() {

@@ -10,6 +10,7 @@ use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Exported, Store};
 use ringfort_testing::Rng;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The database of the feed's own clients, which no other workload uses.
 pub(super) const DATABASE: u8 = 13;
@@ -68,7 +69,7 @@ impl Reader {
             return Ok(());
         }
         let from = offset.saturating_sub(rng.spread(1, 5000)).max(self.start).max(extent.start().min(offset));
-        let (mut backlog, mut bytes) = (BacklogReader::new(disk.clone(), from), Vec::new());
+        let (mut backlog, mut bytes) = (BacklogReader::new(Arc::new(disk.clone()), from), Vec::new());
         while backlog.offset() < extent.end {
             bytes
                 .extend(backlog.read(extent).map_err(|error| format!("stable_offsets: at {from}: {error}"))?);

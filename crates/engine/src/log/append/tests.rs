@@ -25,14 +25,14 @@ impl std::fmt::Debug for ManualThread {
 
 impl ManualThread {
     /// Gives `log` a thread on which every append is late.
-    fn stalled(log: &mut Log<MemDisk>) -> Self {
+    fn stalled(log: &mut Log) -> Self {
         let thread = Self::of(log);
         thread.0.lock().is_stalled = true;
         log.appender.as_mut().unwrap().suspect_until_us = u64::MAX;
         thread
     }
 
-    fn of(log: &mut Log<MemDisk>) -> Self {
+    fn of(log: &mut Log) -> Self {
         let thread = Self::default();
         log.set_append_thread(Box::new(thread.clone()));
         thread
@@ -69,7 +69,7 @@ impl AppendThread for ManualThread {
     }
 }
 
-fn uses_thread(log: &mut Log<MemDisk>, thread: &ManualThread) -> bool {
+fn uses_thread(log: &mut Log, thread: &ManualThread) -> bool {
     put(log, 1, &[entry(log.last_index(1) + 1, 1, "a")]).unwrap();
     assert!(!log.has_staged());
     !thread.take_waits().is_empty()

@@ -6,7 +6,7 @@ use super::super::*;
 
 /// Fills several segments with a group, compacts that group, and lets the log search the first segment for live
 /// records.
-fn outgrow_first_segment(log: &mut Log<MemDisk>) {
+fn outgrow_first_segment(log: &mut Log) {
     for index in 1..=40 {
         put(log, 1, &[entry(index, 1, &"x".repeat(100))]).unwrap();
     }
@@ -161,7 +161,7 @@ fn a_segment_with_an_entry_that_cannot_be_read_is_kept_until_that_is_compacted()
     for index in 1..=200_u64 {
         put(&mut log, 1, &[entry(index, 1, &"x".repeat(100))]).unwrap();
     }
-    let compact = |log: &mut Log<MemDisk>, group: u16, index: u64| {
+    let compact = |log: &mut Log, group: u16, index: u64| {
         log.stage_mark(group, &SnapshotPoint { index, term: 2, conf: Bytes::new() }, true).unwrap();
         log.write().unwrap();
         sync(log);

@@ -1,5 +1,6 @@
 use super::super::{FsDisk, MemDisk};
 use super::*;
+use std::sync::Arc;
 
 fn header(group: u16, index: u64) -> SnapshotHeader {
     let conf = Bytes::from_static(b"three voters");
@@ -12,7 +13,7 @@ fn chunks(index: u64) -> Vec<Bytes> {
         .collect()
 }
 
-fn write<D: Disk>(files: &mut SnapshotFiles<D>, group: u16, index: u64) -> Result<(), LogError> {
+fn write(files: &mut SnapshotFiles, group: u16, index: u64) -> Result<(), LogError> {
     let mut writer = files.create(header(group, index))?;
     for chunk in chunks(index) {
         writer.chunk(&chunk)?;
@@ -21,7 +22,7 @@ fn write<D: Disk>(files: &mut SnapshotFiles<D>, group: u16, index: u64) -> Resul
     files.complete(group, index)
 }
 
-fn read_all<D: Disk>(reader: &mut SnapshotReader<D>) -> Result<Vec<Bytes>, LogError> {
+fn read_all(reader: &mut SnapshotReader) -> Result<Vec<Bytes>, LogError> {
     let mut out = Vec::new();
     while let Some(chunk) = reader.next_chunk()? {
         out.push(chunk);
@@ -29,7 +30,7 @@ fn read_all<D: Disk>(reader: &mut SnapshotReader<D>) -> Result<Vec<Bytes>, LogEr
     Ok(out)
 }
 
-fn raw<D: Disk>(files: &SnapshotFiles<D>, group: u16) -> Vec<u8> {
+fn raw(files: &SnapshotFiles, group: u16) -> Vec<u8> {
     let mut raw = Vec::new();
     files.open(group).unwrap().unwrap().next_raw(usize::MAX, &mut raw).unwrap();
     raw
@@ -38,7 +39,7 @@ fn raw<D: Disk>(files: &SnapshotFiles<D>, group: u16) -> Vec<u8> {
 #[test]
 fn reads_what_was_written_and_replaces_the_older() {
     let disk = MemDisk::new();
-    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
     assert!(files.open(3).unwrap().is_none());
     write(&mut files, 3, 10).unwrap();
     let mut old = files.open(3).unwrap().unwrap();
@@ -55,19 +56,19 @@ fn reads_what_was_written_and_replaces_the_older() {
 #[test]
 fn drops_what_is_not_finished() {
     let disk = MemDisk::new();
-    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
     drop(files.create(header(1, 5)).unwrap());
     assert!(disk.list().unwrap().is_empty());
     std::mem::forget(files.create(header(1, 5)).unwrap());
     assert_eq!(disk.list().unwrap(), ["snap-1-1.tmp"]);
-    drop(SnapshotFiles::load(disk.clone()).unwrap());
+    drop(SnapshotFiles::load(Arc::new(disk.clone())).unwrap());
     assert!(disk.list().unwrap().is_empty());
 }
 
 #[test]
 fn a_full_disk_drops_the_new_and_keeps_the_old() {
     let disk = MemDisk::new();
-    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
     write(&mut files, 3, 10).unwrap();
     disk.set_capacity(Some(disk.used_bytes() + 200));
     assert!(matches!(write(&mut files, 3, 20), Err(LogError::Full { .. })));
@@ -77,11 +78,11 @@ fn a_full_disk_drops_the_new_and_keeps_the_old() {
 
 #[test]
 fn receives_in_pieces_of_any_size() {
-    let mut files = SnapshotFiles::load(MemDisk::new()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(MemDisk::new())).unwrap();
     write(&mut files, 3, 10).unwrap();
     let bytes = raw(&files, 3);
     for piece in [1, 3, 7, 64, 1000, bytes.len()] {
-        let mut other = SnapshotFiles::load(MemDisk::new()).unwrap();
+        let mut other = SnapshotFiles::load(Arc::new(MemDisk::new())).unwrap();
         let mut incoming = other.create_incoming(3).unwrap();
         let mut content = Vec::new();
         for piece in bytes.chunks(piece) {
@@ -99,12 +100,12 @@ fn receives_in_pieces_of_any_size() {
 
 #[test]
 fn refuses_every_flipped_byte_every_cut_and_every_addition() {
-    let mut files = SnapshotFiles::load(MemDisk::new()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(MemDisk::new())).unwrap();
     write(&mut files, 3, 10).unwrap();
     let bytes = raw(&files, 3);
     let receive = |bytes: &[u8]| {
         let disk = MemDisk::new();
-        let mut other = SnapshotFiles::load(disk.clone()).unwrap();
+        let mut other = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
         let mut incoming = other.create_incoming(3).unwrap();
         let result = incoming.write(bytes, |_| {});
         let result = result.and_then(|()| other.finish_incoming(incoming).map(drop));
@@ -120,14 +121,14 @@ fn refuses_every_flipped_byte_every_cut_and_every_addition() {
         assert!(matches!(receive(&bytes[..at]), Err(LogError::Received { .. })), "cut at {at}");
     }
     assert!(receive(&[&bytes[..], b"x"].concat()).is_err());
-    let mut other = SnapshotFiles::load(MemDisk::new()).unwrap();
+    let mut other = SnapshotFiles::load(Arc::new(MemDisk::new())).unwrap();
     assert!(other.create_incoming(4).unwrap().write(&bytes, |_| {}).is_err(), "another group");
 }
 
 #[test]
 fn reports_every_flipped_byte_of_a_file() {
     let disk = MemDisk::new();
-    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
     write(&mut files, 3, 10).unwrap();
     for at in 0..raw(&files, 3).len() as u64 {
         assert!(disk.flip("snap-3-10.snap", at, 1));
@@ -141,7 +142,7 @@ fn reports_every_flipped_byte_of_a_file() {
 #[test]
 fn a_later_release_is_not_taken_for_damage() {
     let disk = MemDisk::new();
-    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
     write(&mut files, 3, 10).unwrap();
     let mut bytes = raw(&files, 3);
     let conf_bytes = u32::from_le_bytes(bytes[20..24].try_into().unwrap()) as usize;
@@ -152,7 +153,7 @@ fn a_later_release_is_not_taken_for_damage() {
         disk.flip("snap-3-10.snap", at as u64, old ^ new);
     }
     assert!(matches!(files.open(3), Err(LogError::Version { .. })));
-    let mut other = SnapshotFiles::load(MemDisk::new()).unwrap();
+    let mut other = SnapshotFiles::load(Arc::new(MemDisk::new())).unwrap();
     let received = other.create_incoming(3).unwrap().write(&bytes, |_| {});
     assert!(matches!(received, Err(LogError::Version { .. })), "{received:?}");
 }
@@ -160,7 +161,7 @@ fn a_later_release_is_not_taken_for_damage() {
 #[test]
 fn a_snapshot_of_another_draft_is_refused_by_name() {
     let disk = MemDisk::new();
-    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
     let header = SnapshotHeader { feature_level: 200 << 8 | level::NEWEST, ..header(3, 10) };
     let writer = files.create(header).unwrap();
     writer.finish().unwrap().run().unwrap();
@@ -176,7 +177,7 @@ fn a_crash_leaves_the_old_or_the_new() {
     for seed in 0..60 {
         for ops in 0.. {
             let mut disk = MemDisk::new();
-            let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+            let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
             write(&mut files, 3, 10).unwrap();
             disk.power_off_after(ops);
             let result = write(&mut files, 3, 20);
@@ -187,9 +188,9 @@ fn a_crash_leaves_the_old_or_the_new() {
             }
             // Also crash while the leftover files are being removed.
             disk.power_off_after(seed % 4);
-            let _ = SnapshotFiles::load(disk.clone());
+            let _ = SnapshotFiles::load(Arc::new(disk.clone()));
             disk.crash(seed + 1000);
-            let files = SnapshotFiles::load(disk.clone()).unwrap();
+            let files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
             let mut reader = files.open(3).unwrap().expect("the old one is replaced, not lost");
             let index = reader.header().index;
             assert_eq!(read_all(&mut reader).unwrap(), chunks(index));
@@ -211,10 +212,10 @@ fn a_crash_leaves_the_old_or_the_new() {
 #[test]
 fn works_in_a_folder() {
     let folder = ringfort_testing::TempFolder::missing();
-    let mut files = SnapshotFiles::load(FsDisk::open(&folder.0).unwrap()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(FsDisk::open(&folder.0).unwrap())).unwrap();
     write(&mut files, 3, 10).unwrap();
     write(&mut files, 3, 20).unwrap();
-    let files = SnapshotFiles::load(FsDisk::open(&folder.0).unwrap()).unwrap();
+    let files = SnapshotFiles::load(Arc::new(FsDisk::open(&folder.0).unwrap())).unwrap();
     assert_eq!(files.current().collect::<Vec<_>>(), [(3, 20)]);
     assert_eq!(read_all(&mut files.open(3).unwrap().unwrap()).unwrap(), chunks(20));
 }
@@ -222,7 +223,7 @@ fn works_in_a_folder() {
 #[test]
 fn written_and_received_snapshots_reach_the_device_in_pieces() {
     let disk = MemDisk::new();
-    let mut files = SnapshotFiles::load(disk.clone()).unwrap();
+    let mut files = SnapshotFiles::load(Arc::new(disk.clone())).unwrap();
     let data = vec![7; 5 * WRITE_BACK_BYTES as usize / 2];
     let on_device = |name: &str| {
         disk.sync_folder().unwrap();

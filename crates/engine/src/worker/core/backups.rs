@@ -7,7 +7,7 @@
 
 use super::{Core, Job};
 use crate::clock::Now;
-use crate::log::{Disk, DynDisk, Pinned, parse_stored_id, stored_id};
+use crate::log::{Pinned, parse_stored_id, stored_id};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Ports as _, Submission, machine};
 use ringfort_resp::{Protocol, ReplyWriter};
@@ -16,7 +16,6 @@ use ringfort_wire::GroupId;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
 use ringfort_wire::internal::split::{splits_of, without_splits};
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// Time after which a pin that was not renewed is dropped.
@@ -42,26 +41,25 @@ pub(super) struct Backups {
     /// By the group's id on disk, which tells a parent from its children, and by backup.
     pins: BTreeMap<(u16, u64), Pin>,
     /// The reads that the shell has not taken yet.
-    new_reads: Vec<BackupRead<DynDisk>>,
+    new_reads: Vec<BackupRead>,
     reads_in_flight: usize,
     pub(super) retention: super::diskless::Retention,
 }
 
 struct Pin {
-    files: Arc<Pinned<DynDisk>>,
+    files: Arc<Pinned>,
     /// The worker's tick count when the pin was last made, renewed or read.
     used_ticks: u64,
 }
 
 /// A read of pinned bytes. The shell runs it on another thread, and passes the result to
-/// [`WorkerCore::backup_read_done`](crate::worker::WorkerCore::backup_read_done).
+/// [`Core::backup_read_done`](crate::worker::Core::backup_read_done).
 #[derive(Debug)]
-pub struct BackupRead<D: Disk> {
+pub struct BackupRead {
     origin: Origin,
-    files: Arc<Pinned<DynDisk>>,
+    files: Arc<Pinned>,
     offset: u64,
     bytes: usize,
-    disk: PhantomData<fn() -> D>,
 }
 
 /// The outcome of a [`BackupRead`].
@@ -71,7 +69,7 @@ pub struct BackupPiece {
     reply: Vec<u8>,
 }
 
-impl<D: Disk> BackupRead<D> {
+impl BackupRead {
     /// Reads the bytes, blocking for as long as the disk takes.
     pub fn run(self) -> BackupPiece {
         let (mut piece, mut reply) = (vec![0; self.bytes], Vec::with_capacity(self.bytes + 16));
@@ -82,16 +80,11 @@ impl<D: Disk> BackupRead<D> {
         }
         BackupPiece { origin: self.origin, reply }
     }
-
-    pub(super) fn cast<E: Disk>(self) -> BackupRead<E> {
-        let Self { origin, files, offset, bytes, .. } = self;
-        BackupRead { origin, files, offset, bytes, disk: PhantomData }
-    }
 }
 
 impl Backups {
     #[inline]
-    pub(super) fn take_reads(&mut self) -> Vec<BackupRead<DynDisk>> {
+    pub(super) fn take_reads(&mut self) -> Vec<BackupRead> {
         std::mem::take(&mut self.new_reads)
     }
 
@@ -99,7 +92,7 @@ impl Backups {
         self.pins.len()
     }
 
-    fn unpin(&mut self, id: u16, backup: u64, jobs: &mut Vec<Job<DynDisk>>) {
+    fn unpin(&mut self, id: u16, backup: u64, jobs: &mut Vec<Job>) {
         // Closing the last handle of a removed file waits until its blocks are free.
         jobs.extend(self.pins.remove(&(id, backup)).map(|pin| Job::Free(Box::new(pin.files))));
     }
@@ -118,20 +111,15 @@ impl Backups {
         }
         pin.used_ticks = ticks;
         let bytes = bytes.min(PIECE_BYTES_MAX as u64) as usize;
-        self.new_reads.push(BackupRead {
-            origin,
-            files: Arc::clone(&pin.files),
-            offset,
-            bytes,
-            disk: PhantomData,
-        });
+        self.new_reads.push(BackupRead { origin, files: Arc::clone(&pin.files), offset, bytes });
         self.reads_in_flight += 1;
         Ok(())
     }
 }
 
 impl Core {
-    pub(super) fn backup_read_done(&mut self, piece: BackupPiece) {
+    /// Answers a read of pinned bytes.
+    pub fn backup_read_done(&mut self, piece: BackupPiece) {
         self.backups.reads_in_flight -= 1;
         self.ports.reply_owned(piece.origin, piece.reply);
     }

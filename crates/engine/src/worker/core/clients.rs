@@ -29,11 +29,8 @@ const PARTITION_MISSED: &[u8] =
     b"-ERR a partition has changed its leader and was left out; repeat the command on all primaries\r\n";
 
 impl Core {
-    pub(super) fn client_open(
-        &mut self,
-        permit: clients::ConnectionPermit,
-        address: &clients::Address,
-    ) -> u64 {
+    /// Registers a new client, and returns its id.
+    pub fn client_open(&mut self, permit: clients::ConnectionPermit, address: &clients::Address) -> u64 {
         let session = Session::new(Mode::Node, permit, address, self.clients.clone());
         let port = address.local.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
         let worker = self.options.worker;
@@ -57,13 +54,15 @@ impl Core {
         client
     }
 
-    pub(super) fn client_set_tls(&mut self, client: u64) {
+    /// Records that a client uses TLS, so that it is given the nodes' TLS addresses.
+    pub fn client_set_tls(&mut self, client: u64) {
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.set_tls();
         }
     }
 
-    pub(super) fn client_close(&mut self, client: u64) {
+    /// Removes a client. Its commands are still executed, but their replies are dropped.
+    pub fn client_close(&mut self, client: u64) {
         // Execute the input that was waiting for the turn: a client may send a write and close at once.
         if let Some(then) = self.ports.clients.get(client).and_then(|state| state.scheduled_at) {
             self.run_general_path(client, then);
@@ -92,7 +91,8 @@ impl Core {
         }
     }
 
-    pub(super) fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
+    /// Handles bytes received from a client.
+    pub fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
         self.time.mark_active();
         self.clients.set_now(now.boot_us);
         self.clients.set_wall(self.clocks.time.ms(now).saturating_mul(1000));
@@ -102,7 +102,8 @@ impl Core {
         self.schedule_client(client, now);
     }
 
-    pub(super) fn client_end_input(&mut self, client: u64) {
+    /// Records that a client has closed its sending side. The connection ends once all its replies are sent.
+    pub fn client_end_input(&mut self, client: u64) {
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.end_input();
         }
@@ -379,17 +380,21 @@ impl Core {
         self.ports.part_if_led(gather, Gather::empty(Join::everywhere(command, 0, true), protocol))
     }
 
-    pub(super) fn client_output(&mut self, client: u64) -> Option<(&[u8], bool)> {
+    /// The bytes to send to a client, and whether its connection ends after them. Report what was sent with
+    /// [`Self::client_sent`].
+    pub fn client_output(&mut self, client: u64) -> Option<(&[u8], bool)> {
         let state = self.ports.clients.get_mut(client)?;
         let is_over = state.session.is_over();
         Some((state.session.output(), is_over))
     }
 
-    pub(super) fn client_is_bulk(&mut self, client: u64) -> bool {
+    /// Whether the client's output leaves at the [pace](ringfort_net::pace) of large replies.
+    pub fn client_is_bulk(&mut self, client: u64) -> bool {
         self.ports.clients.get_mut(client).is_some_and(|state| state.session.is_bulk())
     }
 
-    pub(super) fn client_sent(&mut self, client: u64, count: usize, now: Now) {
+    /// Drops `count` sent bytes from the client's output, and resumes decoding if that made room.
+    pub fn client_sent(&mut self, client: u64, count: usize, now: Now) {
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.sent(count);
         if state.wants_next() {
@@ -397,22 +402,26 @@ impl Core {
         }
     }
 
-    pub(super) fn client_is_dismissed(&self, client: u64) -> bool {
+    /// Whether the client's session [has ended while it may still be writing](Session::is_dismissed).
+    pub(in crate::worker) fn client_is_dismissed(&self, client: u64) -> bool {
         self.ports.clients.get(client).is_some_and(|state| state.session.is_dismissed())
     }
 
-    pub(super) fn client_is_waiting(&self, client: u64) -> bool {
+    /// Whether the client is in a blocking command.
+    pub fn client_is_waiting(&self, client: u64) -> bool {
         self.ports.clients.get(client).is_some_and(|state| state.session.is_blocked())
     }
 
-    pub(super) fn client_wants_input(&mut self, client: u64) -> bool {
+    /// Whether the client's socket should be read.
+    pub fn client_wants_input(&mut self, client: u64) -> bool {
         self.ports.clients.get_mut(client).is_some_and(|state| match state.scheduled_at {
             Some(_) => state.session.takes_more(SCHEDULED_BYTES_MAX),
             None => !state.is_held && state.session.wants_input(),
         })
     }
 
-    pub(super) fn take_touched_clients(&mut self, now: Now) -> Vec<u64> {
+    /// Takes the clients that may have output, and resumes those that can run their next command.
+    pub fn take_touched_clients(&mut self, now: Now) -> Vec<u64> {
         if !self.ports.departed_clients.is_empty() {
             self.process_departed_clients();
         }
@@ -435,7 +444,8 @@ impl Core {
         touched
     }
 
-    pub(super) fn worker_message(&mut self, message: WorkerMessage, now: Now) {
+    /// Handles a message from another worker of this node.
+    pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
         if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
             self.time.mark_active();
         }

@@ -15,7 +15,8 @@ fn group_of(partition: u16) -> u16 {
 }
 
 impl Core {
-    pub(super) fn has_blocked_clients(&self) -> bool {
+    /// Whether any client is in a wait queue of a partition that is led here.
+    pub fn has_blocked_clients(&self) -> bool {
         self.hub_service.as_deref().is_some_and(HubService::has_blocked_clients)
     }
 
@@ -37,7 +38,11 @@ impl Core {
             .map_or(Ok(()), |hub_service| hub_service.take(route, &request, &mut self.ports))
     }
 
-    pub(super) fn take_unsent_events(&mut self) -> bool {
+    /// Whether links must be flushed before peers. Clears the flag.
+    ///
+    /// No follower may learn of a commit before its keyspace events are sent. A kill between the two would lose the
+    /// events and disconnect their subscribers.
+    pub(in crate::worker) fn take_unsent_events(&mut self) -> bool {
         self.hub_service.as_deref_mut().is_some_and(HubService::take_unsent_events)
     }
 
@@ -108,7 +113,7 @@ impl Core {
 
     /// Ends all leader terms, after the last turn. A partition with one replica has nobody to hand over to, and its hubs would
     /// take the end of their links for a crash.
-    pub(super) fn end_leader_terms(&mut self) {
+    pub(crate) fn end_leader_terms(&mut self) {
         let partitions: Vec<_> = self.groups.iter().filter_map(|group| group.id().partition()).collect();
         partitions.into_iter().for_each(|partition| self.end_leader_term(partition));
     }

@@ -2,24 +2,24 @@
 
 use super::snapshots::{Restore, RestorePermit};
 use crate::log::{
-    CHUNK_BYTES_MAX, Cast, Disk, DynDisk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob,
-    SnapshotWriter, SyncJob,
+    CHUNK_BYTES_MAX, Disk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob, SnapshotWriter,
+    SyncJob,
 };
 use crate::shard::Machine;
 use crate::shard::raft::Message;
 
 /// Work that may block. The shell runs it on another thread, and passes the result to
-/// [`WorkerCore::job_done`](super::WorkerCore::job_done).
+/// [`Core::job_done`](super::Core::job_done).
 #[derive(Debug)]
-pub enum Job<D: Disk> {
+pub enum Job {
     /// Make the log durable.
-    Sync(SyncJob<D>),
+    Sync(SyncJob),
     /// Read the live records that the log copies out of an old segment.
-    Rewrite(RewriteJob<D>),
+    Rewrite(RewriteJob),
     /// Write the next piece of a local replica's snapshot.
     Write {
         /// The snapshot's file.
-        writer: SnapshotWriter<D>,
+        writer: SnapshotWriter,
         /// The piece to write.
         bytes: Vec<u8>,
         /// Whether the snapshot is urgent, so that the thread must not pause after this piece.
@@ -28,14 +28,14 @@ pub enum Job<D: Disk> {
     /// Make a local replica's snapshot durable.
     Snapshot {
         /// The job that syncs the file.
-        job: SnapshotJob<D>,
+        job: SnapshotJob,
         /// The group's id.
         group: u16,
     },
     /// Restore a received snapshot, or finish restoring it, and make it durable.
     Received {
         /// The job that syncs the file.
-        job: SnapshotJob<D>,
+        job: SnapshotJob,
         /// The Raft message that announced the snapshot.
         message: Message,
         /// The group's id.
@@ -51,13 +51,13 @@ pub enum Job<D: Disk> {
 
 /// Outcome of a [`Job`].
 #[derive(Debug)]
-pub enum JobDone<D: Disk> {
+pub enum JobDone {
     /// The log is durable up to the write with this number.
     Synced(Result<u64, LogError>),
     /// The records read from an old segment, ready to be copied.
     Rewrite(Result<RewriteRead, LogError>),
     /// A snapshot piece is in its file. Returns the writer and the emptied buffer.
-    Written(Result<(SnapshotWriter<D>, Vec<u8>), LogError>),
+    Written(Result<(SnapshotWriter, Vec<u8>), LogError>),
     /// A local replica's snapshot is durable.
     Snapshot(u16, SnapshotHeader, Result<(), LogError>),
     /// A received snapshot is durable, and this is its restored state.
@@ -66,43 +66,9 @@ pub enum JobDone<D: Disk> {
     Freed,
 }
 
-impl<D: Disk> Job<D> {
+impl Job {
     /// Runs the job, blocking for as long as the disk takes.
-    pub fn run(self) -> JobDone<D> {
-        self.cast(&Cast::TO_DYN).run_dyn().cast(&Cast::FROM_DYN)
-    }
-
-    pub(super) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> Job<E> {
-        match self {
-            Self::Sync(job) => Job::Sync(job.cast(cast)),
-            Self::Rewrite(job) => Job::Rewrite(job.cast(cast)),
-            Self::Write { writer, bytes, is_pressing } => {
-                Job::Write { writer: writer.cast(cast), bytes, is_pressing }
-            }
-            Self::Snapshot { job, group } => Job::Snapshot { job: job.cast(cast), group },
-            Self::Received { job, message, group, restore, place } => {
-                Job::Received { job: job.cast(cast), message, group, restore, place }
-            }
-            Self::Free(garbage) => Job::Free(garbage),
-        }
-    }
-}
-
-impl<D: Disk> JobDone<D> {
-    pub(super) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> JobDone<E> {
-        match self {
-            Self::Synced(result) => JobDone::Synced(result),
-            Self::Rewrite(result) => JobDone::Rewrite(result),
-            Self::Written(result) => JobDone::Written(result.map(|(file, bytes)| (file.cast(cast), bytes))),
-            Self::Snapshot(group, header, result) => JobDone::Snapshot(group, header, result),
-            Self::Received(id, header, message, result) => JobDone::Received(id, header, message, result),
-            Self::Freed => JobDone::Freed,
-        }
-    }
-}
-
-impl Job<DynDisk> {
-    fn run_dyn(self) -> JobDone<DynDisk> {
+    pub fn run(self) -> JobDone {
         match self {
             Self::Sync(job) => {
                 let through = job.through();

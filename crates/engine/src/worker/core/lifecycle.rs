@@ -10,7 +10,7 @@
 //! [`Lifecycle`] holds that progress. The code in [`super::members`] and [`super::start`] acts on it.
 //! Removals name their groups by [stored ids](crate::log::stored_id), so they go on across a split.
 
-use crate::log::{DynDisk, Log, LogError};
+use crate::log::{Log, LogError};
 
 /// Group ids, each with some of the group's replica ids.
 pub(super) type ReplicasByGroup = Vec<(u16, Vec<u64>)>;
@@ -95,7 +95,7 @@ impl Lifecycle {
     }
 
     /// Stages the removals whose map is durable. `kept_epoch` is the epoch of the map in the data folder.
-    pub(super) fn stage_removals(&mut self, log: &mut Log<DynDisk>, kept_epoch: u64) -> Result<(), LogError> {
+    pub(super) fn stage_removals(&mut self, log: &mut Log, kept_epoch: u64) -> Result<(), LogError> {
         for removal in &mut self.removals {
             if removal.awaits_epoch.is_some_and(|epoch| epoch <= kept_epoch) {
                 log.stage_remove_group(removal.group)?;

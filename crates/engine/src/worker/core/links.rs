@@ -35,20 +35,26 @@ pub(super) const LEVEL_TOO_LOW: &[u8] =
     b"-ERR this command is not supported by the feature level of the cluster\r\n";
 
 impl Core {
-    pub(super) fn link_open(&mut self, level: u16) -> u64 {
+    /// Registers the link of a proxy that knows feature levels up to `level`, and returns its id.
+    pub fn link_open(&mut self, level: u16) -> u64 {
         let link = self.ports.links.insert(Link { level, ..Link::default() });
         self.announcements.add_link(link);
         link
     }
 
-    pub(super) fn link_close(&mut self, link: u64) {
+    /// Removes a proxy's link. Its requests are still executed, but their replies are dropped.
+    pub fn link_close(&mut self, link: u64) {
         self.ports.links.remove(link);
         if let Some(hub_service) = &mut self.hub_service {
             hub_service.detach(HubRoute::Link(link), self.ports.now_us);
         }
     }
 
-    pub(super) fn link_data(&mut self, link: u64, bytes: &[u8], now: Now) -> Result<(), WireError> {
+    /// Handles bytes received on a proxy's link.
+    ///
+    /// # Errors
+    /// The bytes are malformed, or exceed the link's credit. The caller drops the link.
+    pub fn link_data(&mut self, link: u64, bytes: &[u8], now: Now) -> Result<(), WireError> {
         self.time.mark_active();
         self.ports.now_us = now.boot_us;
         let Some(state) = self.ports.links.get_mut(link) else { return Ok(()) };
@@ -230,22 +236,28 @@ impl Core {
         provided.map_err(|status| self.ports.reply(origin, status)).ok()
     }
 
-    pub(super) fn link_output(&mut self, link: u64) -> (&[u8], bool) {
+    /// The next bytes to send on a link, and whether they belong to a large reply. Report what was sent with
+    /// [`Self::link_sent`], after which there may be more. A bulk reply yields one part per
+    /// [`Self::link_let_bulk`].
+    pub fn link_output(&mut self, link: u64) -> (&[u8], bool) {
         let Some(state) = self.ports.links.get_mut(link) else { return (&[], false) };
         state.replies.output(&self.options.limits)
     }
 
-    pub(super) fn link_let_bulk(&mut self, link: u64) {
+    /// Allows one part of a bulk reply to be sent.
+    pub fn link_let_bulk(&mut self, link: u64) {
         if let Some(state) = self.ports.links.get_mut(link) {
             state.replies.let_bulk();
         }
     }
 
-    pub(super) fn link_has_bulk(&self, link: u64) -> bool {
+    /// Whether a part of a bulk reply waits for [`Self::link_let_bulk`].
+    pub fn link_has_bulk(&self, link: u64) -> bool {
         self.ports.links.get(link).is_some_and(|state| state.replies.has_bulk(&self.options.limits))
     }
 
-    pub(super) fn link_sent(&mut self, link: u64, count: usize, now: Now) {
+    /// Drops `count` sent bytes from a link's output, and executes the parked reads for which that made room.
+    pub fn link_sent(&mut self, link: u64, count: usize, now: Now) {
         if let Some(state) = self.ports.links.get_mut(link) {
             state.replies.sent(count);
         }
@@ -292,12 +304,14 @@ impl Core {
         }
     }
 
-    pub(super) fn link_wants_input(&self, link: u64) -> bool {
+    /// Whether a link should be read. False while too many of its replies are unsent.
+    pub fn link_wants_input(&self, link: u64) -> bool {
         let limit = self.options.limits.reply_room_bytes;
         self.ports.links.get(link).is_some_and(|state| state.replies.small_bytes() < limit)
     }
 
-    pub(super) fn take_touched_links(&mut self, now: Now) -> Vec<u64> {
+    /// Takes the links that have gained output since the last call.
+    pub fn take_touched_links(&mut self, now: Now) -> Vec<u64> {
         let mut touched = std::mem::take(&mut self.ports.touched_links);
         touched.sort_unstable();
         touched.dedup();

@@ -228,7 +228,9 @@ impl HubClients for PortTable {
 }
 
 impl Core {
-    pub(super) fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
+    /// The workers to which the hub needs a link on the request channel. An open link stays open even when it is no
+    /// longer needed.
+    pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
         let (mut wanted, home) = (BTreeSet::new(), &self.options.node);
         let Some(map) = &self.ports.map else { return wanted };
         if self.local_hub.hub.has_channels() {
@@ -248,7 +250,11 @@ impl Core {
         wanted
     }
 
-    pub(super) fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
+    /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
+    ///
+    /// # Errors
+    /// A frame is malformed. The caller drops the link.
+    pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
         let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
         while let Some(frame) = next_frame(&bytes[start..], Channel::Requests)? {
@@ -371,11 +377,11 @@ mod tests {
         new.epoch += 1;
         let mut core = start(1, &new, &MemDisk::new(), false);
         let link = core.hub_link_up(&joining, 0, 1);
-        core.inner.local_hub.forwarder(1, &old);
-        core.inner.local_hub.follow_map(&new);
+        core.local_hub.forwarder(1, &old);
+        core.local_hub.follow_map(&new);
         let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
-        core.inner.local_hub.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
-        core.inner.local_hub.turn_forwarder(Still.now());
+        core.local_hub.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
+        core.local_hub.turn_forwarder(Still.now());
         assert_eq!(core.take_hub_output().first().map(|(to, _)| *to), Some(link));
     }
 
@@ -385,11 +391,11 @@ mod tests {
         let mut core = start(1, &map, &MemDisk::new(), false);
         let mut now = Still.now();
         let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
-        core.inner.local_hub.forwarder(1, &map).submit_step(PartitionId(0), step, 0, now.boot_us);
-        let mut used_links = |core: &mut crate::worker::WorkerCore<MemDisk>| {
+        core.local_hub.forwarder(1, &map).submit_step(PartitionId(0), step, 0, now.boot_us);
+        let mut used_links = |core: &mut crate::worker::Core| {
             // Longer than a lane's backoff, and too short for a timeout.
             now.boot_us += 50_000;
-            core.inner.local_hub.turn_forwarder(now);
+            core.local_hub.turn_forwarder(now);
             core.take_hub_output().into_iter().map(|(to, _)| to).collect::<Vec<_>>()
         };
         let first = core.hub_link_up(&map.nodes[0].id, 0, 1);

@@ -8,7 +8,7 @@
 //! - The rounds of one group are released in the order in which they were staged.
 
 use super::HOUSEKEEPING_TICKS;
-use crate::log::{DynDisk, Log, SyncJob};
+use crate::log::{Log, SyncJob};
 use crate::shard::raft::TICK_MS;
 use ringfort_wire::GroupId;
 use std::collections::VecDeque;
@@ -121,7 +121,7 @@ impl LogWriter {
     }
 
     /// Starts a sync. Returns `None` if one is in flight or nothing needs syncing.
-    pub(super) fn start_sync(&mut self, log: &mut Log<DynDisk>) -> Option<SyncJob<DynDisk>> {
+    pub(super) fn start_sync(&mut self, log: &mut Log) -> Option<SyncJob> {
         if self.is_syncing {
             return None;
         }

@@ -232,7 +232,12 @@ impl Core {
         }
     }
 
-    pub(super) fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
+    /// Handles another node's report to the meta group. A worker that does not lead the meta group ignores it, since
+    /// the sender repeats it.
+    ///
+    /// # Errors
+    /// The report is malformed. The caller drops the link.
+    pub fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
         match MetaChange::from_json(body) {
             Ok(
                 MetaChange::Arrived(_)
@@ -258,7 +263,8 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn propose_meta_write(&mut self, body: &[u8]) {
+    /// Proposes a change, given as JSON, if this worker leads the meta group, and otherwise drops it. Nobody gets a reply.
+    pub fn propose_meta_write(&mut self, body: &[u8]) {
         // Drop it also while another write is queued. Reports are repeated, and must not pile up.
         let is_busy = self.groups.get(GroupId::META.0).is_some_and(|group| group.has_proposable());
         if !self.collect_split_report(body) && !is_busy {

@@ -13,7 +13,8 @@ use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, level};
 
 impl Core {
-    pub(super) fn meta_write(&mut self, number: u64, body: &[u8]) {
+    /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.
+    pub fn meta_write(&mut self, number: u64, body: &[u8]) {
         match checked(body).and_then(|write| self.check_level(write)) {
             Ok(write) => {
                 // Function libraries may be megabytes and the checks do not alter them, so skip encoding them again.
@@ -72,7 +73,8 @@ impl Core {
         }
     }
 
-    pub(super) fn take_meta_answers(&mut self) -> Vec<(u64, MetaAnswer)> {
+    /// Takes the answers to cluster map changes. When one reports success, this node's map already contains the change.
+    pub fn take_meta_answers(&mut self) -> Vec<(u64, MetaAnswer)> {
         let mut answers = std::mem::take(&mut self.ports.meta_answers);
         if !answers.is_empty() {
             self.follow_meta();
@@ -86,7 +88,9 @@ impl Core {
         answers
     }
 
-    pub(super) fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
+    /// Answers a meta request with success or the text of an error reply. On success this node's map already contains
+    /// the change.
+    pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.meta_requests.end(number) {
             self.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
         }

@@ -66,7 +66,12 @@ impl Clock for FixedClock {
 }
 
 impl Core {
-    pub(super) fn replay(&mut self, now: Now) -> anyhow::Result<()> {
+    /// Applies all that the logs of the partitions hold as committed, and writes nothing. Without this call the turns do the same
+    /// in slices, and serve each partition as soon as it is done.
+    ///
+    /// # Errors
+    /// An entry cannot be applied: the process must stop.
+    pub fn replay(&mut self, now: Now) -> anyhow::Result<()> {
         while !self.partitions.replays.is_empty() {
             self.continue_replay(&FixedClock(now), now)?;
         }

@@ -6,7 +6,8 @@ use crate::shard::scripts::ScriptSettings;
 use ringfort_wire::internal::SettingsReport;
 
 impl Core {
-    pub(super) fn report_settings(&mut self, epoch: u64) -> SettingsReport {
+    /// Reports on the settings of `epoch` or a later one. Leaders log them now instead of at a later tick.
+    pub(in crate::worker) fn report_settings(&mut self, epoch: u64) -> SettingsReport {
         let mut report = SettingsReport::default();
         let Some(map) = self.ports.map.clone() else { return report };
         self.time.mark_active();

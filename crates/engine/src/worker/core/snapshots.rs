@@ -11,8 +11,8 @@ use super::groups::Groups;
 use super::{Core, Job, WorkerOptions, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
-    Cast, Disk, DynDisk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob,
-    SnapshotPoint, SnapshotReader, SnapshotWriter, WRITE_OUT, parse_stored_id,
+    IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint, SnapshotReader,
+    SnapshotWriter, WRITE_OUT, parse_stored_id,
 };
 use crate::shard::machine::MachineRestorer;
 use crate::shard::membership::Membership;
@@ -36,7 +36,7 @@ const PIECE_STEPS_MAX: usize = 8;
 
 /// A snapshot to send to another node. The shell opens a connection and copies the bytes.
 #[derive(Debug)]
-pub struct SnapshotSend<D: Disk> {
+pub struct SnapshotSend {
     /// The receiving node.
     pub to: NodeId,
     /// The group whose state the snapshot holds.
@@ -46,17 +46,17 @@ pub struct SnapshotSend<D: Disk> {
     /// The Raft message that announces the snapshot.
     pub message: Message,
     /// Reads the snapshot's file.
-    pub reader: SnapshotReader<D>,
+    pub reader: SnapshotReader,
 }
 
 /// A snapshot that is being received. It is written to a file and, if a permit was free, also restored into fresh state
 /// as it arrives.
 #[derive(Debug)]
-pub struct SnapshotReceive<D: Disk> {
+pub struct SnapshotReceive {
     group: u16,
     incarnation: u32,
     message: Message,
-    file: IncomingSnapshot<D>,
+    file: IncomingSnapshot,
     restore: Option<(Restore, RestorePermit)>,
     /// Why the bytes so far are no valid state.
     invalid: Option<anyhow::Error>,
@@ -65,7 +65,7 @@ pub struct SnapshotReceive<D: Disk> {
 /// One of the [`restores_at_once`](crate::shard::Limits::restores_at_once) permits. Dropping it frees the permit.
 pub(super) type RestorePermit = Arc<()>;
 
-impl<D: Disk> SnapshotReceive<D> {
+impl SnapshotReceive {
     /// Consumes the next bytes of the snapshot.
     ///
     /// # Errors
@@ -79,11 +79,6 @@ impl<D: Disk> SnapshotReceive<D> {
             }
         })?;
         Ok(())
-    }
-
-    pub(super) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotReceive<E> {
-        let Self { group, incarnation, message, file, restore, invalid } = self;
-        SnapshotReceive { group, incarnation, message, file: file.cast(cast), restore, invalid }
     }
 }
 
@@ -100,7 +95,7 @@ pub(super) struct Received {
 struct Building {
     group: u16,
     /// `None` while the snapshot thread is writing a piece.
-    writer: Option<SnapshotWriter<DynDisk>>,
+    writer: Option<SnapshotWriter>,
     /// The buffer for the next piece. Empty between steps.
     piece: Vec<u8>,
     /// When the turn started that encoded the last piece, in µs since boot.
@@ -113,7 +108,7 @@ struct Building {
 
 /// The snapshots of one worker: the files on disk, the one that is being built, and those that have been received.
 pub(super) struct Snapshots {
-    files: SnapshotFiles<DynDisk>,
+    files: SnapshotFiles,
     /// Groups that wait for a snapshot, oldest request first. Snapshots are built one at a time.
     wanted: VecDeque<u16>,
     building: Option<Building>,
@@ -126,7 +121,7 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(files: SnapshotFiles<DynDisk>) -> Self {
+    pub(super) fn new(files: SnapshotFiles) -> Self {
         Self {
             files,
             wanted: VecDeque::new(),
@@ -138,12 +133,12 @@ impl Snapshots {
     }
 
     /// The snapshots on disk.
-    pub(super) fn files(&self) -> &SnapshotFiles<DynDisk> {
+    pub(super) fn files(&self) -> &SnapshotFiles {
         &self.files
     }
 
     /// The snapshots on disk, for creating and deleting them.
-    pub(super) fn files_mut(&mut self) -> &mut SnapshotFiles<DynDisk> {
+    pub(super) fn files_mut(&mut self) -> &mut SnapshotFiles {
         &mut self.files
     }
 
@@ -203,8 +198,8 @@ impl Snapshots {
         &mut self,
         group: u16,
         message: &Message,
-        file: IncomingSnapshot<DynDisk>,
-    ) -> anyhow::Result<SnapshotJob<DynDisk>> {
+        file: IncomingSnapshot,
+    ) -> anyhow::Result<SnapshotJob> {
         failpoint::hit(Point::SnapshotReceived)?;
         let job = self.files.finish_incoming(file)?;
         let header = job.header();
@@ -220,9 +215,9 @@ impl Snapshots {
     /// Handles the result of writing one piece of the snapshot being built.
     pub(super) fn piece_written(
         &mut self,
-        result: Result<(SnapshotWriter<DynDisk>, Vec<u8>), LogError>,
+        result: Result<(SnapshotWriter, Vec<u8>), LogError>,
         groups: &mut Groups,
-        jobs: &mut Vec<Job<DynDisk>>,
+        jobs: &mut Vec<Job>,
         options: &WorkerOptions,
     ) -> Result<(), LogError> {
         let Some(mut building) = self.building.take() else { return Ok(()) };
@@ -260,11 +255,7 @@ impl Snapshots {
     }
 
     /// Frees a received snapshot that Raft has not installed, and deletes its file.
-    pub(super) fn discard_received(
-        &mut self,
-        Received { header, machine }: Received,
-        jobs: &mut Vec<Job<DynDisk>>,
-    ) {
+    pub(super) fn discard_received(&mut self, Received { header, machine }: Received, jobs: &mut Vec<Job>) {
         jobs.push(Job::Free(Box::new(machine)));
         self.discard(&header);
     }
@@ -283,7 +274,8 @@ impl Snapshots {
 }
 
 impl Core {
-    pub(super) fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend<DynDisk>> {
+    /// Takes the snapshots to send. The caller reports the outcome of each with [`Self::snapshot_sent`].
+    pub fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend> {
         let mut out = Vec::new();
         for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
             // Opening the file could block the worker. Raft asks again after the next heartbeat.
@@ -310,7 +302,8 @@ impl Core {
         out
     }
 
-    pub(super) fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
+    /// Reports to Raft whether a snapshot was delivered to `replica`.
+    pub fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
         self.stats.counters().snapshots_sent += u64::from(is_delivered);
         if let Some(state) = self.groups.get_mut(group.0) {
             state.snapshot_sent(replica, is_delivered);
@@ -318,7 +311,8 @@ impl Core {
         }
     }
 
-    pub(super) fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
+    /// Handles a snapshot file at `index` that is unreadable or damaged, by building a new snapshot of the group.
+    pub fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
         let Some(state) = self.groups.get_mut(group.0) else { return };
         if self.snapshots.files.index_of(self.partitions.split.stored_id(group.0)) != index {
             return; // a newer snapshot has replaced it already
@@ -350,12 +344,17 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn receive_snapshot(
+    /// Starts receiving a snapshot. `None` if it is not for a replica on this worker, or another snapshot of the group
+    /// still waits for Raft.
+    ///
+    /// # Errors
+    /// The message is malformed, or the file cannot be created.
+    pub fn receive_snapshot(
         &mut self,
         group: u16,
         incarnation: u32,
         message: &[u8],
-    ) -> anyhow::Result<Option<SnapshotReceive<DynDisk>>> {
+    ) -> anyhow::Result<Option<SnapshotReceive>> {
         let message = Message::decode(message)?;
         let Some(state) = self.receiver_of(group, incarnation, &message) else { return Ok(None) };
         if message.snapshot_index().is_none() {
@@ -377,10 +376,14 @@ impl Core {
         self.groups.get(group).filter(is_ours).filter(|_| !self.snapshots.received.contains_key(&group))
     }
 
-    pub(super) fn snapshot_received(
-        &mut self,
-        receive: SnapshotReceive<DynDisk>,
-    ) -> anyhow::Result<Option<(u16, u64)>> {
+    /// Finishes receiving a snapshot, and queues the job that restores and syncs it. Returns its group and index.
+    ///
+    /// Returns `None` if the replica is gone, or if another snapshot of the group arrived just before and Raft has not
+    /// decided on it yet. The two may share a file name, so discarding that one could delete this one's file.
+    ///
+    /// # Errors
+    /// The snapshot is incomplete, damaged or no valid state.
+    pub fn snapshot_received(&mut self, receive: SnapshotReceive) -> anyhow::Result<Option<(u16, u64)>> {
         let SnapshotReceive { group, incarnation, message, file, restore, invalid } = receive;
         let whole = invalid.map_or_else(|| self.snapshots.whole_snapshot(group, &message, file), Err);
         // Check again: during the transfer the replica may have been removed, or another snapshot may have arrived.
@@ -546,7 +549,8 @@ impl Core {
         Ok(())
     }
 
-    pub(super) fn has_background_work(&self) -> bool {
+    /// Whether a snapshot, a recovery or a digest needs further turns, even without input.
+    pub fn has_background_work(&self) -> bool {
         let is_paused = |id| {
             self.is_disk_stalled()
                 || self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports))
@@ -613,7 +617,7 @@ impl Restore {
     ///
     /// # Errors
     /// The file is damaged or holds no valid state.
-    pub(super) fn run(mut self, mut reader: SnapshotReader<DynDisk>) -> anyhow::Result<Machine> {
+    pub(super) fn run(mut self, mut reader: SnapshotReader) -> anyhow::Result<Machine> {
         while let Some(chunk) = reader.next_chunk()? {
             self.push(&chunk)?;
         }

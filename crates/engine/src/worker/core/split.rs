@@ -74,8 +74,9 @@ impl Split {
 }
 
 impl Core {
+    /// The number of splits that led to the count of this worker's partitions.
     #[inline]
-    pub(super) fn splits(&self) -> u8 {
+    pub fn splits(&self) -> u8 {
         self.partitions.split.splits
     }
 

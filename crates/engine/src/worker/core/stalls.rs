@@ -13,15 +13,18 @@ const LATE_BYTES_MAX: usize = 16 << 20;
 const HANGING_US: u64 = ELECTION_TICKS_MIN as u64 * TICK_MS * 1000;
 
 impl Core {
-    pub(super) fn set_append_thread(&mut self, thread: Box<dyn AppendThread>) {
+    /// Lets `thread` append to the log while the disk is suspect. Without one, a stalled disk blocks the turns.
+    pub fn set_append_thread(&mut self, thread: Box<dyn AppendThread>) {
         self.log.borrow_mut().set_append_thread(thread);
     }
 
-    pub(super) fn is_disk_stalled(&self) -> bool {
+    /// Whether a file operation would probably block now.
+    pub(crate) fn is_disk_stalled(&self) -> bool {
         self.log.borrow().is_stalled()
     }
 
-    pub(super) fn is_disk_suspect(&self) -> bool {
+    /// Whether the disk is stalled, or may stall again soon.
+    pub(crate) fn is_disk_suspect(&self) -> bool {
         self.log.borrow().is_suspect()
     }
 

@@ -8,12 +8,11 @@ use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica, has_left};
 use super::reads::ReadBatch;
 use super::run_queue::RunQueue;
-use super::snapshots::Snapshots;
+use super::snapshots::{Restore, Snapshots};
 use super::time::Time;
-use super::{Core, LogReader, WorkerOptions, read_age_us_max, snapshots::Restore};
+use super::{Core, LogReader, WorkerOptions, read_age_us_max};
 use crate::log::{
-    Disk, DynDisk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing,
-    parse_stored_id,
+    Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing, parse_stored_id,
 };
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
@@ -37,14 +36,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 impl Core {
-    pub(super) fn new(
+    /// Opens the worker's log and snapshots, and starts its replica of every group that `map` assigns to it.
+    ///
+    /// # Errors
+    /// The data folder is unreadable or damaged. The message tells the operator what to do.
+    pub fn new(
         options: WorkerOptions,
         shared: Arc<Shared>,
         map: &ClusterMap,
-        disk: DynDisk,
+        disk: Arc<dyn Disk>,
     ) -> anyhow::Result<Self> {
         // A data folder on which replicas have run must have log segments. If it has none, their votes are lost.
-        let is_log_lost = options.has_run && !has_log(&disk)?;
+        let is_log_lost = options.has_run && !has_log(&*disk)?;
         let (log, recovered) = Log::open(disk.clone(), options.log)?;
         anyhow::ensure!(
             recovered.iter().all(|found| parse_stored_id(found.group).1 <= map.splits()),
@@ -126,7 +129,7 @@ impl Core {
         core.lifecycle.finish_start();
         core.begin_replay();
         core.write_durably()?;
-        core.load_recordings(&disk, map);
+        core.load_recordings(&*disk, map);
         core.publish();
         Ok(core)
     }
@@ -443,7 +446,7 @@ fn begins_empty(spec: &MapGroup, replica: u64) -> bool {
     spec.founders() == [replica] && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
 }
 
-fn has_log(disk: &DynDisk) -> anyhow::Result<bool> {
+fn has_log(disk: &dyn Disk) -> anyhow::Result<bool> {
     Ok(disk.list()?.iter().any(|name| crate::log::names::is_segment(name)))
 }
 

@@ -26,12 +26,12 @@ use crate::log::{Disk, LastStop, LogOptions, MemDisk};
 use crate::shard::limits::Limits;
 use crate::shard::{Origin, Submission};
 use ringfort_cluster::internal::samples::sample_map;
-use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::next_frame;
-use ringfort_wire::{FEATURE_LEVEL, Kind, MetaAnswer, MetaWrite};
+use ringfort_wire::{FEATURE_LEVEL, GroupId, Kind, MetaAnswer, MetaWrite};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A clock that stands still.
 pub(super) struct Still;
@@ -43,7 +43,7 @@ impl Clock for Still {
 }
 
 /// The first worker of node `n`, counted from 1, with links to all others.
-pub(super) fn start(n: u64, map: &ClusterMap, disk: &MemDisk, has_run: bool) -> WorkerCore<MemDisk> {
+pub(super) fn start(n: u64, map: &ClusterMap, disk: &MemDisk, has_run: bool) -> Core {
     start_adjusted(n, map, disk, has_run, |_| {})
 }
 
@@ -53,14 +53,14 @@ fn start_adjusted(
     disk: &MemDisk,
     has_run: bool,
     adjust: fn(&mut WorkerOptions),
-) -> WorkerCore<MemDisk> {
+) -> Core {
     let node = NodeId(format!("n{n}"));
     let store_id = map.node(&node).unwrap().store_id;
     let shared = Arc::new(Shared::new(node, store_id, 1, 1, 7000, 10));
     shared.set_map(map);
     let mut options = options_of(n, has_run);
     adjust(&mut options);
-    let mut core = WorkerCore::new(options, shared, map, disk.clone()).unwrap();
+    let mut core = Core::new(options, shared, map, Arc::new(disk.clone())).unwrap();
     map.nodes.iter().for_each(|node| core.peer_up(node.id.clone(), 1, FEATURE_LEVEL));
     core
 }
@@ -81,11 +81,10 @@ fn options_of(n: u64, has_run: bool) -> WorkerOptions {
 }
 
 /// Delivers the frames that `from` has for `to`, and drops those for other nodes.
-fn deliver(from: &mut WorkerCore<MemDisk>, to: &mut WorkerCore<MemDisk>) {
+fn deliver(from: &mut Core, to: &mut Core) {
     from.send_raft_output(|node, _, bytes| {
         let mut rest = bytes;
-        while let Some(frame) =
-            next_frame(rest, Channel::Raft).unwrap().filter(|_| *node == to.inner.options.node)
+        while let Some(frame) = next_frame(rest, Channel::Raft).unwrap().filter(|_| *node == to.options.node)
         {
             to.handle_peer_frame(frame.kind, frame.body, Still.now()).unwrap();
             rest = &rest[frame.consumed..];
@@ -93,7 +92,7 @@ fn deliver(from: &mut WorkerCore<MemDisk>, to: &mut WorkerCore<MemDisk>) {
     });
 }
 
-fn finish(core: &mut WorkerCore<MemDisk>, jobs: Vec<Job<MemDisk>>) {
+fn finish(core: &mut Core, jobs: Vec<Job>) {
     for job in jobs {
         core.job_done(job.run()).unwrap();
     }
@@ -116,15 +115,15 @@ fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() 
         n2.turn(&Still).unwrap();
         deliver(&mut n2, &mut n1);
         held.extend(n2.take_jobs());
-        let pending = n2.inner.log_writer.pending_groups();
+        let pending = n2.log_writer.pending_groups();
         has_more = BTreeSet::from_iter(&pending).len() < pending.len();
-        assert!(n1.inner.time.ticks() < 1000, "n1 asks for votes until it has them");
+        assert!(n1.time.ticks() < 1000, "n1 asks for votes until it has them");
     }
     while !held.is_empty() {
         finish(&mut n2, std::mem::take(&mut held));
         held = n2.take_jobs();
     }
-    assert!(n2.inner.log_writer.pending_groups().is_empty(), "{:?}", n2.inner.log_writer);
+    assert!(n2.log_writer.pending_groups().is_empty(), "{:?}", n2.log_writer);
 }
 
 /// A clock that always shows the given time.
@@ -149,9 +148,9 @@ fn at(boot_us: u64) -> Now {
 fn ticks_are_those_that_have_passed_and_never_burst() {
     let mut n1 = start(1, &sample_map(), &MemDisk::new(), false);
     let mut ticks_after = |us: u64| {
-        let before = n1.inner.time.ticks();
+        let before = n1.time.ticks();
         n1.pass_time(at(us));
-        n1.inner.time.ticks() - before
+        n1.time.ticks() - before
     };
     assert_eq!([1_000_000, 1_009_999, 1_010_000, 1_025_000].map(&mut ticks_after), [1, 0, 1, 1]);
     assert_eq!(ticks_after(1_030_000), 1, "a wake that is late does not put off the next tick");
@@ -165,19 +164,19 @@ fn leaving_idle_mode_loses_no_ticks() {
     cluster.run(5_000_000, |_| false);
     let (n1, at_us) = (&mut cluster.nodes[0], cluster.now_us);
     n1.pass_time(at(at_us));
-    let before = n1.inner.time.ticks();
+    let before = n1.time.ticks();
     assert!(at_us + 20_000 < n1.next_tick_us(), "it rests");
-    n1.inner.time.mark_active();
+    n1.time.mark_active();
     let woken_us = n1.next_tick_us() + 10_000;
     assert!(woken_us < at_us + 25_000, "it wakes for the next tick");
     n1.pass_time(at(woken_us));
-    assert_eq!(n1.inner.time.ticks() - before, 2, "those that have passed are counted");
+    assert_eq!(n1.time.ticks() - before, 2, "those that have passed are counted");
     assert!(n1.next_tick_us() <= woken_us + 10_000, "and now each by itself");
 }
 
 /// Three nodes with instant links. Each wakes at its next tick, or when it receives a message.
 struct Cluster {
-    nodes: Vec<WorkerCore<MemDisk>>,
+    nodes: Vec<Core>,
     now_us: u64,
     /// How far the wall clock is ahead of the time since boot.
     wall_ahead_ms: u64,
@@ -186,11 +185,11 @@ struct Cluster {
     /// How often each node has been woken.
     wakes: [u64; 3],
     /// A node whose disk is stalled, and the jobs that wait for it.
-    stalled: Option<(usize, Vec<Job<MemDisk>>)>,
+    stalled: Option<(usize, Vec<Job>)>,
     /// How long the jobs of each node take, such as its syncs.
     job_us: [u64; 3],
     /// The jobs that take time, with their node and their end.
-    slow_jobs: Vec<(usize, u64, Job<MemDisk>)>,
+    slow_jobs: Vec<(usize, u64, Job)>,
     /// Most turns that a node runs per wake-up. With 1, long work takes simulated time.
     turns_max: usize,
 }
@@ -309,7 +308,7 @@ fn a_leader_with_long_turns_sends_its_heartbeats_in_time() {
     cluster.run(500_000, |_| false);
     let terms = cluster.led_terms(&[0, 1, 2]);
     for _ in 0..15 {
-        cluster.nodes.iter_mut().for_each(|node| node.inner.time.mark_active());
+        cluster.nodes.iter_mut().for_each(|node| node.time.mark_active());
         cluster.run(198_000, |n| n == 0);
         cluster.run(2_000, |_| false);
     }
@@ -379,11 +378,7 @@ fn with_an_endless_sync() -> Cluster {
 fn write_to_first_node(cluster: &mut Cluster) {
     let led = cluster.nodes[0].groups().find(|group| group.raft().is_leader()).unwrap().id();
     let body = [&[0; 8][..], b"k"].concat();
-    cluster.nodes[0].inner.submit_write(
-        led,
-        OpKind::Expire,
-        Submission::without_session(Origin::None, &body),
-    );
+    cluster.nodes[0].submit_write(led, OpKind::Expire, Submission::without_session(Origin::None, &body));
     let now = at(cluster.now_us);
     cluster.settle(0, now);
 }
@@ -421,7 +416,7 @@ fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
     for pause in 1..=3 {
         cluster.nodes[0].pass_time(at(cluster.now_us + pause * 5_000_000));
     }
-    assert!(!cluster.nodes[0].inner.health.disk.is_slow());
+    assert!(!cluster.nodes[0].health.disk.is_slow());
 }
 
 #[test]

@@ -176,7 +176,9 @@ impl Time {
 }
 
 impl Core {
-    pub(super) fn pass_time(&mut self, now: Now) -> bool {
+    /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`Self::next_tick_us`],
+    /// and before handling messages from peers. An error in a tick is returned by the next turn.
+    pub fn pass_time(&mut self, now: Now) -> bool {
         let Some((ticks, late_us)) = self.time.take_due_ticks(now) else { return false };
         self.health.count_delay(late_us);
         self.age_scripts(late_us / TICK_US);

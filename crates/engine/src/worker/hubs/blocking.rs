@@ -15,7 +15,7 @@ mod wait_queue;
 
 use super::HubService;
 use crate::clock::Now;
-use crate::log::{DynDisk, Log, stored_id};
+use crate::log::{Disk, Log, stored_id};
 use crate::shard::Group;
 use crate::worker::ports::PortTable;
 use ack_waiters::AckWaiters;
@@ -182,7 +182,7 @@ struct BlockedKeys {
 /// The log of a worker that has followed so many splits.
 #[derive(Clone, Copy)]
 pub(in crate::worker) struct WorkerLog<'a> {
-    pub(in crate::worker) log: &'a Log<DynDisk>,
+    pub(in crate::worker) log: &'a Log,
     pub(in crate::worker) splits: u8,
 }
 

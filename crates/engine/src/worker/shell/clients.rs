@@ -1,10 +1,9 @@
 //! Connects a worker's core to the sockets of the clients on the node's own port.
 
-use super::super::core::WorkerCore;
+use super::super::core::Core;
 use super::{Shell, WRITE_BYTES};
 use crate::clock::{Clock as _, Now, SystemClock};
 use crate::failpoint::{self, Point};
-use crate::log::FsDisk;
 use ringfort_net::sockets::Sessions;
 use ringfort_net::stream::{ClientSocket, ClientStream};
 use ringfort_session::clients::{Address, ConnectionPermit};
@@ -29,7 +28,7 @@ impl Shell {
     }
 }
 
-impl Sessions for WorkerCore<FsDisk> {
+impl Sessions for Core {
     type Now = Now;
     const WRITE_BYTES: usize = WRITE_BYTES;
 

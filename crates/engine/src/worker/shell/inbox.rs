@@ -3,10 +3,10 @@
 use super::super::core::JobDone;
 use super::super::ports::WorkerMessage;
 use super::super::shared::LinkPermit;
+use super::Shell;
+use super::links::AcceptedLink;
 use super::proxy::ProxyInput;
-use super::{Shell, links::AcceptedLink};
 use crate::clock::Clock as _;
-use crate::log::FsDisk;
 use crossbeam::queue::SegQueue;
 use ringfort_net::link::DetachedLink;
 use ringfort_net::stream::ClientSocket;
@@ -42,7 +42,7 @@ pub enum Input {
     /// A change of the cluster map, and where its answer goes. It waits for the meta group, whose queue is bounded.
     MetaWrite(Vec<u8>, oneshot::Sender<MetaAnswer>),
     /// A background job has finished, with its duration in µs.
-    Job(JobDone<FsDisk>, u64),
+    Job(JobDone, u64),
     /// Transfer every leadership. [`Inbox::has_left`] reports when that is done.
     Leave,
     /// Sync the log and stop.
@@ -116,7 +116,7 @@ impl Inbox {
     }
 
     /// Empties the queue of a worker that has stopped, and yields the finished jobs in it.
-    pub(super) fn drain_jobs(&self) -> impl Iterator<Item = JobDone<FsDisk>> {
+    pub(super) fn drain_jobs(&self) -> impl Iterator<Item = JobDone> {
         std::iter::from_fn(|| self.queue.pop()).filter_map(|message| match message {
             InboxMessage::Input(Input::Job(done, _)) => Some(done),
             _ => None,

@@ -7,7 +7,7 @@ use super::super::shared::{Pace, Shared};
 use super::Shell;
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
-use crate::log::{FsDisk, LogError, SnapshotReader};
+use crate::log::{LogError, SnapshotReader};
 use crate::shard::raft::TICK_MS;
 use anyhow::Context as _;
 use ringfort_net::link::{DetachedLink, Link};
@@ -71,7 +71,7 @@ impl Drop for Transfers {
 }
 
 impl Shell {
-    pub(super) async fn send_snapshot(self: Rc<Self>, send: SnapshotSend<FsDisk>) {
+    pub(super) async fn send_snapshot(self: Rc<Self>, send: SnapshotSend) {
         let (to, group, replica) = (send.to.clone(), send.group, send.message.to());
         let index = send.reader.header().index;
         let outcome = self.copy_snapshot(send).await;
@@ -90,7 +90,7 @@ impl Shell {
         self.inbox.turns.request();
     }
 
-    async fn copy_snapshot(&self, send: SnapshotSend<FsDisk>) -> anyhow::Result<()> {
+    async fn copy_snapshot(&self, send: SnapshotSend) -> anyhow::Result<()> {
         let SnapshotSend { to, group, incarnation, message, reader } = send;
         let map = self.shared.map().ok_or_else(|| anyhow::anyhow!("no cluster map"))?;
         let node = map.node(&to).ok_or_else(|| anyhow::anyhow!("the node has left the cluster"))?;
@@ -111,7 +111,7 @@ impl Shell {
     }
 
     /// Reads a piece of a backup's pinned files on the transfer thread, and answers the backup.
-    pub(super) async fn read_for_backup(self: Rc<Self>, read: BackupRead<FsDisk>) {
+    pub(super) async fn read_for_backup(self: Rc<Self>, read: BackupRead) {
         // The task fails only if the thread has ended, and then the worker is stopping.
         if let Ok(piece) = self.transfers.run(async move { Ok(read.run()) }).await {
             self.core.borrow_mut().backup_read_done(piece);
@@ -169,7 +169,7 @@ impl Shell {
 async fn send_bytes(
     mut stream: Link,
     mut out: Vec<u8>,
-    mut reader: SnapshotReader<FsDisk>,
+    mut reader: SnapshotReader,
     shared: &Shared,
 ) -> anyhow::Result<()> {
     loop {
@@ -198,9 +198,9 @@ async fn send_bytes(
 async fn take_bytes(
     mut stream: Link,
     mut body: Vec<u8>,
-    mut receive: SnapshotReceive<FsDisk>,
+    mut receive: SnapshotReceive,
     shared: &Shared,
-) -> anyhow::Result<(DetachedLink, SnapshotReceive<FsDisk>)> {
+) -> anyhow::Result<(DetachedLink, SnapshotReceive)> {
     loop {
         match tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.read_frame(&mut body)).await?? {
             Kind::SnapshotChunk => {

@@ -5,7 +5,6 @@
 use super::super::core::Job;
 use super::{Inbox, Input};
 use crate::clock::{Clock as _, SystemClock};
-use crate::log::FsDisk;
 use crate::log::append::AppendThread;
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use std::io;
@@ -21,8 +20,8 @@ const STEP_PAUSE: Duration = Duration::from_millis(1);
 pub(super) fn job_thread(
     name: String,
     inbox: &Arc<Inbox>,
-) -> io::Result<(Sender<Job<FsDisk>>, std::thread::JoinHandle<()>)> {
-    let (sender, queue) = crossbeam::channel::unbounded::<Job<FsDisk>>();
+) -> io::Result<(Sender<Job>, std::thread::JoinHandle<()>)> {
+    let (sender, queue) = crossbeam::channel::unbounded::<Job>();
     let inbox = Arc::clone(inbox);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         let mut next = queue.recv().ok();

@@ -165,7 +165,7 @@ impl Replication<'_> {
 
     async fn send_stream(&self, at: StreamOffset) -> anyhow::Result<()> {
         let shared = self.connection.shared;
-        let mut backlog = BacklogReader::new(shared.setup.folder.disk.clone(), at.offset);
+        let mut backlog = BacklogReader::new(Arc::new(shared.setup.folder.disk.clone()), at.offset);
         let mut changes = shared.durable.subscribe();
         loop {
             let durable = Arc::clone(&changes.borrow_and_update());

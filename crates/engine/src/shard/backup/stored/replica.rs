@@ -1,6 +1,6 @@
 //! Reads the snapshot and the log entries of a replica that does not run.
 
-use crate::log::{Disk, DynDisk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
+use crate::log::{Disk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
 use crate::shard::backup::replay::{RECLAIM_STEPS, check_level};
 use crate::shard::machine::{PartitionMachine, SealStep};
 use crate::shard::raft::ENTRY_NORMAL;
@@ -15,6 +15,7 @@ use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 /// Bytes of log entries that are read at a time.
 const READ_BYTES: usize = 1 << 20;
@@ -22,8 +23,8 @@ const READ_BYTES: usize = 1 << 20;
 /// The log and the snapshots of one worker.
 #[derive(Debug)]
 pub struct StoredLog {
-    log: Log<DynDisk>,
-    snapshots: SnapshotFiles<DynDisk>,
+    log: Log,
+    snapshots: SnapshotFiles,
 }
 
 /// One group's part of a [`StoredLog`].
@@ -62,11 +63,7 @@ impl StoredLog {
     ///
     /// # Errors
     /// The log is damaged, unreadable or of a later version.
-    pub fn open(disk: impl Disk, last_stop: LastStop) -> Result<Self, String> {
-        Self::open_dyn(DynDisk::new(disk), last_stop)
-    }
-
-    fn open_dyn(disk: DynDisk, last_stop: LastStop) -> Result<Self, String> {
+    pub fn open(disk: Arc<dyn Disk>, last_stop: LastStop) -> Result<Self, String> {
         let (log, _) =
             Log::open(disk.clone(), LogOptions { last_stop, ..LogOptions::default() }).map_err(describe)?;
         Ok(Self { log, snapshots: SnapshotFiles::load(disk).map_err(describe)? })

@@ -9,6 +9,7 @@ use ringfort_wire::distributed::{Decision, Write, WriteSource};
 use ringfort_wire::internal::{FlushReach, FlushTime};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::{GroupId, level};
+use std::sync::Arc;
 
 /// The hash tags of the home and of the other partition.
 const TAGS: [&str; 2] = ["{t3}", "{t10}"];
@@ -46,7 +47,7 @@ fn back_up_with(
 
 fn store(count: PartitionCount, p: PartitionId, words: &str) -> StoredLog {
     let (disk, group, (first, last)) = (MemDisk::new(), GroupId::of(p).0, count.slots(p));
-    let (mut log, _) = Log::open(disk.clone(), LogOptions::default()).unwrap();
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), LogOptions::default()).unwrap();
     let mut machine = PartitionMachine::new(first.0, last.0);
     let (mut index, mut time_ms, mut commit) = (0, 1_000_000, None);
     for word in ["forget0"].into_iter().chain(words.split_whitespace()) {
@@ -70,7 +71,7 @@ fn store(count: PartitionCount, p: PartitionId, words: &str) -> StoredLog {
     }
     log.stage_hard_state(group, &HardState { term: 1, vote: 0, commit: commit.unwrap_or(index) }).unwrap();
     log.write().unwrap();
-    StoredLog::open(disk.written(), LastStop::Process).unwrap()
+    StoredLog::open(Arc::new(disk.written()), LastStop::Process).unwrap()
 }
 
 fn snapshot(disk: &MemDisk, group: u16, index: u64, machine: &mut PartitionMachine) {
@@ -83,7 +84,7 @@ fn snapshot(disk: &MemDisk, group: u16, index: u64, machine: &mut PartitionMachi
         conf: Default::default(),
     };
     let (mut writer, mut state) =
-        (SnapshotFiles::load(disk.clone()).unwrap().create(header).unwrap(), Vec::new());
+        (SnapshotFiles::load(Arc::new(disk.clone())).unwrap().create(header).unwrap(), Vec::new());
     machine.snapshot_begin();
     while !machine.snapshot_next(1 << 20, &mut state) {}
     writer.chunk(&state).unwrap();

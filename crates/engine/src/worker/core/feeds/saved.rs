@@ -15,7 +15,7 @@
 
 use super::recordings::Ended;
 use crate::log::names::{is_recordings, recordings_name};
-use crate::log::{Disk, DiskFile, DynDisk};
+use crate::log::{Disk, DiskFile};
 use crate::shard::recording::{Recording, RecordingAccount};
 use crate::worker::core::Core;
 use crate::worker::worker_of;
@@ -32,13 +32,14 @@ const HEADER_BYTES: u64 = 8;
 const SHORT_HEAD_BYTES: usize = 50;
 
 /// A file that is written or read from its start.
-struct RecordFile<F> {
-    file: F,
+struct RecordFile {
+    file: Arc<dyn DiskFile>,
     offset: u64,
 }
 
 impl Core {
-    pub(in crate::worker::core) fn save_recordings(&mut self, disk: &DynDisk) {
+    /// Ends all recordings, and writes them for the next process. No turn may follow.
+    pub fn save_recordings(&mut self, disk: &dyn Disk) {
         self.end_recordings();
         let (recordings, name) = (&self.feeds.recordings, recordings_name(self.options.worker));
         if recordings.ended.is_empty() {
@@ -62,7 +63,7 @@ impl Core {
     }
 
     /// Takes over what the last process has saved, and removes its files.
-    pub(in crate::worker::core) fn load_recordings(&mut self, disk: &DynDisk, map: &ClusterMap) {
+    pub(in crate::worker::core) fn load_recordings(&mut self, disk: &dyn Disk, map: &ClusterMap) {
         for name in disk.list().unwrap_or_default().iter().filter(|name| is_recordings(name)) {
             let loaded = self.load_recordings_from(disk, name);
             let removed = disk.remove(name).map_err(anyhow::Error::from);
@@ -74,7 +75,7 @@ impl Core {
         self.groups.iter_mut().for_each(|group| self.feeds.recordings.skip_recorded(group));
     }
 
-    fn load_recordings_from(&mut self, disk: &DynDisk, name: &str) -> anyhow::Result<()> {
+    fn load_recordings_from(&mut self, disk: &dyn Disk, name: &str) -> anyhow::Result<()> {
         let mut input = RecordFile { file: disk.open(name)?, offset: 0 };
         let recordings = &mut self.feeds.recordings;
         while recordings.is_on && input.offset < input.file.bytes()? {
@@ -95,7 +96,7 @@ impl Core {
     }
 }
 
-impl<F: DiskFile> RecordFile<F> {
+impl RecordFile {
     fn write_recording(
         &mut self,
         Ended { recording, end, history, seal, first_child }: &Ended,

@@ -4,7 +4,7 @@
 //! and if a child without a snapshot becomes a recovery source. It changes no file, so a crash does it no harm.
 
 use crate::failpoint::internal::SplitPoint;
-use crate::log::{DynDisk, Pinned, PinnedDecoder, PinnedPart, stored_id};
+use crate::log::{Disk, Pinned, PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::split::Division;
@@ -24,7 +24,7 @@ const RECLAIM_STEPS: usize = 64;
 pub(super) struct InheritJob {
     pub(super) parent: GroupId,
     pub(super) division: Division,
-    pub(super) files: Pinned<DynDisk>,
+    pub(super) files: Pinned,
     /// The parent's state before its first entry.
     pub(super) empty: PartitionMachine,
 }
@@ -58,7 +58,7 @@ impl Drop for RunOnDrop {
 }
 
 impl InheritJob {
-    pub(super) fn into_job(self, outcome: &Arc<Outcome>) -> Job<DynDisk> {
+    pub(super) fn into_job(self, outcome: &Arc<Outcome>) -> Job {
         Job::Free(Box::new(RunOnDrop { job: Some(self), outcome: Arc::downgrade(outcome) }))
     }
 

@@ -8,12 +8,12 @@
 
 use super::inherit::{InheritJob, Outcome};
 use crate::failpoint::internal::SplitPoint;
-use crate::log::{DynDisk, parse_stored_id, stored_id};
+use crate::log::{Disk, parse_stored_id, stored_id};
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::split::Division;
-use crate::worker::core::Core;
-use crate::worker::core::{Job, replay::ReplayFailed};
+use crate::worker::core::replay::ReplayFailed;
+use crate::worker::core::{Core, Job};
 use crate::worker::splits::ChildStep;
 use crate::worker::worker_of;
 use anyhow::Context as _;
@@ -52,7 +52,7 @@ impl Parents {
     }
 
     /// Records that a child will never need its parent again.
-    pub(super) fn release(&mut self, child: u16, jobs: &mut Vec<Job<DynDisk>>) {
+    pub(super) fn release(&mut self, child: u16, jobs: &mut Vec<Job>) {
         self.unreleased.remove(&child);
         self.wanted.remove(&child);
         jobs.extend(self.states.remove(&child).map(|state| Job::Free(state)));
@@ -60,7 +60,8 @@ impl Parents {
 }
 
 impl Core {
-    pub(in crate::worker::core) fn has_parent_files(&self) -> bool {
+    /// Whether the log or a snapshot of a partition of an earlier count is on this worker's disk.
+    pub fn has_parent_files(&self) -> bool {
         !self.parent_files().is_empty()
     }
 

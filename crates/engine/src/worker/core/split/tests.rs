@@ -6,11 +6,11 @@ use super::*;
 use crate::clock::Clock;
 use crate::log::{Disk as _, LastStop, LogOptions, MemDisk};
 use crate::shard::limits::Limits;
-use crate::worker::WorkerCore;
-use crate::worker::{Job, Shared, WorkerOptions};
+use crate::worker::{Core, Job, Shared, WorkerOptions};
 use ringfort_cluster::config::Config;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_session::clients::Address;
+use std::sync::Arc;
 
 /// With three workers, most children have another worker than their parent.
 const WORKERS: u16 = 3;
@@ -26,14 +26,14 @@ impl Clock for At {
 }
 
 struct Node {
-    workers: Vec<WorkerCore<MemDisk>>,
+    workers: Vec<Core>,
     disks: Vec<MemDisk>,
     shared: Arc<Shared>,
     stored: Arc<ClusterMap>,
     stores_maps: bool,
     /// Says which jobs of which worker wait in `held`.
-    holds: fn(usize, &Job<MemDisk>) -> bool,
-    held: Vec<(usize, Job<MemDisk>)>,
+    holds: fn(usize, &Job) -> bool,
+    held: Vec<(usize, Job)>,
     now: Now,
 }
 
@@ -50,7 +50,7 @@ impl Node {
         let mut node = Self::start(Arc::new(map.expect("one node is enough")), disks, None);
         node.increment_to(1);
         for worker in &mut node.workers {
-            (1..=8).for_each(|id| worker.inner.snapshots.request(id));
+            (1..=8).for_each(|id| worker.snapshots.request(id));
         }
         node.run(1);
         node.increment_to(2);
@@ -73,7 +73,7 @@ impl Node {
                 disk_free_min: 0,
                 limits: Limits::default(),
             };
-            WorkerCore::new(options, Arc::clone(&shared), &map, disk.clone()).expect("the worker starts")
+            Core::new(options, Arc::clone(&shared), &map, Arc::new(disk.clone())).expect("the worker starts")
         };
         let workers = (0..).zip(&disks).map(start).collect();
         let now = Now { boot_us: 1_000_000, wall_ms: 1_000_000 };
@@ -144,7 +144,7 @@ impl Node {
     }
 
     fn is_serving(&self) -> bool {
-        let groups = self.workers.iter().flat_map(WorkerCore::groups);
+        let groups = self.workers.iter().flat_map(Core::groups);
         let serving = groups.filter(|group| group.raft().is_leader() && !group.is_sealed());
         serving.count() == self.map().groups.len() + 1 && self.map().split_attempt().is_none()
     }
@@ -173,7 +173,7 @@ impl Node {
     #[track_caller]
     fn settle(&mut self, count: u16) {
         self.run_until(|node| node.map().partitions.get() == count && node.map().parents().is_none());
-        assert!(!self.workers.iter().any(WorkerCore::has_parent_files));
+        assert!(!self.workers.iter().any(Core::has_parent_files));
     }
 
     /// Splits, and sets every key to 3, while no child's snapshot becomes durable.
@@ -182,7 +182,7 @@ impl Node {
         node.holds = |_, job| matches!(job, Job::Snapshot { .. });
         node.announce(32);
         node.increment_to(3);
-        node.workers.iter_mut().for_each(|worker| worker.inner.sync());
+        node.workers.iter_mut().for_each(|worker| worker.sync());
         node.run(5);
         node
     }
@@ -230,7 +230,7 @@ fn parents_stay_sealed_until_the_new_map_is_stored_and_survive_a_power_loss() {
     for stored in [Arc::clone(&node.stored), node.map()] {
         node.stored = stored;
         let mut restarted = node.after(LastStop::Machine);
-        assert!(restarted.workers.iter().all(WorkerCore::has_quarantined_replicas));
+        assert!(restarted.workers.iter().all(Core::has_quarantined_replicas));
         restarted.settle(32);
         restarted.increment_to(3);
     }

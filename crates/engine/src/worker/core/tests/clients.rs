@@ -20,7 +20,7 @@ impl Cluster {
 
     /// Sends `lines` to node `n` as a new client, and returns what it has answered after 20 ms.
     pub(super) fn call(&mut self, n: usize, lines: &str) -> String {
-        let place = self.nodes[n].inner.shared.clients.accept(10).unwrap();
+        let place = self.nodes[n].shared.clients.accept(10).unwrap();
         let (client, start) = (self.nodes[n].client_open(place, &Address::default()), self.now(n));
         self.nodes[n].client_data(client, format!("{lines}\r\n").as_bytes(), start);
         for _ in 0..20 {
@@ -77,12 +77,12 @@ fn an_event_is_counted_once_in_the_cluster_and_outlives_its_replica() {
     cluster.run(200_000, |_| false);
     let mut events = KeyEvents::default();
     for node in &mut cluster.nodes {
-        node.inner.publish();
-        let totals = node.inner.shared.totals(None);
+        node.publish();
+        let totals = node.shared.totals(None);
         events.add(totals.events);
-        node.inner.forget_group(group().0).unwrap();
-        node.inner.publish();
-        assert_eq!(node.inner.shared.totals(None), totals);
+        node.forget_group(group().0).unwrap();
+        node.publish();
+        assert_eq!(node.shared.totals(None), totals);
     }
     assert_eq!(events, KeyEvents { hits: 5, misses: 2, expired: 1, expired_fields: 0, evicted: 0 });
 }
@@ -93,16 +93,10 @@ fn a_published_count_stays_when_a_replica_takes_it_back() {
     let leader = cluster.leader();
     cluster.call(leader, "GET k");
     let node = &mut cluster.nodes[leader];
-    node.inner.publish();
-    node.inner
-        .groups
-        .get(group().0)
-        .unwrap()
-        .store()
-        .unwrap()
-        .set_lookups(ringfort_store::Lookups::default());
-    node.inner.publish();
-    assert_eq!(node.inner.shared.totals(None).events.misses, 1);
+    node.publish();
+    node.groups.get(group().0).unwrap().store().unwrap().set_lookups(ringfort_store::Lookups::default());
+    node.publish();
+    assert_eq!(node.shared.totals(None).events.misses, 1);
 }
 
 #[test]
@@ -114,7 +108,7 @@ fn a_node_without_a_replica_redirects_to_the_leader_that_announced_itself() {
     cluster.run(300_000, |_| false);
     let leader = cluster.leader();
     let third = 3 - preferred - leader;
-    cluster.nodes[third].inner.forget_group(group().0).unwrap();
+    cluster.nodes[third].forget_group(group().0).unwrap();
     let moved = format!("-MOVED {} {}\r\n", slot_of(b"k").0, sample_map().nodes[leader].client);
     assert_eq!(cluster.call(third, "GET k"), moved);
     cluster.run(2_000_000, |_| false);
@@ -134,19 +128,19 @@ fn a_replica_that_is_removed_answers_all_that_waits_in_it() {
     let mut clients = Vec::new();
     for line in lines {
         let node = &mut cluster.nodes[leader];
-        let client = node.client_open(node.inner.shared.clients.accept(100).unwrap(), &Address::default());
+        let client = node.client_open(node.shared.clients.accept(100).unwrap(), &Address::default());
         node.client_data(client, line.as_bytes(), now);
         clients.push(client);
         cluster.settle(leader, now);
         cluster.run(1_000, is_off);
     }
-    let has_error = |node: &mut WorkerCore<MemDisk>, client| {
+    let has_error = |node: &mut Core, client| {
         node.take_touched_clients(now);
         node.client_output(client).unwrap().0.contains(&b'-')
     };
     let node = &mut cluster.nodes[leader];
     assert!(!clients.iter().any(|client| has_error(node, *client)));
-    node.inner.forget_group(group().0).unwrap();
+    node.forget_group(group().0).unwrap();
     assert!(clients.iter().all(|client| has_error(node, *client)));
 }
 
@@ -176,8 +170,8 @@ fn a_restarted_worker_has_applied_its_log_before_its_first_turn_and_holds_no_com
     let (mut node, now) = (start(n as u64 + 1, &map, &disk, true), at(cluster.now_us));
     node.replay(now).unwrap();
     assert_eq!(node.group(group()).unwrap().store().unwrap().len(), 1);
-    node.inner.shared.leaders.receive(&cluster.nodes[leader].inner.shared.leaders.own_leads(), 0);
-    let client = node.client_open(node.inner.shared.clients.accept(1).unwrap(), &Address::default());
+    node.shared.leaders.receive(&cluster.nodes[leader].shared.leaders.own_leads(), 0);
+    let client = node.client_open(node.shared.clients.accept(1).unwrap(), &Address::default());
     node.client_data(client, b"SET k v\r\nREADONLY\r\nGET k\r\n", now);
     while node.wants_turn() {
         node.turn(&At(now)).unwrap();
@@ -195,7 +189,7 @@ fn a_time_that_no_log_has_kept_expires_nothing() {
     let old = cluster.leader();
     let ahead = Now { wall_ms: 7_200_000, ..at(cluster.now_us) };
     let node = &mut cluster.nodes[old];
-    let client = node.client_open(node.inner.shared.clients.accept(10).unwrap(), &Address::default());
+    let client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
     node.client_data(client, b"SET k lost\r\n", ahead);
     node.turn(&At(ahead)).unwrap();
     node.send_raft_output(|_, _, _| {});

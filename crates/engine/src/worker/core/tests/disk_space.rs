@@ -66,7 +66,7 @@ impl Bench {
         );
         for n in 0..3 {
             let write = Submission::without_session(Origin::None, &body);
-            self.cluster.nodes[n].inner.submit_write(id, OpKind::Command, write);
+            self.cluster.nodes[n].submit_write(id, OpKind::Command, write);
             self.cluster.settle(n, at(self.cluster.now_us));
         }
         self.run(10);
@@ -81,7 +81,7 @@ impl Bench {
     }
 
     fn are_full(&self) -> [bool; 3] {
-        [0, 1, 2].map(|n| self.cluster.nodes[n].inner.is_disk_full())
+        [0, 1, 2].map(|n| self.cluster.nodes[n].is_disk_full())
     }
 
     fn keys(&self) -> [usize; 3] {
@@ -152,12 +152,12 @@ fn leaders_with_room_do_not_fill_the_disk_of_a_follower() {
         bench.run(100);
     }
     assert!(bench.free_min > 0, "the follower's disk was filled");
-    assert!(!bench.cluster.nodes[0].inner.log_writer.is_failing());
+    assert!(!bench.cluster.nodes[0].log_writer.is_failing());
     let follower = &bench.cluster.nodes[0];
     let state = (
-        &follower.inner.disk_space,
-        &follower.inner.compaction,
-        follower.inner.log.borrow().dead_bytes(),
+        &follower.disk_space,
+        &follower.compaction,
+        follower.log.borrow().dead_bytes(),
         bench.disks[0].list(),
     );
     assert_eq!((bench.are_full(), bench.keys()), ([true, false, false], [6; 3]), "{state:?}");

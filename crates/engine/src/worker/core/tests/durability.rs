@@ -4,6 +4,7 @@ use super::*;
 use crate::shard::invariants::{CheckResult, synced_under_fsync};
 use ringfort_wire::level;
 use ringfort_wire::map::DurabilityStep;
+use std::sync::Arc;
 
 /// Time in which a step of a change reaches every node.
 const STEP_US: u64 = 600_000;
@@ -43,7 +44,7 @@ impl Nodes {
     }
 
     fn map(&self) -> Arc<ClusterMap> {
-        self.cluster.nodes[0].inner.shared.map().unwrap()
+        self.cluster.nodes[0].shared.map().unwrap()
     }
 
     fn awaited(&self) -> Vec<String> {
@@ -63,8 +64,8 @@ impl Nodes {
 
     fn store_maps(&mut self, nodes: &[usize]) {
         for &n in nodes {
-            self.stored[n] = (*self.cluster.nodes[n].inner.shared.map().unwrap()).clone();
-            self.cluster.nodes[n].inner.shared.set_kept(self.stored[n].epoch);
+            self.stored[n] = (*self.cluster.nodes[n].shared.map().unwrap()).clone();
+            self.cluster.nodes[n].shared.set_kept(self.stored[n].epoch);
         }
         self.run(STEP_US);
     }
@@ -76,14 +77,14 @@ impl Nodes {
         let led = self.cluster.nodes[0].groups().find(is_led).unwrap().id();
         let body = &[&[0; 8][..], b"k"].concat();
         let write = Submission::without_session(Origin::None, body);
-        self.cluster.nodes[0].inner.submit_write(led, OpKind::Expire, write);
+        self.cluster.nodes[0].submit_write(led, OpKind::Expire, write);
         self.run(100_000);
     }
 
     /// Checks what a power loss would leave of node 2 against `map`.
     fn check(&self, map: &ClusterMap) -> CheckResult {
         let options = LogOptions { last_stop: LastStop::Machine, ..LogOptions::default() };
-        let (_, left) = Log::open(self.disks[2].synced(), options).unwrap();
+        let (_, left) = Log::open(Arc::new(self.disks[2].synced()), options).unwrap();
         let mut groups = self.cluster.nodes[2].groups();
         groups.try_for_each(|group| {
             synced_under_fsync(map, group, left.iter().find(|log| log.group == group.id().0))
@@ -92,7 +93,7 @@ impl Nodes {
 
     /// Gives node 2 the newest map, as its poll of the other nodes would while its own meta replica waits for the disk.
     fn poll_map(&mut self) {
-        self.cluster.nodes[2].inner.shared.set_map(&self.map());
+        self.cluster.nodes[2].shared.set_map(&self.map());
         self.cluster.nodes[2].turn(&At(at(self.cluster.now_us))).unwrap();
     }
 }
@@ -101,7 +102,7 @@ impl Nodes {
 fn a_node_waits_for_syncs_until_it_has_stored_the_change_to_buffered() {
     let mut nodes = Nodes::new(true, level::BOUNDS);
     assert!(matches!(nodes.request(false), MetaAnswer::Done(_)));
-    assert!(!nodes.cluster.nodes[2].inner.shared.map().unwrap().fsync);
+    assert!(!nodes.cluster.nodes[2].shared.map().unwrap().fsync);
     nodes.write_with_stalled_disk();
     let old = nodes.stored[2].clone();
     assert_eq!(nodes.check(&old), Ok(()));

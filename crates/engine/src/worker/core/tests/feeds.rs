@@ -2,7 +2,6 @@
 
 use super::clients::group;
 use super::*;
-use crate::log::DiskFile as _;
 use ringfort_session::clients::Address;
 use ringfort_wire::feed::{Answer, BACKLOG_SIZE, Cursor, HAS_FEED, Kept, Position, RecordedEntry, Request};
 
@@ -26,7 +25,7 @@ fn write(cluster: &mut Cluster, lines: &str) {
 /// Sends a request to node 0, and returns its client.
 fn send(cluster: &mut Cluster, request: &Request) -> u64 {
     let (node, now, mut bytes) = (&mut cluster.nodes[0], at(cluster.now_us), Vec::new());
-    let permit = node.inner.shared.clients.accept(100).unwrap();
+    let permit = node.shared.clients.accept(100).unwrap();
     let client = node.client_open(permit, &Address::default());
     ringfort_resp::write_command(&request.words(0), &mut bytes);
     node.client_data(client, &bytes, now);
@@ -141,7 +140,7 @@ fn units_outlive_their_replica_and_return_with_the_replay_of_its_log() {
     write(cluster, "SET k v");
     cluster.run(200_000, |_| false);
     let last = position(cluster);
-    cluster.nodes[0].inner.forget_group(group().0);
+    cluster.nodes[0].forget_group(group().0);
     assert_eq!([first, last].map(|after| read(cluster, after)), ["k", "NoReplica"]);
     cluster.nodes[0] = start(1, map, &disk, true);
     cluster.nodes[0].replay(at(cluster.now_us)).unwrap();
@@ -166,7 +165,7 @@ fn units_before_a_snapshot_survive_a_planned_stop_unless_their_file_is_damaged()
     let (cluster, map) = &mut serving(&[(HAS_FEED, "yes")], &disk);
     let first = position(cluster);
     write(cluster, "SET k unread");
-    cluster.nodes[0].inner.snapshots.request(group().0);
+    cluster.nodes[0].snapshots.request(group().0);
     cluster.run(200_000, |_| false);
     for expected in ["k", "k", "Lacks"] {
         cluster.nodes[0].save_recordings(&disk);
@@ -196,7 +195,7 @@ fn a_node_leaves_once_the_feed_can_do_without_it_or_has_had_its_time() {
         [(early, 0, true), (late, 1, false), (early, 5000, true), (early, 9000, false)]
     {
         keep(cluster, 1, &[kept]);
-        let Core { feeds, groups, .. } = &mut cluster.nodes[0].inner;
+        let Core { feeds, groups, .. } = &mut cluster.nodes[0];
         assert_eq!(feeds.delays_departure(groups.get(group().0).unwrap(), map, ticks), is_delayed, "{ticks}");
     }
 }

@@ -37,8 +37,7 @@ impl Linked {
         let mut cluster = Cluster::new(&map, 1_000_000);
         cluster.run(300_000, |_| false);
         let partition = map.partitions.of(slot_of(b"k"));
-        let leads =
-            |node: &WorkerCore<MemDisk>| node.group(GroupId::of(partition)).unwrap().raft().is_leader();
+        let leads = |node: &Core| node.group(GroupId::of(partition)).unwrap().raft().is_leader();
         let leader = cluster.nodes.iter().position(leads).unwrap();
         let link = cluster.nodes[leader].link_open(ringfort_wire::FEATURE_LEVEL);
         let mut linked = Self { cluster, leader, link, partition };
@@ -49,11 +48,7 @@ impl Linked {
     fn set(&mut self, args: &[&str]) {
         let body = &body(Command::Set, args);
         let write = Submission::without_session(Origin::None, body);
-        self.cluster.nodes[self.leader].inner.submit_write(
-            GroupId::of(self.partition),
-            OpKind::Command,
-            write,
-        );
+        self.cluster.nodes[self.leader].submit_write(GroupId::of(self.partition), OpKind::Command, write);
         self.cluster.settle(self.leader, at(self.cluster.now_us));
         self.cluster.run(5_000, |_| false);
     }
@@ -165,13 +160,11 @@ fn no_request_reaches_a_group_of_another_count() {
     let (node, now, map) =
         (&mut linked.cluster.nodes[linked.leader], at(linked.cluster.now_us), sample_map());
     node.link_data(linked.link, &frames, now).unwrap();
-    node.inner.split_links(&map, now);
+    node.split_links(&map, now);
     let mut expected = Vec::new();
-    for (id, status) in [
-        (2, Status::NotHere(node.inner.shared.epoch())),
-        (1, Status::Done(&[0])),
-        (3, Status::NotHere(map.epoch)),
-    ] {
+    for (id, status) in
+        [(2, Status::NotHere(node.shared.epoch())), (1, Status::Done(&[0])), (3, Status::NotHere(map.epoch))]
+    {
         Reply { id, status }.encode(&mut expected);
     }
     assert!(node.link_output(linked.link).0.ends_with(&expected));

@@ -28,7 +28,7 @@ fn a_partition_that_nobody_writes_to_gets_short_cursors_with_the_level() {
     let digits = |cluster: &mut Cluster| cluster.call(n, "SSCAN k 0 COUNT 100").lines().nth(2).unwrap().len();
     assert_eq!(digits(&mut cluster), 16);
     let raised = ClusterMap { feature_level: level::BOUNDS, epoch: map.epoch + 100, ..map };
-    cluster.nodes.iter().for_each(|node| _ = node.inner.shared.set_map(&raised));
+    cluster.nodes.iter().for_each(|node| _ = node.shared.set_map(&raised));
     cluster.run(300_000, |_| false);
     assert_eq!(digits(&mut cluster), 12);
 }

@@ -25,7 +25,7 @@ impl Cluster {
     /// For 2 s, keeps some nodes from their ticks for 160 ms of every 200, in which they use `cpu_us`.
     fn delay(&mut self, cpu_us: u64, is_delayed: fn(usize) -> bool) {
         for _ in 0..10 {
-            self.nodes.iter_mut().for_each(|node| node.inner.time.mark_active());
+            self.nodes.iter_mut().for_each(|node| node.time.mark_active());
             self.run(160_000, is_delayed);
             CPU_US.set(CPU_US.get() + cpu_us);
             self.run(40_000, |_| false);
@@ -112,7 +112,7 @@ fn leaders_leave_a_node_whose_syncs_take_a_tenth_of_a_second() {
         cluster.run(120_000, |_| false);
         cluster.led_terms(&[0]).is_empty()
     });
-    assert!(has_left && !cluster.nodes[0].inner.health.disk.is_slow());
+    assert!(has_left && !cluster.nodes[0].health.disk.is_slow());
     assert_eq!(cluster.slow_reason(), Some(SlowReason::Disk));
 }
 
@@ -134,7 +134,7 @@ fn a_restarted_node_gets_its_leaderships_once_it_can_take_them() {
     cluster.run(6 * SECOND, |n| n == 0);
     cluster.nodes[0] = start(1, &map, &disk, true);
     cluster.run(390_000, |_| false);
-    assert!(cluster.nodes.iter().flat_map(WorkerCore::groups).all(|group| !group.raft().is_transferring()));
+    assert!(cluster.nodes.iter().flat_map(Core::groups).all(|group| !group.raft().is_transferring()));
     // Each worker hands back ten groups a second.
     cluster.run(2 * SECOND, |_| false);
     assert_eq!(cluster.led_terms(&[0]).len(), own);

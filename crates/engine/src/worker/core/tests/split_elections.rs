@@ -25,12 +25,12 @@ fn a_child_is_led_soon_after_its_second_replica_starts_and_the_third_lags_by_its
     cluster.nodes.iter_mut().for_each(|node| node.meta_write(1, &announcement));
     run_ticks(&mut cluster, 10);
     for n in 0..2 {
-        let shared = &cluster.nodes[n].inner.shared;
+        let shared = &cluster.nodes[n].shared;
         shared.set_kept(shared.epoch());
         run_ticks(&mut cluster, 4);
     }
-    assert_eq!(Vec::from_iter(cluster.nodes.iter().map(WorkerCore::splits)), [1, 1, 0]);
-    let started = cluster.nodes[..2].iter().flat_map(WorkerCore::groups);
+    assert_eq!(Vec::from_iter(cluster.nodes.iter().map(Core::splits)), [1, 1, 0]);
+    let started = cluster.nodes[..2].iter().flat_map(Core::groups);
     for child in started.filter(|group| group.id() != GroupId::META && group.is_preferred()) {
         let (status, entries) = (child.status(), child.raft().last_index() - child.raft().mark_index());
         assert!(status.is_leader, "{status:?}");

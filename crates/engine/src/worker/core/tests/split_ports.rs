@@ -7,6 +7,7 @@ use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;
 use ringfort_wire::internal::split::SplitStep;
 use ringfort_wire::map::MapGroup;
+use std::sync::Arc;
 
 const WORKERS: u16 = 3;
 const DECIDE: SplitStep = SplitStep::Decide { number: 1 };
@@ -14,7 +15,7 @@ const CANCEL: SplitStep = SplitStep::Cancel { number: 1, reason: String::new() }
 
 /// A cluster of one node, which splits from 16 partitions into 32. Its clients are on worker 0.
 struct Node {
-    workers: Vec<WorkerCore<MemDisk>>,
+    workers: Vec<Core>,
     map: ClusterMap,
     now_us: u64,
     /// `Some` while the messages from worker 0 to worker 1 are delayed.
@@ -39,7 +40,7 @@ impl Node {
         shared.set_kept(map.epoch);
         let start = |worker| {
             let options = WorkerOptions { worker, ..options_of(1, false) };
-            WorkerCore::new(options, shared.clone(), &map, MemDisk::new()).unwrap()
+            Core::new(options, shared.clone(), &map, Arc::new(MemDisk::new())).unwrap()
         };
         let workers = (0..WORKERS).map(start).collect();
         let mut node = Self { workers, map, now_us: 1_000_000, delayed: None };
@@ -76,8 +77,8 @@ impl Node {
 
     fn step(&mut self, step: &SplitStep) {
         ringfort_cluster::internal::split::apply(&mut self.map, step).unwrap();
-        assert!(self.workers[0].inner.shared.set_map(&self.map));
-        self.workers[0].inner.shared.set_kept(self.map.epoch);
+        assert!(self.workers[0].shared.set_map(&self.map));
+        self.workers[0].shared.set_kept(self.map.epoch);
     }
 
     fn announce(&mut self) {
@@ -86,12 +87,12 @@ impl Node {
 
     fn await_seals(&mut self) {
         self.run(50);
-        let groups = self.workers.iter().flat_map(WorkerCore::groups);
+        let groups = self.workers.iter().flat_map(Core::groups);
         assert_eq!(groups.filter(|group| group.is_sealed()).count(), 16);
     }
 
     fn open(&mut self, lines: &str) -> u64 {
-        let permit = self.workers[0].inner.shared.clients.accept(100).unwrap();
+        let permit = self.workers[0].shared.clients.accept(100).unwrap();
         let client = self.workers[0].client_open(permit, &Address::default());
         self.send(client, lines);
         client
@@ -200,7 +201,7 @@ fn a_node_reports_its_seals_only_after_a_long_read() {
         let parent = node.workers[0].group(GroupId(1)).unwrap();
         has_read_under_seal |= parent.is_sealed() && parent.has_long_work();
         // This returns whether the other two workers are ready.
-        if node.workers[0].inner.shared.splits.sealed.record(1, 1) {
+        if node.workers[0].shared.splits.sealed.record(1, 1) {
             break;
         }
     }

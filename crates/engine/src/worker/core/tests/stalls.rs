@@ -5,6 +5,7 @@ use crate::log::append::tests::ManualThread;
 use crate::shard::invariants::internal::written_before_acknowledged;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::request::CommandBody;
+use std::sync::Arc;
 
 const KEY: &[u8] = b"key";
 /// The duration of a job that outlasts the test.
@@ -56,7 +57,7 @@ impl Bench {
         let last = self.replica(leader).raft().last_index();
         CommandBody::encode(&mut body, Command::Set as u16, Protocol::Resp2, [KEY, &vec![0; bytes]].iter());
         let write = Submission::without_session(Origin::None, &body);
-        self.cluster.nodes[leader].inner.submit_write(self.id, OpKind::Command, write);
+        self.cluster.nodes[leader].submit_write(self.id, OpKind::Command, write);
         self.cluster.settle(leader, at(self.cluster.now_us));
         self.run(20);
         self.replica(leader).raft().applied_index() > last
@@ -66,7 +67,7 @@ impl Bench {
     fn hang_syncs(&mut self, nodes: &[usize]) {
         nodes.iter().for_each(|&n| self.cluster.job_us[n] = HANGING_US);
         assert!(self.set(1));
-        nodes.iter().for_each(|&n| self.cluster.nodes[n].inner.sync());
+        nodes.iter().for_each(|&n| self.cluster.nodes[n].sync());
         self.run(120);
     }
 
@@ -96,7 +97,7 @@ fn nothing_is_acknowledged_before_its_append_has_returned() {
     bench.cluster.slow_jobs.iter_mut().for_each(|(_, end_us, _)| *end_us = 0);
     assert!(!bench.set(1));
     for n in followers {
-        let (log, _) = Log::open(bench.disks[n].written(), LogOptions::default()).unwrap();
+        let (log, _) = Log::open(Arc::new(bench.disks[n].written()), LogOptions::default()).unwrap();
         assert_eq!(written_before_acknowledged(bench.replica(n), log.group(bench.id.0).as_ref()), Ok(()));
         assert!(written_before_acknowledged(bench.replica(n), None).is_err());
     }
@@ -109,7 +110,7 @@ fn a_leader_whose_append_hangs_hands_over_and_touches_no_file() {
     let stalled = bench.leader();
     bench.stall(&[stalled]);
     let ops = bench.disks[stalled].ops();
-    bench.cluster.nodes[stalled].inner.snapshots.request(bench.id.0);
+    bench.cluster.nodes[stalled].snapshots.request(bench.id.0);
     assert!(!bench.set(1));
     bench.run(500);
     assert_eq!(bench.cluster.led_terms(&[stalled]).len(), 0);
@@ -132,7 +133,7 @@ fn a_follower_stages_a_bounded_amount_behind_a_late_append() {
     let mut bench = Bench::new();
     let follower = (bench.leader() + 1) % 3;
     bench.stall(&[follower]);
-    let can_append = |bench: &Bench, bytes| bench.cluster.nodes[follower].inner.can_append(bytes);
+    let can_append = |bench: &Bench, bytes| bench.cluster.nodes[follower].can_append(bytes);
     assert!(can_append(&bench, 16 << 20));
     assert!(bench.set(1000));
     assert!(can_append(&bench, 1000) && !can_append(&bench, (16 << 20) - 1000));
@@ -156,12 +157,12 @@ fn the_replicas_of_a_group_write_their_snapshots_at_different_sizes() {
 #[test]
 fn a_piece_that_the_device_refuses_only_discards_its_snapshot() {
     let mut bench = Bench::new();
-    bench.cluster.nodes.iter_mut().for_each(|node| node.inner.options.compact_bytes_min = u64::MAX);
+    bench.cluster.nodes.iter_mut().for_each(|node| node.options.compact_bytes_min = u64::MAX);
     assert!(bench.set(1 << 20));
     bench.run(2000);
     bench.disks[0].fail_next_sync();
     for is_written in [false, true] {
-        bench.cluster.nodes[0].inner.snapshots.request(bench.id.0);
+        bench.cluster.nodes[0].snapshots.request(bench.id.0);
         bench.run(200);
         assert_eq!(bench.replica(0).raft().mark_index() > 0, is_written);
     }

@@ -4,13 +4,14 @@ use super::{KEYS, Node};
 use crate::log::LastStop;
 use crate::shard::backup::internal::{StoredLog, StoredPartitions, StoredReplica};
 use crate::shard::backup::{Probe, Replay};
-use crate::worker::WorkerCore;
+use crate::worker::Core;
 use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
 use ringfort_session::clients::Address;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::Request;
 use ringfort_wire::internal::split::{splits_of, with_splits};
+use std::sync::Arc;
 
 impl Node {
     fn ask(&mut self, partition: PartitionId, request: Request) -> Value {
@@ -38,8 +39,9 @@ impl Node {
     fn check_folder(&mut self) {
         // Let the workers record their commit indexes.
         self.run(25);
-        let logs =
-            Vec::from_iter(self.disks.iter().map(|disk| StoredLog::open(disk.written(), LastStop::Process)));
+        let logs = Vec::from_iter(
+            self.disks.iter().map(|disk| StoredLog::open(Arc::new(disk.written()), LastStop::Process)),
+        );
         let map = &self.stored;
         let mut partitions = StoredPartitions::new(map.partitions, map.implied_tags().clone());
         for partition in map.partitions.iter() {
@@ -51,11 +53,8 @@ impl Node {
         let cut = partitions.cut(0);
         let rebuilt =
             map.partitions.iter().map(|p| partitions.rebuild(p, &cut).expect("it replays").store().digest());
-        let running = self
-            .workers
-            .iter()
-            .flat_map(WorkerCore::groups)
-            .filter_map(|group| Some(group.store()?.digest()));
+        let running =
+            self.workers.iter().flat_map(Core::groups).filter_map(|group| Some(group.store()?.digest()));
         assert_eq!(rebuilt.fold(0, u64::wrapping_add), running.fold(0, u64::wrapping_add));
         assert_eq!(partitions.keys(), KEYS as u64);
     }

@@ -45,7 +45,7 @@ impl HubLinks {
     /// Sends a command as a new client of the first node, and returns the client's id.
     fn ask(&mut self, line: &str) -> u64 {
         let node = &mut self.cluster.nodes[0];
-        let client = node.client_open(node.inner.shared.clients.accept(10).unwrap(), &Address::default());
+        let client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
         node.client_data(client, format!("{line}\r\n").as_bytes(), at(self.cluster.now_us));
         client
     }
@@ -56,7 +56,7 @@ impl HubLinks {
     }
 
     /// Advances time until `holds` is true, carrying frames over the links from the first node's hub to each node.
-    fn run_linked(&mut self, links: &[(LinkId, u64)], holds: impl Fn(&[WorkerCore<MemDisk>]) -> bool) {
+    fn run_linked(&mut self, links: &[(LinkId, u64)], holds: impl Fn(&[Core]) -> bool) {
         for _ in 0..2000 {
             let (nodes, now) = (&mut self.cluster.nodes, at(self.cluster.now_us));
             nodes[0].turn(&At(now)).unwrap();
@@ -120,11 +120,11 @@ fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
     let mut hubs = HubLinks::new();
     let ((key, partition, _), nodes) = (hubs.led(), &mut hubs.cluster.nodes);
     let links = [0, 1, 2].map(|n| {
-        let id = nodes[n].inner.options.node.clone();
-        (nodes[0].hub_link_up(&id, 0, 1), nodes[n].link_open(ringfort_wire::FEATURE_LEVEL))
+        let id = nodes[n].options.node.clone();
+        (nodes[0].hub_link_up(&id, 0, 1), nodes[n].link_open(FEATURE_LEVEL))
     });
     let group = GroupId::of(ringfort_ring::PartitionId(partition));
-    let keys = |node: &WorkerCore<MemDisk>| node.group(group).unwrap().store().unwrap().len();
+    let keys = |node: &Core| node.group(group).unwrap().store().unwrap().len();
     hubs.push_one();
     let client = hubs.ask(&format!("BLPOP {key} 0"));
     hubs.run_linked(&links, |nodes| keys(&nodes[0]) == 0);
@@ -146,7 +146,7 @@ fn a_node_that_stops_begins_no_pop() {
     hubs.push_one();
     hubs.ask(&format!("BLPOP {} 0", hubs.led().0));
     let (node, now) = (&mut hubs.cluster.nodes[0], at(hubs.cluster.now_us));
-    node.inner.local_hub.hub.stop_claims();
+    node.local_hub.hub.stop_claims();
     node.turn(&At(now)).unwrap();
     hubs.run();
     assert!(hubs.cluster.nodes[0].has_blocked_clients() && !hubs.cluster.nodes[0].has_claims());
@@ -156,7 +156,7 @@ fn a_node_that_stops_begins_no_pop() {
 fn waitaof_counts_the_leader_only_after_a_sync_that_began_after_the_write() {
     let mut hubs = HubLinks::new();
     hubs.push_one();
-    hubs.cluster.nodes[0].inner.sync();
+    hubs.cluster.nodes[0].sync();
     let mut jobs = hubs.cluster.nodes[0].take_jobs();
     hubs.push_one();
     hubs.enter_for(hubs.subscriber, 1, WaitKind::Followers, ringfort_wire::internal::SYNCED_LOG);

@@ -17,7 +17,7 @@ impl Hosted {
 
     /// The hits and the misses of all nodes.
     fn lookups(&self) -> [u64; 2] {
-        let stores = self.cluster.nodes.iter().flat_map(WorkerCore::groups).filter_map(Group::store);
+        let stores = self.cluster.nodes.iter().flat_map(Core::groups).filter_map(Group::store);
         stores
             .map(|store| store.lookups())
             .fold([0, 0], |[hits, misses], one| [hits + one.hits, misses + one.misses])
@@ -27,8 +27,8 @@ impl Hosted {
     fn log_step(&mut self, node: usize, key: &str, body: &[u8]) {
         let (id, core) = (self.group_of(node, key).id(), &mut self.cluster.nodes[node]);
         let step = Submission::without_session(Origin::None, body);
-        core.inner.groups.get_mut(id.0).unwrap().write(OpKind::Command, step, &mut core.inner.ports);
-        core.inner.schedule(id.0);
+        core.groups.get_mut(id.0).unwrap().write(OpKind::Command, step, &mut core.ports);
+        core.schedule(id.0);
         (0..5).for_each(|_| self.step(|_| false));
     }
 }
