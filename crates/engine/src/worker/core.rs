@@ -107,6 +107,7 @@ use ringfort_wire::internal::FrameKind;
 use run_queue::RunQueue;
 use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
+pub use split::inherit::{InheritJob, Inherited};
 
 use super::hubs::HubService;
 use super::meta_vote::MetaVote;
@@ -611,7 +612,8 @@ impl Core {
                 return Err(error);
             }
             JobDone::Snapshot(id, header, result) => self.snapshot_synced(id, header, result)?,
-            JobDone::Freed => self.take_rebuilt_parent()?,
+            JobDone::Inherited(Some(inherited)) => self.take_rebuilt_parent(inherited)?,
+            JobDone::Inherited(None) | JobDone::Freed => {}
             JobDone::Received(id, header, message, result) => {
                 self.received_synced(id, header, message, result)?
             }

@@ -296,6 +296,7 @@ impl Shell {
                 | Job::Write { .. }
                 | Job::Snapshot { .. }
                 | Job::Received { .. }
+                | Job::Inherit(_)
                 | Job::Free(_) => self.snapshots.send(job),
             };
         }

@@ -1,9 +1,9 @@
 //! Blocking work that the core hands to the shell's background threads.
 
 use super::snapshots::{Restore, RestorePermit};
+use super::split::inherit::{InheritJob, Inherited};
 use crate::log::{
-    CHUNK_BYTES_MAX, Disk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob, SnapshotWriter,
-    SyncJob,
+    CHUNK_BYTES_MAX, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob, SnapshotWriter, SyncJob,
 };
 use crate::shard::Machine;
 use crate::shard::raft::Message;
@@ -45,7 +45,9 @@ pub enum Job {
         /// `Some` if the state was restored as the bytes arrived. `None` if it must still be read from the file.
         place: Option<RestorePermit>,
     },
-    /// Drop a value off the worker's thread, because its destructor takes long: it frees many keys, or reads files.
+    /// Rebuild the first states of a split partition's children from its files.
+    Inherit(Box<InheritJob>),
+    /// Drop a value off the worker's thread, because its destructor takes long: it frees many keys, or closes files.
     Free(Box<dyn std::fmt::Debug + Send>),
 }
 
@@ -62,7 +64,9 @@ pub enum JobDone {
     Snapshot(u16, SnapshotHeader, Result<(), LogError>),
     /// A received snapshot is durable, and this is its restored state.
     Received(u16, SnapshotHeader, Message, anyhow::Result<Machine>),
-    /// A value was dropped. Report this too, because a split may wait for what the destructor has read.
+    /// The states of a split partition's children; `None` if nobody waited for them any more.
+    Inherited(Option<Inherited>),
+    /// A value was dropped.
     Freed,
 }
 
@@ -93,6 +97,7 @@ impl Job {
                 let machine = restored.and_then(|machine| Ok(job.run().map(|()| machine)?));
                 JobDone::Received(group, header, message, machine)
             }
+            Self::Inherit(job) => JobDone::Inherited(job.run()),
             Self::Free(garbage) => {
                 drop(garbage);
                 JobDone::Freed

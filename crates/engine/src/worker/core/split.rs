@@ -9,7 +9,7 @@
 //! - A message from another worker of the node is never of a newer count than the receiver's.
 
 mod children;
-mod inherit;
+pub(super) mod inherit;
 mod parents;
 mod seal;
 

@@ -8,9 +8,7 @@ use crate::log::{Disk, Pinned, PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::split::Division;
-use crate::worker::Job;
 use crate::worker::core::snapshots::cause;
-use parking_lot::Mutex;
 use ringfort_wire::GroupId;
 use std::sync::{Arc, Weak};
 
@@ -21,56 +19,49 @@ const RECLAIM_STEPS: usize = 64;
 
 /// Reads a parent's files, and divides its state. It can run on any thread, and blocks on the disk.
 #[derive(Debug)]
-pub(super) struct InheritJob {
+pub struct InheritJob {
     pub(super) parent: GroupId,
     pub(super) division: Division,
     pub(super) files: Pinned,
     /// The parent's state before its first entry.
     pub(super) empty: PartitionMachine,
+    pub(super) waiter: Weak<Waiter>,
 }
 
 /// The outcome of an [`InheritJob`].
 #[derive(Debug)]
-pub(super) struct Inherited {
+pub struct Inherited {
     pub(super) parent: GroupId,
     /// In the order of their slots.
     pub(super) children: Result<Vec<PartitionMachine>, String>,
+    waiter: Weak<Waiter>,
 }
 
-/// Where an [`InheritJob`] leaves its outcome.
-pub(super) type Outcome = Mutex<Option<Inherited>>;
-
-/// Runs an [`InheritJob`] as a [`Job::Free`], because the released enum cannot get another variant.
+/// Held by the worker while it waits for an [`InheritJob`]. A stop drops it, so that no queued job reads the files.
 #[derive(Debug)]
-struct RunOnDrop {
-    job: Option<InheritJob>,
-    outcome: Weak<Outcome>,
-}
+pub(super) struct Waiter;
 
-impl Drop for RunOnDrop {
-    fn drop(&mut self) {
-        // After a stop or another split, nobody waits for the outcome.
-        if let Some((job, outcome)) = self.job.take().zip(self.outcome.upgrade()) {
-            let inherited = job.run();
-            *outcome.lock() = Some(inherited);
-        }
+impl Inherited {
+    /// Whether this is the outcome of the job that `waiter` waits for, and not of one from an earlier split.
+    pub(super) fn is_for(&self, waiter: &Arc<Waiter>) -> bool {
+        self.waiter.as_ptr() == Arc::as_ptr(waiter)
     }
 }
 
 impl InheritJob {
-    pub(super) fn into_job(self, outcome: &Arc<Outcome>) -> Job {
-        Job::Free(Box::new(RunOnDrop { job: Some(self), outcome: Arc::downgrade(outcome) }))
-    }
-
-    fn run(self) -> Inherited {
+    /// Returns `None` without reading if nobody waits for the outcome any more.
+    pub(in crate::worker::core) fn run(self) -> Option<Inherited> {
+        if self.waiter.strong_count() == 0 {
+            return None;
+        }
         SplitPoint::Inherit.pass();
-        let (parent, division) = (self.parent, self.division);
+        let (parent, division, waiter) = (self.parent, self.division, self.waiter.clone());
         let children = self.sealed_state().map(|state| state.divide(&division));
-        Inherited { parent, children }
+        Some(Inherited { parent, children, waiter })
     }
 
     fn sealed_state(self) -> Result<PartitionMachine, String> {
-        let Self { parent, division, files, empty: mut state } = self;
+        let Self { parent, division, files, empty: mut state, .. } = self;
         let mut decoder = PinnedDecoder::new(stored_id(parent.0, division.splits), files.snapshot_bytes());
         let mut restorer = (files.snapshot_bytes() != 0).then(|| state.restorer());
         let (mut piece, mut offset) = (vec![0; READ_BYTES], 0);

@@ -6,7 +6,7 @@
 //! # Invariants
 //! - A parent's files stay until the worker of each of its children has released them, whatever the map says.
 
-use super::inherit::{InheritJob, Outcome};
+use super::inherit::{InheritJob, Inherited, Waiter};
 use crate::failpoint::internal::SplitPoint;
 use crate::log::{Disk, parse_stored_id, stored_id};
 use crate::shard::Group;
@@ -33,9 +33,8 @@ pub(super) struct Parents {
     wanted: BTreeSet<u16>,
     /// The states that have not been sent yet, by child.
     states: BTreeMap<u16, Box<PartitionMachine>>,
-    /// Whether an [`InheritJob`] is in flight. One at a time bounds the memory of states that nobody wants.
-    is_inheriting: bool,
-    inherited: Arc<Outcome>,
+    /// Set while an [`InheritJob`] is in flight. One at a time bounds the memory of states that nobody wants.
+    inheriting: Option<Arc<Waiter>>,
 }
 
 impl Parents {
@@ -95,17 +94,18 @@ impl Core {
             self.send_child_step(GroupId(child), child, ChildStep::State(state));
         }
         let parents = &self.partitions.split.parents;
-        if let Some(&child) = parents.wanted.first().filter(|_| !parents.is_inheriting) {
+        if let Some(&child) = parents.wanted.first().filter(|_| parents.inheriting.is_none()) {
             let parent = parents.parent_of(child);
-            let job = self.inherit_job(parent).map_err(|error| cannot_inherit(parent, error))?;
-            self.partitions.split.parents.is_inheriting = job.is_some();
-            self.jobs.extend(job.map(|job| job.into_job(&self.partitions.split.parents.inherited)));
+            let waiter = Arc::new(Waiter);
+            let job = self.inherit_job(parent, &waiter).map_err(|error| cannot_inherit(parent, error))?;
+            self.partitions.split.parents.inheriting = job.is_some().then_some(waiter);
+            self.jobs.extend(job.map(|job| Job::Inherit(Box::new(job))));
         }
         Ok(())
     }
 
     /// Returns `None` if the map lists no parents, which happens only when the children have left this node.
-    fn inherit_job(&self, parent: GroupId) -> anyhow::Result<Option<InheritJob>> {
+    fn inherit_job(&self, parent: GroupId, waiter: &Arc<Waiter>) -> anyhow::Result<Option<InheritJob>> {
         let Some(map) = self.view.cluster_map() else { return Ok(None) };
         let (Some(division), Some(parents), Some(partition)) =
             (Division::of(map), map.parents(), parent.partition())
@@ -119,18 +119,21 @@ impl Core {
         let files = log.pin(id, snapshot, end).context("its snapshot is missing")?;
         let (first, last) = parents.partitions.slots(partition);
         let empty = PartitionMachine::new(first.0, last.0).with_implied_tags(map.implied_tags());
-        Ok(Some(InheritJob { parent, division, files, empty }))
+        Ok(Some(InheritJob { parent, division, files, empty, waiter: Arc::downgrade(waiter) }))
     }
 
     /// Handles the outcome of an [`InheritJob`], if there is one.
     ///
     /// # Errors
     /// A child needs the parent's files, and they are damaged. The node must stop, as with any damage at its start.
-    pub(in crate::worker::core) fn take_rebuilt_parent(&mut self) -> anyhow::Result<()> {
-        let Some(done) = self.partitions.split.parents.inherited.lock().take() else { return Ok(()) };
+    pub(in crate::worker::core) fn take_rebuilt_parent(&mut self, done: Inherited) -> anyhow::Result<()> {
+        if !self.partitions.split.parents.inheriting.as_ref().is_some_and(|waiter| done.is_for(waiter)) {
+            self.jobs.push(Job::Free(Box::new(done)));
+            return Ok(());
+        }
         self.partitions.split.has_news = true;
         let parents = &mut self.partitions.split.parents;
-        parents.is_inheriting = false;
+        parents.inheriting = None;
         let children = parents.children_of(done.parent.0);
         let states = match done.children {
             Err(error) if children.clone().any(|child| parents.wanted.contains(&child)) => {

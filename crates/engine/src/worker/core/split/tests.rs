@@ -191,7 +191,7 @@ impl Node {
 #[test]
 fn a_split_waits_for_no_timer_and_reads_files_only_when_the_stripes_are_used_up() {
     let mut node = Node::new("buffered");
-    node.holds = |_, job| matches!(job, Job::Free(_));
+    node.holds = |_, job| matches!(job, Job::Inherit(_) | Job::Free(_));
     node.announce(64);
     assert!(node.run_until(Node::is_serving) <= 2);
     node.increment_to(3);
