@@ -103,8 +103,8 @@ pub(super) enum Item {
     LocalReplies { batch: u64 },
     /// The item's bytes are a `RINGFORT FEED` command that names the receiver.
     Feed { origin: Origin },
-    /// A step in handing a child over after a split. The mutex is never locked: it keeps the released [`Batch`] `Sync`.
-    Child(Box<std::sync::Mutex<super::splits::ChildMessage>>),
+    /// A step in handing a child over after a split.
+    Child(Box<super::splits::ChildMessage>),
     /// A rare or large message.
     Message(Box<WorkerMessage>),
 }

@@ -504,11 +504,7 @@ impl Core {
                 Item::LocalReads { worker, batch } => self.take_crossing_reads(worker, batch, bytes),
                 Item::LocalReplies { batch } => self.local_reads.take_crossing_replies(batch, bytes),
                 Item::Feed { origin } => self.serve_feed(origin, bytes),
-                Item::Child(message) => {
-                    self.take_child_message(
-                        message.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner),
-                    );
-                }
+                Item::Child(message) => self.take_child_message(*message),
                 Item::Message(message) => self.worker_message(*message, now),
             }
         }

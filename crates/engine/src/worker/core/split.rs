@@ -230,7 +230,7 @@ impl Core {
         let message = ChildMessage { splits: self.partitions.split.splits, child, step };
         match worker_of(to, self.shared.workers) {
             worker if worker == self.options.worker => self.take_child_message(message),
-            worker => self.ports.workers.put(worker, Item::Child(Box::new(message.into())), &[]),
+            worker => self.ports.workers.put(worker, Item::Child(Box::new(message)), &[]),
         }
     }
 
