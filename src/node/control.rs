@@ -187,12 +187,12 @@ impl Control {
         }
         let inbox = self.inboxes.borrow().get(usize::from(hello.to_worker)).cloned();
         let Some(inbox) = inbox else { anyhow::bail!("worker {} does not run", hello.to_worker) };
-        inbox.push_link(AcceptedLink {
+        inbox.push(Input::Link(Box::new(AcceptedLink {
             link: link.detach()?,
             channel: hello.channel,
             level: hello.feature_level,
             permit,
-        });
+        })));
         Ok(())
     }
 

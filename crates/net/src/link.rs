@@ -41,11 +41,6 @@ pub struct Link(ClientStream);
 pub struct DetachedLink(ClientSocket);
 
 impl DetachedLink {
-    /// Wraps a link without TLS. The socket must be non-blocking.
-    pub fn plain(tcp: std::net::TcpStream) -> Self {
-        Self(ClientSocket::plain(tcp))
-    }
-
     /// Registers the link with the calling thread's runtime.
     ///
     /// # Errors

@@ -2,20 +2,17 @@
 
 use super::super::core::JobDone;
 use super::super::ports::WorkerMessage;
-use super::super::shared::LinkPermit;
 use super::Shell;
 use super::links::AcceptedLink;
 use super::proxy::ProxyInput;
 use crate::clock::Clock as _;
 use crossbeam::queue::SegQueue;
-use ringfort_net::link::DetachedLink;
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::turns::Turns;
 use ringfort_proxy::server::NewWorker;
 use ringfort_session::clients::ConnectionPermit;
 use ringfort_session::meta_requests::TOO_MANY;
 use ringfort_wire::MetaAnswer;
-use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::SettingsReport;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -34,13 +31,15 @@ const META_WRITES_MAX: usize = 256;
 pub enum Input {
     /// A client of the node's own port.
     Client(ClientSocket, ConnectionPermit),
-    /// A link without TLS whose handshake is done, with the newest feature level that the other side knows.
-    Link(std::net::TcpStream, Channel, u16, LinkPermit),
+    /// A link that the peer port has accepted.
+    Link(Box<AcceptedLink>),
     /// A message from another worker. These are bounded, because each client has a bounded number of commands in
     /// flight.
     Worker(WorkerMessage),
     /// A change of the cluster map, and where its answer goes. It waits for the meta group, whose queue is bounded.
     MetaWrite(Vec<u8>, oneshot::Sender<MetaAnswer>),
+    /// A request for a report on the settings of an epoch. Each control link has at most one open.
+    Settings(u64, oneshot::Sender<SettingsReport>),
     /// A background job has finished, with its duration in µs.
     Job(JobDone, u64),
     /// Transfer every leadership. [`Inbox::has_left`] reports when that is done.
@@ -49,30 +48,10 @@ pub enum Input {
     Stop,
 }
 
-/// An element of a worker's queue. A new kind of input is a variant here, because the released [`Input`] cannot grow.
-#[derive(Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "the large variant is the frequent one, and a box would cost an allocation"
-)]
-enum InboxMessage {
-    Input(Input),
-    /// A link with or without TLS that the peer port has accepted.
-    Link(Box<AcceptedLink>),
-    /// A request for a report on the settings of an epoch. Each control link has at most one open.
-    Settings(u64, oneshot::Sender<SettingsReport>),
-}
-
-impl From<Input> for InboxMessage {
-    fn from(input: Input) -> Self {
-        Self::Input(input)
-    }
-}
-
 /// A worker's queue of inputs.
 #[derive(Debug, Default)]
 pub struct Inbox {
-    queue: SegQueue<InboxMessage>,
+    queue: SegQueue<Input>,
     pub(super) proxy_queue: SegQueue<ProxyInput>,
     /// Bytes of replies in `proxy_queue`.
     pub(super) proxy_reply_bytes: std::sync::atomic::AtomicUsize,
@@ -84,14 +63,7 @@ pub struct Inbox {
 impl Inbox {
     /// Hands an input to the worker.
     pub fn push(&self, input: Input) {
-        self.queue.push(input.into());
-        self.turns.request();
-    }
-
-    /// Hands the worker a link that the peer port has accepted.
-    #[doc(hidden)]
-    pub fn push_link(&self, link: AcceptedLink) {
-        self.queue.push(InboxMessage::Link(Box::new(link)));
+        self.queue.push(input);
         self.turns.request();
     }
 
@@ -99,8 +71,7 @@ impl Inbox {
     #[doc(hidden)]
     pub fn ask_settings(&self, epoch: u64) -> oneshot::Receiver<SettingsReport> {
         let (sender, report) = oneshot::channel();
-        self.queue.push(InboxMessage::Settings(epoch, sender));
-        self.turns.request();
+        self.push(Input::Settings(epoch, sender));
         report
     }
 
@@ -117,8 +88,8 @@ impl Inbox {
 
     /// Empties the queue of a worker that has stopped, and yields the finished jobs in it.
     pub(super) fn drain_jobs(&self) -> impl Iterator<Item = JobDone> {
-        std::iter::from_fn(|| self.queue.pop()).filter_map(|message| match message {
-            InboxMessage::Input(Input::Job(done, _)) => Some(done),
+        std::iter::from_fn(|| self.queue.pop()).filter_map(|input| match input {
+            Input::Job(done, _) => Some(done),
             _ => None,
         })
     }
@@ -138,28 +109,13 @@ impl Inbox {
 impl Shell {
     /// Handles the inputs from other threads. Returns whether the worker must stop.
     pub(super) fn take_inputs(self: &Rc<Self>) -> anyhow::Result<bool> {
-        while let Some(message) = self.inbox.queue.pop() {
-            let input = match message {
-                InboxMessage::Input(input) => input,
-                InboxMessage::Settings(epoch, sender) => {
-                    // The receiver is gone if its link has ended.
-                    let _ = sender.send(self.core.borrow_mut().report_settings(epoch));
-                    continue;
-                }
-                InboxMessage::Link(link) => {
-                    self.accept_link(*link);
-                    continue;
-                }
-            };
+        while let Some(input) = self.inbox.queue.pop() {
             match input {
                 Input::Client(socket, permit) => self.accept_client(socket, permit),
-                Input::Link(stream, channel, level, permit) => {
-                    self.accept_link(AcceptedLink {
-                        link: DetachedLink::plain(stream),
-                        channel,
-                        level,
-                        permit,
-                    });
+                Input::Link(link) => self.accept_link(*link),
+                Input::Settings(epoch, sender) => {
+                    // The receiver is gone if its link has ended.
+                    let _ = sender.send(self.core.borrow_mut().report_settings(epoch));
                 }
                 Input::Worker(message) => self.core.borrow_mut().worker_message(message, self.clock.now()),
                 Input::MetaWrite(body, sender) => self.take_meta_write(&body, sender),
