@@ -9,7 +9,6 @@ use super::settle::{LOADING, Unsettled};
 use super::witness::Witness;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
-use crate::failpoint::internal::SplitPoint;
 use crate::failpoint::{self, Point};
 use crate::meta::form::{self, NOT_FORMED, NOT_JOINED, Own, Step};
 use crate::worker::WorkerMessage;
@@ -698,7 +697,7 @@ impl Control {
                 tracing::info!(node = %self.node, "this node has left the cluster: it can be stopped");
             }
             if map.splits() != kept.splits() {
-                SplitPoint::Decided.pass();
+                failpoint::pass(Point::SplitDecided);
             }
             // Follow the key only once, or each failure to store the map could restart all partitions again.
             if map.empties_lost_partitions() && !kept.empties_lost_partitions() && !had_key {

@@ -52,15 +52,15 @@ pub const CONTROL: &str = "RINGFORT_FAILPOINTS";
 pub const HOSTS: &str = "RINGFORT_FAILPOINTS_HOSTS";
 
 macro_rules! points {
-    ($(#[$attribute:meta])* $kind:ident: $($point:ident $name:literal $what:literal,)*) => {
-        $(#[$attribute])*
+    ($($point:ident $name:literal $what:literal,)*) => {
+        /// A step at which a test can make a node fail.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum $kind {
+        pub enum Point {
             $(#[doc = $what] $point,)*
         }
 
         #[cfg(debug_assertions)]
-        impl $kind {
+        impl Point {
             /// Every failpoint.
             pub const ALL: &[Self] = &[$(Self::$point,)*];
 
@@ -76,8 +76,6 @@ macro_rules! points {
 }
 
 points! {
-    /// A step at which a test can make a node fail.
-    Point:
     // The log: crates/engine/src/log/mod.rs, recover.rs, sync.rs, rewrite.rs.
     LogSegmentCreate "log.segment.create" "A new segment is about to be created.",
     LogSegmentTorn "log.segment.torn" "Half of a new segment's header and first write is in its file.",
@@ -152,33 +150,18 @@ points! {
     ClientAccept "client.accept" "A client of the node's own port was accepted.",
     ClientReceive "client.receive" "Bytes from a client have arrived.",
     ClientReplyTorn "client.reply.torn" "Half of the replies to a client are sent.",
-}
 
-/// Failpoints that are newer than the released enum [`Point`], which cannot get more variants.
-#[doc(hidden)]
-pub mod internal {
-    points! {
-        /// A step of a split (`crates/engine/src/worker/core/split.rs`, `src/node/control.rs`).
-        SplitPoint:
-        Quiet "split.quiet" "A worker's leaders are about to propose their seals.",
-        Sealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",
-        Synced "split.synced" "A worker's seals are durable, and not reported.",
-        Decided "split.decided" "The node knows the map of a split, and has not stored it.",
-        Stored "split.stored" "The map of a split is on disk, and a worker is about to divide its parents.",
-        Child "split.child" "A child without a snapshot has started.",
-        Inherit "split.inherit" "A parent is about to be rebuilt from its files.",
-        Saved "split.saved" "A child has its first snapshot, and has not released its parent.",
-        Remove "split.remove" "The files of a parent are about to be removed.",
-        Settled "split.settled" "No file of a parent is left, and the node has not reported that.",
-    }
-
-    impl SplitPoint {
-        /// Like [`super::pass`].
-        pub fn pass(self) {
-            #[cfg(debug_assertions)]
-            let _ = super::armed::hit_by_name(self.name());
-        }
-    }
+    // A split: crates/engine/src/worker/core/split.rs, src/node/control.rs.
+    SplitQuiet "split.quiet" "A worker's leaders are about to propose their seals.",
+    SplitSealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",
+    SplitSynced "split.synced" "A worker's seals are durable, and not reported.",
+    SplitDecided "split.decided" "The node knows the map of a split, and has not stored it.",
+    SplitStored "split.stored" "The map of a split is on disk, and a worker is about to divide its parents.",
+    SplitChild "split.child" "A child without a snapshot has started.",
+    SplitInherit "split.inherit" "A parent is about to be rebuilt from its files.",
+    SplitSaved "split.saved" "A child has its first snapshot, and has not released its parent.",
+    SplitRemove "split.remove" "The files of a parent are about to be removed.",
+    SplitSettled "split.settled" "No file of a parent is left, and the node has not reported that.",
 }
 
 #[cfg(debug_assertions)]
@@ -259,7 +242,6 @@ pub fn pass(point: Point) {
 
 #[cfg(debug_assertions)]
 mod armed {
-    use super::internal::SplitPoint;
     use super::{CONTROL, Point};
     use crate::clock::{Clock as _, SystemClock};
     use parking_lot::Mutex;
@@ -284,10 +266,6 @@ mod armed {
         Fail(Errno),
     }
 
-    fn names() -> impl Iterator<Item = &'static str> {
-        Point::ALL.iter().map(|point| point.name()).chain(SplitPoint::ALL.iter().map(|point| point.name()))
-    }
-
     /// The parsed control file.
     #[derive(Debug, Default, PartialEq, Eq)]
     pub(super) struct Settings {
@@ -305,7 +283,11 @@ mod armed {
                     settings.limits.insert(limit.to_owned(), value.parse().map_err(|_| bad())?);
                     continue;
                 }
-                let name = names().find(|known| *known == name).ok_or_else(bad)?;
+                let name = Point::ALL
+                    .iter()
+                    .map(|point| point.name())
+                    .find(|known| *known == name)
+                    .ok_or_else(bad)?;
                 let action = match value {
                     "crash" => Action::Crash,
                     "hang" if !name.ends_with(".torn") => Action::Hang,
@@ -425,7 +407,7 @@ mod armed {
         hit_by_name(point.name())
     }
 
-    pub(super) fn hit_by_name(name: &str) -> io::Result<()> {
+    fn hit_by_name(name: &str) -> io::Result<()> {
         match action(name) {
             Some((action, watched)) => act(name, action, watched),
             None => Ok(()),
@@ -513,10 +495,10 @@ mod armed {
 
         #[test]
         fn every_name_is_given_once() {
-            let mut names: Vec<_> = names().collect();
+            let mut names: Vec<_> = Point::ALL.iter().map(|point| point.name()).collect();
             names.sort_unstable();
             names.dedup();
-            assert_eq!(names.len(), Point::ALL.len() + SplitPoint::ALL.len());
+            assert_eq!(names.len(), Point::ALL.len());
         }
 
         #[test]

@@ -116,6 +116,7 @@ const WHEN_FORMED: &[Point] = &[Point::ClusterFormed, Point::NodeMapKept, Point:
 fn every_point_is_in_one_list() {
     let lists = [UNDER_LOAD, AT_START, AT_STOP, AT_REHOME, WHEN_SEEDED, WHEN_SEEDING, WHEN_FORMED];
     let mut points = lists.concat();
+    points.extend(super::splits::split_points());
     points.sort_unstable();
     assert_eq!(
         points,

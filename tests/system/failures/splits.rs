@@ -8,7 +8,7 @@ use crate::membership::moves::command;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::wait::eventually;
-use ringfort::failpoint::internal::SplitPoint;
+use ringfort::failpoint::Point;
 use ringfort::log::parse_stored_id;
 use ringfort_testing::is_long_run;
 use std::fs;
@@ -29,32 +29,37 @@ enum Fault {
 
 #[test]
 fn a_crash_at_any_step_of_a_split_loses_nothing() {
-    at_each_step(Fault::Kill, &[SplitPoint::Child]);
+    at_each_step(Fault::Kill, &[Point::SplitChild]);
 }
 
 #[test]
 fn a_loss_of_power_at_any_step_of_a_split_loses_nothing() {
-    at_each_step(Fault::PowerLossEverywhere, &[SplitPoint::Remove]);
+    at_each_step(Fault::PowerLossEverywhere, &[Point::SplitRemove]);
     at_each_step(Fault::PowerLoss, &[]);
 }
 
-fn at_each_step(fault: Fault, sample: &[SplitPoint]) {
-    for (i, &point) in if is_long_run() { SplitPoint::ALL } else { sample }.iter().enumerate() {
+/// The failpoints of a split, in the order of their table.
+pub(super) fn split_points() -> Vec<Point> {
+    Point::ALL.iter().copied().filter(|point| point.name().starts_with("split.")).collect()
+}
+
+fn at_each_step(fault: Fault, sample: &[Point]) {
+    let points = if is_long_run() { split_points() } else { sample.to_vec() };
+    for (i, point) in points.into_iter().enumerate() {
         split_with(fault, i % 3, point);
     }
 }
 
 #[expect(clippy::print_stdout, reason = "names the step of a failure")]
-fn split_with(fault: Fault, n: usize, point: SplitPoint) {
+fn split_with(fault: Fault, n: usize, point: Point) {
     println!("{fault:?} of n{} at {}", n + 1, point.name());
     let durability = if fault == Fault::PowerLossEverywhere { "fsync" } else { "buffered" };
     let workers = if is_long_run() { 2 } else { 1 };
     let mut cluster = prepare(Options { durability, workers, ..Options::default() });
     // Only a node that has lost its parents from memory reads their files.
-    let first_point = if point == SplitPoint::Inherit { SplitPoint::Stored } else { point };
-    let arm = |cluster: &Cluster, point: SplitPoint| {
-        control(cluster, n, &format!("{CONTROL}{}=crash\n", point.name()))
-    };
+    let first_point = if point == Point::SplitInherit { Point::SplitStored } else { point };
+    let arm =
+        |cluster: &Cluster, point: Point| control(cluster, n, &format!("{CONTROL}{}=crash\n", point.name()));
     (0..3).for_each(|n| control(&cluster, n, CONTROL));
     arm(&cluster, first_point);
     cluster.start_all();

@@ -15,7 +15,7 @@ mod seal;
 
 use super::{Core, Partitions};
 use crate::clock::Now;
-use crate::failpoint::internal::SplitPoint;
+use crate::failpoint::{self, Point};
 use crate::log::stored_id;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
@@ -106,7 +106,7 @@ impl Core {
         let Some(old) = self.view.cluster_map().cloned() else { return Ok(()) };
         // A split ends with the deletion of the parents' files.
         super::quarantine::check_diverged(&self.shared.diverged.lock(), new)?;
-        SplitPoint::Stored.pass();
+        failpoint::pass(Point::SplitStored);
         self.note_flushes();
         if self.options.worker == 0 {
             let (from, to) = (old.partitions.get(), new.partitions.get());
@@ -198,7 +198,7 @@ impl Core {
             && self.options.worker == 0
             && self.time.is_every(super::REPORT_TICKS)
         {
-            SplitPoint::Settled.pass();
+            failpoint::pass(Point::SplitSettled);
             let report = SplitStep::Settled { number: parents.number, node: node.clone() };
             self.report_to_meta(&MetaChange::Split(report));
         }

@@ -7,15 +7,14 @@
 //! - A child's founder never starts empty.
 //! - A child releases its parent only when its own files are durable, or their removal is.
 
-use crate::failpoint::internal::SplitPoint;
+use crate::failpoint::{self, Point};
 use crate::log::{HardState, Identity, LogError, SnapshotPoint, Standing};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, Machine};
-use crate::worker::core::Core;
-use crate::worker::core::Job;
 use crate::worker::core::log_writer::WRITE_RETRY_TICKS;
+use crate::worker::core::{Core, Job};
 use crate::worker::splits::ChildStep;
 use crate::worker::worker_of;
 use ringfort_cluster::meta::recover::first_index;
@@ -153,7 +152,7 @@ impl Core {
 
     /// Completes the start of an unsaved child, which is among the running replicas by now.
     pub(in crate::worker::core) fn start_child(&mut self, id: GroupId) {
-        SplitPoint::Child.pass();
+        failpoint::pass(Point::SplitChild);
         // A follower that needs a snapshot then makes it write one.
         self.groups.get_mut(id.0).into_iter().for_each(Group::snapshot_lost);
         self.begin_replay_of(id);
@@ -167,7 +166,7 @@ impl Core {
         let saved =
             self.partitions.split.children.unsaved.keys().copied().filter(|&id| !self.is_unsaved_child(id));
         for id in saved.collect::<Vec<_>>() {
-            SplitPoint::Saved.pass();
+            failpoint::pass(Point::SplitSaved);
             if let Some(FirstState::Arrived(state)) = self.partitions.split.children.unsaved.remove(&id) {
                 self.jobs.push(Job::Free(state));
             }

@@ -3,8 +3,8 @@
 //! This serves whenever the sealed parent is not in memory: after a restart, if it was quarantined or still replaying,
 //! and if a child without a snapshot becomes a recovery source. It changes no file, so a crash does it no harm.
 
-use crate::failpoint::internal::SplitPoint;
-use crate::log::{Disk, Pinned, PinnedDecoder, PinnedPart, stored_id};
+use crate::failpoint::{self, Point};
+use crate::log::{Pinned, PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::split::Division;
@@ -54,7 +54,7 @@ impl InheritJob {
         if self.waiter.strong_count() == 0 {
             return None;
         }
-        SplitPoint::Inherit.pass();
+        failpoint::pass(Point::SplitInherit);
         let (parent, division, waiter) = (self.parent, self.division, self.waiter.clone());
         let children = self.sealed_state().map(|state| state.divide(&division));
         Some(Inherited { parent, children, waiter })

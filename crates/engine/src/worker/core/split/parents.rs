@@ -7,8 +7,8 @@
 //! - A parent's files stay until the worker of each of its children has released them, whatever the map says.
 
 use super::inherit::{InheritJob, Inherited, Waiter};
-use crate::failpoint::internal::SplitPoint;
-use crate::log::{Disk, parse_stored_id, stored_id};
+use crate::failpoint::{self, Point};
+use crate::log::{parse_stored_id, stored_id};
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::split::Division;
@@ -158,7 +158,7 @@ impl Core {
             let is_needed = splits + 1 == self.splits()
                 && parents.children_of(parent).any(|child| parents.unreleased.contains(&child));
             if !is_needed && !self.lifecycle.is_removing(id) {
-                SplitPoint::Remove.pass();
+                failpoint::pass(Point::SplitRemove);
                 // The map without this parent is stored already.
                 self.lifecycle.remove(id, 0);
             }

@@ -5,11 +5,10 @@
 //! - A node reports an attempt only when the seal is durable in the files of each of its replicas, in every mode.
 //! - Only a map that shows the cancellation lifts a seal, never a timer.
 
-use crate::failpoint::internal::SplitPoint;
+use crate::failpoint::{self, Point};
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::Core;
-use crate::worker::core::PUBLISH_TICKS;
+use crate::worker::core::{Core, PUBLISH_TICKS};
 use crate::worker::worker_of;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::MetaChange;
@@ -73,7 +72,7 @@ impl Core {
         if let Phase::Quiescing { until } = phase
             && (self.time.ticks() >= until || self.are_links_quiet(number) && self.are_ports_quiet(number))
         {
-            SplitPoint::Quiet.pass();
+            failpoint::pass(Point::SplitQuiet);
             self.request_in_all(|group| group.request_seal(number));
             phase = Phase::Sealing;
         }
@@ -81,7 +80,7 @@ impl Core {
             self.write_log()?;
             // On a full disk, an entry may be applied and yet be missing from the file.
             if !self.log.borrow().has_staged() {
-                SplitPoint::Sealed.pass();
+                failpoint::pass(Point::SplitSealed);
                 phase = Phase::Syncing { write: self.log.borrow().written() };
             }
         }
@@ -89,7 +88,7 @@ impl Core {
             if self.log.borrow().synced() < write {
                 self.sync();
             } else {
-                SplitPoint::Synced.pass();
+                failpoint::pass(Point::SplitSynced);
                 self.report_sealed(number);
                 phase = Phase::Synced;
             }
