@@ -293,7 +293,7 @@ impl Store {
             return Err(self.loading_error());
         }
         let mut is_use = commands::is_use(command);
-        let lookups = self.lookup_counts();
+        let lookups = self.lookups();
         loop {
             let mut reader = Reader::new(self, self.database, self.expiry_time_ms(), is_use)
                 .with_seed(ctx.seed)
@@ -309,7 +309,7 @@ impl Store {
             }
             // The repeated attempt must not count uses, hits and misses a second time.
             is_use = false;
-            self.set_lookup_counts(lookups);
+            self.set_lookups(lookups);
         }
     }
 }

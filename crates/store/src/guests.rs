@@ -64,14 +64,14 @@ pub(crate) fn export(
         return Ok(());
     }
     // The key is looked up a second time, but is only one hit.
-    let lookups = reader.store().lookup_counts();
+    let lookups = reader.store().lookups();
     let done = reader.walk(&[key], &[key, &start], reply, async |inputs, call| {
         let (key, mut out) = (call.args[0], call.args[1].to_vec());
         record::write_parts(key, inputs.first(), &mut out, MOVED_BYTES_MAX, &mut call.pace).await?;
         call.reply.bulk(&out);
         Ok(())
     });
-    reader.store().set_lookup_counts(lookups);
+    reader.store().set_lookups(lookups);
     done
 }
 

@@ -85,7 +85,6 @@ pub mod internal {
     pub use crate::export::Export;
     pub use crate::keyspace::changes::recorded::{MODULE_CLASS, RecordedChange};
     pub use crate::keyspace::flushes::AppliedFlush;
-    pub use crate::keyspace::lookups::LookupCounts;
     pub use crate::keyspace::moment::{Moment, named_keys, remove_due};
     pub use crate::keyspace::watch_versions::expiry::{has_expiry_changed, track_expiry};
     pub use crate::reply_size::returnable_bytes;

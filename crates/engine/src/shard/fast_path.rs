@@ -82,7 +82,7 @@ impl Group {
             return false;
         }
         let (store, start) = (machine.store(), reply.len());
-        let lookups = store.lookup_counts();
+        let lookups = store.lookups();
         let is_answered = if command == Command::Get
             && args.len() == 1
             && let Some(key) = args.next()
@@ -99,7 +99,7 @@ impl Group {
         if !is_answered || room < bytes {
             // Undo the attempt, including its hit and miss counts: the general path executes the read again.
             reply.truncate(start);
-            store.set_lookup_counts(lookups);
+            store.set_lookups(lookups);
             return false;
         }
         true

@@ -824,7 +824,7 @@ impl Group {
         self.snapshots = snapshot_size::SnapshotState::new(&machine);
         // Hit and miss counters are local statistics, so they survive the replacement.
         if let Machine::Partition(new) = &machine {
-            new.store().set_lookup_counts(self.lookups());
+            new.store().set_lookups(self.lookups());
         }
         self.floor = time::Floor::NONE;
         std::mem::replace(&mut self.machine, machine)

@@ -489,7 +489,7 @@ impl Group {
         let value = match outcome {
             ReadOutcome::Done | ReadOutcome::Large(_) if must_log_time => {
                 executed.bytes.truncate(start);
-                self.restore_lookup_counts(lookups);
+                self.restore_lookups(lookups);
                 // A follower waits for the entry with which its leader deletes the key.
                 if !is_followers && self.queue.is_empty() {
                     self.queue.start_batch();
@@ -500,7 +500,7 @@ impl Group {
             ReadOutcome::Expired(keys) => {
                 // Expiry goes through the log, so that no replica can show the key again later. The retry counts its
                 // own hits and misses.
-                self.restore_lookup_counts(lookups);
+                self.restore_lookups(lookups);
                 self.queue_deletions(keys);
                 return Attempt::Expired(self.queue.last_batch(), read_ms);
             }
@@ -517,7 +517,7 @@ impl Group {
         let is_long = task.is_some();
         if let Some(task) = task {
             if !self.has_long_read_permit(read.origin, ports, executed) {
-                self.restore_lookup_counts(lookups);
+                self.restore_lookups(lookups);
                 return Attempt::NoPermit;
             }
             let _permit = Rc::clone(executed.long_read_permits.get_or_insert_default());
@@ -538,7 +538,7 @@ impl Group {
         // The reply does not fit. Discard it, and execute the read again when there is room.
         if room < reply_bytes && !is_long {
             scratch.truncate(start);
-            self.restore_lookup_counts(lookups);
+            self.restore_lookups(lookups);
             return park(self.id, read, reply_bytes, ports, executed);
         }
         ports.reserve(read.origin, reply_bytes);

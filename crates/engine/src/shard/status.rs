@@ -5,7 +5,7 @@ use super::membership::Membership;
 use super::raft::Follower;
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_ring::NodeId;
-use ringfort_store::{Lookups, MemoryLimit, Store, internal::LookupCounts};
+use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
 use ringfort_wire::worker_stats::KeyEvents;
 
@@ -135,7 +135,7 @@ impl Group {
 
     /// What this replica has counted since its start.
     pub(crate) fn counts(&self) -> (&Activity, KeyEvents) {
-        let Lookups { hits, misses } = self.lookups().all;
+        let Lookups { hits, misses, .. } = self.lookups();
         (
             &self.activity,
             KeyEvents {
@@ -149,15 +149,15 @@ impl Group {
     }
 
     #[inline]
-    pub(crate) fn lookups(&self) -> LookupCounts {
-        self.store().map(Store::lookup_counts).unwrap_or_default()
+    pub(crate) fn lookups(&self) -> Lookups {
+        self.store().map(Store::lookups).unwrap_or_default()
     }
 
     /// Resets the hit and miss counters to `before`, for lookups whose replies no client receives from this replica.
     #[inline]
-    pub(super) fn restore_lookup_counts(&self, before: LookupCounts) {
+    pub(super) fn restore_lookups(&self, before: Lookups) {
         if let Some(store) = self.store() {
-            store.set_lookup_counts(before);
+            store.set_lookups(before);
         }
     }
 

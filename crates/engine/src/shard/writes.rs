@@ -377,7 +377,7 @@ impl Group {
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
             self.expired.add_change(expired_before, ExpiredCounts::of(self.store()));
         } else {
-            self.restore_lookup_counts(lookups);
+            self.restore_lookups(lookups);
         }
         if is_own
             && !self.is_busy()

@@ -12,13 +12,6 @@ pub struct Lookups {
     pub hits: u64,
     /// Lookups that did not find their key.
     pub misses: u64,
-}
-
-/// [`Lookups`], with the count for which that released struct has no field.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct LookupCounts {
-    /// All hits and misses.
-    pub all: Lookups,
     /// The misses of keys that were evicted recently.
     pub evicted_misses: u64,
 }
@@ -55,7 +48,11 @@ impl Store {
     /// The hits and misses so far.
     #[inline]
     pub fn lookups(&self) -> Lookups {
-        Lookups { hits: self.counters.hits.get(), misses: self.counters.misses.get() }
+        Lookups {
+            hits: self.counters.hits.get(),
+            misses: self.counters.misses.get(),
+            evicted_misses: self.counters.evicted_misses.get(),
+        }
     }
 
     /// Resets the hits and misses to an earlier reading, after a read whose reply is discarded.
@@ -63,21 +60,7 @@ impl Store {
     pub fn set_lookups(&self, lookups: Lookups) {
         self.counters.hits.set(lookups.hits);
         self.counters.misses.set(lookups.misses);
-    }
-
-    /// Like [`Store::lookups`], with all counts.
-    #[doc(hidden)]
-    #[inline]
-    pub fn lookup_counts(&self) -> LookupCounts {
-        LookupCounts { all: self.lookups(), evicted_misses: self.counters.evicted_misses.get() }
-    }
-
-    /// Like [`Store::set_lookups`], with all counts.
-    #[doc(hidden)]
-    #[inline]
-    pub fn set_lookup_counts(&self, counts: LookupCounts) {
-        self.set_lookups(counts.all);
-        self.counters.evicted_misses.set(counts.evicted_misses);
+        self.counters.evicted_misses.set(lookups.evicted_misses);
     }
 
     /// Number of keys that were removed because they expired.
@@ -119,7 +102,7 @@ mod tests {
             session.store.set_lookups(Lookups::default());
             session.now_ms += 10;
             session.run(line);
-            assert_eq!(session.store.lookups(), Lookups { hits, misses }, "{line}");
+            assert_eq!(session.store.lookups(), Lookups { hits, misses, evicted_misses: 0 }, "{line}");
         }
         assert_eq!(session.store.expired_keys(), 1);
     }

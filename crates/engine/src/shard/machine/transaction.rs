@@ -230,9 +230,9 @@ impl PartitionMachine {
             let context = ReadContext { now_ms, is_use: false, is_replica: false, steps: usize::MAX };
             let mut unseen = Vec::new();
             let unseen = &mut ReplyWriter::new(&mut unseen, Protocol::Resp2);
-            let lookups = self.store.lookup_counts();
+            let lookups = self.store.lookups();
             self.store.read_begin_in(database, &context, Command::Exists, keys, unseen, expired);
-            self.store.set_lookup_counts(lookups);
+            self.store.set_lookups(lookups);
         }
     }
 }

@@ -46,7 +46,7 @@ impl Group {
             }
             _ => {
                 out.truncate(start);
-                self.restore_lookup_counts(lookups);
+                self.restore_lookups(lookups);
                 PartRead::Declined
             }
         }

@@ -113,7 +113,7 @@ fn a_hand_that_is_behind_frees_keys_in_its_first_turn_but_none_in_use() {
 fn only_misses_of_evicted_keys_count_as_avoidable() {
     for (_, policy) in Policy::ALL.into_iter().filter(|(_, policy)| policy.evicts()) {
         let mut cache = Cache::new(policy);
-        let avoidable = |cache: &Cache| cache.session.store.lookup_counts().evicted_misses as usize;
+        let avoidable = |cache: &Cache| cache.session.store.lookups().evicted_misses as usize;
         (0..200).for_each(|n| cache.put("key", n % 100, 800));
         cache.read("unknown", 0..50);
         assert_eq!(avoidable(&cache), 0, "{policy:?}: a write is no miss");

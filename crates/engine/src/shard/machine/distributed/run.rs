@@ -92,10 +92,10 @@ impl Progress {
     /// Executes writes for about `steps` steps. Returns whether all are done.
     fn resume(&mut self, store: &mut Store, writes: &[u8], steps: usize) -> bool {
         // The `Try` has counted the hits and misses.
-        let lookups = store.lookup_counts();
+        let lookups = store.lookups();
         let is_done = self.execute_all(store, writes, steps);
         self.present.set(store);
-        store.set_lookup_counts(lookups);
+        store.set_lookups(lookups);
         is_done
     }
 

@@ -8,13 +8,13 @@ use crate::shard::Group;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_session::{Args, ClientCommand, OUTPUT_PAUSE_BYTES};
-use ringfort_store::{Name, internal::LookupCounts};
+use ringfort_store::{Lookups, Name};
 use ringfort_wire::request::CommandBody;
 use smallvec::SmallVec;
 use std::iter::once;
 
 /// The hits and misses that a group had before each of a command's reads.
-type EarlierLookups = SmallVec<[(u16, LookupCounts); 64]>;
+type EarlierLookups = SmallVec<[(u16, Lookups); 64]>;
 
 impl Core {
     /// Adds a read for each key to the open batch, or none.
@@ -65,10 +65,7 @@ impl Core {
             reply.truncate(start);
             // Go backwards, so that a group with several keys ends with its first reading.
             for (group, lookups) in earlier.into_iter().rev() {
-                self.groups
-                    .get(group)
-                    .and_then(Group::store)
-                    .inspect(|store| store.set_lookup_counts(lookups));
+                self.groups.get(group).and_then(Group::store).inspect(|store| store.set_lookups(lookups));
             }
         }
         is_answered
@@ -89,7 +86,7 @@ impl Core {
         }
         for (index, key) in (first..).zip(args.rest()) {
             if let Read::Here(read) = self.local_reads.ready.front()?.reads.get(index)? {
-                earlier.push((read.group, self.groups.get(read.group)?.store()?.lookup_counts()));
+                earlier.push((read.group, self.groups.get(read.group)?.store()?.lookups()));
             }
             // The whole reply gets the room of any other local read. A lane can wait until the client has room for more.
             if !self.answer_ready_read(index, once(key), reply) || reply.len() - start > OUTPUT_PAUSE_BYTES {
