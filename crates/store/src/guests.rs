@@ -20,17 +20,13 @@ mod tests;
 
 use ringfort_resp::{Command, ReplyWriter};
 
-use crate::{
-    Event, Store, VALUE_BYTES_MAX,
-    error::CommandError,
-    keyspace::{
-        Reader,
-        changes::{Cause, recorded::RecordedChange},
-    },
-    record::Record,
-    task::{BYTES_PER_STEP, Call, Inputs, Pace, Started},
-    types::element::Malformed,
-};
+use crate::error::CommandError;
+use crate::keyspace::Reader;
+use crate::keyspace::changes::{Cause, Change};
+use crate::record::Record;
+use crate::task::{BYTES_PER_STEP, Call, Inputs, Pace, Started};
+use crate::types::element::Malformed;
+use crate::{Event, Store, VALUE_BYTES_MAX};
 use record::DecodedRecord;
 
 /// Most bytes of an exported record, and of all changes of one command.
@@ -145,7 +141,7 @@ fn split_change(change: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u32::from_le_bytes(count) as usize)
 }
 
-fn encode_event(change: &RecordedChange) -> u8 {
+fn encode_event(change: &Change) -> u8 {
     let of_command = |command: Command| (command as u16 - MODULE_EVENT_OFFSET) as u8;
     change.module_command.map_or(change.event as u8, of_command) | if change.is_new { IS_NEW } else { 0 }
 }

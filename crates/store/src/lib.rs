@@ -83,7 +83,7 @@ pub mod internal {
     pub use crate::effects::EffectLog;
     pub use crate::eviction::clock::HandMove;
     pub use crate::export::Export;
-    pub use crate::keyspace::changes::recorded::{MODULE_CLASS, RecordedChange};
+    pub use crate::keyspace::changes::modules::MODULE_CLASS;
     pub use crate::keyspace::flushes::AppliedFlush;
     pub use crate::keyspace::moment::{Moment, named_keys, remove_due};
     pub use crate::keyspace::watch_versions::expiry::{has_expiry_changed, track_expiry};

@@ -3,7 +3,7 @@
 use super::machine::LossTimes;
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
-use ringfort_store::{Store, internal::RecordedChange};
+use ringfort_store::{Change, Store};
 use ringfort_wire::leads::LeaderTerm;
 
 impl Group {
@@ -84,7 +84,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn take_changes(&mut self) -> Vec<RecordedChange> {
+    pub(crate) fn take_changes(&mut self) -> Vec<Change> {
         match &mut self.machine {
             Machine::Partition(machine) => machine.take_changes(),
             Machine::Meta(_) => Vec::new(),

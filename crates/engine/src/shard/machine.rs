@@ -266,8 +266,8 @@ impl PartitionMachine {
         self.store.record_changes(classes);
     }
 
-    pub(super) fn take_changes(&mut self) -> Vec<ringfort_store::internal::RecordedChange> {
-        self.store.take_recorded_changes()
+    pub(super) fn take_changes(&mut self) -> Vec<ringfort_store::Change> {
+        self.store.take_changes()
     }
 
     pub(super) fn take_changes_gap(&mut self) -> bool {

@@ -5,16 +5,15 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use ringfort_resp::{Command, ReplyWriter};
 
-use super::{MOVED_BYTES_MAX, encode_change, encode_event, record::DecodedRecord};
-use crate::{
-    ApplyContext, Name, Store, Task,
-    commands::CopyOptions,
-    error::CommandError,
-    keyspace::changes::recorded::RecordedChange,
-    record::Record,
-    task::{BYTES_PER_STEP, Call, Pace, SEARCH},
-    types::element::Malformed,
-};
+use super::record::DecodedRecord;
+use super::{MOVED_BYTES_MAX, encode_change, encode_event};
+use crate::commands::CopyOptions;
+use crate::error::CommandError;
+use crate::keyspace::changes::Change;
+use crate::record::Record;
+use crate::task::{BYTES_PER_STEP, Call, Pace, SEARCH};
+use crate::types::element::Malformed;
+use crate::{ApplyContext, Name, Store, Task};
 
 impl Store {
     /// Like [`Store::apply_begin`], for a command some of whose keys lie in other stores, but changes nothing.
@@ -153,7 +152,7 @@ impl<'a> Scratch<'a> {
     }
 
     async fn write_reply(&mut self, answer: &[u8], call: &mut Call<'_>) -> Result<(), CommandError> {
-        let changes = self.store.take_recorded_changes();
+        let changes = self.store.take_changes();
         let changed = self.changed_keys(&changes);
         call.reply.array(1 + 3 * changed.len());
         call.reply.bulk(answer);
@@ -171,7 +170,7 @@ impl<'a> Scratch<'a> {
     }
 
     /// The keys that the command has changed, in the order of their first events, each with its encoded events.
-    fn changed_keys<'b>(&'b self, changes: &'b [RecordedChange]) -> Vec<(Name<'b>, Vec<u8>)> {
+    fn changed_keys<'b>(&'b self, changes: &'b [Change]) -> Vec<(Name<'b>, Vec<u8>)> {
         let (mut changed, mut indexes) = (Vec::new(), BTreeMap::new());
         for change in changes {
             let name = Name { key: &change.key, database: change.database };

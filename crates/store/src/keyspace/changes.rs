@@ -5,7 +5,7 @@
 //! event of a command therefore needs a feature level.
 
 mod held;
-pub(crate) mod recorded;
+pub(crate) mod modules;
 
 use ringfort_resp::Command;
 
@@ -13,7 +13,7 @@ use crate::{Name, Store, effects::CommandEvents, keyspace::watch_versions::Watch
 #[cfg(test)]
 pub(crate) use held::HELD_BYTES_MAX;
 use held::Held;
-use recorded::{MODULE_CLASS, RecordedChange};
+use modules::MODULE_CLASS;
 
 /// One change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct Change {
     /// Sequence number of the change within its entry. Changes of all classes are counted, so the number is the same on
     /// all replicas that record any class.
     pub number: u64,
+    /// The command that has made the change, if Redis has that command in a module.
+    pub module_command: Option<Command>,
 }
 
 /// A keyspace event, as in Redis's notifications.
@@ -366,7 +368,7 @@ pub(crate) struct Changes {
     /// Log index of the last observed change, and its sequence number within that entry.
     last: (u64, u64),
     pub(crate) cause: Cause,
-    list: Vec<RecordedChange>,
+    list: Vec<Change>,
     held: Held,
     pub(crate) of_command: CommandEvents,
 }
@@ -413,7 +415,7 @@ impl Changes {
             let first = self.list.len();
             self.push_written(name);
             if let Some(recorded) = self.list.get_mut(first) {
-                recorded.change.is_new = is_new;
+                recorded.is_new = is_new;
             }
         }
     }
@@ -512,9 +514,16 @@ impl Changes {
         let module_command = self.cause.module_command(event);
         let class = if module_command.is_some() { MODULE_CLASS } else { event.class() as u16 };
         if self.wanted & class != 0 && self.held.admit(key, &mut self.list) {
-            let change =
-                Change { event, key: key.to_vec(), database, is_new: false, index, position, number };
-            self.list.push(RecordedChange { change, module_command });
+            self.list.push(Change {
+                event,
+                key: key.to_vec(),
+                database,
+                is_new: false,
+                index,
+                position,
+                number,
+                module_command,
+            });
         }
     }
 }
@@ -540,7 +549,7 @@ impl Store {
     /// Takes the changes that were recorded since the last call, in order. The changes of an open undo log
     /// are left until it is committed.
     pub fn take_changes(&mut self) -> Vec<Change> {
-        self.take_recorded_changes().into_iter().map(|recorded| recorded.change).collect()
+        self.changes.take_released()
     }
 }
 

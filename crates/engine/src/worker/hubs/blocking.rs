@@ -15,12 +15,11 @@ mod wait_queue;
 
 use super::HubService;
 use crate::clock::Now;
-use crate::log::{Disk, Log, stored_id};
+use crate::log::{Log, stored_id};
 use crate::shard::Group;
 use crate::worker::ports::PortTable;
 use ack_waiters::AckWaiters;
 use condition::WaitCondition;
-use ringfort_store::internal::RecordedChange;
 use ringfort_store::{Change, Event, EventClass, Name, Store};
 use ringfort_wire::WireError;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX, WAIT_ENTRY_BYTES};
@@ -402,7 +401,7 @@ impl Blocking {
         blocked.map_or(0, |blocked| if blocked.removal_waiters == 0 { FILLING } else { FILLING | ENDING })
     }
 
-    pub(super) fn take_changes(&mut self, partition: u16, changes: &[RecordedChange]) {
+    pub(super) fn take_changes(&mut self, partition: u16, changes: &[Change]) {
         if let Some(blocked) = self.by_partition.get_mut(&partition).filter(|_| !changes.is_empty()) {
             changes.iter().for_each(|change| blocked.keys.mark_ready(change));
             self.due.insert(partition);

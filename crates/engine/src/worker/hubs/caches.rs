@@ -7,7 +7,6 @@ use super::HubService;
 use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
-use ringfort_store::internal::RecordedChange;
 use ringfort_store::{Change, Event};
 use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
 use ringfort_wire::leads::LeaderTerm;
@@ -103,7 +102,7 @@ impl HubService {
     pub(super) fn invalidate(
         &mut self,
         partition: u16,
-        changes: &[RecordedChange],
+        changes: &[Change],
         origin_of: impl Fn(&Change) -> Origin,
         ports: &mut PortTable,
     ) {

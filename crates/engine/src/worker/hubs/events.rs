@@ -7,7 +7,7 @@
 use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
-use ringfort_store::internal::{MODULE_CLASS, RecordedChange};
+use ringfort_store::internal::MODULE_CLASS;
 use ringfort_store::{Change, Event, EventClass};
 use ringfort_wire::hub::{HubEvent, Topic};
 use ringfort_wire::settings::EventLetters;
@@ -101,7 +101,7 @@ impl HubService {
     pub(super) fn publish_changes(
         &mut self,
         partition: u16,
-        changes: &[RecordedChange],
+        changes: &[Change],
         applied: Option<u64>,
         ports: &mut PortTable,
     ) {

@@ -7,7 +7,6 @@ use super::sequencer::Sequencer;
 use super::{AttachedHubs, HubService};
 use crate::shard::{Group, Origin};
 use crate::worker::ports::PortTable;
-use ringfort_store::internal::RecordedChange;
 use ringfort_store::{Change, DATABASES, Event};
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::internal::SealedEvent;
@@ -159,7 +158,15 @@ impl HubService {
 }
 
 /// The change that stands for a flush of `database` by the entry at `index`.
-fn flush_of(database: u8, index: u64) -> RecordedChange {
-    Change { event: Event::Flush, key: Vec::new(), database, is_new: false, index, position: 0, number: 0 }
-        .into()
+fn flush_of(database: u8, index: u64) -> Change {
+    Change {
+        event: Event::Flush,
+        key: Vec::new(),
+        database,
+        is_new: false,
+        index,
+        position: 0,
+        number: 0,
+        module_command: None,
+    }
 }

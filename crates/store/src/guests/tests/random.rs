@@ -52,7 +52,7 @@ type SeenEvent = (Vec<u8>, u8, Event, Option<Command>, bool);
 
 /// Removes all that has expired, and returns the events before that, ordered by key.
 fn settle(store: &mut Store, now_ms: u64) -> Vec<SeenEvent> {
-    let changes = store.take_recorded_changes().into_iter();
+    let changes = store.take_changes().into_iter();
     let events =
         changes.map(|it| (it.key.clone(), it.database, it.event, it.module_command, it.is_new)).collect();
     for key in store.due(now_ms, 1000) {

@@ -1,7 +1,8 @@
 //! Holds back the changes of an open undo log, so that nobody learns of a change that is then undone.
 
-use super::{Changes, RecordedChange};
-use crate::{Store, keyspace::watch_versions::Overwritten};
+use super::{Change, Changes};
+use crate::Store;
+use crate::keyspace::watch_versions::Overwritten;
 
 /// Maximum size of the changes that are held back. Beyond it they are dropped, and the commit reports a gap.
 pub(crate) const HELD_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 64 << 20 };
@@ -21,7 +22,7 @@ pub(super) struct Held {
     /// A version is saved only if it changes, so one log entry saves each tracked name at most once.
     versions: Vec<Overwritten>,
     /// The changes that a commit in slices has not yet put back into the list.
-    unreleased: std::vec::IntoIter<RecordedChange>,
+    unreleased: std::vec::IntoIter<Change>,
     /// Whether committed changes were dropped since [`Store::take_changes_gap`] was last called.
     has_gap: bool,
 }
@@ -97,7 +98,7 @@ impl Changes {
 
     /// Takes the changes that are not held back.
     #[inline]
-    pub(super) fn take_released(&mut self) -> Vec<RecordedChange> {
+    pub(super) fn take_released(&mut self) -> Vec<Change> {
         match &mut self.held.from {
             None => core::mem::take(&mut self.list),
             Some(from) => self.list.drain(..core::mem::take(from)).collect(),
@@ -109,9 +110,9 @@ impl Held {
     /// Counts a change of `key`, and returns whether it may be added to `list`. Drops the held changes if they have
     /// become too many.
     #[inline]
-    pub(super) fn admit(&mut self, key: &[u8], list: &mut Vec<RecordedChange>) -> bool {
+    pub(super) fn admit(&mut self, key: &[u8], list: &mut Vec<Change>) -> bool {
         let Some(from) = self.from else { return true };
-        self.bytes = self.bytes.saturating_add(size_of::<RecordedChange>() + key.len());
+        self.bytes = self.bytes.saturating_add(size_of::<Change>() + key.len());
         if self.bytes > HELD_BYTES_MAX && list.len() > from {
             list.truncate(from);
             list.shrink_to_fit();

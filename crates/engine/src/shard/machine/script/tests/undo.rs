@@ -82,11 +82,7 @@ impl Partition {
 
     /// Applies a command while a snapshot is written, and checks that the snapshot has the state before the command.
     /// Appends the events of each turn to `events`, and checks that no turn of a suspended run has more than its share.
-    fn write_during_snapshot(
-        &mut self,
-        body: &[u8],
-        events: &mut Vec<ringfort_store::internal::RecordedChange>,
-    ) -> String {
+    fn write_during_snapshot(&mut self, body: &[u8], events: &mut Vec<ringfort_store::Change>) -> String {
         let mut builder = EntryBuilder::default();
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
         self.index += 1;

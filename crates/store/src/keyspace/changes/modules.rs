@@ -1,25 +1,13 @@
-//! Changes in the form in which the store records them, which includes the events of documents and filters.
-//!
-//! [`Event`] is released and exhaustive, so it has no variants for those. They are a `Set` or a `Del` with their command.
-
-use core::ops::Deref;
+//! The changes of documents and filters, whose commands Redis has in modules. Each is a `Set` or a `Del` with its command.
 
 use ringfort_resp::Command;
 
 use super::{Cause, Change, Event};
-use crate::Store;
 
 /// The bit of documents and filters in the mask of [`Store::record_changes`], next to those of the other classes.
 pub const MODULE_CLASS: u16 = 1 << 9;
 
-/// A change, with the command that has made it if Redis has that command in a module.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordedChange {
-    pub(super) change: Change,
-    pub(crate) module_command: Option<Command>,
-}
-
-impl RecordedChange {
+impl Change {
     /// The letter of the keyspace event's class, and its name. `None` for a write to a filter, which has no event.
     pub fn notification(&self) -> Option<(u8, &'static str)> {
         match self.module_command {
@@ -30,20 +18,6 @@ impl RecordedChange {
     }
 }
 
-impl From<Change> for RecordedChange {
-    fn from(change: Change) -> Self {
-        Self { change, module_command: None }
-    }
-}
-
-impl Deref for RecordedChange {
-    type Target = Change;
-
-    fn deref(&self) -> &Change {
-        &self.change
-    }
-}
-
 impl Cause {
     /// The command on a document or filter that `event` stands for. The expiry of a key that it meets is not its event.
     pub(super) fn module_command(self, event: Event) -> Option<Command> {
@@ -51,14 +25,6 @@ impl Cause {
             (Self::Command(command), Event::Set | Event::Del) if command.is_of_module() => Some(command),
             _ => None,
         }
-    }
-}
-
-impl Store {
-    /// Like [`Store::take_changes`], with the commands on documents and filters.
-    #[doc(hidden)]
-    pub fn take_recorded_changes(&mut self) -> Vec<RecordedChange> {
-        self.changes.take_released()
     }
 }
 
@@ -83,7 +49,7 @@ mod tests {
         ] {
             session.now_ms += 1;
             session.run(line);
-            let changes = session.store.take_recorded_changes();
+            let changes = session.store.take_changes();
             assert_eq!(changes.iter().map(|it| it.notification()).collect::<Vec<_>>(), expected, "{line}");
         }
     }
