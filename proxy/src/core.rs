@@ -40,7 +40,7 @@ use ringfort_session::link::LinkId;
 use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, PIPELINE_MAX, PendingReads, ProcessInfo, Session};
-use ringfort_wire::{ClusterMap, MetaWrite};
+use ringfort_wire::{ClusterMap, MetaChange};
 use std::collections::BTreeMap;
 
 /// Interval between checks for expired deadlines and silent nodes, in µs.
@@ -226,7 +226,7 @@ impl Proxy {
     }
 
     /// Takes the changes that clients have requested from the meta group, each with its request number.
-    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
+    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaChange)> {
         self.meta_requests.take()
     }
 

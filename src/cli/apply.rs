@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::{LeaseStep, MetaChange};
+use ringfort_wire::internal::LeaseStep;
 use ringfort_wire::map::{DurabilityStep, MapGroup};
+use ringfort_wire::{ClusterMap, MetaChange};
 
 use super::access::find::{Proposal, Target, address_of, connect, description, query_json};
 use super::access::meta_group::MetaGroup;

@@ -26,8 +26,8 @@ use ringfort_session::open_files;
 use ringfort_wire::frame::clock::ClockRequest;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
-use ringfort_wire::internal::{FrameKind, MetaChange, SettingsReport, put_frame};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, PeerSecret, level};
+use ringfort_wire::internal::{FrameKind, SettingsReport, put_frame};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, MetaChange, PeerSecret, level};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -437,7 +437,7 @@ impl Control {
     /// Sends a write to the meta group, and returns the resulting map.
     pub(super) async fn submit(&self, map: &ClusterMap, write: &MetaChange) -> Result<ClusterMap, String> {
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
-        meta::internal::submit(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await
+        meta::submit(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await
     }
 
     /// Tells clients and tools why the node does not start yet, and logs each new reason.

@@ -20,7 +20,7 @@ use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Request, RequestKind, Status};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
-use ringfort_wire::{MetaAnswer, MetaWrite, carried};
+use ringfort_wire::{MetaAnswer, MetaChange, carried};
 use std::sync::Arc;
 
 /// The name and bytes of each seed of a target, sorted by name.
@@ -356,7 +356,7 @@ fn stream_entry() -> Vec<u8> {
 
 fn machine() -> Vec<(&'static str, Vec<u8>)> {
     let mut meta = EntryBuilder::default();
-    let write = MetaWrite::Set([("timeout".to_owned(), "7".to_owned())].into()).to_json();
+    let write = MetaChange::Set([("timeout".to_owned(), "7".to_owned())].into()).to_json();
     meta.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &write });
     vec![
         ("entry", with(&[0xff], &entry())),
@@ -489,15 +489,15 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
 
     let mut meta = vec![0, 5];
     let writes = [
-        MetaWrite::Set([("timeout".to_owned(), "7".to_owned())].into()),
-        MetaWrite::TlsClient(NodeId("n1".into()), Some(([127, 0, 0, 1], 7).into())),
-        MetaWrite::Lead(2, NodeId("n3".into())),
-        MetaWrite::Replace {
+        MetaChange::Set([("timeout".to_owned(), "7".to_owned())].into()),
+        MetaChange::TlsClient(NodeId("n1".into()), Some(([127, 0, 0, 1], 7).into())),
+        MetaChange::Lead(2, NodeId("n3".into())),
+        MetaChange::Replace {
             node: NodeId("n2".into()),
             old_store: format!("{:032x}", 2),
             new_store: format!("{:032x}", 77),
         },
-        MetaWrite::Left(vec![(0, vec![2]), (1, vec![5])]),
+        MetaChange::Left(vec![(0, vec![2]), (1, vec![5])]),
     ];
     for write in &writes {
         frame::put(&mut meta, Kind::MetaWrite, |out| out.extend_from_slice(&write.to_json()));

@@ -1,6 +1,6 @@
 //! A workload that changes cluster settings during faults, and checks that the changes are atomic and ordered.
 
-use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite};
+use ringfort_wire::{ClusterMap, MetaAnswer, MetaChange};
 
 /// Longest time between two changes, µs.
 pub(crate) const EVERY_US: u64 = 300_000;
@@ -30,7 +30,7 @@ impl Settings {
         self.asked.push(Asked { at: now, acknowledged_at: None });
         let number = self.asked.len();
         let pairs = ["timeout", "slowlog-max-len"].map(|name| (name.to_owned(), number.to_string()));
-        (number as u64, MetaWrite::Set(pairs.into()).to_json())
+        (number as u64, MetaChange::Set(pairs.into()).to_json())
     }
 
     /// Records the end of the faults. A change requested from now on must succeed.

@@ -6,7 +6,7 @@ use core::cell::Cell;
 use core::time::Duration;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::map::MapNode;
-use ringfort_wire::{ClusterMap, Kind, MetaAnswer, MetaWrite, PeerSecret, frame};
+use ringfort_wire::{ClusterMap, Kind, MetaAnswer, MetaChange, PeerSecret, frame};
 use std::collections::VecDeque;
 use std::io;
 use tokio::time::timeout;
@@ -25,69 +25,22 @@ const UNREACHABLE: &str =
 const IN_DOUBT: &str = "ERR outcome unknown: the meta group did not confirm the change in time; it may or may not be made. \
                         Asking for the same again does no harm";
 
-/// Sends a change to the meta group's leader, and returns a map that includes it.
+/// Sends a change to the meta group's leader, and returns a map that includes it. Also tries the addresses in `directory`.
 ///
-/// Retries for up to `time`, which is safe because every [`MetaWrite`] is idempotent.
-///
-/// # Errors
-/// The text of the error reply: the change was refused, or the leader did not confirm it in time.
-pub async fn write(
-    map: &ClusterMap,
-    hello: &Hello,
-    secret: Option<&PeerSecret>,
-    write: &MetaWrite,
-    time: Duration,
-) -> Result<ClusterMap, String> {
-    write_by(&Directory::default(), map, hello, secret, write, time).await
-}
-
-/// Like [`write()`], but also tries the nodes' addresses in `directory`.
+/// Retries for up to `time`, which is safe because every [`MetaChange`] is idempotent.
 ///
 /// # Errors
 /// The text of the error reply: the change was refused, or the leader did not confirm it in time.
-pub async fn write_by(
+pub async fn submit(
     directory: &Directory,
     map: &ClusterMap,
     hello: &Hello,
     secret: Option<&PeerSecret>,
-    write: &MetaWrite,
-    time: Duration,
-) -> Result<ClusterMap, String> {
-    send(directory, map, hello, secret, write.to_json(), time).await
-}
-
-/// Items for Ringfort's own crates. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    use super::{ClusterMap, Directory, Duration, Hello, PeerSecret};
-    use ringfort_wire::internal::MetaChange;
-
-    /// Like [`write_by`](super::write_by), for any operation of the meta group.
-    ///
-    /// # Errors
-    /// The text of the error reply: the change was refused, or the leader did not confirm it in time.
-    pub async fn submit(
-        directory: &Directory,
-        map: &ClusterMap,
-        hello: &Hello,
-        secret: Option<&PeerSecret>,
-        change: &MetaChange,
-        time: Duration,
-    ) -> Result<ClusterMap, String> {
-        super::send(directory, map, hello, secret, change.to_json(), time).await
-    }
-}
-
-async fn send(
-    directory: &Directory,
-    map: &ClusterMap,
-    hello: &Hello,
-    secret: Option<&PeerSecret>,
-    json: Vec<u8>,
+    change: &MetaChange,
     time: Duration,
 ) -> Result<ClusterMap, String> {
     let mut question = Vec::new();
-    frame::put(&mut question, Kind::MetaWrite, |out| out.extend(json));
+    frame::put(&mut question, Kind::MetaWrite, |out| out.extend(change.to_json()));
     let asker = Asker { directory, map, hello, secret, question, is_in_doubt: Cell::new(false) };
     match timeout(time, asker.ask_all()).await {
         Ok(outcome) => outcome,

@@ -8,16 +8,16 @@ pub use access::wait_until_everywhere;
 
 use crate::access_lease::needs_lease;
 use crate::directory::Directory;
-use crate::meta::internal::submit;
+use crate::meta::submit;
 use crate::system::random;
 use core::time::Duration;
 use ringfort_session::clients::CLOCK_SKEW_MAX_MS;
 use ringfort_session::functions::examine;
 use ringfort_wire::functions::Change;
 use ringfort_wire::hello::Hello;
-use ringfort_wire::internal::{MetaChange, is_read_by_replicas};
+use ringfort_wire::internal::is_read_by_replicas;
 use ringfort_wire::map::ACCESS_SETTINGS;
-use ringfort_wire::{ClusterMap, MetaWrite, PeerSecret, acl};
+use ringfort_wire::{ClusterMap, MetaChange, PeerSecret, acl};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -41,13 +41,12 @@ static CHANGING_FUNCTIONS: Mutex<()> = Mutex::const_new(());
 /// # Errors
 /// The text of the error reply.
 pub async fn run(
-    write: MetaWrite,
+    mut write: MetaChange,
     (hello, secret): (&Hello, Option<&PeerSecret>),
     time: Duration,
     known: impl FnOnce() -> Option<ClusterMap>,
     take: impl FnOnce(ClusterMap) -> Result<(), String>,
 ) -> Result<(), String> {
-    let mut write = MetaChange::from(write);
     let mut turn = None;
     if let MetaChange::Functions(change) = &mut write {
         turn = Some(tokio::time::timeout(time, CHANGING_FUNCTIONS.lock()).await.map_err(|_| QUEUED)?);

@@ -22,8 +22,7 @@ use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{SLOTS, Slot, UNSHARDED_DATABASES, unsharded_slot};
-use ringfort_wire::internal::MetaChange;
-use ringfort_wire::level;
+use ringfort_wire::{MetaChange, level};
 
 /// The error of a node's own port for keys in several slots, as in Redis Cluster.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";

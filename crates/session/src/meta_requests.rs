@@ -4,7 +4,7 @@
 
 use crate::Ticket;
 use crate::slab::Slab;
-use ringfort_wire::MetaWrite;
+use ringfort_wire::MetaChange;
 
 /// Most meta requests in flight for one worker. Further ones are answered with [`TOO_MANY`].
 pub const META_REQUESTS_MAX: usize = 64;
@@ -16,12 +16,12 @@ pub const TOO_MANY: &str =
 #[derive(Debug, Default)]
 pub struct MetaRequests {
     in_flight: Slab<(u64, Ticket)>,
-    new: Vec<(u64, MetaWrite)>,
+    new: Vec<(u64, MetaChange)>,
 }
 
 impl MetaRequests {
     /// Starts a meta request for a client's command. Returns `false` if too many are in flight.
-    pub fn begin(&mut self, client: u64, ticket: Ticket, write: MetaWrite) -> bool {
+    pub fn begin(&mut self, client: u64, ticket: Ticket, write: MetaChange) -> bool {
         let has_room = self.in_flight.len() < META_REQUESTS_MAX;
         if has_room {
             let id = self.in_flight.insert((client, ticket));
@@ -31,7 +31,7 @@ impl MetaRequests {
     }
 
     /// Takes the requests that were started since the last call, with their ids.
-    pub fn take(&mut self) -> Vec<(u64, MetaWrite)> {
+    pub fn take(&mut self) -> Vec<(u64, MetaChange)> {
         core::mem::take(&mut self.new)
     }
 

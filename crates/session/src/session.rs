@@ -44,7 +44,7 @@ use crate::replies::unread::Flow;
 use crate::replies::{ReplyQueue, pushes};
 use crate::{Slots, Ticket};
 use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
-use ringfort_wire::MetaWrite;
+use ringfort_wire::MetaChange;
 use std::collections::BTreeMap;
 
 /// Most unanswered commands of one session (fewer while its replies are large); at the limit it stops decoding and its caller stops reading the socket.
@@ -159,7 +159,7 @@ pub struct Session {
     /// When the connection was closed, µs; see [`Session::outlives_connection`].
     pub(crate) departed_us: Option<u64>,
     /// A change for the meta group that the caller has not taken yet.
-    meta_request: Option<(Ticket, MetaWrite)>,
+    meta_request: Option<(Ticket, MetaChange)>,
     pub(crate) cluster_query: Option<Box<AwaitedQuery>>,
     /// A command that later ones depend on, such as a meta request or WATCH. Nothing more is decoded until it is
     /// answered.

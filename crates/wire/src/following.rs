@@ -423,7 +423,7 @@ fn is_zero(number: &u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::MetaWrite;
+    use crate::MetaChange;
 
     fn claim(following: &mut Following, id: u32, databases: u32) {
         following.apply(Change::Claim { id, databases, version: following.version() as u32 });
@@ -566,9 +566,10 @@ mod tests {
             (Change::Promote(8), 3, 0, 1),
             (Change::Forget(8), 3, 0, 0),
         ] {
-            let MetaWrite::Set(pairs) = change.to_write() else { panic!("another kind of write") };
+            let json = MetaChange::Import(change).to_json();
+            let Ok(MetaChange::Import(decoded)) = MetaChange::from_json(&json) else { panic!("{change:?}") };
             for _ in 0..2 {
-                following.apply(Change::from_pairs(&pairs).unwrap());
+                following.apply(decoded);
                 let state = (following.version(), following.databases(), following.imports().len());
                 assert_eq!(state, (version, databases, imports), "{change:?}");
             }

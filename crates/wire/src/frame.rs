@@ -57,7 +57,7 @@ pub enum Kind {
     /// The cluster map, as JSON. The body is empty if the node has no newer map. Sent to a node of level 8 or
     /// later, it is the first map of a recovered cluster; the answer is a [`Kind::MetaAnswer`].
     Map = 21,
-    /// A change for the meta group ([`crate::MetaWrite`]).
+    /// A change for the meta group ([`crate::MetaChange`]).
     MetaWrite = 22,
     /// The answer to a meta write ([`crate::MetaAnswer`]).
     MetaAnswer = 23,
@@ -73,8 +73,8 @@ pub enum Kind {
     SnapshotChunk = 32,
     /// Ends a snapshot transfer.
     SnapshotEnd = 33,
-    /// On a Raft link, a group's report to the meta group ([`crate::MetaWrite::Left`]), which is never answered. On a
-    /// control link, a node's request to be admitted ([`crate::MetaWrite::Replace`]), whose answer is empty or the
+    /// On a Raft link, a group's report to the meta group ([`crate::MetaChange::Left`]), which is never answered. On a
+    /// control link, a node's request to be admitted ([`crate::MetaChange::Replace`]), whose answer is empty or the
     /// reason for refusing.
     MetaReport = 34,
     /// Asks a node for its state before a cluster exists.

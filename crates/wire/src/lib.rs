@@ -35,7 +35,6 @@ pub mod acl;
 pub mod backup;
 pub mod budget;
 pub mod carried;
-mod compat;
 pub mod distributed;
 pub mod entry;
 #[doc(hidden)]
@@ -64,7 +63,7 @@ pub mod working;
 
 pub use frame::{FRAME_BYTES_MAX, Kind, WireError};
 pub use map::ClusterMap;
-pub use meta::{Apply, Down, Member, MetaAnswer, MetaWrite, QuarantineReport};
+pub use meta::{Apply, Down, Member, MetaAnswer, MetaChange, QuarantineReport};
 pub use request::{Reply, Request, RequestKind, Status};
 pub use ringfort_resp::level;
 pub use secret::PeerSecret;
@@ -92,7 +91,6 @@ pub mod internal {
     pub use crate::map::succession::{
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };
-    pub use crate::meta::change::MetaChange;
     pub use crate::put_back::{EXPIRING, KeyExpiry, put_key_expiry, take_key_expiry};
     pub use crate::stamps::{NEXT_STAMPS, Sequence, Stamp};
     pub use crate::worker_stats::report::WorkerReport;

@@ -2,88 +2,25 @@
 //!
 //! | frame | body |
 //! | --- | --- |
-//! | [`Kind::MetaWrite`] | a [`MetaWrite`] as JSON |
+//! | [`Kind::MetaWrite`] | a [`MetaChange`] as JSON |
 //! | [`Kind::MetaAnswer`] | 1 byte: 0 done, 1 not the leader, 2 refused, 3 ask again; then the map as JSON, the leader's node id, the error, nothing |
 //!
-//! Every [`MetaWrite`] is idempotent, so a sender that gets no answer simply retries.
+//! Every [`MetaChange`] is idempotent, so a sender that gets no answer simply retries.
 
-pub(crate) mod change;
-pub(crate) mod codec;
+mod change;
+mod codec;
+
+pub use change::MetaChange;
 
 use crate::frame::{self, Kind, Reader, WireError};
-use crate::map::{MapQuarantine, Moving, WorkerPorts};
-use core::net::SocketAddr;
+use crate::map::{MapQuarantine, Moving};
 use ringfort_ring::{NodeId, Seats};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// Maximum number of settings in the map.
 pub const SETTINGS_MAX: usize = 256;
 /// Maximum total size of the settings' names and values, in bytes.
 pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
-
-/// A change of the cluster map that depends on the map at the moment it is made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum MetaWrite {
-    /// Changes the given [settings](crate::settings), and keeps the others. From
-    /// [`level::BOUNDS`](crate::level::BOUNDS) on, it may carry a [change of an import](crate::following::Change) or
-    /// [of the durability](crate::map::DurabilityStep) or [of users](crate::acl::Change) instead.
-    Set(BTreeMap<String, String>),
-    /// Sets a node's address for TLS clients; `None` if it has none.
-    TlsClient(NodeId, Option<SocketAddr>),
-    /// Sets the ports of a node's workers; `None` if they have none of their own. Needs
-    /// [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
-    WorkerPorts(NodeId, Option<WorkerPorts>),
-    /// Sets a node's addresses. Needs [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
-    Addresses(Addresses),
-    /// Makes a node the preferred leader of a partition. The node must hold one of its replicas.
-    Lead(u16, NodeId),
-    /// With `true`, drains a node: it leads no group that another node can lead. `false` undoes that.
-    Drain(NodeId, bool),
-    /// Replaces every replica in a node's lost data folder with a new one in its current folder.
-    Replace {
-        /// The node.
-        node: NodeId,
-        /// The folder that the cluster knew, as hexadecimal digits.
-        old_store: String,
-        /// The folder that the node has now.
-        new_store: String,
-    },
-    /// Sets the members and the target placement of the partitions.
-    Apply(Box<Apply>),
-    /// Aborts the membership change in progress, and restores the previous state.
-    Abort,
-    /// A node's heartbeat to the leader of the meta group. It is never written to the log.
-    Here(NodeId),
-    /// Sets which nodes are down, as determined by the leader of the meta group.
-    Down(Box<Down>),
-    /// Raises the cluster's feature level; a lower level changes nothing. The meta leader first checks that everyone
-    /// supports it.
-    Level(u16),
-    /// Reports, per group, the replicas that have become voters.
-    Arrived(Vec<(u16, Vec<u64>)>),
-    /// Reports, per group, the replicas that no longer take part.
-    Left(Vec<(u16, Vec<u64>)>),
-    /// Reports quarantined replicas.
-    Aside(Vec<QuarantineReport>),
-    /// Gives the seats of quarantined replicas to new ones, in groups that have a leader. Holds pairs of group and
-    /// replica.
-    Reseat(Vec<(u16, u64)>),
-    /// Restarts a group from its surviving data, if it is still in the given incarnation.
-    Recover {
-        /// The group.
-        group: u16,
-        /// The group's current incarnation.
-        incarnation: u32,
-        /// Whether an operator accepts that more than the last second of writes may be lost.
-        #[serde(default)]
-        accept_loss: bool,
-    },
-    /// Changes the function libraries. The outcome is recorded in the map. Needs
-    /// [`level::SCRIPTS`](crate::level::SCRIPTS).
-    Functions(Box<crate::functions::Change>),
-}
 
 /// A node's addresses, each as `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,7 +84,7 @@ pub struct Member {
     pub zone: String,
 }
 
-/// Maximum number of reports in one [`MetaWrite::Aside`].
+/// Maximum number of reports in one [`MetaChange::Aside`].
 pub const QUARANTINE_REPORTS_MAX: usize = 256;
 
 /// A quarantined replica's report to the meta group.
@@ -162,22 +99,7 @@ pub struct QuarantineReport {
     pub aside: MapQuarantine,
 }
 
-impl MetaWrite {
-    /// The change as JSON: the body of its frame, and of its operation in the meta group's log.
-    pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a change has only string keys and plain values")
-    }
-
-    /// Parses a change from JSON.
-    ///
-    /// # Errors
-    /// The bytes are not a change that this version knows.
-    pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|e| format!("change of the cluster map: {e}"))
-    }
-}
-
-/// The outcome of a [`MetaWrite`].
+/// The outcome of a [`MetaChange`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetaAnswer {
     /// The change is applied. Holds a map that includes it, as JSON.
@@ -249,16 +171,16 @@ mod tests {
 
     #[test]
     fn an_address_is_one_json_object() {
-        let write = MetaWrite::TlsClient(NodeId("n1".into()), Some("127.0.0.1:7".parse().unwrap()));
+        let write = MetaChange::TlsClient(NodeId("n1".into()), Some("127.0.0.1:7".parse().unwrap()));
         assert_eq!(write.to_json(), br#"{"tls_client":["n1","127.0.0.1:7"]}"#);
-        assert_eq!(MetaWrite::from_json(&write.to_json()), Ok(write));
+        assert_eq!(MetaChange::from_json(&write.to_json()), Ok(write));
     }
 
     #[test]
     fn a_change_of_settings_is_one_json_object() {
-        let write = MetaWrite::Set([("timeout".to_owned(), "5".to_owned())].into());
+        let write = MetaChange::Set([("timeout".to_owned(), "5".to_owned())].into());
         assert_eq!(write.to_json(), br#"{"set":{"timeout":"5"}}"#);
-        assert_eq!(MetaWrite::from_json(&write.to_json()), Ok(write));
-        assert!(MetaWrite::from_json(b"{}").is_err());
+        assert_eq!(MetaChange::from_json(&write.to_json()), Ok(write));
+        assert!(MetaChange::from_json(b"{}").is_err());
     }
 }

@@ -16,7 +16,7 @@ use ringfort_ring::NodeId;
 use ringfort_session::ProcessInfo;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::{ClusterMap, MetaWrite};
+use ringfort_wire::{ClusterMap, MetaChange};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -281,7 +281,7 @@ impl Worker {
     }
 
     /// Sends a client's change to the meta group, and answers the client.
-    async fn run_meta_request(self: Rc<Self>, meta_request: u64, write: MetaWrite) {
+    async fn run_meta_request(self: Rc<Self>, meta_request: u64, write: MetaChange) {
         let cluster_id = self.core.borrow().map().map_or(0, |map| map.cluster_id);
         let (hello, options) =
             (link::hello(Channel::Control, cluster_id, self.number, 0), &self.shared.options);

@@ -1,7 +1,7 @@
 //! Sends changes to the meta group, through the peer ports of its nodes.
 
 use ringfort_net::directory::Directory;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::MetaChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -129,14 +129,8 @@ impl MetaGroup {
     /// The text of the error reply: the change was refused, or was not confirmed in time.
     pub(in crate::cli) fn write(&self, map: &ClusterMap, change: &MetaChange) -> Result<ClusterMap, String> {
         let directory = Directory::default();
-        let answer = meta::internal::submit(
-            &directory,
-            map,
-            &self.hello,
-            self.secret.as_ref(),
-            change,
-            REQUEST_TIMEOUT,
-        );
+        let answer =
+            meta::submit(&directory, map, &self.hello, self.secret.as_ref(), change, REQUEST_TIMEOUT);
         let map = self.runtime.block_on(answer)?;
         let changes_access = match change {
             MetaChange::Users(change) => !change.is_empty(),

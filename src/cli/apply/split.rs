@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use ringfort_client::terminal::escape;
 use ringfort_ring::PartitionCount;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
+use ringfort_wire::{ClusterMap, MetaChange};
 
 use super::PLAN_AGAIN;
 use super::steps::PlanSteps;

@@ -4,8 +4,7 @@
 //! has been accepted: by then the partitions may have split, or keys been evicted.
 
 use ringfort_resp::internal::ErrorClass;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{ClusterMap, MetaChange};
 
 /// Sends one request. Returns a map that includes it, or the text of the error reply.
 type Write<'a> = &'a dyn Fn(&ClusterMap, &MetaChange) -> Result<ClusterMap, String>;

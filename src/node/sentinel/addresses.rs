@@ -7,8 +7,7 @@
 use crate::config::{Config, NodeConfig};
 use ringfort_cluster::internal::addresses::SENTINELS;
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{ClusterMap, MetaChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -20,7 +20,7 @@ use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::{CommandBody, Reply, Request, Status};
 use ringfort_wire::worker_stats::WorkerStats;
-use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite, PeerSecret, carried, settings};
+use ringfort_wire::{ClusterMap, MetaAnswer, MetaChange, PeerSecret, carried, settings};
 use std::sync::OnceLock;
 
 use super::input::{Input, pieces};
@@ -111,8 +111,8 @@ pub fn body(kind: u8, bytes: &[u8]) {
             }
         }
         22 | 34 => {
-            if let Ok(write) = MetaWrite::from_json(bytes) {
-                assert_eq!(MetaWrite::from_json(&write.to_json()), Ok(write));
+            if let Ok(write) = MetaChange::from_json(bytes) {
+                assert_eq!(MetaChange::from_json(&write.to_json()), Ok(write));
                 meta(bytes);
             }
         }
@@ -314,8 +314,8 @@ fn meta(body: &[u8]) {
     }
     assert_eq!(one.digest(), other.digest());
     let map = one.map().expect("it was set");
-    // Only a `MetaWrite` must keep the map valid. A whole new map is trusted, because only nodes propose one.
-    if MetaWrite::from_json(body).is_ok() {
+    // Only a `MetaChange` must keep the map valid. A whole new map is trusted, because only nodes propose one.
+    if MetaChange::from_json(body).is_ok() {
         assert_eq!(ClusterMap::from_json(&map.to_json()).as_ref(), Ok(map));
         assert!(1 <= map.epoch);
         use_map(map);

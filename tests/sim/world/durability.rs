@@ -12,6 +12,7 @@ use crate::options::SECOND;
 use crate::transaction::Pair;
 use ringfort_engine::log::stored_id;
 use ringfort_engine::shard::invariants::synced_under_fsync;
+use ringfort_wire::MetaChange;
 use ringfort_wire::map::DurabilityStep;
 
 /// The request number of changes of the durability.
@@ -56,7 +57,7 @@ impl World {
         let map = self.newest_map();
         let request = DurabilityStep::Request { fsync: !map.wants_fsync(), planned_epoch: map.planned_epoch };
         self.line(|| format!("all nodes are asked for {request:?}"));
-        self.ask_all_nodes(DURABILITY, &request.to_write().to_json());
+        self.ask_all_nodes(DURABILITY, &MetaChange::Durability(request).to_json());
     }
 
     /// Sends a change of the map to every running node.

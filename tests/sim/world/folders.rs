@@ -4,7 +4,7 @@ use super::{Event, World};
 use crate::node::{Death, Node};
 use crate::options::SECOND;
 use crate::settings;
-use ringfort_wire::{ClusterMap, MetaWrite};
+use ringfort_wire::{ClusterMap, MetaChange};
 use std::collections::BTreeSet;
 
 /// Longest time between two of a node's requests for a newer map.
@@ -90,7 +90,7 @@ impl World {
     }
 
     fn request_rejoin(&mut self, node: usize, old_store: u128, others: &[usize]) {
-        let write = MetaWrite::Replace {
+        let write = MetaChange::Replace {
             node: self.nodes[node].id.clone(),
             old_store: format!("{old_store:032x}"),
             new_store: format!("{:032x}", self.nodes[node].store_id),

@@ -9,7 +9,7 @@ use ringfort_engine::shard::invariants as laws;
 use ringfort_resp::commands;
 use ringfort_session::functions::{examine, named};
 use ringfort_wire::functions::{Action, Change};
-use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite};
+use ringfort_wire::{ClusterMap, MetaAnswer, MetaChange};
 
 /// The request number of all library changes, which identifies their answers.
 pub(super) const FUNCTIONS: u64 = 1 << 42;
@@ -70,7 +70,7 @@ impl World {
         examine(&mut libraries).unwrap();
         let known_epoch = self.functions.known_epochs[id as usize];
         let change = Change { id, known_epoch, may_repeat: false, action: Action::Replace, libraries };
-        let json = MetaWrite::Functions(Box::new(change)).to_json();
+        let json = MetaChange::Functions(Box::new(change)).to_json();
         for node in 0..self.nodes.len() {
             let Some(core) = &mut self.nodes[node].workers[0].core else { continue };
             core.meta_write(FUNCTIONS, &json);

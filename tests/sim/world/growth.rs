@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::options::SECOND;
 use ringfort_cluster::meta::moves::aim_of;
 use ringfort_wire::map::Moving;
-use ringfort_wire::{Apply, ClusterMap, MetaWrite};
+use ringfort_wire::{Apply, ClusterMap, MetaChange};
 
 /// Time between two looks of the operator.
 const EVERY_US: u64 = SECOND / 4;
@@ -95,7 +95,7 @@ impl World {
             moving: Moving { at_once: 8, ..map.moving },
             meta: aim_of(&map.meta),
         };
-        self.ask_all_nodes(CHANGES, &MetaWrite::Apply(Box::new(apply)).to_json());
+        self.ask_all_nodes(CHANGES, &MetaChange::Apply(Box::new(apply)).to_json());
     }
 }
 

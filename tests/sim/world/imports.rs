@@ -12,6 +12,7 @@ use super::{Event, World, restores};
 use crate::options::{Options, has_memory_limit};
 use ringfort_engine::shard::invariants::{changed_by_import_alone, keeps_its_databases};
 use ringfort_resp::reply::Value;
+use ringfort_wire::MetaChange;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::Completed;
 
@@ -119,7 +120,7 @@ impl World {
 
     /// Sends a change to every node, of which only the meta group's leader takes it.
     pub(super) fn change_imports(&mut self, change: Change) {
-        self.ask_all_nodes(IMPORTS, &change.to_write().to_json());
+        self.ask_all_nodes(IMPORTS, &MetaChange::Import(change).to_json());
     }
 
     fn begin_import_call(&mut self) -> Option<Call> {

@@ -8,9 +8,8 @@ use crate::node::Death;
 use crate::options::SECOND;
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::invariants::internal::{lowest_tier_leads, transfers_end};
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::MapNode;
-use ringfort_wire::{ClusterMap, GroupId, MetaWrite};
+use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 
 /// The request number of the operator's changes.
 pub(super) const LEADERS: u64 = 1 << 45;
@@ -54,8 +53,8 @@ impl World {
             1 => prefer("auto"),
             2 | 3 => prefer(&node.id.0),
             4 | 5 => prefer(&node.zone),
-            6 => MetaWrite::Drain(node.id, !node.is_drained).into(),
-            _ => MetaWrite::Lead(self.rng.below(self.partitions().get().into()) as u16, node.id).into(),
+            6 => MetaChange::Drain(node.id, !node.is_drained),
+            _ => MetaChange::Lead(self.rng.below(self.partitions().get().into()) as u16, node.id),
         };
         self.line(|| format!("all nodes are asked for {change:?}"));
         self.ask_all_nodes(LEADERS, &change.to_json());

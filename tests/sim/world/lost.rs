@@ -18,9 +18,9 @@ use ringfort_engine::shard::invariants::internal::{
 };
 use ringfort_loadgen::linear::Op;
 use ringfort_testing::Rng;
-use ringfort_wire::internal::{LeaseStep, MetaChange};
+use ringfort_wire::internal::LeaseStep;
 use ringfort_wire::settings::ATOMIC_MULTIKEY;
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 use std::collections::BTreeMap;
 
 /// The request number of the operator's changes.

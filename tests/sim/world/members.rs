@@ -9,7 +9,7 @@ use crate::options::{Fault, SECOND};
 use ringfort_cluster::meta::moves::aim_of;
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_ring::{NodeId, NodeSpec, Placement, Seats, place};
-use ringfort_wire::{Apply, ClusterMap, GroupId, Member, MetaWrite};
+use ringfort_wire::{Apply, ClusterMap, GroupId, Member, MetaChange};
 
 /// Base of the request numbers of membership changes. It separates them from changes of settings, which count from 1.
 pub(super) const CHANGES: u64 = 1 << 40;
@@ -36,10 +36,10 @@ impl World {
             return;
         }
         let write = if map.change.is_some() && self.rng.one_in(4) {
-            MetaWrite::Abort
+            MetaChange::Abort
         } else {
             let Some(wanted) = self.other_members(&map) else { return };
-            MetaWrite::Apply(Box::new(wanted))
+            MetaChange::Apply(Box::new(wanted))
         };
         let node = self.rng.index(self.nodes.len());
         let Some(core) = &mut self.nodes[node].workers[0].core else { return };

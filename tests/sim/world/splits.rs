@@ -11,9 +11,8 @@ use ringfort_engine::log::{Disk as _, MemDisk, parse_stored_id, stored_id};
 use ringfort_engine::shard::invariants::internal::{durable_child, split_ends};
 use ringfort_ring::PartitionCount;
 use ringfort_testing::Rng;
-use ringfort_wire::GroupId;
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::{SplitStep, parent_of};
+use ringfort_wire::{GroupId, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The request number of splits.

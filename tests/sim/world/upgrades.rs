@@ -8,7 +8,7 @@ use super::{Event, World};
 use crate::net::Host;
 use crate::node::Death;
 use crate::options::SECOND;
-use ringfort_wire::{FEATURE_LEVEL, MetaWrite};
+use ringfort_wire::{FEATURE_LEVEL, MetaChange};
 
 /// The request number of feature level raises. It separates them from changes of settings, which count from 1.
 pub(super) const LEVELS: u64 = 1 << 41;
@@ -85,7 +85,7 @@ impl World {
     }
 
     fn ask_for_level(&mut self) {
-        self.ask_all_nodes(LEVELS, &MetaWrite::Level(FEATURE_LEVEL).to_json());
+        self.ask_all_nodes(LEVELS, &MetaChange::Level(FEATURE_LEVEL).to_json());
     }
 
     /// Breaks a connection if one end has become too old for the other. Returns whether it did.

@@ -2,10 +2,9 @@
 
 use super::MALFORMED;
 use super::moves::{aim_of, member_of};
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::MapNode;
 use ringfort_wire::meta::Addresses;
-use ringfort_wire::{Apply, ClusterMap, level};
+use ringfort_wire::{Apply, ClusterMap, MetaChange, level};
 use std::collections::BTreeMap;
 
 /// The entry of the map's settings in which nodes keep the table of their Sentinel ports. CONFIG does not know it.

@@ -26,12 +26,12 @@ pub(crate) mod successor;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
-use ringfort_wire::internal::{MetaChange, NodeLeases};
+use ringfort_wire::internal::NodeLeases;
 use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::settings::REQUIREPASS;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, MetaChange, level};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -46,7 +46,7 @@ pub enum WorkerMessage {
         /// The encoded command.
         body: Vec<u8>,
     },
-    /// A report to the meta group ([`ringfort_wire::MetaWrite`] as JSON).
+    /// A report to the meta group ([`ringfort_wire::MetaChange`] as JSON).
     Meta(Vec<u8>),
     /// An answer for a client of the receiver.
     ClientReply {

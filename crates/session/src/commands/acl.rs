@@ -8,8 +8,7 @@ use crate::{Args, Host, Session, Ticket};
 use ringfort_resp::commands::{self, acl_categories, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_wire::acl::{Reason, Request, Selector, User};
-use ringfort_wire::internal::MetaChange;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, MetaChange, level};
 
 const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 const NO_FILE: &str =

@@ -6,8 +6,8 @@ use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
 use ringfort_resp::CommandSpec;
 use ringfort_ring::PartitionId;
+use ringfort_wire::MetaChange;
 use ringfort_wire::backup::{LAST_BACKUP, LAST_RESTORE, Request};
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::{splits_of, without_splits};
 
 /// Sends a [`Request`] to the worker of its partition, and `RINGFORT BACKUP DONE seconds` or `RESTORED ms` to the meta group.

@@ -6,10 +6,9 @@ use crate::protected_mode::is_protected;
 use crate::{Args, Host};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter};
-use ringfort_wire::internal::MetaChange;
-use ringfort_wire::level;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings::{self, Setting};
+use ringfort_wire::{MetaChange, level};
 
 const NO_REWRITE: &str = "ERR CONFIG REWRITE is not needed: the cluster itself keeps what CONFIG SET changes, and the config file is \
                           not touched; edit its [settings] for values that `ringfort apply` is to set";

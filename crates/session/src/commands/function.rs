@@ -11,11 +11,11 @@ use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter, parse_i64};
 use ringfort_script::Flags;
+use ringfort_wire::MetaChange;
 use ringfort_wire::functions::{
     Action, Change, FUNCTIONS_MAX, Function, Functions, LIBRARIES_BYTES_MAX, Library, NOT_FOUND, TOO_LARGE,
     Text,
 };
-use ringfort_wire::internal::MetaChange;
 
 const ENGINE: &[u8] = b"LUA";
 

@@ -8,8 +8,7 @@ use ringfort_resp::internal::{loading_error, read_only_error};
 use ringfort_resp::{Command, CommandSpec, parse_i64};
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Completed, FenceStep};
-use ringfort_wire::internal::MetaChange;
-use ringfort_wire::level;
+use ringfort_wire::{MetaChange, level};
 
 const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
 

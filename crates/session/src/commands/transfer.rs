@@ -3,8 +3,7 @@
 use crate::session::NO_MAP;
 use crate::{Args, Host};
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{ClusterMap, MetaChange};
 
 /// Parses `RINGFORT TRANSFER partition node` into a meta request. The error is the text of the error reply.
 pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaChange, String> {

@@ -1,12 +1,13 @@
 //! Describes the changes that clients and tools ask of the meta group.
 
 use super::{Event, EventKind, Sender, shortened};
+use ringfort_wire::MetaChange;
 use ringfort_wire::acl::Request;
 use ringfort_wire::backup::{LAST_BACKUP, LAST_RESTORE};
 use ringfort_wire::following::internal::FenceStep;
 use ringfort_wire::following::{self, databases_in, is_restore};
 use ringfort_wire::functions::{self, Action};
-use ringfort_wire::internal::{LeaseStep, MetaChange, is_secret};
+use ringfort_wire::internal::{LeaseStep, is_secret};
 use ringfort_wire::map::DurabilityStep;
 
 impl Event {

@@ -10,8 +10,8 @@ use crate::standalone::ServerCommand;
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};
-use ringfort_wire::internal::{FlushTime, MetaChange, is_read_by_replicas};
-use ringfort_wire::{MetaWrite, level};
+use ringfort_wire::internal::{FlushTime, is_read_by_replicas};
+use ringfort_wire::{MetaChange, level};
 
 impl Session {
     /// Returns the next command for the host, after answering any earlier ones that the session handles itself.
@@ -125,7 +125,7 @@ impl Session {
 
     /// Takes the change that the client has requested of the meta group. Answer it with [`Session::answer`], like any
     /// command.
-    pub fn take_meta_request(&mut self) -> Option<(Ticket, MetaWrite)> {
+    pub fn take_meta_request(&mut self) -> Option<(Ticket, MetaChange)> {
         self.meta_request.take()
     }
 
@@ -310,7 +310,7 @@ impl Session {
                 self.record_load(ticket, spec, &write);
                 self.record_deletion(ticket, &write, host);
                 self.audit(ticket, Event::of_change(&write, self.asked_ms(ticket)));
-                self.meta_request = Some((ticket, write.into()));
+                self.meta_request = Some((ticket, write));
                 // Later commands must see the change, so stop decoding until it is answered.
                 self.awaited = Some(ticket);
             }

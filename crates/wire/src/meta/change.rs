@@ -1,5 +1,4 @@
-//! The operations of the meta group. A new one is a variant here, because the released [`MetaWrite`](super::MetaWrite)
-//! cannot grow.
+//! The operations of the meta group.
 
 use super::{Addresses, Apply, Down, QuarantineReport};
 use crate::map::leases::LeaseStep;

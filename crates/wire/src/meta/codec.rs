@@ -61,7 +61,7 @@ impl MetaChange {
 }
 
 /// An operation that is encoded as a setting.
-pub(crate) trait AsSetting: Serialize + DeserializeOwned {
+trait AsSetting: Serialize + DeserializeOwned {
     const NAME: &str;
     /// Whether the operation is also recognised among other settings, which then have no effect.
     const IGNORES_OTHERS: bool = false;
@@ -97,7 +97,6 @@ impl AsSetting for acl::Request {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::MetaWrite;
 
     const DURABILITY: (&str, &str) = ("ringfort durability", r#"{"synced":{"node":"n1","epoch":2}}"#);
     const IMPORT: (&str, &str) = ("ringfort import", r#"{"forget":7}"#);
@@ -121,7 +120,6 @@ mod tests {
         ] {
             let setting = set(&[pair]);
             assert_eq!(operation.to_json(), setting.to_json());
-            assert_eq!(MetaChange::from(MetaWrite::from(operation.clone())), operation);
             for level in level::FIRST..=level::NEWEST {
                 let expected = if level >= first_level { &operation } else { &setting };
                 assert_eq!(setting.clone().at_level(level), *expected, "level {level}");
@@ -145,35 +143,40 @@ mod tests {
 
     #[test]
     fn every_released_operation_keeps_its_json() {
-        let placement =
-            r#""planned_epoch":1,"nodes":[],"partitions":[],"meta":{"replicas":[],"leader":"n1"}"#;
+        let placement = r#""partitions":[],"meta":{"replicas":[],"leader":"n1"}"#;
         let moving = r#"{"bytes_per_s":1,"at_once":1,"down_after_s":1}"#;
         let functions = r#"{"id":1,"known_epoch":2,"may_repeat":false,"action":"flush","libraries":[]}"#;
         for json in [
             r#"{"set":{"timeout":"5"}}"#,
             r#"{"tls_client":["n1","127.0.0.1:7"]}"#,
             r#"{"worker_ports":["n1",null]}"#,
-            r#"{"addresses":{"node":"n1","store":"1","client":"a:1","peer":"a:2"}}"#,
+            r#"{"addresses":{"node":"n1","store":"1","client":"a:1","tls_client":null,"peer":"a:2"}}"#,
             r#"{"lead":[1,"n1"]}"#,
             r#"{"drain":["n1",true]}"#,
             r#"{"replace":{"node":"n1","old_store":"1","new_store":"2"}}"#,
-            &format!(r#"{{"apply":{{{placement},"replicas":3,"moving":{moving}}}}}"#),
+            &format!(
+                r#"{{"apply":{{"planned_epoch":1,"nodes":[],"replicas":3,"moving":{moving},{placement}}}}}"#
+            ),
             r#""abort""#,
             r#"{"here":"n1"}"#,
-            &format!(r#"{{"down":{{{placement}}}}}"#),
+            &format!(r#"{{"down":{{"planned_epoch":1,"nodes":[],{placement}}}}}"#),
             r#"{"level":7}"#,
             r#"{"arrived":[[1,[2]]]}"#,
             r#"{"left":[[1,[2]]]}"#,
             r#"{"aside":[]}"#,
             r#"{"reseat":[[1,2]]}"#,
-            r#"{"recover":{"group":1,"incarnation":2}}"#,
+            r#"{"recover":{"group":1,"incarnation":2,"accept_loss":false}}"#,
             &format!(r#"{{"functions":{functions}}}"#),
         ] {
-            let write = MetaWrite::from_json(json.as_bytes()).unwrap();
-            let change = MetaChange::from_json(json.as_bytes()).unwrap();
-            assert_eq!(change.to_json(), write.to_json(), "{json}");
-            assert_eq!(MetaChange::from(write.clone()), change);
-            assert_eq!(MetaWrite::from(change), write);
+            assert_eq!(MetaChange::from_json(json.as_bytes()).unwrap().to_json(), json.as_bytes(), "{json}");
         }
+    }
+
+    #[test]
+    fn a_field_that_older_logs_lack_has_a_default() {
+        let recover = MetaChange::from_json(br#"{"recover":{"group":1,"incarnation":2}}"#);
+        assert_eq!(recover, Ok(MetaChange::Recover { group: 1, incarnation: 2, accept_loss: false }));
+        let addresses = br#"{"addresses":{"node":"n1","store":"1","client":"a:1","peer":"a:2"}}"#;
+        assert!(MetaChange::from_json(addresses).is_ok());
     }
 }

@@ -1,6 +1,6 @@
 //! Restarts partitions that have lost their majority, in a cluster whose meta group still has one.
 
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::MetaChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

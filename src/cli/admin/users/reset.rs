@@ -3,8 +3,7 @@
 use anyhow::Context as _;
 use ringfort_client::{PASSWORD, login};
 use ringfort_wire::acl::{Change, DEFAULT_USER, Request};
-use ringfort_wire::internal::MetaChange;
-use ringfort_wire::level;
+use ringfort_wire::{MetaChange, level};
 
 use crate::cli::access::find::Target;
 use crate::cli::access::meta_group::MetaGroup;

@@ -3,9 +3,8 @@ use crate::config::Config;
 use crate::meta::down::down_change;
 use crate::meta::form::first_map;
 use crate::meta::{MetaMachine, replace};
-use ringfort_wire::QuarantineReport;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{MetaChange, QuarantineReport};
 
 const CACHE_TOML: &str = include_str!("../../../../../configs/cache.toml");
 

@@ -3,9 +3,9 @@ use crate::meta::plan::{Wanted, placement_of, plan_change};
 use crate::meta::{MetaMachine, down, successor};
 use crate::samples::{add, observe, sample_map};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::internal::{MetaChange, replaces, succeeds};
+use ringfort_wire::internal::{replaces, succeeds};
 use ringfort_wire::map::{DurabilityStep, MapQuarantine};
-use ringfort_wire::{QuarantineReport, Status, following, level};
+use ringfort_wire::{MetaChange, QuarantineReport, Status, following, level};
 use std::collections::BTreeSet;
 
 fn id(n: usize) -> NodeId {

@@ -6,9 +6,8 @@
 //!   after a power loss relies on that.
 
 use super::Core;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
+use ringfort_wire::{ClusterMap, MetaChange};
 
 /// The durability that one worker keeps, which during a change may be stricter than the cluster promises.
 #[derive(Debug)]

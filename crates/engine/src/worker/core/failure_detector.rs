@@ -8,8 +8,7 @@ use crate::shard::raft::TICK_MS;
 use crate::worker::ports::PortTable;
 use ringfort_cluster::meta::down::{down_change, is_monitored};
 use ringfort_ring::NodeId;
-use ringfort_wire::GroupId;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{GroupId, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest gap between two heartbeats of a live node, in ticks (3 s). They are sent every second.

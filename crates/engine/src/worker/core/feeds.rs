@@ -18,8 +18,7 @@ use crate::worker::shared::Shared;
 use recordings::{Recordings, position_of};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::feed::{BACKLOG_SIZE, FEEDS_MAX, HAS_FEED, KEEP_MS, Kept, Position, Request};
-use ringfort_wire::internal::MetaChange;
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 

@@ -3,10 +3,9 @@
 use super::groups::Groups;
 use crate::shard::raft::TICK_MS;
 use crate::worker::ports::PortTable;
-use ringfort_wire::GroupId;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Fence, FenceStep};
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{GroupId, MetaChange};
 
 /// The map's fence, with the tick at which this worker first saw its latest renewal.
 #[derive(Debug, Default)]

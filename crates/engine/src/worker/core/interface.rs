@@ -5,7 +5,7 @@ use crate::shard::Group;
 use crate::worker::{Shared, WorkerMessage};
 use ringfort_ring::NodeId;
 use ringfort_session::link::LinkId;
-use ringfort_wire::{GroupId, MetaWrite};
+use ringfort_wire::{GroupId, MetaChange};
 use std::sync::Arc;
 
 impl Core {
@@ -137,7 +137,7 @@ impl Core {
 
     /// Takes the meta requests of this worker's clients, with their numbers.
     #[inline]
-    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
+    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaChange)> {
         self.meta_requests.take()
     }
 

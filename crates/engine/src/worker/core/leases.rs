@@ -7,8 +7,8 @@ use crate::worker::meta_vote::MetaVote;
 use crate::worker::node_lease::LeaseRequests;
 use ringfort_cluster::internal::restart_all;
 use ringfort_ring::NodeId;
-use ringfort_wire::GroupId;
-use ringfort_wire::internal::{LeaseStep, MetaChange};
+use ringfort_wire::internal::LeaseStep;
+use ringfort_wire::{GroupId, MetaChange};
 use std::sync::atomic::Ordering;
 
 impl Core {

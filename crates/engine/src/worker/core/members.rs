@@ -15,10 +15,10 @@ use ringfort_cluster::internal::leaders::Tiers;
 use ringfort_cluster::internal::reports_start_by_id;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
+use ringfort_wire::internal::LeaseStep;
 use ringfort_wire::internal::split::SplitStep;
-use ringfort_wire::internal::{LeaseStep, MetaChange};
 use ringfort_wire::map::DurabilityStep;
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 
 /// Most new replicas that the leaders of one worker seed with state at a time.
 const SEEDING_MAX: usize = 2;

@@ -6,11 +6,10 @@ use crate::shard::{Machine, Origin, Submission};
 use ringfort_cluster::meta::Change;
 use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
+use ringfort_wire::internal::LeaseStep;
 use ringfort_wire::internal::split::SplitStep;
-use ringfort_wire::internal::{LeaseStep, MetaChange};
 use ringfort_wire::map::DurabilityStep;
-use ringfort_wire::settings;
-use ringfort_wire::{GroupId, MetaAnswer, level};
+use ringfort_wire::{GroupId, MetaAnswer, MetaChange, level, settings};
 
 impl Core {
     /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.

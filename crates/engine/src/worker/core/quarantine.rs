@@ -18,17 +18,17 @@ pub use diverged::check_diverged;
 
 use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica};
+use super::snapshots::Restore;
 use super::start::new_machine;
-use super::{Core, HOUSEKEEPING_TICKS, ignore_disk_full, snapshots::Restore};
+use super::{Core, HOUSEKEEPING_TICKS, ignore_disk_full};
 use crate::log::{HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Group, Machine, skip};
 use ringfort_cluster::meta::{MetaMachine, recover};
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
-use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
+use ringfort_wire::{ClusterMap, GroupId, MetaChange, QuarantineReport};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Ticks without a leader after which a replica of a group that has lost its majority is quarantined (3 s, several

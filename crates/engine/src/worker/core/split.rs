@@ -22,9 +22,8 @@ use crate::shard::raft::TICK_MS;
 use crate::worker::exchange::Item;
 use crate::worker::splits::{ChildMessage, ChildStep};
 use crate::worker::worker_of;
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::{FACTOR_MAX, SplitStep};
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 use std::sync::Arc;
 
 /// Ticks after a change of the count for which clients wait until every child has a leader (2 s, several elections).

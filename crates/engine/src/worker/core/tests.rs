@@ -29,7 +29,7 @@ use ringfort_cluster::internal::samples::sample_map;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::next_frame;
-use ringfort_wire::{FEATURE_LEVEL, GroupId, Kind, MetaAnswer, MetaWrite};
+use ringfort_wire::{FEATURE_LEVEL, GroupId, Kind, MetaAnswer, MetaChange};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -427,7 +427,7 @@ fn the_level_rises_when_every_node_and_every_proxy_knows_it() {
     let leads = |n: &usize| cluster.nodes[*n].group(GroupId::META).unwrap().raft().is_leader();
     let leader = (0..3).find(leads).expect("somebody leads the meta group");
     let ask = |cluster: &mut Cluster| {
-        cluster.nodes[leader].meta_write(1, &MetaWrite::Level(2).to_json());
+        cluster.nodes[leader].meta_write(1, &MetaChange::Level(2).to_json());
         cluster.run(1_000_000, |_| false);
         match &cluster.nodes[leader].take_meta_answers()[..] {
             [(1, MetaAnswer::Done(_))] => String::new(),

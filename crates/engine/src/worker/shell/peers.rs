@@ -12,7 +12,7 @@ use ringfort_net::{meta_request, peer, stream};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use ringfort_wire::internal::next_frame;
-use ringfort_wire::{FEATURE_LEVEL, MetaWrite};
+use ringfort_wire::{FEATURE_LEVEL, MetaChange};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -110,7 +110,7 @@ impl Shell {
     }
 
     /// Sends a client's cluster map change to the meta group, and answers the client.
-    pub(super) async fn run_meta_request(self: Rc<Self>, request: u64, write: MetaWrite) {
+    pub(super) async fn run_meta_request(self: Rc<Self>, request: u64, write: MetaChange) {
         let (hello, known) = (self.hello(Channel::Control, 0), || self.shared.map().as_deref().cloned());
         // Install the map that contains the change before the client gets its answer.
         let take = |map| {

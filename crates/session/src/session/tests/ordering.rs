@@ -10,7 +10,7 @@ fn what_follows_a_change_of_settings_waits_for_it() {
     assert!(session.next(&host).is_none());
     let (ticket, write) = session.take_meta_request().unwrap();
     let pairs = [("timeout", "5"), ("slowlog-max-len", "7")].map(|(n, v)| (n.to_owned(), v.to_owned()));
-    assert_eq!(write, MetaWrite::Set(pairs.clone().into()));
+    assert_eq!(write, MetaChange::Set(pairs.clone().into()));
     assert!(session.take_meta_request().is_none() && !session.wants_next() && !session.wants_input());
     assert!(session.next(&host).is_none() && session.output().is_empty());
 

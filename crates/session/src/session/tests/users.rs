@@ -5,6 +5,7 @@ use crate::clients::CLOCK_SKEW_MAX_MS;
 use ringfort_resp::commands::{self, write_command_docs};
 use ringfort_resp::{ReplyWriter, write_command};
 use ringfort_ring::internal::ImpliedTags;
+use ringfort_wire::MetaChange;
 use ringfort_wire::acl::{Request, Rights};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
@@ -28,10 +29,8 @@ impl Pair {
         let refusal = self.say(who, command);
         let Some((ticket, write)) = self.sessions[who].take_meta_request() else { return refusal };
         let map = self.host.map.as_mut().unwrap();
-        let outcome = Request::from_write(&write)
-            .unwrap()
-            .to_change(map)
-            .map(|change| map.change_users(&change, 0).unwrap());
+        let MetaChange::UserRequest(request) = write else { panic!("{write:?}") };
+        let outcome = request.to_change(map).map(|change| map.change_users(&change, 0).unwrap());
         self.clients.follow(map);
         self.sessions[who].process_signals();
         self.sessions[who].answer(ticket, &crate::meta_requests::reply(&outcome));

@@ -10,9 +10,8 @@ use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::core::{Core, PUBLISH_TICKS};
 use crate::worker::worker_of;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
+use ringfort_wire::{ClusterMap, MetaChange};
 
 /// Longest that a worker waits for its links and ports to become quiet (300 ms).
 const QUIET_TICKS: u64 = 300 / TICK_MS;

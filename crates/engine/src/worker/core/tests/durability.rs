@@ -53,7 +53,7 @@ impl Nodes {
 
     /// Submits a step as an operator would, at node 0, which leads the meta group.
     fn submit(&mut self, step: &DurabilityStep) -> MetaAnswer {
-        self.cluster.nodes[0].meta_write(1, &step.to_write().to_json());
+        self.cluster.nodes[0].meta_write(1, &MetaChange::Durability(step.clone()).to_json());
         self.run(STEP_US);
         self.cluster.nodes[0].take_meta_answers().remove(0).1
     }

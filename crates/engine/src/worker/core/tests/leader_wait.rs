@@ -4,7 +4,7 @@ use super::*;
 use ringfort_ring::PartitionCount;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
 
 /// Three nodes that sync every write, and their roles in the partition of the key `k`.

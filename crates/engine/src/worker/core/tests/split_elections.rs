@@ -2,7 +2,7 @@
 
 use super::*;
 use ringfort_ring::PartitionCount;
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
 
 /// Runs the cluster, with the turns that a shell gives its worker after every tick.

@@ -1,3 +1,0 @@
-//! Conversions for `MetaWrite`.
-
-mod meta_write;
