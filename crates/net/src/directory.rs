@@ -2,7 +2,7 @@
 
 use crate::link::{self, Link};
 use crate::peer::{self, invalid};
-use crate::{LOOKUP_WAIT_MAX, resolver};
+use crate::resolver;
 use core::pin::pin;
 use core::time::Duration;
 use parking_lot::Mutex;
@@ -11,7 +11,6 @@ use ringfort_wire::hello::{Hello, HelloAck};
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::collections::BTreeMap;
 use std::io;
-use tokio::net::TcpStream;
 
 /// How long the directory's address is tried alone before the map's is tried too. An outdated address may be silent
 /// instead of refusing, so the two cannot be tried one after the other.
@@ -28,23 +27,8 @@ impl Directory {
         self.0.lock().insert(node, address);
     }
 
-    /// Like [`peer::connect`], but connects to a member at the directory's address or the map's, whichever answers
+    /// Like [`link::connect_within`], but connects to a member at the directory's address or the map's, whichever answers
     /// first.
-    ///
-    /// # Errors
-    /// The node answers at neither address, or refuses the link.
-    pub async fn connect(
-        &self,
-        map: &ClusterMap,
-        node: &NodeId,
-        hello: &Hello,
-        secret: Option<&PeerSecret>,
-    ) -> io::Result<(TcpStream, HelloAck)> {
-        let (link, ack) = self.connect_within(LOOKUP_WAIT_MAX, map, node, hello, secret).await?;
-        Ok((link.into_socket().await?, ack))
-    }
-
-    /// Like [`Self::connect`], but returns the link itself, and has the timeouts of [`link::connect_within`].
     ///
     /// # Errors
     /// The node answers at neither address, or refuses the link.

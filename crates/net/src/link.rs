@@ -9,7 +9,6 @@
 //!
 //! `docs/internals/links.md` specifies the handshake, and says why it is safe.
 
-mod bridge;
 mod handshake;
 pub(crate) mod outgoing;
 mod plain;

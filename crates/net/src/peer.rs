@@ -1,8 +1,6 @@
-//! What every [link](mod@link) of the peer port needs: socket options, checks of the node's answer, and reading single frames.
+//! What every [link](mod@crate::link) of the peer port needs: socket options, checks of the node's answer, and reading single frames.
 //! Also the handshake on a bare socket.
 
-use crate::LOOKUP_WAIT_MAX;
-use crate::link;
 use core::time::Duration;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{HANDSHAKE_BYTES_MAX, Hello, HelloAck, Responder};
@@ -17,23 +15,6 @@ pub const LINK_KEEPALIVE: Duration = Duration::from_secs(15);
 /// The interval between keepalive probes.
 const LINK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const LINK_KEEPALIVE_RETRIES: u32 = 3;
-
-/// Connects to a node's peer address and does the handshake, proving the peer secret if there is one. It may wait for
-/// half a minute or more.
-///
-/// If the link is encrypted, the socket leads over loopback to a thread of this process, which passes the bytes on. Its
-/// addresses and options are then not those of the link. [`link::connect_within`] needs no such thread.
-///
-/// # Errors
-/// The node does not answer, or either side refuses the link. For a [refusal](is_refusal), the message says what to do.
-pub async fn connect(
-    address: &str,
-    hello: Hello,
-    secret: Option<&PeerSecret>,
-) -> io::Result<(TcpStream, HelloAck)> {
-    let (link, ack) = link::connect_within(LOOKUP_WAIT_MAX, address, &hello, secret, 0, |_| Ok(())).await?;
-    Ok((link.into_socket().await?, ack))
-}
 
 /// Checks that the other end of a link supports the cluster's feature level.
 ///
@@ -80,7 +61,7 @@ pub fn is_refusal(error: &io::Error) -> bool {
 }
 
 /// The node's side of a link without TLS. Returns the peer's hello once it is authenticated. The caller then checks it, and
-/// accepts or refuses the link. [`link::accept`] also knows TLS.
+/// accepts or refuses the link. [`accept`](crate::link::accept) also knows TLS.
 ///
 /// # Errors
 /// The connection ended, or the link was [refused](is_refusal) and the peer has been sent the reason.

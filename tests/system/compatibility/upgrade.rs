@@ -1,12 +1,11 @@
 //! Feature levels, as processes and operators see them.
 
-use crate::support::client::proxy_hello;
+use crate::support::client::{open_link, proxy_hello};
 use crate::support::cluster::Cluster;
 use crate::support::tool::ringfort;
 use ringfort_net::peer;
-use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::level;
+use ringfort_wire::{FEATURE_LEVEL, level};
 use std::fs;
 
 #[test]
@@ -16,7 +15,7 @@ fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
     let address = cluster.addresses[0].peer.to_string();
     for channel in [Channel::Raft, Channel::Requests, Channel::Snapshot, Channel::Control] {
         let hello = Hello { feature_level: FEATURE_LEVEL - 1, ..proxy_hello(channel) };
-        let refused = runtime.block_on(peer::connect(&address, hello, None)).expect_err("it is too old");
+        let refused = runtime.block_on(open_link(&address, hello)).expect_err("it is too old");
         let said = refused.to_string();
         assert!(peer::is_refusal(&refused) && said.contains("install the version of Ringfort"), "{said}");
     }
@@ -54,7 +53,7 @@ fn a_peer_and_a_folder_of_another_draft_are_refused_by_name() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let hello =
         Hello { feature_level: u16::from(other) << 8 | FEATURE_LEVEL, ..proxy_hello(Channel::Control) };
-    let connected = runtime.block_on(peer::connect(&cluster.addresses[0].peer.to_string(), hello, None));
+    let connected = runtime.block_on(open_link(&cluster.addresses[0].peer.to_string(), hello));
     assert_names_both(&connected.expect_err("it is of another draft").to_string());
 
     cluster.stop_all();

@@ -1,9 +1,8 @@
 //! Clients and proxies that disconnect while much output is unsent, half-close their connection, or fall silent.
 
-use crate::support::client::{Client, encode, encode_line, proxy_hello};
+use crate::support::client::{Client, encode, encode_line, open_link, proxy_hello};
 use crate::support::cluster::{Cluster, Options, START, free_ports};
 use crate::support::wait::eventually;
-use ringfort_net::peer;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionCount;
 use ringfort_testing::slot_of;
@@ -13,7 +12,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{Shutdown, SocketAddr};
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
 
 const MIB: usize = 1 << 20;
 /// Deadline for a process to notice a change of a connection.
@@ -71,9 +69,9 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
     // Act as a proxy that requests four large values and never reads them all.
     let link = runtime.block_on(async {
         let address = peer_address.to_string();
-        let (_, ack) = peer::connect(&address, proxy_hello(Channel::Control), None).await.expect("greeted");
+        let (_, ack) = open_link(&address, proxy_hello(Channel::Control)).await.expect("greeted");
         let hello = Hello { cluster_id: ack.cluster_id, ..proxy_hello(Channel::Requests) };
-        let (mut link, _) = peer::connect(&address, hello, None).await.expect("greeted");
+        let (mut link, _) = open_link(&address, hello).await.expect("greeted");
         let partitions = PartitionCount::new(cluster.options.partitions).expect("a power of two");
         let mut command = Vec::new();
         CommandBody::encode(&mut command, Command::Get as u16, Protocol::Resp2, [b"{t}v"].iter());
@@ -93,12 +91,10 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
         }
         link.write_all(&out).await.expect("sent");
         // Wait until the node has started to send the first value.
-        while peer::read_frame(&mut link, &mut out).await.expect("a frame") != ringfort_wire::Kind::ReplyPart
-        {
-        }
+        while link.read_frame(&mut out).await.expect("a frame") != ringfort_wire::Kind::ReplyPart {}
         link
     });
-    let own = link.local_addr().expect("its address");
+    let own = link.tcp().local_addr().expect("its address");
     let far_end =
         established(peer_address).into_iter().find(|c| c.remote == own).expect("the node's end").socket;
     assert!(sockets(node).contains(&far_end), "{far_end} is one of the node's");

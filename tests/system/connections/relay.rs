@@ -6,14 +6,14 @@ use crate::support::cluster::{START, free_ports};
 use crate::support::wait::{contains, equals, eventually};
 use parking_lot::Mutex;
 use ringfort_net::directory::Directory;
+use ringfort_net::link::{Link, connect_within};
 use ringfort_net::peer;
 use ringfort_wire::hello::{Channel, Hello, Initiator};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, PeerSecret, frame, level};
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -198,8 +198,8 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
 
     let secret = PeerSecret::new(&fs::read(folder.join("secret")).expect("the secret")).expect("long enough");
     let (runtime, address) = (ringfort_net::system::runtime().expect("a runtime"), cluster.addresses[0].peer);
-    eventually("maps over bare sockets", START, || {
-        runtime.block_on(use_bare_sockets(address, &secret)).map_err(|error| error.to_string())
+    eventually("maps over encrypted links", START, || {
+        runtime.block_on(read_map_over_links(address, &secret)).map_err(|error| error.to_string())
     });
 
     {
@@ -257,21 +257,22 @@ async fn open_plain_link(address: SocketAddr, hello: Hello, secret: &PeerSecret)
     }
 }
 
-/// Reads the map from the first node, at `address`, with both functions that return a bare socket.
-async fn use_bare_sockets(address: SocketAddr, secret: &PeerSecret) -> io::Result<()> {
-    let read_map = async |mut socket: TcpStream| {
+/// Reads the map from the first node, at `address`, over a link to its address and over one from a directory.
+async fn read_map_over_links(address: SocketAddr, secret: &PeerSecret) -> io::Result<()> {
+    let read_map = async |mut link: Link| {
         let mut bytes = Vec::new();
         frame::put_map_get(&mut bytes, 0, 0);
-        socket.write_all(&bytes).await?;
-        assert_eq!(peer::read_frame(&mut socket, &mut bytes).await?, Kind::Map);
+        link.write_all(&bytes).await?;
+        assert_eq!(link.read_frame(&mut bytes).await?, Kind::Map);
         ClusterMap::from_json(&bytes).map_err(peer::invalid)
     };
     let hello = proxy_hello(Channel::Control);
-    let (socket, _) = peer::connect(&address.to_string(), hello.clone(), Some(secret)).await?;
-    let mut map = read_map(socket).await?;
+    let (link, _) = connect_within(START, &address.to_string(), &hello, Some(secret), 0, |_| Ok(())).await?;
+    let mut map = read_map(link).await?;
     // Only the processes of the cluster can resolve the names in its map.
     map.nodes[0].peer = address.to_string();
-    let (socket, _) = Directory::default().connect(&map, &map.nodes[0].id, &hello, Some(secret)).await?;
-    assert_eq!(read_map(socket).await?.cluster_id, map.cluster_id);
+    let (link, _) =
+        Directory::default().connect_within(START, &map, &map.nodes[0].id, &hello, Some(secret)).await?;
+    assert_eq!(read_map(link).await?.cluster_id, map.cluster_id);
     Ok(())
 }

@@ -1,15 +1,13 @@
 //! What an operator learns of transactions that wait: `ringfort status`, INFO and the logs.
 
-use crate::support::client::{Client, encode_line, proxy_hello};
+use crate::support::client::{Client, encode_line, open_link, proxy_hello};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::{contains, eventually};
-use ringfort_net::peer;
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{AttemptId, Step};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::request::{Request, RequestKind};
-use tokio::io::AsyncWriteExt as _;
 
 fn partition_of(cluster: &Cluster, key: &str) -> PartitionId {
     PartitionCount::new(cluster.options.partitions).expect("a power of two").of(slot_of(key.as_bytes()))
@@ -25,11 +23,11 @@ fn abandon_hold(cluster: &Cluster, key: &str, home: PartitionId) {
         .encode(&mut frame);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        let (_, ack) = peer::connect(&address, proxy_hello(Channel::Control), None).await.expect("greeted");
+        let (_, ack) = open_link(&address, proxy_hello(Channel::Control)).await.expect("greeted");
         let hello = Hello { cluster_id: ack.cluster_id, ..proxy_hello(Channel::Requests) };
-        let (mut link, _) = peer::connect(&address, hello, None).await.expect("greeted");
+        let (mut link, _) = open_link(&address, hello).await.expect("greeted");
         link.write_all(&frame).await.expect("sent");
-        while peer::read_frame(&mut link, &mut frame).await.expect("a frame") != ringfort_wire::Kind::Reply {}
+        while link.read_frame(&mut frame).await.expect("a frame") != ringfort_wire::Kind::Reply {}
     });
 }
 

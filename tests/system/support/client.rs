@@ -2,9 +2,11 @@
 
 use super::cluster::START;
 use super::wait::{contains, eventually};
+use ringfort_net::LOOKUP_WAIT_MAX;
+use ringfort_net::link::{Link, connect_within};
 pub(crate) use ringfort_testing::client::{Client, encode, encode_line, moved_to};
 use ringfort_wire::FEATURE_LEVEL;
-use ringfort_wire::hello::{Channel, Hello};
+use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use std::net::SocketAddr;
 
 /// Sends one command on a new connection, to a process that may not be running.
@@ -29,6 +31,11 @@ pub(crate) fn pipeline(client: &mut Client, lines: &str) -> Vec<String> {
 #[track_caller]
 pub(crate) fn wait_for_part(client: &mut Client, line: &str, part: &str) {
     eventually(&format!("{part} in {line}"), START, || contains(client.call(line), part));
+}
+
+/// Opens a link to the peer port of a node without a peer secret.
+pub(crate) async fn open_link(address: &str, hello: Hello) -> std::io::Result<(Link, HelloAck)> {
+    connect_within(LOOKUP_WAIT_MAX, address, &hello, None, 0, |_| Ok(())).await
 }
 
 /// Returns the handshake of a proxy that does not know the cluster yet, for worker 0 of a node without a peer secret.

@@ -125,64 +125,6 @@ fn frames_of_any_size_pass_both_ways_across_threads_and_key_updates() {
     });
 }
 
-/// The socket of [`peer::connect`], and the node's end of its link.
-async fn bridged_pair() -> (TcpStream, Link) {
-    let (listener, address) = listen().await;
-    let (address, secret) = (address.to_string(), secret());
-    let connect = peer::connect(&address, hello(FEATURE_LEVEL), Some(&secret));
-    let (caller, node) = tokio::join!(connect, answer(&listener));
-    (caller.unwrap().0, node.unwrap())
-}
-
-#[test]
-fn a_bare_socket_carries_frames_and_both_ends_of_stream_over_an_encrypted_link() {
-    run(async {
-        let (mut socket, mut node) = bridged_pair().await;
-        assert!(node.is_tls());
-        let sent = b"0123456789a".repeat(300_000);
-        let caller = async {
-            socket.write_all(&chunk(&sent)).await.unwrap();
-            socket.shutdown().await.unwrap();
-            let mut echo = Vec::new();
-            socket.read_to_end(&mut echo).await.unwrap();
-            assert!(echo == chunk(&sent));
-        };
-        let echo = async move {
-            let mut body = Vec::new();
-            node.read_frame(&mut body).await.unwrap();
-            node.read_frame(&mut Vec::new()).await.expect_err("the caller has ended its stream");
-            node.write_all(&chunk(&body)).await.unwrap();
-        };
-        tokio::join!(caller, echo);
-    });
-}
-
-#[test]
-fn a_bare_socket_outlives_its_runtime() {
-    let (mut socket, node) = crate::system::runtime().unwrap().block_on(async {
-        let (socket, node) = bridged_pair().await;
-        (socket.into_std().unwrap(), node.detach().unwrap())
-    });
-    io::Write::write_all(&mut socket, &chunk(b"last")).unwrap();
-    drop(socket);
-    run(async {
-        let mut body = Vec::new();
-        node.attach().unwrap().read_frame(&mut body).await.unwrap();
-        assert_eq!(body, b"last");
-    });
-}
-
-#[test]
-fn a_bridge_closes_a_connection_that_is_not_its_own() {
-    run(async {
-        let (listener, address) = listen().await;
-        let mut stranger = TcpStream::connect(address).await.unwrap();
-        let (outer, inner) = bridge::socket_pair(listener).await.unwrap();
-        assert_eq!(inner.peer_addr().unwrap(), outer.local_addr().unwrap());
-        assert_eq!(stranger.read(&mut [0]).await.unwrap(), 0);
-    });
-}
-
 #[test]
 fn a_relay_with_tls_of_its_own_cannot_pass_the_proofs_on() {
     run(async {
