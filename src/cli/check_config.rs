@@ -33,7 +33,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if missing.is_none() {
         config.load_peer_secret()?;
     }
-    let missing_password = config.password_file().filter(|file| !is_here(file));
+    let missing_password = config.cluster.password_file.as_deref().filter(|file| !is_here(file));
     if missing_password.is_none() {
         config.load_password()?;
     }
@@ -42,7 +42,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         out(&line);
     }
     let open = protected_mode::warning(&config.exposure().addresses)
-        .filter(|_| !config.is_protected() && config.password_file().is_none());
+        .filter(|_| !config.is_protected() && config.cluster.password_file.is_none());
     let warnings = [
         ("protected_mode", open.or_else(|| config.lock_out_warning(&args.file))),
         ("maxmemory", config.maxmemory_warning()),

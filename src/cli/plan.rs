@@ -114,7 +114,7 @@ impl Planned {
                 check_new_addresses(&config, &file.display().to_string(), &map)?;
             }
             let mut wanted = Wanted::of_config(&config);
-            let mut leaders = Some(config.leaders());
+            let mut leaders = Some(config.cluster.leaders.as_str());
             if proposal.without_new_nodes {
                 leave_out_new_nodes(&mut wanted, &map)?;
                 // The key may name a new node, so it changes in the second step.
@@ -164,7 +164,7 @@ impl Planned {
         cluster: (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
         let wanted = Wanted::of_config(&config);
-        let leaders = config.leaders().to_owned();
+        let leaders = config.cluster.leaders.clone();
         let settings = SettingsPlan::fetch(&config, file, &cluster.1, mode)?;
         Self::with(config, wanted, Some(&leaders), settings, file, cluster)
     }
@@ -203,7 +203,7 @@ impl Planned {
             wanted.partitions = map.partitions;
         }
         let wants_empty =
-            leaders.map_or_else(|| map.empties_lost_partitions(), |_| config.keys().empties_lost_partitions);
+            leaders.map_or_else(|| map.empties_lost_partitions(), |_| config.cluster.empties_lost_partitions);
         let leaders = match leaders {
             Some(name) if !name.is_empty() && map.feature_level < LEADERS => {
                 notes.push(format!(

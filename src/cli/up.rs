@@ -189,7 +189,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide::Start> {
     let map = prepare::newest_map(data_dir)?;
     // Only a cluster that has yet to form needs the file. Later it merely lets `up` authenticate.
-    let is_gone = map.is_some() && config.password_file().is_some_and(|path| !path.exists());
+    let is_gone = map.is_some() && config.cluster.password_file.as_deref().is_some_and(|path| !path.exists());
     if !is_gone && let Some(password) = config.load_password()? {
         ringfort_client::Login::use_password_file(password);
     }

@@ -494,7 +494,7 @@ impl Control {
                  once with --rebuild",
                 self.node
             );
-            if map.is_open() && self.config.password_file().is_some() {
+            if map.is_open() && self.config.cluster.password_file.is_some() {
                 tracing::warn!(
                     "the cluster has no password: password_file applies only when a cluster forms; run `redis-cli acl \
                      setuser default '>PASSWORD'`"

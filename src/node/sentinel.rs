@@ -59,12 +59,9 @@ pub(super) async fn start(
     tls: Option<&Arc<Tls>>,
     control: &Rc<Control>,
 ) -> anyhow::Result<()> {
-    let plain = node.keys().sentinel.map(|address| (address, "sentinel", None));
-    let encrypted = node
-        .keys()
-        .tls_sentinel
-        .zip(tls)
-        .map(|(address, tls)| (address, "tls_sentinel", Some(Arc::clone(tls))));
+    let plain = node.sentinel.map(|address| (address, "sentinel", None));
+    let encrypted =
+        node.tls_sentinel.zip(tls).map(|(address, tls)| (address, "tls_sentinel", Some(Arc::clone(tls))));
     if plain.is_none() && encrypted.is_none() {
         return Ok(());
     }

@@ -6,7 +6,6 @@
 //! configs/local.toml:12: unknown key 'wieght' in [[node]]; did you mean 'weight'?
 //! ```
 
-pub(crate) mod extension;
 mod hosts;
 pub(crate) mod implied_tags;
 pub(crate) mod leaders;
@@ -40,9 +39,11 @@ use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
 use ringfort_proxy::server::Front;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
+use settings::SettingValues;
 use twox_hash::XxHash3_64;
 
 /// A built-in copy of `configs/local.toml`, for a binary that runs outside the repository. It is a separate file
@@ -69,6 +70,8 @@ pub const WEIGHT_MAX: u32 = ringfort_ring::WEIGHT_MAX;
 pub struct Config {
     /// The settings for the whole cluster.
     pub cluster: ClusterConfig,
+    /// The section `[settings]`, with names and values as CONFIG GET shows them.
+    pub settings: SettingValues,
     /// TLS for clients, or `None` without a `[tls]` section. It is present exactly when a TLS address is configured.
     pub tls: Option<TlsConfig>,
     /// The stand-alone proxy; `None` without a `[proxy]` section.
@@ -103,6 +106,16 @@ pub struct ClusterConfig {
     pub io: Io,
     /// Whether only loopback clients are served while there is no password. CONFIG SET overrides it.
     pub protected_mode: bool,
+    /// File with the first password of the user `default`. A relative path is relative to the config file's folder.
+    pub password_file: Option<PathBuf>,
+    /// [`LEADERS_AUTO`](leaders::LEADERS_AUTO), a node or a zone. Empty if the leaders are spread.
+    pub leaders: String,
+    /// The key `implied_tags`. `None` if the file lacks it.
+    pub implied_tags: Option<ImpliedTags>,
+    /// The key `sharded`. `None` if the file lacks it.
+    pub is_sharded: Option<bool>,
+    /// Whether `lost_partitions` is `"empty"`.
+    pub empties_lost_partitions: bool,
 }
 
 /// What an acknowledged write survives.
@@ -203,6 +216,10 @@ pub struct NodeConfig {
     pub proxy: Option<SocketAddr>,
     /// The TLS address of the node's built-in proxy.
     pub tls_proxy: Option<SocketAddr>,
+    /// The listen address of the Sentinel port.
+    pub sentinel: Option<SocketAddr>,
+    /// The listen address of the Sentinel port for TLS clients.
+    pub tls_sentinel: Option<SocketAddr>,
     /// The HTTP address of `/metrics` and `/health`.
     pub metrics: Option<SocketAddr>,
     /// The host names given in these addresses, and `bind`.
@@ -218,6 +235,20 @@ impl NodeConfig {
     pub fn spec(&self) -> NodeSpec {
         NodeSpec { id: self.id.clone(), weight: self.weight, zone: self.zone.clone() }
     }
+
+    /// Each key that can name a listen address, with that address if it is set.
+    pub fn addresses_mut(&mut self) -> [(&'static str, Option<&mut SocketAddr>); 8] {
+        [
+            ("client", Some(&mut self.client)),
+            ("tls_client", self.tls_client.as_mut()),
+            ("peer", Some(&mut self.peer)),
+            ("proxy", self.proxy.as_mut()),
+            ("tls_proxy", self.tls_proxy.as_mut()),
+            ("sentinel", self.sentinel.as_mut()),
+            ("tls_sentinel", self.tls_sentinel.as_mut()),
+            ("metrics", self.metrics.as_mut()),
+        ]
+    }
 }
 
 impl Config {
@@ -230,10 +261,7 @@ impl Config {
         let text = read_text(path)?;
         let mut config = Self::parse(&text, &file)?;
         if let Some(folder) = path.parent() {
-            config.change_keys(|keys| {
-                keys.password_file.iter_mut().for_each(|path| *path = folder.join(&path))
-            });
-            let secret = config.cluster.peer_secret_file.iter_mut();
+            let secret = config.cluster.peer_secret_file.iter_mut().chain(&mut config.cluster.password_file);
             let tls = config.tls.iter_mut().flat_map(TlsConfig::paths);
             secret.chain(tls).for_each(|path| *path = folder.join(&path));
         }
@@ -274,19 +302,19 @@ impl Config {
             put(&mut bytes, &format!("moving {bytes_per_s} {at_once} {down_after_s}"));
         }
         // Only one node forms the cluster. If it alone lacked the key, the cluster would start without a password.
-        if self.password_file().is_some() {
+        if self.cluster.password_file.is_some() {
             put(&mut bytes, "password");
         }
-        if !self.leaders().is_empty() {
-            put(&mut bytes, &format!("leaders {}", self.leaders()));
+        if !self.cluster.leaders.is_empty() {
+            put(&mut bytes, &format!("leaders {}", self.cluster.leaders));
         }
-        if self.keys().empties_lost_partitions {
+        if self.cluster.empties_lost_partitions {
             put(&mut bytes, "lost partitions");
         }
         for (prefix, _) in self.implied_tags().iter() {
             put(&mut bytes, &format!("implied tag {prefix}"));
         }
-        for (name, value) in self.settings() {
+        for (name, value) in &self.settings {
             put(&mut bytes, &format!("setting {name} {value}"));
         }
         let mut nodes: Vec<&NodeConfig> = self.nodes.iter().collect();

@@ -1,6 +1,5 @@
 //! Items for the other crates of Ringfort. They are not offered to other programs.
 
-pub use crate::config::extension::{ClusterKeys, NodeKeys};
 pub use crate::config::leaders::LEADERS_AUTO;
 pub use crate::config::read::DEFAULT_MAXMEMORY_BYTES;
 pub use crate::config::secret::read as read_peer_secret;

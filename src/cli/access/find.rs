@@ -193,7 +193,7 @@ pub(in crate::cli) fn install_tls(flags: &tls::Flags, config: &Config) -> anyhow
 fn offer_password(config: &Config) {
     // Opening a pipe would wait for a writer.
     if Login::current().is_none()
-        && config.password_file().is_some_and(Path::is_file)
+        && config.cluster.password_file.as_deref().is_some_and(Path::is_file)
         && let Ok(Some(password)) = config.load_password()
     {
         Login::use_password_file(password);

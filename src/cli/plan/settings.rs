@@ -45,7 +45,7 @@ impl SettingsPlan {
         mode: SettingsMode,
     ) -> Result<Self, Vec<Refusal>> {
         let of_cluster_section = config.settings_of_cluster_section(Path::new(file));
-        if config.settings().is_empty() && of_cluster_section.is_empty() {
+        if config.settings.is_empty() && of_cluster_section.is_empty() {
             return Ok(Self::default());
         }
         let mut present = match settings::connect_to_newest(status).and_then(|mut it| settings::read(&mut it))
@@ -53,7 +53,7 @@ impl SettingsPlan {
             Ok(present) => present,
             Err(error) => {
                 let text = format!("the settings cannot be compared with the cluster's: {error:#}");
-                if mode == SettingsMode::Note || config.settings().is_empty() {
+                if mode == SettingsMode::Note || config.settings.is_empty() {
                     return Ok(Self { notes: vec![text], ..Self::default() });
                 }
                 return Err(vec![Refusal {
@@ -63,7 +63,7 @@ impl SettingsPlan {
                 }]);
             }
         };
-        let (mut changes, mut notes) = compare(config.settings(), &present, status.feature_level);
+        let (mut changes, mut notes) = compare(&config.settings, &present, status.feature_level);
         if mode == SettingsMode::Note {
             notes.extend(changes.drain(..).map(|change| {
                 let difference = change.sentence("in [settings]", "in the cluster");

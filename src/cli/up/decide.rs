@@ -19,24 +19,15 @@ pub(super) type Ignored = (Place, String);
 /// ignored keys.
 pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>) {
     let mut ignored = keep_name(&running.cluster.name, &mut file.cluster);
-    // Each node has a copy of these keys, which must not make it look changed. The plan compares them with the cluster.
-    let mut running = running.clone();
-    running.set_leaders(file.leaders());
-    running.change_keys(|keys| {
-        keys.implied_tags.clone_from(&file.keys().implied_tags);
-        keys.is_sharded = file.keys().is_sharded;
-        keys.empties_lost_partitions = file.keys().empties_lost_partitions;
-        keys.settings.clone_from(file.settings());
-    });
     let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
-    if running.password_file() != file.password_file() {
-        file.change_keys(|keys| keys.password_file.clone_from(&running.keys().password_file));
+    let (now, new) = (&running.cluster, &mut file.cluster);
+    if now.password_file != new.password_file {
+        new.password_file.clone_from(&now.password_file);
         ignore(
             Place::Cluster("password_file"),
             "password_file applies only when a cluster forms; now use ACL SETUSER",
         );
     }
-    let (now, new) = (&running.cluster, &mut file.cluster);
     if now.peer_secret_file != new.peer_secret_file {
         new.peer_secret_file.clone_from(&now.peer_secret_file);
         ignore(
@@ -140,7 +131,7 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     ignored.extend(keep_partitions(map, &mut file.cluster));
     let mut running = file.clone();
     // Processes read `leaders` only to form a cluster, and it may name a node that does not run yet.
-    running.set_leaders("");
+    running.cluster.leaders.clear();
     // A former node that returns is started later, after its old data has been deleted.
     running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
     // Start members at the addresses in the map, if those are free. They move to the file's addresses later, one at a
@@ -176,6 +167,8 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
             peer,
             proxy: None,
             tls_proxy: None,
+            sentinel: None,
+            tls_sentinel: None,
             metrics: None,
             hosts,
             weight: member.weight,
@@ -355,7 +348,7 @@ mod tests {
     #[test]
     fn the_leaders_change_while_the_cluster_runs() {
         let mut file = local();
-        file.set_leaders("n2");
+        file.cluster.leaders = "n2".to_owned();
         assert_eq!(keep(&local(), file.clone()), (file, Vec::new()));
     }
 

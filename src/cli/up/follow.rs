@@ -260,7 +260,7 @@ impl<'a> Reconciler<'a> {
         // CONFIG SET may have changed the cluster, so the settings of an unchanged file are compared again.
         if file == self.file
             && !has_new_partitions
-            && file.settings().is_empty()
+            && file.settings.is_empty()
             && matches!(self.state, State::Settled { is_refused: false })
         {
             return;
@@ -665,7 +665,7 @@ impl<'a> Reconciler<'a> {
 
     fn write_generated_config(&mut self) -> anyhow::Result<()> {
         // The cluster has formed, so no process needs the key, and the node that it names may be gone.
-        self.running.set_leaders("");
+        self.running.cluster.leaders.clear();
         prepare::write_generated_config(&self.up.data_dir, &self.running)
     }
 

@@ -206,7 +206,8 @@ impl Banner<'_> {
     /// The node on which the file gathers the leaders, if there is one.
     fn sole_leader(&self) -> Option<&NodeConfig> {
         let members: Vec<_> = self.config.nodes.iter().map(NodeConfig::spec).collect();
-        let succession = Succession::new(self.config.leaders(), self.config.cluster.replicas, &members);
+        let succession =
+            Succession::new(&self.config.cluster.leaders, self.config.cluster.replicas, &members);
         self.config.node(succession.sole_leader().filter(|_| self.can_gather)?)
     }
 

@@ -141,7 +141,7 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("cannot listen on a free port of loopback");
     let ports = OwnPorts { client: bind()?, peer: bind()? };
     let mut config = node_config(&ports, options.log_level)?;
-    config.change_keys(|keys| keys.is_sharded = options.is_sharded);
+    config.cluster.is_sharded = options.is_sharded;
     log.start(&config.log)?;
     process::raise_open_files();
     let pid_file = options.pid_file.as_deref().and_then(write_pid);

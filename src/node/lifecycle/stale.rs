@@ -45,7 +45,7 @@ pub(super) async fn check_folder(
         let is_empty_copy = folder.contents.age == FolderAge::Older && !folder.has_run();
         return if is_empty_copy { set_aside(folder) } else { Ok(false) };
     };
-    let file_has_key = config.keys().empties_lost_partitions;
+    let file_has_key = config.cluster.empties_lost_partitions;
     let age = match folder.contents.age {
         age if stored.empties_lost_partitions() => age,
         // The replicas of a folder that has gone back are quarantined, whatever `lost_partitions` is in the cluster's map.
@@ -67,7 +67,7 @@ pub(super) async fn check_folder(
     let answers = ask_others(&prober, config, &stored).await;
     if age == FolderAge::Older {
         anyhow::ensure!(
-            !answers.is_empty() || stored.is_open() || config.password_file().is_some(),
+            !answers.is_empty() || stored.is_open() || config.cluster.password_file.is_some(),
             "the data folder is older than this node's last run, and no other node answers: start another node first, or \
              empty all folders, which forms a new cluster without a password"
         );

@@ -33,7 +33,7 @@ pub(super) type HostPort<'a> = (&'a str, &'a str);
 impl Addresses {
     /// Returns the addresses of a node, or `None` if it has no Sentinel port.
     fn of(node: &NodeConfig) -> Option<Self> {
-        node.keys().sentinel.or_else(|| node.keys().tls_sentinel)?;
+        node.sentinel.or_else(|| node.tls_sentinel)?;
         let client = node.advertised_client();
         let (client_host, _) = client.rsplit_once(':')?;
         let advertised = |key, address: Option<SocketAddr>| {
@@ -45,9 +45,9 @@ impl Addresses {
             })
         };
         Some(Self {
-            sentinel: advertised("sentinel", node.keys().sentinel).unwrap_or_default(),
+            sentinel: advertised("sentinel", node.sentinel).unwrap_or_default(),
             proxy: advertised("proxy", node.proxy).unwrap_or_default(),
-            tls_sentinel: advertised("tls_sentinel", node.keys().tls_sentinel),
+            tls_sentinel: advertised("tls_sentinel", node.tls_sentinel),
             tls_proxy: advertised("tls_proxy", node.tls_proxy),
         })
     }

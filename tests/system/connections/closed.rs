@@ -158,7 +158,10 @@ fn no_shipped_file_serves_other_machines_without_a_password() {
     for file in files.iter().filter(|file| file.extension().is_some_and(|it| it == "toml")) {
         let config = ringfort::config::Config::load(file).unwrap();
         let needs_no_password = config.remote_addresses().is_empty();
-        assert!(config.is_protected() && (needs_no_password || config.password_file().is_some()), "{file:?}");
+        assert!(
+            config.is_protected() && (needs_no_password || config.cluster.password_file.is_some()),
+            "{file:?}"
+        );
         checked += 1;
     }
     assert!(checked >= 4);

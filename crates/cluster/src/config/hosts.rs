@@ -1,7 +1,6 @@
 //! Host names in addresses. A [`SocketAddr`] in the config is where a process listens, which may differ from the
 //! address that it advertises.
 
-use super::extension::ConfigExtension;
 use super::{NodeConfig, ProxyConfig};
 use anyhow::Context as _;
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
@@ -22,7 +21,6 @@ pub struct Hosts {
     /// The key `host` of a node, with an IPv6 address in brackets.
     pub(super) host: Option<String>,
     by_key: BTreeMap<&'static str, String>,
-    pub(super) extension: ConfigExtension,
 }
 
 impl Hosts {

@@ -7,16 +7,16 @@ use ringfort_wire::ClusterMap;
 impl Config {
     /// The rule for the slots of keys with which a new cluster forms.
     pub(crate) fn implied_tags(&self) -> ImpliedTags {
-        match self.keys().is_sharded {
+        match self.cluster.is_sharded {
             Some(false) => ImpliedTags::unsharded(),
-            _ => self.keys().implied_tags.clone().unwrap_or_default(),
+            _ => self.cluster.implied_tags.clone().unwrap_or_default(),
         }
     }
 
     /// The note for a file whose `sharded` differs from its cluster. A file without the key accepts either.
     #[doc(hidden)]
     pub fn sharded_note(&self, map: &ClusterMap) -> Option<String> {
-        let wanted = self.keys().is_sharded.filter(|wanted| *wanted != map.implied_tags().is_sharded())?;
+        let wanted = self.cluster.is_sharded.filter(|wanted| *wanted != map.implied_tags().is_sharded())?;
         let kept = if wanted { "unsharded" } else { "sharded" };
         Some(format!(
             "sharded is {wanted}, which only a new cluster gets: this one stays {kept}. Remove the key, or restore a \
@@ -27,7 +27,7 @@ impl Config {
     /// The note for a file that lists other prefixes than its cluster has. A file without the key accepts any list.
     #[doc(hidden)]
     pub fn implied_tags_note(&self, map: &ClusterMap) -> Option<String> {
-        let (listed, kept) = (self.keys().implied_tags.as_ref()?, map.implied_tags());
+        let (listed, kept) = (self.cluster.implied_tags.as_ref()?, map.implied_tags());
         (listed != kept && kept.is_sharded()).then(|| {
             format!(
                 "implied_tags is {listed:?}, which only a new cluster gets: this one keeps {kept:?}. Remove the key, or \

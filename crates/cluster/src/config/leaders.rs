@@ -7,20 +7,9 @@ use super::values::printable;
 pub const LEADERS_AUTO: &str = "auto";
 
 impl Config {
-    /// [`LEADERS_AUTO`], a node or a zone. Empty if the leaders are spread.
-    #[doc(hidden)]
-    pub fn leaders(&self) -> &str {
-        &self.keys().leaders
-    }
-
-    #[doc(hidden)]
-    pub fn set_leaders(&mut self, name: &str) {
-        self.change_keys(|keys| name.clone_into(&mut keys.leaders));
-    }
-
     /// Says what is wrong if `leaders` names neither a node nor a zone.
     pub(super) fn leaders_problem(&self) -> Option<String> {
-        let name = self.leaders();
+        let name = self.cluster.leaders.as_str();
         let is_known = ["", LEADERS_AUTO].contains(&name)
             || self.nodes.iter().any(|node| node.id.0 == name || node.zone == name);
         (!is_known).then(|| {
@@ -46,7 +35,7 @@ mod tests {
     fn the_key_is_written_again_and_all_nodes_must_agree_on_it() {
         for name in ["", "auto", "n2", "c"] {
             let config = with(name).unwrap();
-            assert_eq!(config.leaders(), name);
+            assert_eq!(config.cluster.leaders, name);
             assert_eq!(Config::parse(&config.to_toml(), "written").unwrap(), config);
             assert_ne!(config.hash(), with("n1").unwrap().hash());
         }

@@ -19,7 +19,7 @@ pub(super) fn parse(value: &DeValue<'_>) -> Result<bool, String> {
 /// Says what is wrong if the key does not fit the rest of the file.
 pub(super) fn problem(config: &Config) -> Option<String> {
     let fits = config.cluster.replicas == 1 && config.nodes.len() >= NODES_MIN;
-    (config.keys().empties_lost_partitions && !fits).then(|| {
+    (config.cluster.empties_lost_partitions && !fits).then(|| {
         format!(
             "'lost_partitions' in [cluster] is \"empty\", which needs replicas = 1 and at least {NODES_MIN} nodes: change \
              those, or remove the key"

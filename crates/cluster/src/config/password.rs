@@ -1,24 +1,18 @@
 //! The key `password_file`, which gives the user `default` its password when a cluster forms.
 
 use super::{Config, secret_file};
-use std::path::Path;
 
 /// Most bytes of the password, as for `requirepass`.
 const PASSWORD_BYTES_MAX: usize = 512;
 
 impl Config {
-    /// The file with the first password of the user `default`. A relative path is relative to the config file's folder.
-    pub fn password_file(&self) -> Option<&Path> {
-        self.keys().password_file.as_deref()
-    }
-
     /// Reads the first password, without a final newline. Returns `None` if the config names no file.
     ///
     /// # Errors
     /// The file is unreadable or accessible to all users, or does not hold one line of text.
     #[doc(hidden)]
     pub fn load_password(&self) -> anyhow::Result<Option<String>> {
-        let Some(path) = self.password_file() else { return Ok(None) };
+        let Some(path) = self.cluster.password_file.as_deref() else { return Ok(None) };
         let bytes = secret_file::read(path, "the password", "password_file", PASSWORD_BYTES_MAX)?;
         let password = parse(&bytes).ok_or_else(|| {
             anyhow::anyhow!(
@@ -39,6 +33,7 @@ fn parse(bytes: &[u8]) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::path::Path;
 
     #[test]
     fn a_password_is_one_line_that_is_not_empty() {
@@ -58,7 +53,7 @@ mod tests {
             Config::parse(&text, "x.toml").unwrap()
         };
         let config = with("/a");
-        assert_eq!(config.password_file(), Some(Path::new("/a")));
+        assert_eq!(config.cluster.password_file.as_deref(), Some(Path::new("/a")));
         assert_eq!(Config::parse(&config.to_toml(), "written").unwrap(), config);
         assert!(config.hash() == with("/b").hash() && config.hash() != with("").hash());
     }

@@ -16,7 +16,6 @@ use ringfort_wire::map::Moving;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::extension::ClusterKeys;
 use super::values::{
     announced, as_switch, auth_clients, down_after, durability, file, implied_tags, io, is_loopback, kind,
     listens, log_format, log_level, memory, move_rate, moves_at_once, name, partitions, policy, printable,
@@ -109,13 +108,7 @@ pub(super) fn config(text: &str) -> Result<Config, Vec<Problem>> {
             return Err(vec![mistakes::explain(text, line).unwrap_or_else(unexplained)]);
         }
     };
-    let mut reader = Reader {
-        text,
-        problems: Vec::new(),
-        addresses: Vec::new(),
-        keys: ClusterKeys::DEFAULT.clone(),
-        is_tls_only: false,
-    };
+    let mut reader = Reader { text, problems: Vec::new(), addresses: Vec::new(), is_tls_only: false };
     let config = reader.root(root.get_ref());
     match config {
         Some(config) if reader.problems.is_empty() => Ok(config),
@@ -169,7 +162,6 @@ struct Reader<'t> {
     text: &'t str,
     problems: Vec<Problem>,
     addresses: Vec<Address>,
-    keys: ClusterKeys,
     /// The key `only` of `[tls]`, which is read before any address.
     is_tls_only: bool,
 }
@@ -182,9 +174,10 @@ impl Reader<'_> {
             Some(value) => self.section(CLUSTER, value).and_then(|section| self.cluster(&section)),
             None => self.problem(1, "section [cluster] with the key 'name' is missing".to_owned()),
         };
-        if let Some(section) = root.get("settings").and_then(|value| self.section(SETTINGS, value)) {
-            self.keys.settings = settings::read(section.table, self.text, &mut self.problems);
-        }
+        let settings = match root.get("settings").and_then(|value| self.section(SETTINGS, value)) {
+            Some(section) => settings::read(section.table, self.text, &mut self.problems),
+            None => settings::SettingValues::new(),
+        };
         let tls = match root.get("tls") {
             Some(value) => self.section(TLS, value).and_then(|section| self.tls(&section)),
             None => None,
@@ -203,8 +196,7 @@ impl Reader<'_> {
         // Give up only after all sections are read, so that one run reports every problem.
         let (cluster, nodes) = (cluster?, nodes?);
         self.check_replicas(&root, cluster.replicas, nodes.len());
-        let mut config = Config { cluster, tls, proxy, log: log?, nodes };
-        config.change_keys(|keys| keys.clone_from(&self.keys));
+        let config = Config { cluster, settings, tls, proxy, log: log?, nodes };
         if let Some(text) = lost_partitions::problem(&config) {
             return self.problem(self.line_in_cluster(&root, "lost_partitions").unwrap_or(1), text);
         }
@@ -241,11 +233,7 @@ impl Reader<'_> {
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
         let lost = self.optional(section, "lost_partitions", lost_partitions::parse, || Ok(false));
         let sharded = self.maybe(section, "sharded", switch);
-        self.keys.implied_tags = self.maybe(section, "implied_tags", implied_tags)?.value;
-        self.keys.is_sharded = sharded?.value;
-        self.keys.empties_lost_partitions = lost?.value;
-        self.keys.leaders = leaders?.value;
-        self.keys.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let tags = self.maybe(section, "implied_tags", implied_tags);
         Some(ClusterConfig {
             name: name?.value,
             partitions: partitions?.value,
@@ -261,6 +249,11 @@ impl Reader<'_> {
             peer_secret_file: Some(secret?.value).filter(|path| !path.is_empty()).map(PathBuf::from),
             io: io?.value,
             protected_mode: protected_mode?.value,
+            password_file: Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from),
+            leaders: leaders?.value,
+            implied_tags: tags?.value,
+            is_sharded: sharded?.value,
+            empties_lost_partitions: lost?.value,
         })
     }
 

@@ -11,7 +11,7 @@ impl Config {
     pub fn secret_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         // A pipe can be read only once.
-        if let Some(path) = self.password_file().filter(|path| path.is_file())
+        if let Some(path) = self.cluster.password_file.as_deref().filter(|path| path.is_file())
             && let Ok(Some(password)) = self.load_password()
             && let Some(flaw) = flaw(&password)
         {

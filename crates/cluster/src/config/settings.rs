@@ -28,19 +28,13 @@ pub fn storable() -> impl Iterator<Item = &'static Setting> {
 }
 
 impl Config {
-    /// The section `[settings]`, with names and values as CONFIG GET shows them.
-    #[doc(hidden)]
-    pub fn settings(&self) -> &SettingValues {
-        &self.keys().settings
-    }
-
     /// The settings with which a cluster forms at feature level `level`.
     pub(crate) fn first_settings(&self, level: u16) -> SettingValues {
         let mut values = SettingValues::from([
             (MAXMEMORY.to_owned(), self.cluster.maxmemory_bytes.to_string()),
             (MAXMEMORY_POLICY.to_owned(), self.cluster.maxmemory_policy.name().to_owned()),
         ]);
-        values.extend(self.settings().clone());
+        values.extend(self.settings.clone());
         values.retain(|name, _| find(name).is_some_and(|setting| setting.level <= level));
         values
     }
@@ -48,13 +42,13 @@ impl Config {
     /// Whether protected mode is on, unless the cluster has that setting.
     #[doc(hidden)]
     pub fn is_protected(&self) -> bool {
-        self.settings().get(PROTECTED_MODE).map_or(self.cluster.protected_mode, |value| value == "yes")
+        self.settings.get(PROTECTED_MODE).map_or(self.cluster.protected_mode, |value| value == "yes")
     }
 
     /// Whether `file`, from which this config was loaded, turns protected mode on or off in either section.
     pub fn names_protected_mode(&self, file: &Path) -> bool {
         !self.cluster.protected_mode
-            || self.settings().contains_key(PROTECTED_MODE)
+            || self.settings.contains_key(PROTECTED_MODE)
             || place::is_in_cluster(file, "protected_mode")
     }
 
@@ -73,7 +67,7 @@ impl Config {
             (PROTECTED_MODE, protected.to_owned(), "yes".to_owned()),
         ];
         all.into_iter()
-            .filter(|(name, ..)| !self.settings().contains_key(*name))
+            .filter(|(name, ..)| !self.settings.contains_key(*name))
             // A config does not remember whether a default was written out.
             .filter(|(name, value, default)| {
                 value != default || place::is_in_cluster(file, &name.replace('-', "_"))
@@ -219,12 +213,12 @@ mod tests {
             ("notify-keyspace-events = ''", "notify-keyspace-events", ""),
         ] {
             let config = with(line).unwrap();
-            assert_eq!(config.settings(), &SettingValues::from([(name.to_owned(), value.to_owned())]));
+            assert_eq!(config.settings, SettingValues::from([(name.to_owned(), value.to_owned())]));
             assert_eq!(Config::parse(&config.to_toml(), "written").unwrap(), config);
         }
         for setting in storable() {
             let config = with(&format!("{} = {:?}", setting.name, setting.value(None))).unwrap();
-            assert_eq!(config.settings()[setting.name], setting.value(None));
+            assert_eq!(config.settings[setting.name], setting.value(None));
         }
     }
 
@@ -272,6 +266,6 @@ mod tests {
 
     #[test]
     fn the_timeout_may_have_a_unit() {
-        assert_eq!(with("timeout = '5m'").unwrap().settings()["timeout"], "300");
+        assert_eq!(with("timeout = '5m'").unwrap().settings["timeout"], "300");
     }
 }

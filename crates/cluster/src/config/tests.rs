@@ -71,7 +71,7 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
     let config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
     assert_eq!(config.cluster.name, "demo");
     assert_eq!(config.cluster.partitions.get(), 16);
-    assert_eq!(config.leaders(), "auto");
+    assert_eq!(config.cluster.leaders, "auto");
     assert!(config.nodes.iter().all(|node| node.proxy.is_some()));
     assert_eq!(config.cluster.durability, Durability::Fsync);
     assert_eq!(config.cluster.maxmemory_bytes, 1 << 30);

@@ -43,7 +43,7 @@ impl Config {
     /// Returns a warning if protected mode would refuse the tools, because they do not reach the nodes by loopback, or
     /// would refuse clients although `file` does not ask for that.
     pub fn lock_out_warning(&self, file: &Path) -> Option<String> {
-        if !self.is_protected() || self.password_file().is_some() {
+        if !self.is_protected() || self.cluster.password_file.is_some() {
             return None;
         }
         let addresses = self.remote_addresses();
@@ -63,7 +63,7 @@ impl Config {
     /// Returns a warning if `maxmemory` seems to lack its unit.
     pub fn maxmemory_warning(&self) -> Option<String> {
         let bytes = self
-            .settings()
+            .settings
             .get(MAXMEMORY)
             .and_then(|bytes| bytes.parse().ok())
             .unwrap_or(self.cluster.maxmemory_bytes);

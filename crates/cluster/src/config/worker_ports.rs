@@ -32,8 +32,8 @@ impl NodeConfig {
             ("peer", Some(self.peer)),
             ("proxy", self.proxy),
             ("tls_proxy", self.tls_proxy),
-            ("sentinel", self.keys().sentinel),
-            ("tls_sentinel", self.keys().tls_sentinel),
+            ("sentinel", self.sentinel),
+            ("tls_sentinel", self.tls_sentinel),
             ("metrics", self.metrics),
         ];
         named

@@ -12,28 +12,13 @@ use std::path::Path;
 impl Config {
     /// Returns TOML text that parses to the same config, with paths made absolute.
     pub fn to_toml(&self) -> String {
-        let Self { cluster, tls, proxy, log, nodes } = self;
+        let Self { cluster, settings, tls, proxy, log, nodes } = self;
         let mut text = Text::default();
         text.cluster(cluster);
-        if let Some(path) = self.password_file() {
-            text.path("password_file", path);
-        }
-        if !self.leaders().is_empty() {
-            text.string("leaders", self.leaders());
-        }
-        if self.keys().empties_lost_partitions {
-            text.string("lost_partitions", "empty");
-        }
-        if let Some(tags) = &self.keys().implied_tags {
-            text.line(&format!("implied_tags = {}", serde_json::json!(tags)));
-        }
-        if let Some(is_sharded) = self.keys().is_sharded {
-            text.line(&format!("sharded = {is_sharded}"));
-        }
         // Older versions reject even an empty section.
-        if !self.settings().is_empty() {
+        if !settings.is_empty() {
             text.section("[settings]");
-            self.settings().iter().for_each(|(name, value)| text.string(name, value));
+            settings.iter().for_each(|(name, value)| text.string(name, value));
         }
         if let Some(tls) = tls {
             text.tls(tls);
@@ -66,6 +51,11 @@ impl Text {
             peer_secret_file,
             io,
             protected_mode,
+            password_file,
+            leaders,
+            implied_tags,
+            is_sharded,
+            empties_lost_partitions,
         } = cluster;
         self.section("[cluster]");
         self.string("name", name);
@@ -84,6 +74,21 @@ impl Text {
         }
         if let Some(path) = peer_secret_file {
             self.path("peer_secret_file", path);
+        }
+        if let Some(path) = password_file {
+            self.path("password_file", path);
+        }
+        if !leaders.is_empty() {
+            self.string("leaders", leaders);
+        }
+        if *empties_lost_partitions {
+            self.string("lost_partitions", "empty");
+        }
+        if let Some(tags) = implied_tags {
+            self.line(&format!("implied_tags = {}", serde_json::json!(tags)));
+        }
+        if let Some(is_sharded) = *is_sharded {
+            self.line(&format!("sharded = {is_sharded}"));
         }
     }
 
@@ -141,6 +146,8 @@ impl Text {
             peer,
             proxy,
             tls_proxy,
+            sentinel,
+            tls_sentinel,
             metrics,
             hosts,
             weight,
@@ -161,8 +168,8 @@ impl Text {
         self.address("peer", hosts, Some(peer));
         self.address("proxy", hosts, proxy.as_ref());
         self.address("tls_proxy", hosts, tls_proxy.as_ref());
-        self.address("sentinel", hosts, node.keys().sentinel.as_ref());
-        self.address("tls_sentinel", hosts, node.keys().tls_sentinel.as_ref());
+        self.address("sentinel", hosts, sentinel.as_ref());
+        self.address("tls_sentinel", hosts, tls_sentinel.as_ref());
         self.address("metrics", hosts, metrics.as_ref());
         if let Some(bind) = hosts.bind {
             self.string("bind", &bind.to_string());

@@ -196,9 +196,9 @@ pub fn first_map(
         planned_epoch: 1,
         change: None,
     };
-    super::leaders::prefer(&mut map, config.leaders());
+    super::leaders::prefer(&mut map, &config.cluster.leaders);
     map.set_implied_tags(config.implied_tags());
-    if config.keys().empties_lost_partitions {
+    if config.cluster.empties_lost_partitions {
         super::lost::set_at_first(&mut map);
     }
     Ok(map)

@@ -6,7 +6,6 @@ use ringfort_ring::NodeId;
 use toml::de::DeValue;
 
 use super::{At, NODE, Reader, Section, given};
-use crate::config::extension::NodeKeys;
 use crate::config::hosts::parse_host;
 use crate::config::values::{as_switch, ip, is_loopback, name, port, string, weight, zone};
 use crate::config::{Hosts, NodeConfig};
@@ -106,7 +105,7 @@ impl Reader<'_> {
             hosts.copy("tls_client", "client");
         }
         let id = id?;
-        let mut value = NodeConfig {
+        let value = NodeConfig {
             id: NodeId(id.value),
             client: cluster_port?,
             tls_client: tls_client?.value,
@@ -115,12 +114,13 @@ impl Reader<'_> {
             peer: peer?,
             proxy: proxy?.value,
             tls_proxy: tls_proxy?.value,
+            sentinel: sentinel?.value,
+            tls_sentinel: tls_sentinel?.value,
             metrics: metrics?.value,
             hosts,
             weight: weight?.value,
             zone: zone?.value,
         };
-        value.set_keys(NodeKeys { sentinel: sentinel?.value, tls_sentinel: tls_sentinel?.value });
         Some(At { line: id.line, value })
     }
 
@@ -303,9 +303,7 @@ mod tests {
         let text = include_str!("../../../../../configs/production.toml");
         assert!(text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).count() < 25);
         let config = Config::parse(text, "x").unwrap();
-        assert!(
-            config.lock_out_warning("x".as_ref()).is_none() && config.settings().contains_key("maxmemory")
-        );
+        assert!(config.lock_out_warning("x".as_ref()).is_none() && config.settings.contains_key("maxmemory"));
         let without = Config::parse(&text.replace("\npassword_file", "\n#"), "x").unwrap();
         assert!(without.lock_out_warning("x".as_ref()).unwrap().contains("--reset-default"));
     }
