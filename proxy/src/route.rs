@@ -46,7 +46,7 @@ pub(crate) fn route(command: &ClientCommand<'_>, partitions: PartitionCount) -> 
 
 #[inline(never)]
 fn split(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
-    let keys = sort_keys(command, |key| partitions.of(command.implied_tags().slot_of(key)));
+    let keys = sort_keys(command, |key| partitions.of(command.implied_tags.slot_of(key)));
     match keys[..] {
         // Keys in different slots may still share a partition, and then need no split.
         [first, .., last] if first.partition() == last.partition() => Route::One(first.partition()),

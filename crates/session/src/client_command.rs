@@ -44,8 +44,6 @@ pub struct Args<'a> {
     /// Whether the command is the script of a restricted user, whose rights [end](rights_at_end) `buf`, or a
     /// flush whose time does.
     pub(crate) has_rights: bool,
-    /// Holds [`ClientCommand::implied_tags`], because that released struct cannot get a field. Empty in any other `Args`.
-    pub(crate) tags: &'a ImpliedTags,
 }
 
 impl<'a> Args<'a> {
@@ -60,7 +58,6 @@ impl<'a> Args<'a> {
             wants_report: false,
             is_unordered: false,
             has_rights: false,
-            tags: ImpliedTags::NONE,
         }
     }
 
@@ -157,15 +154,8 @@ pub struct ClientCommand<'a> {
     pub is_no_touch: bool,
     /// The command's name and arguments.
     pub args: Args<'a>,
-}
-
-impl<'a> ClientCommand<'a> {
     /// The cluster's rule for the slots of keys.
-    #[doc(hidden)]
-    #[inline]
-    pub fn implied_tags(&self) -> &'a ImpliedTags {
-        self.args.tags
-    }
+    pub implied_tags: &'a ImpliedTags,
 }
 
 impl ClientCommand<'_> {

@@ -121,7 +121,6 @@ mod tests {
             wants_report: false,
             is_unordered: false,
             has_rights: false,
-            tags: ringfort_ring::internal::ImpliedTags::NONE,
         };
         let spec = commands::lookup(args.get(0)).unwrap().validate(args.rest()).unwrap();
         execute(spec, args, &mut ReplyWriter::new(&mut out, Protocol::Resp2)).unwrap();

@@ -39,9 +39,11 @@ impl<'a> QueuedCommands<'a> {
             wants_report: body.wants_report(),
             is_unordered: body.publishes() == Some(Publishes::Unordered),
             has_rights: body.rights().is_some(),
-            tags: self.exec.implied_tags(),
         };
-        Some((ClientCommand { spec, slots: slots_of(spec, args, args.tags), args, ..self.exec }, buf))
+        Some((
+            ClientCommand { spec, slots: slots_of(spec, args, self.exec.implied_tags), args, ..self.exec },
+            buf,
+        ))
     }
 }
 
@@ -77,11 +79,19 @@ impl OwnedCommand {
             wants_report: body.wants_report(),
             is_unordered: body.publishes() == Some(Publishes::Unordered),
             has_rights: body.rights().is_some(),
-            tags: ImpliedTags::NONE,
         };
         let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args }, tags);
         let CommandBody { protocol, is_no_touch, .. } = body;
-        let head = ClientCommand { ticket, spec, protocol, slots, is_readonly: false, is_no_touch, args };
+        let head = ClientCommand {
+            ticket,
+            spec,
+            protocol,
+            slots,
+            is_readonly: false,
+            is_no_touch,
+            args,
+            implied_tags: ImpliedTags::NONE,
+        };
         Some(Self { bytes, head, ranges, tags: tags.clone() })
     }
 
@@ -97,10 +107,11 @@ impl OwnedCommand {
         command.encode(&mut bytes);
         decode(&bytes, &mut ranges);
         let head = ClientCommand {
-            args: Args { buf: &[], ranges: &[], tags: ImpliedTags::NONE, ..command.args },
+            args: Args { buf: &[], ranges: &[], ..command.args },
+            implied_tags: ImpliedTags::NONE,
             ..*command
         };
-        Self { bytes, head, ranges, tags: command.implied_tags().clone() }
+        Self { bytes, head, ranges, tags: command.implied_tags.clone() }
     }
 
     /// Returns the encoding.
@@ -112,7 +123,8 @@ impl OwnedCommand {
     /// The command. Its name, argument 0, is left empty.
     pub fn command(&self) -> ClientCommand<'_> {
         ClientCommand {
-            args: Args { buf: &self.bytes, ranges: &self.ranges, tags: &self.tags, ..self.head.args },
+            args: Args { buf: &self.bytes, ranges: &self.ranges, ..self.head.args },
+            implied_tags: &self.tags,
             ..self.head
         }
     }

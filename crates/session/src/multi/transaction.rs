@@ -335,7 +335,6 @@ impl Transaction {
             wants_report: self.publishes.is_some(),
             is_unordered: self.publishes == Some(Publishes::Unordered),
             has_rights: false,
-            tags: ImpliedTags::NONE,
         }
     }
 

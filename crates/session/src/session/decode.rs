@@ -96,7 +96,8 @@ impl Session {
             // Only a leader sends invalidations, so a tracking client must not read from a follower.
             is_readonly: self.connection.is_readonly() && !needs_leader() && !self.connection.is_tracking(),
             is_no_touch: self.connection.is_no_touch(),
-            args: Args { tags: &self.connection.tags, ..args },
+            args,
+            implied_tags: &self.connection.tags,
         }
     }
 

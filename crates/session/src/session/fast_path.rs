@@ -19,7 +19,6 @@ use core::ops::Range;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, Keys, ReplyWriter, Scope};
 use ringfort_ring::Slot;
-use ringfort_ring::internal::ImpliedTags;
 
 const FIRST_ARGUMENT: Keys = Keys { first: 1, last: 1, step: 1, count: 0 };
 /// Most keys of an MGET or EXISTS in a run. It bounds the work that is wasted if the last key is declined.
@@ -228,7 +227,6 @@ impl Session {
                 wants_report: false,
                 is_unordered: false,
                 has_rights: false,
-                tags: ImpliedTags::NONE,
             };
             let Some(count) = visit(&mut self.connection, args, first..ranges.len(), end) else { break };
             keys += count;
@@ -259,7 +257,6 @@ impl Session {
             wants_report: false,
             is_unordered: false,
             has_rights: false,
-            tags: ImpliedTags::NONE,
         };
         let command_start = &self.start;
         let is_answered = self.replies.write_raw(|out| {
@@ -296,7 +293,6 @@ impl Session {
             wants_report: false,
             is_unordered: false,
             has_rights: false,
-            tags: ImpliedTags::NONE,
         };
         self.client_command(Ticket(0), fast.spec, fast.slots, args)
     }
@@ -316,7 +312,6 @@ impl Session {
             wants_report: false,
             is_unordered: false,
             has_rights: false,
-            tags: ImpliedTags::NONE,
         };
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);

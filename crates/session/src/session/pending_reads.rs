@@ -112,7 +112,7 @@ impl PendingReads {
     pub fn refine(&mut self, write: &ClientCommand<'_>) {
         let mut keys = write.spec.keys_among(write.args.len(), |i| write.args.get(i));
         self.compares_keys |= unsharded_slot(write.database()).is_some()
-            || keys.next().is_some_and(|i| write.implied_tags().is_tagged(write.args.get(i)));
+            || keys.next().is_some_and(|i| write.implied_tags.is_tagged(write.args.get(i)));
     }
 }
 
@@ -145,7 +145,7 @@ fn each_access(
                 return visit(whole(ALL_SLOTS));
             }
             let keys = command.spec.keys_among(command.args.len(), |i| command.args.get(i));
-            keys.for_each(|key| visit(whole(command.implied_tags().slot_of(command.args.get(key)).0)));
+            keys.for_each(|key| visit(whole(command.implied_tags.slot_of(command.args.get(key)).0)));
         }
     }
 }

@@ -28,7 +28,7 @@ impl Plan {
         let (mut parts, partitions) = (Parts::default(), self.partition_count);
         let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
         while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
-            let slot = exec.implied_tags().slot_in(watched_key.database, watched_key.key);
+            let slot = exec.implied_tags.slot_in(watched_key.database, watched_key.key);
             let part = parts.of(partitions.of(slot));
             part.add_key(slot, watched_key.key);
             watched_key.encode(&mut part.watched_keys);
@@ -147,7 +147,7 @@ impl Parts {
         let mut has_keys = false;
         for key in command.spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i)) {
             let slot =
-                if let Slots::One(slot) = command.slots { slot } else { command.implied_tags().slot_of(key) };
+                if let Slots::One(slot) = command.slots { slot } else { command.implied_tags.slot_of(key) };
             self.of(partitions.of(slot)).add_key(slot, key);
             has_keys = true;
         }

@@ -23,13 +23,13 @@ pub(in crate::transaction) fn needs_all_databases(command: &ClientCommand<'_>) -
 
 /// Whether a command of a sharded database is a SORT whose patterns may name keys of other slots.
 pub(in crate::transaction) fn sorts_over_slots(command: &ClientCommand<'_>) -> bool {
-    sort_leaves_slot(command.spec.command, command.args.rest(), |key| command.implied_tags().slot_of(key))
-        && command.implied_tags().is_sharded()
+    sort_leaves_slot(command.spec.command, command.args.rest(), |key| command.implied_tags.slot_of(key))
+        && command.implied_tags.is_sharded()
 }
 
 /// The slot of all keys that a read such as KEYS or SCAN can find; `None` if they may be in any.
 pub(in crate::transaction) fn slot_of_pattern(command: &ClientCommand<'_>) -> Option<Slot> {
-    if let Some(slot) = command.implied_tags().shared_slot() {
+    if let Some(slot) = command.implied_tags.shared_slot() {
         return (!command.spec.is_write).then_some(slot);
     }
     let args: Vec<_> = command.args.rest().collect();
@@ -45,6 +45,6 @@ pub(in crate::transaction) fn slot_of_pattern(command: &ClientCommand<'_>) -> Op
 pub(in crate::transaction) fn key_slots<'a>(
     command: &ClientCommand<'a>,
 ) -> impl Iterator<Item = Slot> + use<'a> {
-    let (args, tags) = (command.args, command.implied_tags());
+    let (args, tags) = (command.args, command.implied_tags);
     command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| tags.slot_of(args.get(i)))
 }

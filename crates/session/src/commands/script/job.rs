@@ -15,7 +15,6 @@ use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
-use ringfort_ring::internal::ImpliedTags;
 use ringfort_script::Sha;
 use ringfort_wire::acl::Rights;
 use ringfort_wire::request::{CommandBody, put_rights};
@@ -132,7 +131,6 @@ impl Request {
             wants_report: false,
             is_unordered: false,
             has_rights: self.has_rights,
-            tags: ImpliedTags::NONE,
         }
     }
 }

@@ -4,7 +4,6 @@ use super::*;
 use crate::clients::CLOCK_SKEW_MAX_MS;
 use ringfort_resp::commands::{self, write_command_docs};
 use ringfort_resp::{ReplyWriter, write_command};
-use ringfort_ring::internal::ImpliedTags;
 use ringfort_wire::MetaChange;
 use ringfort_wire::acl::{Request, Rights};
 use ringfort_wire::request::CommandBody;
@@ -182,7 +181,6 @@ fn the_fast_path_allows_nothing_that_the_general_path_denies() {
                 wants_report: false,
                 is_unordered: false,
                 has_rights: false,
-                tags: ImpliedTags::NONE,
             };
             let Some((spec, _)) = connection.classify_fast(args) else { continue };
             let verdict = rights.judge(spec, words.len(), &|i| words[i].as_bytes(), &mut 0);
