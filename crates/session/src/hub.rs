@@ -33,7 +33,7 @@ use pubsub::{
 };
 use ringfort_ring::{NodeId, PartitionCount, Slot};
 use ringfort_wire::hub::{HubEvent, REFUSED};
-use ringfort_wire::internal::{OrderEvent, SealedEvent, Sequence, is_about_order};
+use ringfort_wire::internal::Sequence;
 use ringfort_wire::{ClusterMap, WireError};
 
 /// Interval between checks of deadlines and silent links, µs.
@@ -225,18 +225,15 @@ impl Hub {
         now_us: u64,
         clients: &mut impl HubClients,
     ) -> Result<(), WireError> {
-        if let Some(sealed) = SealedEvent::decode(body) {
-            self.take_sealed(link, sealed, body);
-            return Ok(());
-        }
-        if is_about_order(body) {
-            match OrderEvent::decode(body)? {
-                OrderEvent::Ready { sequence, number } => self.take_ready(Sequence(sequence), number),
-                stamped @ OrderEvent::Stamped { .. } => self.take_stamped(link, &stamped, body),
-            }
-            return Ok(());
-        }
         let mut event = HubEvent::decode(body)?;
+        if let HubEvent::Ready { sequence, number } = event {
+            self.take_ready(Sequence(sequence), number);
+            return Ok(());
+        }
+        if let HubEvent::Sealed { .. } | HubEvent::Stamped { .. } = event {
+            self.take_seal_or_stamps(link, &event, body);
+            return Ok(());
+        }
         // Check the time first, so that a process that was suspended knows that this event may be old.
         self.pass_time(now_us, clients);
         if !self.admit_event(link, &mut event, body) {

@@ -16,8 +16,6 @@
 mod codec;
 
 pub(crate) mod claim;
-pub(crate) mod order;
-pub(crate) mod sealed;
 
 use crate::frame::{self, Kind, Reader, WireError};
 use crate::leads::LeaderTerm;
@@ -164,6 +162,14 @@ messages! {
         32 Untrack { partition: u16, hash: u64 }
         /// Requests [`HubEvent::Vouched`]. `asked_us` is the current time on the hub's clock.
         33 Probe { partition: u16, office: LeaderTerm, asked_us: u64 }
+        /// Precedes the `Publish` of a stamped message. `stamps` is empty if they are those of the hub's previous one in
+        /// this leader term. `is_last` marks the last message of its run. This request and the next two are sent from feature
+        /// level 9 on, to the leader of the last partition.
+        50 Stamped { is_last: bool, stamps: &'a [u8] }
+        /// Requests [`HubEvent::Ready`] for each stamp of a run that the hub holds back.
+        51 Await { partition: u16, office: LeaderTerm, stamps: &'a [u8] }
+        /// Tells a new leader the last run of each sequence that earlier leaders have acknowledged to this hub.
+        52 Delivered { partition: u16, office: LeaderTerm, stamps: &'a [u8] }
     }
 }
 
@@ -222,6 +228,14 @@ messages! {
         /// Runs of this partition have never been confirmed, so their messages may be lost. `ages_us` has the age of the newest
         /// such run for each [class](channel_class), or `u64::MAX` for none. Sent from feature level 10 on.
         16 Lost { partition: u16, ages_us: Numbers<'a> }
+        /// A split has sealed the partition. Unless that attempt is cancelled, the partition has sent its last message and its
+        /// last keyspace event.
+        40 Sealed { partition: u16, attempt: u64 }
+        /// Precedes the `Message` with this publisher and number. `stamps` is empty if they are those of the previous
+        /// such event.
+        50 Stamped { partition: u16, publisher: u64, number: u64, stamps: &'a [u8] }
+        /// The run with this number need not wait any longer for the earlier runs of this sequence.
+        51 Ready { sequence: u16, number: u64 }
     }
 }
 
@@ -245,8 +259,14 @@ impl HubEvent<'_> {
             | Self::Changed { partition, .. }
             | Self::AfterGap { partition, .. }
             | Self::Lost { partition, .. }
+            | Self::Sealed { partition, .. }
+            | Self::Stamped { partition, .. }
             | Self::Flushed { partition } => Some(partition),
-            Self::Synced { .. } | Self::Beat {} | Self::Forgot {} | Self::Answer { .. } => None,
+            Self::Synced { .. }
+            | Self::Beat {}
+            | Self::Forgot {}
+            | Self::Answer { .. }
+            | Self::Ready { .. } => None,
         }
     }
 }

@@ -83,8 +83,6 @@ pub mod internal {
     pub use crate::flush::{FLUSH_UNDO_SECONDS, FlushReach, FlushTime};
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::hub::claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
-    pub use crate::hub::order::{OrderEvent, OrderRequest, is_about_order};
-    pub use crate::hub::sealed::SealedEvent;
     pub use crate::map::leaders::LeaderPreference;
     pub use crate::map::leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
     pub use crate::map::split;

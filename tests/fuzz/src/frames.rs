@@ -14,7 +14,6 @@ use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, Initiator, ProbeAck, Responder};
 use ringfort_wire::hub::{HubEvent, HubRequest};
-use ringfort_wire::internal::{OrderEvent, OrderRequest, is_about_order};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
@@ -117,10 +116,6 @@ pub fn body(kind: u8, bytes: &[u8]) {
             }
         }
         23 => round_trip(bytes, MetaAnswer::decode, |answer, out| answer.encode(out)),
-        24 if is_about_order(bytes) => {
-            round_trip(bytes, OrderRequest::decode, |request, out| request.encode(out))
-        }
-        25 if is_about_order(bytes) => round_trip(bytes, OrderEvent::decode, |event, out| event.encode(out)),
         24 => round_trip(bytes, HubRequest::decode, |request, out| request.encode(out)),
         25 => round_trip(bytes, HubEvent::decode, |event, out| event.encode(out)),
         30 => {

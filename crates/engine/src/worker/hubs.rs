@@ -188,6 +188,11 @@ impl HubService {
         request: &HubRequest<'_>,
         ports: &mut PortTable,
     ) -> Result<(), WireError> {
+        if let HubRequest::Stamped { .. } | HubRequest::Await { .. } | HubRequest::Delivered { .. } = request
+        {
+            self.take_order_request(route, request);
+            return Ok(());
+        }
         self.remove_forgotten(ports.now_us);
         if let HubRequest::Attach { hub, serial, is_foreign } = *request {
             self.attach(route, hub, serial, is_foreign, ports.now_us);
@@ -226,7 +231,10 @@ impl HubService {
             HubRequest::Enter { .. } | HubRequest::Pass { .. } | HubRequest::Leave { .. } => {
                 self.handle_blocking_request(hub_key, request, ports.now_us)?
             }
-            HubRequest::Attach { .. } => {}
+            HubRequest::Attach { .. }
+            | HubRequest::Stamped { .. }
+            | HubRequest::Await { .. }
+            | HubRequest::Delivered { .. } => {}
         }
         Ok(())
     }

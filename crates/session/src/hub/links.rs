@@ -16,7 +16,6 @@ use core::mem::take;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::{HubEvent, HubRequest};
-use ringfort_wire::internal::OrderRequest;
 use std::collections::BTreeMap;
 
 /// After this much silence nothing is sent on a link until it delivers something again, µs. This bounds the link's
@@ -65,12 +64,6 @@ impl Links {
     }
 
     pub(super) fn send(&mut self, link: LinkId, request: &HubRequest<'_>) {
-        if let Some(link) = self.up.get_mut(&link) {
-            request.encode(&mut link.output);
-        }
-    }
-
-    pub(super) fn send_order(&mut self, link: LinkId, request: &OrderRequest<'_>) {
         if let Some(link) = self.up.get_mut(&link) {
             request.encode(&mut link.output);
         }

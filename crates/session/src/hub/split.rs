@@ -3,7 +3,7 @@
 //! The hub and the workers learn of a split at different times. The hub has one count at a time:
 //!
 //! 1. While an attempt is open, its links also carry each parent's subscriptions to the workers of the future children.
-//! 2. A parent's leader sends a [`SealedEvent`] after its last message.
+//! 2. A parent's leader sends a [`HubEvent::Sealed`] after its last message.
 //! 3. A worker that has divided its parents names the new count in its next `Office`. From there on the hub buffers that
 //!    link's events.
 //! 4. The hub changes its count once it has the new map, and the seal of every parent that has subscribers. It then
@@ -20,7 +20,6 @@ use ringfort_ring::PartitionCount;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::internal::split::{first_index, splits_of, without_splits};
-use ringfort_wire::internal::{OrderEvent, SealedEvent};
 use std::collections::BTreeMap;
 
 /// Longest wait for the seals, µs. They were sent before the split was decided, so only a failure delays them this long.
@@ -133,19 +132,11 @@ impl Hub {
         splits == self.split.splits
     }
 
-    pub(super) fn take_sealed(&mut self, link: LinkId, sealed: SealedEvent, body: &[u8]) {
-        if self.split.early.contains_key(&link) {
-            self.buffer_event(link, body);
-        } else {
-            self.record_seal(link, sealed);
-        }
-    }
-
-    pub(super) fn take_stamped(&mut self, link: LinkId, stamped: &OrderEvent<'_>, body: &[u8]) {
-        if self.split.early.contains_key(&link) {
-            self.buffer_event(link, body);
-        } else {
-            self.route_stamped(link, stamped);
+    pub(super) fn take_seal_or_stamps(&mut self, link: LinkId, event: &HubEvent<'_>, body: &[u8]) {
+        match *event {
+            _ if self.split.early.contains_key(&link) => self.buffer_event(link, body),
+            HubEvent::Sealed { partition, attempt } => self.record_seal(link, partition, attempt),
+            _ => self.route_stamped(link, event),
         }
     }
 

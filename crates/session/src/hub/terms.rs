@@ -17,7 +17,6 @@ use crate::link::{LANE_SILENCE_US, LinkId};
 use ringfort_wire::frame;
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::internal::split::CHILD_TERM;
-use ringfort_wire::internal::{OrderEvent, SealedEvent};
 use ringfort_wire::leads::LeaderTerm;
 
 /// Time without anything from a leader after which a partition's subscribers are disconnected, µs.
@@ -131,8 +130,8 @@ impl Hub {
     }
 
     /// Like [`Hub::route_event`], for the stamps that precede a message.
-    pub(super) fn route_stamped(&mut self, link: LinkId, event: &OrderEvent<'_>) {
-        let OrderEvent::Stamped { partition, publisher, number, stamps } = *event else { return };
+    pub(super) fn route_stamped(&mut self, link: LinkId, event: &HubEvent<'_>) {
+        let HubEvent::Stamped { partition, publisher, number, stamps } = *event else { return };
         let Some(feeds) = self.term_feeds.get_mut(usize::from(partition)) else { return };
         if feeds.followed.as_ref().is_some_and(|feed| feed.is_on(link)) {
             self.received_stamps.record(publisher, number, stamps);
@@ -141,7 +140,7 @@ impl Hub {
         }
     }
 
-    pub(super) fn record_seal(&mut self, link: LinkId, SealedEvent { partition, attempt }: SealedEvent) {
+    pub(super) fn record_seal(&mut self, link: LinkId, partition: u16, attempt: u64) {
         let Some(feeds) = self.term_feeds.get_mut(usize::from(partition)) else { return };
         if let Some(feed) = feeds.followed.iter_mut().chain(&mut feeds.waiting).find(|feed| feed.is_on(link))
         {
@@ -245,12 +244,12 @@ impl Hub {
             }
             let mut rest = &events[..];
             while let Ok(Some(frame)) = frame::next(rest) {
-                if let Ok(event) = HubEvent::decode(frame.body) {
-                    self.apply_event(&event, clients);
-                } else if let Ok(OrderEvent::Stamped { publisher, number, stamps, .. }) =
-                    OrderEvent::decode(frame.body)
-                {
-                    self.received_stamps.record(publisher, number, stamps);
+                match HubEvent::decode(frame.body) {
+                    Ok(HubEvent::Stamped { publisher, number, stamps, .. }) => {
+                        self.received_stamps.record(publisher, number, stamps);
+                    }
+                    Ok(event) => self.apply_event(&event, clients),
+                    Err(_) => {}
                 }
                 rest = &rest[frame.consumed..];
             }

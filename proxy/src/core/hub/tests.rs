@@ -10,12 +10,11 @@ mod splits;
 mod transactions;
 mod waits;
 
-use crate::testing;
-use crate::{ClientId, Proxy};
+use crate::{ClientId, Proxy, testing};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
 use ringfort_wire::hub::{HubEvent, HubRequest};
-use ringfort_wire::internal::{OrderRequest, Stamp, is_about_order};
+use ringfort_wire::internal::Stamp;
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, Reply, Request, RequestKind, Status, carried, frame};
 use std::sync::Arc;
@@ -119,15 +118,6 @@ impl Bench {
     fn serve(&mut self, node: usize) -> Vec<String> {
         let mut seen = Vec::new();
         for body in self.take(node, Kind::Watch) {
-            if is_about_order(&body) {
-                let (name, stamps) = match OrderRequest::decode(&body).unwrap() {
-                    OrderRequest::Stamped { .. } => continue,
-                    OrderRequest::Await { stamps, .. } => ("await", stamps),
-                    OrderRequest::Delivered { stamps, .. } => ("delivered", stamps),
-                };
-                seen.extend(Stamp::decode_all(stamps).map(|stamp| format!("{name} {}", stamp.number)));
-                continue;
-            }
             match HubRequest::decode(&body).unwrap() {
                 HubRequest::Sync { serial } => self.send_events(node, &[HubEvent::Synced { serial }]),
                 HubRequest::Publish { number, payload, .. } => {
@@ -135,6 +125,12 @@ impl Bench {
                 }
                 HubRequest::Resume { receipts: [_, number], .. } => {
                     seen.push(format!("receipt {}", number[0]))
+                }
+                HubRequest::Await { stamps, .. } => {
+                    seen.extend(Stamp::decode_all(stamps).map(|stamp| format!("await {}", stamp.number)));
+                }
+                HubRequest::Delivered { stamps, .. } => {
+                    seen.extend(Stamp::decode_all(stamps).map(|stamp| format!("delivered {}", stamp.number)));
                 }
                 _ => {}
             }

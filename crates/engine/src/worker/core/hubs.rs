@@ -7,7 +7,6 @@ use crate::shard::Group;
 use crate::worker::hubs::{HubRoute, HubService, WorkerLog};
 use ringfort_ring::PartitionId;
 use ringfort_wire::hub::HubRequest;
-use ringfort_wire::internal::{OrderRequest, is_about_order};
 use ringfort_wire::{GroupId, WireError, level};
 
 fn group_of(partition: u16) -> u16 {
@@ -20,13 +19,8 @@ impl Core {
         self.hub_service.as_deref().is_some_and(HubService::has_blocked_clients)
     }
 
-    /// Decodes and handles a [`HubRequest`] or an [`OrderRequest`].
+    /// Decodes and handles a [`HubRequest`].
     pub(super) fn take_hub_request(&mut self, route: HubRoute, body: &[u8]) -> Result<(), WireError> {
-        if is_about_order(body) {
-            let request = OrderRequest::decode(body)?;
-            self.hub_service.iter_mut().for_each(|service| service.take_order_request(route, &request));
-            return Ok(());
-        }
         let request = HubRequest::decode(body)?;
         // The service is created on first use, and must then learn which partitions are led here.
         if self.hub_service.is_none() {

@@ -9,7 +9,6 @@ use crate::shard::{Group, Origin};
 use crate::worker::ports::PortTable;
 use ringfort_store::{Change, DATABASES, Event};
 use ringfort_wire::hub::HubEvent;
-use ringfort_wire::internal::SealedEvent;
 use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::leads::LeaderTerm;
 
@@ -20,8 +19,8 @@ pub(in crate::worker) struct LeaderState {
     previous_term: u64,
     /// The number of splits that have led to this partition.
     splits: u8,
-    /// The partition's seal, as the hubs know it.
-    pub(super) sealed: Option<SealedEvent>,
+    /// The [`HubEvent::Sealed`] of the partition's seal, as the hubs know it.
+    pub(super) sealed: Option<HubEvent<'static>>,
     /// Whether anything was published in this term, which a hub that attaches now may have missed.
     pub(super) has_published: bool,
     pub(super) publications: PublicationQueue,
@@ -54,7 +53,7 @@ impl LeaderState {
 
     /// Tells the hubs of a new seal. That must follow the keyspace events of all earlier entries.
     fn follow_seal(&mut self, partition: u16, group: &Group, hubs: &mut AttachedHubs, ports: &mut PortTable) {
-        let sealed = group.seal().map(|seal| SealedEvent { partition, attempt: seal.number });
+        let sealed = group.seal().map(|seal| HubEvent::Sealed { partition, attempt: seal.number });
         if std::mem::replace(&mut self.sealed, sealed) != sealed
             && let Some(sealed) = sealed
         {

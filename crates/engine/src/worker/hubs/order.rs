@@ -6,12 +6,13 @@
 use super::sequencer::{Ready, Sequencer};
 use super::{AttachedHubs, HubRoute, HubService};
 use crate::worker::ports::PortTable;
-use ringfort_wire::internal::{OrderEvent, OrderRequest, Stamp};
+use ringfort_wire::hub::{HubEvent, HubRequest};
+use ringfort_wire::internal::Stamp;
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::level;
 use std::rc::Rc;
 
-/// What [`OrderRequest::Stamped`] has said of a message.
+/// What [`HubRequest::Stamped`] has said of a message.
 #[derive(Debug)]
 pub(super) struct Stamped {
     pub(super) stamps: Rc<[u8]>,
@@ -42,18 +43,16 @@ impl AttachedHubs {
         let last = std::mem::replace(&mut hub.stamps.last_sent, Rc::clone(stamps));
         let stamps = if Rc::ptr_eq(&last, stamps) { &[] } else { &stamps[..] };
         let route = hub.route;
-        self.put(route, ports, |out| {
-            OrderEvent::Stamped { partition, publisher, number, stamps }.encode(out)
-        });
+        self.put(route, ports, |out| HubEvent::Stamped { partition, publisher, number, stamps }.encode(out));
     }
 }
 
 impl HubService {
     /// Handles a request of the hub at `route`.
-    pub(in crate::worker) fn take_order_request(&mut self, route: HubRoute, request: &OrderRequest<'_>) {
+    pub(super) fn take_order_request(&mut self, route: HubRoute, request: &HubRequest<'_>) {
         let Some(&hub_key) = self.hubs.by_route.get(&route) else { return };
         match *request {
-            OrderRequest::Stamped { is_last, stamps } => {
+            HubRequest::Stamped { is_last, stamps } => {
                 let Some(link) = self.hubs.attached.get_mut(hub_key).map(|hub| &mut hub.stamps) else {
                     return;
                 };
@@ -66,14 +65,15 @@ impl HubService {
                     new_bytes: stamps.len(),
                 });
             }
-            OrderRequest::Await { partition, office: leader_term, stamps } => {
+            HubRequest::Await { partition, office: leader_term, stamps } => {
                 let Some(sequencer) = self.sequencer(partition, leader_term) else { return };
                 Stamp::decode_all(stamps).for_each(|stamp| sequencer.wait(hub_key, stamp));
             }
-            OrderRequest::Delivered { partition, office: leader_term, stamps } => {
+            HubRequest::Delivered { partition, office: leader_term, stamps } => {
                 let Some(sequencer) = self.sequencer(partition, leader_term) else { return };
                 Stamp::decode_all(stamps).for_each(|stamp| sequencer.deliver(stamp));
             }
+            _ => {}
         }
     }
 
@@ -101,7 +101,7 @@ impl HubService {
         for Ready { hub_key, sequence, number } in leader.sequencer.take_ready() {
             if let Some(route) = self.hubs.attached.get(hub_key).map(|hub| hub.route) {
                 self.hubs
-                    .put(route, ports, |out| OrderEvent::Ready { sequence: sequence.0, number }.encode(out));
+                    .put(route, ports, |out| HubEvent::Ready { sequence: sequence.0, number }.encode(out));
             }
         }
     }

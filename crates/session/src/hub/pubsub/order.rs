@@ -10,7 +10,8 @@ use super::publications::Publication;
 use crate::commands::pubsub::{Message, Stamped};
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
-use ringfort_wire::internal::{OrderRequest, Sequence, Stamp};
+use ringfort_wire::hub::HubRequest;
+use ringfort_wire::internal::{Sequence, Stamp};
 use std::collections::BTreeMap;
 
 /// A client, and the position of its message among all that have waited.
@@ -151,7 +152,7 @@ impl Hub {
                 && let stamps @ [_, ..] = stamps_if(&waiting.publication.message, |stamped| stamped.is_first)
                 && let Some((link, office)) = self.leader(partition)
             {
-                self.links.send_order(link, &OrderRequest::Await { partition, office, stamps });
+                self.links.send(link, &HubRequest::Await { partition, office, stamps });
             }
         }
     }
@@ -168,7 +169,7 @@ impl Hub {
         }
         // A hub without any stamp may have a leader that is too old for this request.
         if !stamps.is_empty() {
-            self.links.send_order(link, &OrderRequest::Delivered { partition, office, stamps: &stamps });
+            self.links.send(link, &HubRequest::Delivered { partition, office, stamps: &stamps });
         }
         self.commit_order.unannounced = self.commit_order.waiting.keys().copied().collect();
     }

@@ -17,7 +17,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::slot_of;
 use ringfort_wire::carried;
 use ringfort_wire::hub::{HubRequest, Numbers, Topic};
-use ringfort_wire::internal::{OrderRequest, reports};
+use ringfort_wire::internal::reports;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -316,7 +316,7 @@ impl Hub {
                 let last = outbox.sent_stamps.replace(Arc::clone(stamps));
                 let stamps =
                     if last.is_some_and(|last| Arc::ptr_eq(&last, stamps)) { &[] } else { &stamps[..] };
-                self.links.send_order(link, &OrderRequest::Stamped { is_last: *is_last, stamps });
+                self.links.send(link, &HubRequest::Stamped { is_last: *is_last, stamps });
             }
             let (number, topic, channel, payload) =
                 (*number, message.topic, message.channel(), message.payload());

@@ -3,7 +3,7 @@
 use super::*;
 use ringfort_resp::Command;
 use ringfort_wire::hub::{CHANNEL_CLASSES, channel_class};
-use ringfort_wire::internal::{OrderEvent, Sequence, reports};
+use ringfort_wire::internal::{Sequence, reports};
 use ringfort_wire::request::CommandBody;
 
 fn stamp(sequence: u16, number: u64) -> Vec<u8> {
@@ -43,7 +43,7 @@ impl Bench {
         numbers
     }
 
-    fn send_order_event(&mut self, node: usize, event: OrderEvent<'_>) {
+    fn send_order_event(&mut self, node: usize, event: HubEvent<'_>) {
         let mut bytes = Vec::new();
         event.encode(&mut bytes);
         self.proxy.link_hub_event(link(node), &bytes[frame::FRAME_HEADER_BYTES..], self.now_us).unwrap();
@@ -52,7 +52,7 @@ impl Bench {
 
     /// Sends the first message of a publisher.
     fn send_stamped(&mut self, node: usize, publisher: u64, stamps: &[u8]) {
-        self.send_order_event(node, OrderEvent::Stamped { partition: LAST, publisher, number: 1, stamps });
+        self.send_order_event(node, HubEvent::Stamped { partition: LAST, publisher, number: 1, stamps });
         self.send_events(node, &[message(publisher, 1, publisher.to_string().as_bytes())]);
     }
 }
@@ -76,7 +76,7 @@ fn a_new_leader_learns_what_is_delivered_and_what_waits() {
     bench.send_events(0, &[published(1), HubEvent::Farewell { partition: LAST }]);
     bench.send_events(2, &[new_term(LAST, 2, 1, false)]);
     assert_eq!(bench.serve(2), ["receipt 1", "delivered 1", "await 3"]);
-    bench.send_order_event(2, OrderEvent::Ready { sequence: 1, number: 3 });
+    bench.send_order_event(2, HubEvent::Ready { sequence: 1, number: 3 });
     assert_eq!(bench.serve(2), ["2 third"]);
 }
 

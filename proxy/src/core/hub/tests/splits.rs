@@ -1,7 +1,6 @@
 //! A hub's way from 16 partitions to 32, for each order in which it can learn of the split.
 
 use super::*;
-use ringfort_wire::internal::SealedEvent;
 use ringfort_wire::internal::split::{CHILD_TERM, with_splits};
 
 /// The child through which PUBLISH goes.
@@ -21,7 +20,7 @@ fn child_message(number: u64, payload: &[u8]) -> HubEvent<'_> {
 impl Bench {
     fn seal(&mut self, attempt: u64) {
         let mut bytes = Vec::new();
-        SealedEvent { partition: LAST, attempt }.encode(&mut bytes);
+        HubEvent::Sealed { partition: LAST, attempt }.encode(&mut bytes);
         self.proxy.link_hub_event(link(0), &bytes[frame::FRAME_HEADER_BYTES..], self.now_us).unwrap();
         self.turn();
     }
