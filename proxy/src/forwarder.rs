@@ -15,11 +15,10 @@ use ringfort_session::Slots;
 use ringfort_session::hub::{Hub, InternalCommand};
 use ringfort_session::link::{Failure, LinkId};
 use ringfort_wire::distributed::step_of;
-use ringfort_wire::internal::FrameKind;
 use ringfort_wire::internal::HoldReport;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
-use ringfort_wire::{ClusterMap, Reply, Status, WireError, level};
+use ringfort_wire::{ClusterMap, FrameKind, Reply, Status, WireError, level};
 use std::collections::BTreeMap;
 
 /// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.

@@ -8,12 +8,11 @@ use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_testing::client::Client;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest};
 use ringfort_wire::hello::{Channel, HelloAck, Responder};
-use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
 use ringfort_wire::{
-    ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, PeerSecret, Reply, Request, RequestKind, Status, frame,
+    ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, PeerSecret, Reply, Request, RequestKind, Status, frame,
     level,
 };
 use std::collections::BTreeMap;
@@ -196,20 +195,20 @@ impl Node {
             let mut out = Vec::new();
             let mut consumed = 0;
             // This node keeps no list of proxies.
-            if frame::next(&input)
+            if frame::next(&input, Channel::Requests)
                 .is_err_and(|error| error == frame::WireError::UnknownKind(FrameKind::ProxyHello.number()))
             {
                 return;
             }
             // The users of this fake node never change, so one lease lasts for the whole test.
-            if frame::next(&input)
+            if frame::next(&input, Channel::Requests)
                 .is_err_and(|error| error == frame::WireError::UnknownKind(FrameKind::AccessLease.number()))
             {
                 let grant = br#"{"epoch":0,"vouched_us":0,"lent_us":3600000000}"#;
-                ringfort_wire::internal::put_frame(&mut out, FrameKind::AccessLease, |out| out.extend(grant));
+                frame::put(&mut out, FrameKind::AccessLease, |out| out.extend(grant));
                 return drop(stream.write_all(&out));
             }
-            if let Ok(Some(frame)) = next_frame(&input, Channel::Control)
+            if let Ok(Some(frame)) = frame::next(&input, Channel::Control)
                 && frame.kind == FrameKind::ClockRequest
             {
                 let (asked_us, wall_ms) =
@@ -218,7 +217,7 @@ impl Node {
                     .encode(&mut out);
                 consumed = frame.consumed;
             }
-            while let Some(frame) = frame::next(&input[consumed..]).unwrap() {
+            while let Some(frame) = frame::next(&input[consumed..], Channel::Requests).unwrap() {
                 consumed += frame.consumed;
                 match (frame.kind, channel) {
                     (kind, None) => {
@@ -236,18 +235,18 @@ impl Node {
                         };
                         responder.accept(&ack, &mut out);
                     }
-                    (Kind::MapGet, Some((Channel::Control, _))) => {
+                    (FrameKind::MapGet, Some((Channel::Control, _))) => {
                         let epoch = u64::from_le_bytes(frame.body[..8].try_into().unwrap());
                         let map = self.moved.get().map_or_else(|| self.map(), Moved::late_map);
                         let body = if epoch < map.epoch { map.to_json() } else { Vec::new() };
-                        frame::put(&mut out, Kind::Map, |out| out.extend_from_slice(&body));
+                        frame::put(&mut out, FrameKind::Map, |out| out.extend_from_slice(&body));
                     }
                     #[expect(clippy::disallowed_methods, reason = "stands for a slow disk")]
-                    (Kind::MetaWrite, Some((Channel::Control, _))) => {
+                    (FrameKind::MetaChange, Some((Channel::Control, _))) => {
                         std::thread::sleep(SLOW_CHANGE);
                         MetaAnswer::Done(self.map().to_json()).encode(&mut out);
                     }
-                    (Kind::Request, Some((Channel::Requests, worker))) => {
+                    (FrameKind::Request, Some((Channel::Requests, worker))) => {
                         let request = Request::decode(frame.body).unwrap();
                         assert_eq!(request.partition.0 % NODE_WORKERS, worker);
                         served += 1;

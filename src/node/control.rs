@@ -24,10 +24,10 @@ use ringfort_ring::NodeId;
 use ringfort_session::internal::journal;
 use ringfort_session::open_files;
 use ringfort_wire::frame::clock::ClockRequest;
-use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
+use ringfort_wire::frame::{self, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
-use ringfort_wire::internal::{FrameKind, SettingsReport, put_frame};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, MetaChange, PeerSecret, level};
+use ringfort_wire::internal::SettingsReport;
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, MetaChange, PeerSecret, level};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -249,7 +249,7 @@ impl Control {
     async fn answer_queries(&self, mut stream: Link, hello: &Hello, from: SocketAddr) -> anyhow::Result<()> {
         let mut body = Vec::new();
         loop {
-            let kind = stream.read_control_frame(&mut body).await?;
+            let kind = stream.read_frame(&mut body).await?;
             let mut out = Vec::new();
             match kind {
                 FrameKind::Probe => ProbeAck {
@@ -274,7 +274,7 @@ impl Control {
                     let is_ready = self.metrics.proxy_not_ready().is_none();
                     // Version 0.4.0 asks with an empty body, and would take any answer but a 1 for "not ready".
                     let is_slow = is_ready && !body.is_empty() && self.shared.health.slow_reason().is_some();
-                    put_frame(&mut out, FrameKind::ProxyReady, |o| {
+                    frame::put(&mut out, FrameKind::ProxyReady, |o| {
                         o.push(if is_slow { 2 } else { is_ready.into() });
                         if !body.is_empty() {
                             o.extend(super::sentinel::reached_partitions(&self.shared).to_le_bytes());
@@ -292,7 +292,7 @@ impl Control {
                     // Long poll. If no newer map arrives in time, the reply is empty.
                     let _ = tokio::time::timeout(wait, self.shared.newer_than(epoch)).await;
                     let newer = self.shared.map().filter(|m| m.epoch > epoch);
-                    put_frame(&mut out, FrameKind::Map, |o| {
+                    frame::put(&mut out, FrameKind::Map, |o| {
                         if let Some(map) = newer {
                             o.extend_from_slice(&map.to_json_after(epoch));
                         }
@@ -308,7 +308,7 @@ impl Control {
                 }
                 FrameKind::Events => {
                     decode_events(&body).for_each(|event| journal().receive(event));
-                    put_frame(&mut out, FrameKind::Events, |_| ());
+                    frame::put(&mut out, FrameKind::Events, |_| ());
                 }
                 FrameKind::Condition => return self.report_condition(stream, hello.feature_level).await,
                 FrameKind::FolderReport => self.answer_about_folder(hello.store_id, &body, &mut out)?,
@@ -319,26 +319,26 @@ impl Control {
                 FrameKind::SettingsReport => {
                     let epoch = frame::Reader::new(&body, "question about the settings").u64()?;
                     let report = serde_json::to_vec(&self.report_settings(epoch).await?)?;
-                    put_frame(&mut out, FrameKind::SettingsReport, |o| o.extend_from_slice(&report));
+                    frame::put(&mut out, FrameKind::SettingsReport, |o| o.extend_from_slice(&report));
                 }
                 FrameKind::AccessLease => {
                     let grant =
                         serde_json::to_vec(&self.grant_access_lease(serde_json::from_slice(&body)?).await?)?;
-                    put_frame(&mut out, FrameKind::AccessLease, |o| o.extend_from_slice(&grant));
+                    frame::put(&mut out, FrameKind::AccessLease, |o| o.extend_from_slice(&grant));
                 }
                 FrameKind::AccessReport => {
                     let epoch = frame::Reader::new(&body, "question about a change").u64()?;
                     let report = serde_json::to_vec(&self.report_access(epoch))?;
-                    put_frame(&mut out, FrameKind::AccessReport, |o| o.extend_from_slice(&report));
+                    frame::put(&mut out, FrameKind::AccessReport, |o| o.extend_from_slice(&report));
                 }
                 FrameKind::LogEnds => {
                     let ends = serde_json::to_vec(&self.log_ends())?;
-                    put_frame(&mut out, FrameKind::LogEnds, |o| o.extend_from_slice(&ends));
+                    frame::put(&mut out, FrameKind::LogEnds, |o| o.extend_from_slice(&ends));
                 }
                 FrameKind::MetaReport => {
                     let outcome = self.admit_rejoin(&body).await;
                     let text = outcome.err().unwrap_or_default();
-                    put_frame(&mut out, FrameKind::MetaReport, |o| o.extend_from_slice(text.as_bytes()));
+                    frame::put(&mut out, FrameKind::MetaReport, |o| o.extend_from_slice(text.as_bytes()));
                 }
                 _ => anyhow::bail!("a frame of another kind on a control link"),
             }
@@ -403,14 +403,14 @@ impl Control {
             new_store: format!("{:032x}", self.store_id),
         };
         let mut question = Vec::new();
-        frame::put(&mut question, Kind::MetaReport, |o| o.extend_from_slice(&write.to_json()));
+        frame::put(&mut question, FrameKind::MetaReport, |o| o.extend_from_slice(&write.to_json()));
         let mut why = None;
         // The meta group's leader may be a node that is leaving, which the config file no longer lists.
         let others = PeerAddress::all(&self.config, map).into_iter().filter(|at| at.node != self.node);
         for PeerAddress { node, address } in others {
             let mut answer = Vec::new();
             let asked = self.query(&node, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;
-            if matches!(asked, Ok((Kind::MetaReport, _))) && !answer.is_empty() {
+            if matches!(asked, Ok((FrameKind::MetaReport, _))) && !answer.is_empty() {
                 why = Some(format!("node {node}: {}", String::from_utf8_lossy(&answer)));
             }
         }
@@ -455,7 +455,7 @@ impl Control {
         time: Duration,
         question: &[u8],
         answer: &mut Vec<u8>,
-    ) -> anyhow::Result<(Kind, HelloAck)> {
+    ) -> anyhow::Result<(FrameKind, HelloAck)> {
         let check = |ack: &HelloAck| peer::expect_node(ack, node);
         let (mut stream, ack) =
             link::connect_within(time, address, &self.hello(), self.secret.as_ref(), self.level(), check)
@@ -601,10 +601,10 @@ impl Control {
     /// Probes a node. Returns its answer and the highest feature level that it supports.
     pub(super) async fn probe(&self, node: &NodeId, address: &str) -> anyhow::Result<(ProbeAck, u16)> {
         let mut question = Vec::new();
-        frame::put(&mut question, Kind::Probe, |_| {});
+        frame::put(&mut question, FrameKind::Probe, |_| {});
         let mut answer = Vec::new();
         let (kind, ack) = self.query(node, address, PROBE_TIMEOUT, &question, &mut answer).await?;
-        anyhow::ensure!(kind == Kind::ProbeAck, "a probe was answered by something else");
+        anyhow::ensure!(kind == FrameKind::ProbeAck, "a probe was answered by something else");
         Ok((ProbeAck::decode(&answer)?, ack.feature_level))
     }
 
@@ -664,7 +664,7 @@ impl Control {
             if plain.is_some_and(|plain| plain.ends_map_link(self.shared.level(), system::now())) {
                 break;
             }
-            anyhow::ensure!(kind == Kind::Map, "a question for the map was answered by something else");
+            anyhow::ensure!(kind == FrameKind::Map, "a question for the map was answered by something else");
             if answer.is_empty() {
                 queries_left -= 1;
                 if queries_left == 0 || known.meta.replica_on(&self.node).is_some() != is_member {

@@ -4,9 +4,8 @@
 use super::control::Control;
 use crate::worker::shared::NodeState;
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::leads::{self, Leads};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -46,8 +45,11 @@ async fn query(control: &Control, node: &NodeId) -> Option<(Leads, u8)> {
         return None;
     }
     let mut bytes = Vec::new();
-    frame::put(&mut bytes, Kind::Leads, |_| {});
+    frame::put(&mut bytes, FrameKind::Leads, |_| {});
     stream.write_all(&bytes).await.ok()?;
     let kind = tokio::time::timeout(QUERY_TIMEOUT, stream.read_frame(&mut bytes)).await.ok()?.ok()?;
-    Leads::decode(&bytes).ok().filter(|_| kind == Kind::Leads).map(|leads| (leads, Leads::splits(&bytes)))
+    Leads::decode(&bytes)
+        .ok()
+        .filter(|_| kind == FrameKind::Leads)
+        .map(|leads| (leads, Leads::splits(&bytes)))
 }

@@ -5,7 +5,7 @@ use ringfort_net::link::{self, Link};
 use ringfort_net::{next_finished, peer, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Hello, HelloAck, ProbeAck};
-use ringfort_wire::{ClusterMap, Kind, PeerSecret, frame};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
@@ -99,7 +99,7 @@ impl Prober<'_> {
 
     /// Fetches the map of the node at the other end of `link`.
     pub(crate) async fn map(&self, link: &mut Link) -> io::Result<Option<ClusterMap>> {
-        let answer = self.exchange(link, Kind::Probe, &[], Kind::ProbeAck).await?;
+        let answer = self.exchange(link, FrameKind::Probe, &[], FrameKind::ProbeAck).await?;
         let json = ProbeAck::decode(&answer).map_err(peer::invalid)?.map;
         (!json.is_empty()).then(|| ClusterMap::from_json(&json)).transpose().map_err(peer::invalid)
     }
@@ -108,9 +108,9 @@ impl Prober<'_> {
     pub(crate) async fn exchange(
         &self,
         link: &mut Link,
-        kind: Kind,
+        kind: FrameKind,
         body: &[u8],
-        expected: Kind,
+        expected: FrameKind,
     ) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         frame::put(&mut bytes, kind, |out| out.extend_from_slice(body));

@@ -10,9 +10,8 @@ use ringfort_net::page::{Page, Process, end_of_interval};
 use ringfort_session::clients::Clients;
 use ringfort_session::internal::{Query, QueryFrame, journal};
 use ringfort_session::{Host as _, RingfortQuery};
-use ringfort_wire::frame::put_bytes;
-use ringfort_wire::internal::{FrameKind, put_frame};
-use ringfort_wire::{ClusterMap, PeerSecret};
+use ringfort_wire::frame::{self, put_bytes};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret};
 use std::sync::Arc;
 
 /// As many events of one kind as the timeline shows.
@@ -41,7 +40,7 @@ impl Metrics {
     pub(super) fn put_report(&self, out: &mut Vec<u8>) {
         let view = View::new(Arc::clone(&self.shared));
         let activity = self.activity();
-        put_frame(out, FrameKind::PageReport, |out| {
+        frame::put(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
             put_bytes(out, activity.as_bytes());
             let events = journal().newest(PAGE_EVENTS_PER_KIND);

@@ -7,8 +7,7 @@ use super::control::Control;
 use crate::shard::GroupStatus;
 use parking_lot::Mutex;
 use ringfort_ring::NodeId;
-use ringfort_wire::frame::{self, Kind};
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, FrameKind, frame, level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -78,10 +77,10 @@ impl Control {
             return Ok(self.shared.statuses().iter().map(|status| (status.id.0, status.last)).collect());
         }
         let mut bytes = Vec::new();
-        frame::put(&mut bytes, Kind::LogEnds, |_| {});
+        frame::put(&mut bytes, FrameKind::LogEnds, |_| {});
         stream.write_all(&bytes).await?;
         let kind = tokio::time::timeout(ANSWER_TIMEOUT, stream.read_frame(&mut bytes)).await??;
-        anyhow::ensure!(kind == Kind::LogEnds, "an answer of another kind");
+        anyhow::ensure!(kind == FrameKind::LogEnds, "an answer of another kind");
         Ok(serde_json::from_slice(&bytes)?)
     }
 }

@@ -10,9 +10,8 @@ use super::presence::PeerAddress;
 use ringfort_cluster::folders::{FolderState, Progress};
 use ringfort_net::next_finished;
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::level::internal::FOLDER_EVIDENCE;
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -111,7 +110,7 @@ impl Control {
             let mut bytes = Vec::new();
             self.put_progress(&mut bytes);
             link.write_all(&bytes).await?;
-            let kind = link.read_control_frame(&mut bytes).await?;
+            let kind = link.read_frame(&mut bytes).await?;
             anyhow::ensure!(kind == FrameKind::FolderReport, "an answer of another kind");
             report = serde_json::from_slice(&bytes)?;
         }
@@ -131,14 +130,14 @@ impl Control {
         let report =
             Report { state: self.witness.state.get(), progress: self.folder.progress(&self.shared), seen };
         let json = serde_json::to_vec(&report)?;
-        put_frame(out, FrameKind::FolderReport, |out| out.extend(json));
+        frame::put(out, FrameKind::FolderReport, |out| out.extend(json));
         Ok(())
     }
 
     /// Appends a frame with this node's progress.
     pub(super) fn put_progress(&self, out: &mut Vec<u8>) {
         let json = serde_json::json!(self.folder.progress(&self.shared)).to_string();
-        put_frame(out, FrameKind::FolderReport, |out| out.extend(json.as_bytes()));
+        frame::put(out, FrameKind::FolderReport, |out| out.extend(json.as_bytes()));
     }
 
     /// Handles the body of a frame of [`Self::put_progress`].

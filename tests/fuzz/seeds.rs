@@ -13,14 +13,14 @@ use ringfort_resp::{Command, Keys, Protocol, ReplyWriter, Value, write_command};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::frame::{self, Kind, put_bytes};
+use ringfort_wire::frame::{self, put_bytes};
 use ringfort_wire::hello::ProbeAck;
 use ringfort_wire::hub::{HubEvent, HubRequest, Topic};
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Request, RequestKind, Status};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
-use ringfort_wire::{MetaAnswer, MetaChange, carried};
+use ringfort_wire::{FrameKind, MetaAnswer, MetaChange, carried};
 use std::sync::Arc;
 
 /// The name and bytes of each seed of a target, sorted by name.
@@ -431,16 +431,16 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
             out.extend_from_slice(&1_u16.to_le_bytes());
             out.extend_from_slice(&1_u32.to_le_bytes());
             match kind {
-                Kind::Raft => out.extend_from_slice(&raft_message(3, &[0, 0])),
+                FrameKind::Raft => out.extend_from_slice(&raft_message(3, &[0, 0])),
                 _ => put_bytes(out, &raft_message(7, &[])),
             }
         });
     };
     let mut raft = vec![0, 1];
-    raft_frame(&mut raft, Kind::Raft);
-    raft_frame(&mut raft, Kind::SnapshotBegin);
-    frame::put(&mut raft, Kind::SnapshotChunk, |out| out.extend_from_slice(b"chunk"));
-    frame::put(&mut raft, Kind::SnapshotEnd, |_| {});
+    raft_frame(&mut raft, FrameKind::Raft);
+    raft_frame(&mut raft, FrameKind::SnapshotBegin);
+    frame::put(&mut raft, FrameKind::SnapshotChunk, |out| out.extend_from_slice(b"chunk"));
+    frame::put(&mut raft, FrameKind::SnapshotEnd, |_| {});
 
     let command = command_of("SET k v EX 100");
     let mut requests = vec![0, 2];
@@ -482,10 +482,10 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
     }
     let map = frames::sample_map();
     let mut control = vec![0, 4];
-    frame::put(&mut control, Kind::Probe, |_| {});
+    frame::put(&mut control, FrameKind::Probe, |_| {});
     ProbeAck { node: "n1".into(), store_id: 4, config_hash: 5, map: map.to_json() }.encode(&mut control);
     frame::put_map_get(&mut control, 7, 1000);
-    frame::put(&mut control, Kind::Map, |out| out.extend_from_slice(&map.to_json()));
+    frame::put(&mut control, FrameKind::Map, |out| out.extend_from_slice(&map.to_json()));
 
     let mut meta = vec![0, 5];
     let writes = [
@@ -500,7 +500,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
         MetaChange::Left(vec![(0, vec![2]), (1, vec![5])]),
     ];
     for write in &writes {
-        frame::put(&mut meta, Kind::MetaWrite, |out| out.extend_from_slice(&write.to_json()));
+        frame::put(&mut meta, FrameKind::MetaChange, |out| out.extend_from_slice(&write.to_json()));
     }
     for answer in [
         MetaAnswer::Done(b"{}".to_vec()),

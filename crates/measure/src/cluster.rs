@@ -11,11 +11,9 @@ use ringfort_ring::NodeId;
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
 use ringfort_wire::acl::Request;
-use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::next_frame;
 use ringfort_wire::request::Reply;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, feed};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, feed, frame};
 use std::sync::Arc;
 
 /// The fixed time that the clock always returns.
@@ -104,7 +102,7 @@ impl Cluster {
             let to =
                 others.iter_mut().find(|other| other.shared().node == *to).expect("it is a node of the map");
             let mut rest = bytes;
-            while let Some(frame) = next_frame(rest, Channel::Raft).expect("a node sends whole frames") {
+            while let Some(frame) = frame::next(rest, Channel::Raft).expect("a node sends whole frames") {
                 to.handle_peer_frame(frame.kind, frame.body, NOW)
                     .expect("a node sends what nodes understand");
                 rest = &rest[frame.consumed..];
@@ -334,8 +332,8 @@ impl Proxied {
 
     fn proxy_receives(&mut self) {
         let mut rest = &self.to_proxy[..];
-        while let Some(frame) = frame::next(rest).expect("a node sends whole frames") {
-            if frame.kind == frame::Kind::Reply {
+        while let Some(frame) = frame::next(rest, Channel::Requests).expect("a node sends whole frames") {
+            if frame.kind == frame::FrameKind::Reply {
                 let reply = Reply::decode(frame.body).expect("a node sends what proxies understand");
                 self.proxy.link_reply(self.link, &reply, NOW.boot_us);
             }

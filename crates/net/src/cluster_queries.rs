@@ -26,8 +26,7 @@ use ringfort_ring::NodeId;
 use ringfort_session::clients::{Clients, Drain};
 use ringfort_session::internal::{Answers, DRAINED, NodeFrame, Query, QueryBatch, QueryFrame};
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::internal::{FrameKind, put_frame};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, level};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, frame, level};
 use std::io;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -151,12 +150,12 @@ pub fn control_hello(map: &ClusterMap) -> Hello {
 
 pub(crate) async fn send(link: &mut Link, kind: FrameKind, body: &[u8]) -> io::Result<()> {
     let mut frame = Vec::new();
-    put_frame(&mut frame, kind, |out| out.extend_from_slice(body));
+    frame::put(&mut frame, kind, |out| out.extend_from_slice(body));
     link.write_all(&frame).await
 }
 
 pub(crate) async fn receive(link: &mut Link, expected: FrameKind) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
-    let kind = link.read_control_frame(&mut body).await?;
+    let kind = link.read_frame(&mut body).await?;
     if kind == expected { Ok(body) } else { Err(io::Error::other("a frame of another kind")) }
 }

@@ -11,7 +11,7 @@ use crate::{next_finished, resolver};
 use core::time::Duration;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::Hello;
-use ringfort_wire::{ClusterMap, Kind, PeerSecret, frame};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};
 use std::collections::BTreeSet;
 use std::io;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -105,7 +105,7 @@ pub(crate) async fn fetch_newer(stream: &mut Link, known: &ClusterMap) -> io::Re
     let mut bytes = Vec::new();
     frame::put_map_get(&mut bytes, known.epoch, 0);
     stream.write_all(&bytes).await?;
-    if timeout(ANSWER_TIMEOUT, stream.read_frame(&mut bytes)).await?? != Kind::Map {
+    if timeout(ANSWER_TIMEOUT, stream.read_frame(&mut bytes)).await?? != FrameKind::Map {
         return Err(invalid("the node did not answer with a map"));
     }
     if bytes.is_empty() {

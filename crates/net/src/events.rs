@@ -10,8 +10,7 @@ use core::time::Duration;
 use ringfort_ring::NodeId;
 use ringfort_session::internal::{Event, EventKind, journal};
 use ringfort_wire::hello::Hello;
-use ringfort_wire::internal::{FrameKind, put_frame};
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, FrameKind, frame, level};
 use std::io;
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
@@ -115,7 +114,7 @@ impl EventPublisher {
     async fn send(&self, events: &[Arc<Event>]) -> bool {
         let Some(map) = self.process.map() else { return false };
         let mut frame = Vec::new();
-        put_frame(&mut frame, FrameKind::Events, |out| out.extend(encode_events(events)));
+        frame::put(&mut frame, FrameKind::Events, |out| out.extend(encode_events(events)));
         let others: Vec<_> =
             map.nodes.iter().map(|node| &node.id).filter(|id| id.0 != self.hello.node).collect();
         let receivers = (0..others.len().min(COPIES)).map(|n| others[(self.first_node + n) % others.len()]);
@@ -135,7 +134,7 @@ impl EventPublisher {
             return Err(invalid("the node runs an older version"));
         }
         link.write_all(frame).await?;
-        link.read_control_frame(&mut Vec::new()).await.map(drop)
+        link.read_frame(&mut Vec::new()).await.map(drop)
     }
 }
 

@@ -17,16 +17,14 @@ mod tls;
 pub use handshake::{Incoming, accept, connect_within};
 pub use plain::PlainLimits;
 
-use crate::peer::read_frame_up_to;
+use crate::peer::read_frame;
 use crate::stream::{ClientSocket, ClientStream, Writer};
 use crate::tls::TlsSession;
 use core::cell::RefCell;
 use core::future::poll_fn;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
-use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::FrameKind;
-use ringfort_wire::{FRAME_BYTES_MAX, Kind};
+use ringfort_wire::{FRAME_BYTES_MAX, FrameKind};
 use std::io;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
@@ -85,19 +83,12 @@ impl Link {
         self.0.poll_flush(cx)
     }
 
-    /// Reads one frame, replacing the contents of `body` with its body. Returns its kind.
+    /// Reads one frame of a control or snapshot link, replacing the contents of `body` with its body. Returns its kind.
     ///
     /// # Errors
     /// The link ends, or the frame is invalid.
-    pub async fn read_frame(&mut self, body: &mut Vec<u8>) -> io::Result<Kind> {
-        read_frame_up_to(FRAME_BYTES_MAX, self, body).await
-    }
-
-    /// Like [`Self::read_frame`], for every kind of frame that a control link can carry.
-    #[doc(hidden)]
-    pub async fn read_control_frame(&mut self, body: &mut Vec<u8>) -> io::Result<FrameKind> {
-        let kind_of = |number| FrameKind::decode(number, Channel::Control).ok();
-        crate::peer::read_frame_as(kind_of, FRAME_BYTES_MAX, self, body).await
+    pub async fn read_frame(&mut self, body: &mut Vec<u8>) -> io::Result<FrameKind> {
+        read_frame(FRAME_BYTES_MAX, self, body).await
     }
 }
 

@@ -6,7 +6,7 @@ use core::cell::Cell;
 use core::time::Duration;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::map::MapNode;
-use ringfort_wire::{ClusterMap, Kind, MetaAnswer, MetaChange, PeerSecret, frame};
+use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret, frame};
 use std::collections::VecDeque;
 use std::io;
 use tokio::time::timeout;
@@ -40,7 +40,7 @@ pub async fn submit(
     time: Duration,
 ) -> Result<ClusterMap, String> {
     let mut question = Vec::new();
-    frame::put(&mut question, Kind::MetaWrite, |out| out.extend(change.to_json()));
+    frame::put(&mut question, FrameKind::MetaChange, |out| out.extend(change.to_json()));
     let asker = Asker { directory, map, hello, secret, question, is_in_doubt: Cell::new(false) };
     match timeout(time, asker.ask_all()).await {
         Ok(outcome) => outcome,
@@ -111,7 +111,7 @@ impl Asker<'_> {
         let was_in_doubt = self.is_in_doubt.replace(true);
         stream.write_all(&self.question).await?;
         let mut body = Vec::new();
-        if stream.read_frame(&mut body).await? != Kind::MetaAnswer {
+        if stream.read_frame(&mut body).await? != FrameKind::MetaAnswer {
             return Err(invalid("the node did not answer the change"));
         }
         let answer = MetaAnswer::decode(&body).map_err(invalid)?;

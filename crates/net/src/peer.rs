@@ -3,9 +3,9 @@
 
 use core::time::Duration;
 use ringfort_ring::NodeId;
-use ringfort_wire::hello::{HANDSHAKE_BYTES_MAX, Hello, HelloAck, Responder};
+use ringfort_wire::hello::{Channel, HANDSHAKE_BYTES_MAX, Hello, HelloAck, Responder};
 use ringfort_wire::secret::{NONCE_BYTES, Nonce};
-use ringfort_wire::{FRAME_BYTES_MAX, Kind, PeerSecret, frame, level};
+use ringfort_wire::{FrameKind, frame, level};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -68,7 +68,7 @@ pub fn is_refusal(error: &io::Error) -> bool {
 pub async fn greet(stream: &mut TcpStream, responder: &mut Responder<'_>) -> io::Result<Hello> {
     let (mut body, mut out) = (Vec::new(), Vec::new());
     loop {
-        let kind = read_frame_up_to(HANDSHAKE_BYTES_MAX, stream, &mut body).await?;
+        let kind = read_frame(HANDSHAKE_BYTES_MAX, stream, &mut body).await?;
         let outcome = responder.take(kind, &body, &mut out);
         // Write before looking at the outcome: after an error, `out` holds the refusal.
         stream.write_all(&out).await?;
@@ -91,36 +91,23 @@ pub fn nonce() -> io::Result<Nonce> {
     Ok(nonce)
 }
 
-/// Reads one frame, replacing the contents of `body` with its body. Returns its kind.
+/// Reads one frame of a handshake, a control link or a snapshot link, and returns its kind. Replaces the contents of `body`
+/// with its body.
 ///
 /// # Errors
-/// The stream ends, or the frame is invalid.
-pub async fn read_frame(stream: &mut TcpStream, body: &mut Vec<u8>) -> io::Result<Kind> {
-    read_frame_up_to(FRAME_BYTES_MAX, stream, body).await
-}
-
-pub(crate) async fn read_frame_up_to(
+/// The stream ends, or the frame is invalid or has more than `max` bytes.
+pub async fn read_frame(
     max: usize,
     stream: &mut (impl AsyncRead + Unpin),
     body: &mut Vec<u8>,
-) -> io::Result<Kind> {
-    read_frame_as(Kind::from_u8, max, stream, body).await
-}
-
-/// Reads a frame of at most `max` bytes, and returns what `kind_of` makes of its kind's number.
-pub(crate) async fn read_frame_as<K>(
-    kind_of: fn(u8) -> Option<K>,
-    max: usize,
-    stream: &mut (impl AsyncRead + Unpin),
-    body: &mut Vec<u8>,
-) -> io::Result<K> {
+) -> io::Result<FrameKind> {
     let mut head = [0; frame::FRAME_HEADER_BYTES];
     stream.read_exact(&mut head).await?;
     let len = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;
     if !(1..=max).contains(&len) {
         return Err(invalid(format!("frame of {len} bytes is out of range")));
     }
-    let kind = kind_of(head[4]).ok_or_else(|| invalid(format!("frame of unknown kind {}", head[4])))?;
+    let kind = FrameKind::decode(head[4], Channel::Control).map_err(invalid)?;
     body.clear();
     // Grow the buffer as bytes arrive, so that a false length cannot allocate memory.
     stream.take(len as u64 - 1).read_to_end(body).await?;

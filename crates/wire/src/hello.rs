@@ -35,7 +35,7 @@
 //! `Challenge`: 32 bytes, a nonce. `Proof`: 32 bytes. Body of `HelloAck`: feature level (2), cluster id (16), store id (16),
 //! number of workers (2), node id behind its length (4 + n), proof (32, or none without a secret).
 
-use crate::frame::{self, Kind, Reader, WireError, put_bytes};
+use crate::frame::{self, FrameKind, Reader, WireError, put_bytes};
 use crate::level;
 use crate::secret::{NONCE_BYTES, Nonce, PeerSecret};
 
@@ -99,7 +99,7 @@ pub struct Hello {
 impl Hello {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::Hello, |out| {
+        frame::put(out, FrameKind::Hello, |out| {
             out.extend_from_slice(&MAGIC.to_le_bytes());
             out.extend_from_slice(&level::encode(self.feature_level).to_le_bytes());
             out.push(self.channel as u8);
@@ -219,17 +219,22 @@ impl<'a> Initiator<'a> {
     ///
     /// # Errors
     /// Either side refused the link, for the reason given. The caller should close it.
-    pub fn take(&mut self, kind: Kind, body: &[u8], out: &mut Vec<u8>) -> Result<Option<HelloAck>, String> {
+    pub fn take(
+        &mut self,
+        kind: FrameKind,
+        body: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Option<HelloAck>, String> {
         match (kind, self.secret) {
-            (Kind::HelloRefuse, _) => Err(String::from_utf8_lossy(body).into_owned()),
-            (Kind::Challenge, Some(secret)) if self.challenge.is_none() => {
+            (FrameKind::HelloRefuse, _) => Err(String::from_utf8_lossy(body).into_owned()),
+            (FrameKind::Challenge, Some(secret)) if self.challenge.is_none() => {
                 let nonce = Nonce::try_from(body).map_err(|_| ORDER)?;
                 let proof = secret.prove(CONNECTS, &bound(&[&self.hello, &nonce], &self.binding));
-                frame::put(out, Kind::Proof, |out| out.extend_from_slice(&proof));
+                frame::put(out, FrameKind::Proof, |out| out.extend_from_slice(&proof));
                 self.challenge = Some(nonce);
                 Ok(None)
             }
-            (Kind::HelloAck, secret) => {
+            (FrameKind::HelloAck, secret) => {
                 let (ack, proof) = HelloAck::decode(body).map_err(|_| ORDER)?;
                 if let Some(secret) = secret {
                     // A node that skipped the challenge has proved nothing, and must not bypass the secret.
@@ -274,7 +279,7 @@ impl<'a> Responder<'a> {
     ///
     /// # Errors
     /// The link is refused, for the reason given. The caller should send the refusal in `out` and close the link.
-    pub fn take(&mut self, kind: Kind, body: &[u8], out: &mut Vec<u8>) -> Result<Option<Hello>, String> {
+    pub fn take(&mut self, kind: FrameKind, body: &[u8], out: &mut Vec<u8>) -> Result<Option<Hello>, String> {
         // Check the draft only after the proof, so that an unauthenticated peer learns nothing about this build.
         let proven = self.try_take(kind, body, out).map_err(str::to_owned);
         proven
@@ -286,12 +291,12 @@ impl<'a> Responder<'a> {
 
     fn try_take(
         &mut self,
-        kind: Kind,
+        kind: FrameKind,
         body: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<Option<Hello>, &'static str> {
         match (kind, &self.hello, self.secret) {
-            (Kind::Hello, None, secret) => {
+            (FrameKind::Hello, None, secret) => {
                 let hello = Hello::decode_fields(body).map_err(|_| ORDER)?;
                 match (secret, hello.nonce) {
                     (Some(_), None) => return Err(LACKS),
@@ -299,11 +304,11 @@ impl<'a> Responder<'a> {
                     (None, None) => return Ok(Some(hello)),
                     (Some(_), Some(_)) => {}
                 }
-                frame::put(out, Kind::Challenge, |out| out.extend_from_slice(&self.nonce));
+                frame::put(out, FrameKind::Challenge, |out| out.extend_from_slice(&self.nonce));
                 self.hello = Some((hello, body.to_vec()));
                 Ok(None)
             }
-            (Kind::Proof, Some((hello, bytes)), Some(secret)) => {
+            (FrameKind::Proof, Some((hello, bytes)), Some(secret)) => {
                 let parts = bound(&[bytes, &self.nonce], &self.binding);
                 let matched = secret.accepted().find(|secret| secret.is_proof(CONNECTS, &parts, body));
                 self.secret = Some(matched.ok_or(DIFFERS)?);
@@ -316,7 +321,7 @@ impl<'a> Responder<'a> {
     /// Appends the answer that opens the link.
     pub fn accept(&self, ack: &HelloAck, out: &mut Vec<u8>) {
         let body = ack.body();
-        frame::put(out, Kind::HelloAck, |out| {
+        frame::put(out, FrameKind::HelloAck, |out| {
             out.extend_from_slice(&body);
             if let (Some(secret), Some((_, hello))) = (self.secret, &self.hello) {
                 let parts = bound(&[hello, &self.nonce, &body], &self.binding);
@@ -333,7 +338,7 @@ fn bound<'a>(parts: &[&'a [u8]], binding: &'a Option<ChannelBinding>) -> Vec<&'a
 
 /// Appends the answer that refuses a link.
 pub fn refuse(why: &str, out: &mut Vec<u8>) {
-    frame::put(out, Kind::HelloRefuse, |out| out.extend_from_slice(why.as_bytes()));
+    frame::put(out, FrameKind::HelloRefuse, |out| out.extend_from_slice(why.as_bytes()));
 }
 
 /// A node's answer to a probe, from which a new cluster is formed.
@@ -352,7 +357,7 @@ pub struct ProbeAck {
 impl ProbeAck {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::ProbeAck, |out| {
+        frame::put(out, FrameKind::ProbeAck, |out| {
             out.extend_from_slice(&self.store_id.to_le_bytes());
             out.extend_from_slice(&self.config_hash.to_le_bytes());
             put_bytes(out, self.node.as_bytes());

@@ -17,7 +17,7 @@ mod codec;
 
 pub(crate) mod claim;
 
-use crate::frame::{self, Kind, Reader, WireError};
+use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::leads::LeaderTerm;
 use codec::{Field, messages};
 use ringfort_ring::PartitionCount;
@@ -123,7 +123,7 @@ pub type Numbers<'a> = &'a [[u8; 8]];
 messages! {
     /// A message from a hub to a worker. One that names a leader term (`office`) is dropped unless the worker leads in
     /// that term.
-    HubRequest in Watch {
+    HubRequest {
         /// Starts with no subscriptions, wait entries or tracked keys, and ends this hub's attachments with a lower
         /// serial on any link. `is_foreign` marks the hub of another node, whose clients get no events about keys here.
         1 Attach { hub: u64, serial: u64, is_foreign: bool }
@@ -175,7 +175,7 @@ messages! {
 
 messages! {
     /// A message from a worker to a hub.
-    HubEvent in Note {
+    HubEvent {
         /// All requests before this [`HubRequest::Sync`] have taken effect.
         1 Synced { serial: u64 }
         /// The worker leads the partition in this term, and no leader between `previous_term` and this one has served.
@@ -274,6 +274,7 @@ impl HubEvent<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hello::Channel;
 
     #[test]
     fn a_hub_event_is_decoded_only_when_it_is_complete() {
@@ -282,7 +283,7 @@ mod tests {
             HubEvent::Message { partition: 3, publisher: 4, number: 5, ids, channel: b"c", payload: b"" };
         let mut bytes = Vec::new();
         event.encode(&mut bytes);
-        let body = frame::next(&bytes).unwrap().unwrap().body;
+        let body = frame::next(&bytes, Channel::Requests).unwrap().unwrap().body;
         assert_eq!(HubEvent::decode(body), Ok(event));
         assert!((0..body.len()).all(|end| HubEvent::decode(&body[..end]).is_err()));
         assert!(HubEvent::decode(&[body, &[0]].concat()).is_err());

@@ -1,4 +1,4 @@
-//! A worker announces the partitions that it leads: [`Kind::Leads`].
+//! A worker announces the partitions that it leads: [`FrameKind::Leads`].
 //!
 //! | size | field |
 //! | --- | --- |
@@ -9,7 +9,7 @@
 //! The list is complete: a worker does not lead any of its partitions that is missing. So each frame repairs the effect
 //! of a lost or late one. It is only a routing hint, and no guarantee depends on it.
 
-use crate::frame::{self, Kind, Reader, WireError};
+use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::internal::split::{splits_of, with_splits, without_splits};
 use ringfort_ring::{NodeId, PartitionId};
 
@@ -47,7 +47,7 @@ impl Leads {
     /// Appends the frame of a worker whose partitions are those after so many splits.
     #[doc(hidden)]
     pub fn encode_after(&self, splits: u8, out: &mut Vec<u8>) {
-        frame::put(out, Kind::Leads, |out| {
+        frame::put(out, FrameKind::Leads, |out| {
             out.extend(with_splits(self.worker, splits).to_le_bytes());
             out.extend(self.workers.to_le_bytes());
             frame::put_bytes(out, self.node.0.as_bytes());

@@ -6,7 +6,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 4 | length of what follows (kind and body), at most [`FRAME_BYTES_MAX`] |
-//! | 4 | 1 | [`Kind`] |
+//! | 4 | 1 | [`FrameKind`] |
 //! | 5 | .. | body |
 //!
 //! - [`frame`]: splitting a buffer into frames, and the helpers that read and write their bodies.
@@ -61,7 +61,7 @@ pub mod transaction;
 pub mod worker_stats;
 pub mod working;
 
-pub use frame::{FRAME_BYTES_MAX, Kind, WireError};
+pub use frame::{FRAME_BYTES_MAX, FrameKind, WireError};
 pub use map::ClusterMap;
 pub use meta::{Apply, Down, Member, MetaAnswer, MetaChange, QuarantineReport};
 pub use request::{Reply, Request, RequestKind, Status};
@@ -81,7 +81,6 @@ pub mod internal {
     };
     pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
     pub use crate::flush::{FLUSH_UNDO_SECONDS, FlushReach, FlushTime};
-    pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::hub::claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
     pub use crate::map::leaders::LeaderPreference;
     pub use crate::map::leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};

@@ -1,4 +1,4 @@
-//! One request for the parts of an MGET, EXISTS or TOUCH that one worker serves: [`Kind::ReadMany`].
+//! One request for the parts of an MGET, EXISTS or TOUCH that one worker serves: [`FrameKind::ReadMany`].
 //!
 //! Its body is an id (8), as of any request, and 1 to [`PARTS_MAX`] parts:
 //!
@@ -20,7 +20,7 @@
 //! A part never waits on the node. A declined part is resent as a [`Request`](crate::Request), which may wait and whose
 //! reply gives a reason. A part that must see an unanswered write is sent as such a request from the start.
 
-use crate::frame::{self, Kind, Reader, WireError};
+use crate::frame::{self, FrameKind, Reader, WireError};
 use ringfort_ring::PartitionId;
 
 /// The feature level that a node must report in its handshake to be sent this frame. The cluster's level does not
@@ -31,7 +31,7 @@ pub const PARTS_MAX: usize = 1024;
 /// Size of the frame without its parts, in bytes.
 pub const HEADER_BYTES: usize = frame::FRAME_HEADER_BYTES + 8;
 
-/// The body of a [`Kind::ReadMany`] frame.
+/// The body of a [`FrameKind::ReadMany`] frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadMany<'a> {
     /// Chosen by the sender, unique on the link.
@@ -52,7 +52,7 @@ pub struct Answered<'a> {
 impl<'a> ReadMany<'a> {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::ReadMany, |out| {
+        frame::put(out, FrameKind::ReadMany, |out| {
             out.extend_from_slice(&self.id.to_le_bytes());
             out.extend_from_slice(self.parts);
         });

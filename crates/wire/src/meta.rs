@@ -2,8 +2,8 @@
 //!
 //! | frame | body |
 //! | --- | --- |
-//! | [`Kind::MetaWrite`] | a [`MetaChange`] as JSON |
-//! | [`Kind::MetaAnswer`] | 1 byte: 0 done, 1 not the leader, 2 refused, 3 ask again; then the map as JSON, the leader's node id, the error, nothing |
+//! | [`FrameKind::MetaChange`] | a [`MetaChange`] as JSON |
+//! | [`FrameKind::MetaAnswer`] | 1 byte: 0 done, 1 not the leader, 2 refused, 3 ask again; then the map as JSON, the leader's node id, the error, nothing |
 //!
 //! Every [`MetaChange`] is idempotent, so a sender that gets no answer simply retries.
 
@@ -12,7 +12,7 @@ mod codec;
 
 pub use change::MetaChange;
 
-use crate::frame::{self, Kind, Reader, WireError};
+use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::map::{MapQuarantine, Moving};
 use ringfort_ring::{NodeId, Seats};
 use serde::{Deserialize, Serialize};
@@ -121,7 +121,7 @@ impl MetaAnswer {
             Self::Refused(error) => (2, error.as_bytes()),
             Self::Again => (3, &[]),
         };
-        frame::put(out, Kind::MetaAnswer, |out| {
+        frame::put(out, FrameKind::MetaAnswer, |out| {
             out.push(tag);
             out.extend_from_slice(rest);
         });
@@ -148,6 +148,7 @@ impl MetaAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hello::Channel;
 
     #[test]
     fn answers_round_trip() {
@@ -160,8 +161,8 @@ mod tests {
         ] {
             let mut out = Vec::new();
             answer.encode(&mut out);
-            let frame = frame::next(&out).unwrap().unwrap();
-            assert_eq!(frame.kind, Kind::MetaAnswer);
+            let frame = frame::next(&out, Channel::Requests).unwrap().unwrap();
+            assert_eq!(frame.kind, FrameKind::MetaAnswer);
             assert_eq!(MetaAnswer::decode(frame.body), Ok(answer));
         }
         for malformed in [&b""[..], b"\x04", b"\x01\xff"] {

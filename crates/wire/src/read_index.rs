@@ -14,8 +14,7 @@
 //! A reply has the request's number (8), then a [`ReadIndex`] for each group that the follower may read,
 //! with its fields in their order (46 bytes).
 
-use crate::frame::{self, Reader, WireError};
-use crate::internal::{FrameKind, put_frame};
+use crate::frame::{self, FrameKind, Reader, WireError};
 
 /// A follower's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +32,7 @@ pub struct ReadIndexRequest<'a> {
 impl<'a> ReadIndexRequest<'a> {
     /// Appends the frame of a request from a node's worker. `uses` was filled by [`put_use`].
     pub fn encode(out: &mut Vec<u8>, number: u64, (node, worker): (&str, u16), groups: &[u16], uses: &[u8]) {
-        put_frame(out, FrameKind::ReadIndex, |out| {
+        frame::put(out, FrameKind::ReadIndex, |out| {
             out.extend_from_slice(&number.to_le_bytes());
             out.extend_from_slice(&worker.to_le_bytes());
             frame::put_bytes(out, node.as_bytes());
@@ -111,7 +110,7 @@ impl ReadIndex {
 
     /// Appends the frame that answers request `number`.
     pub fn encode_reply(out: &mut Vec<u8>, number: u64, answers: impl Iterator<Item = Self>) {
-        put_frame(out, FrameKind::ReadIndexReply, |out| {
+        frame::put(out, FrameKind::ReadIndexReply, |out| {
             out.extend_from_slice(&number.to_le_bytes());
             for answer in answers {
                 out.extend_from_slice(&answer.group.to_le_bytes());
@@ -142,20 +141,23 @@ impl ReadIndex {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hello::Channel;
 
     #[test]
     fn a_request_and_its_reply_decode_as_they_were_encoded() {
         let (mut out, mut uses) = (Vec::new(), Vec::new());
         put_use(&mut uses, 3, b"key");
         ReadIndexRequest::encode(&mut out, 7, ("n2", 1), &[4, 1024], &uses);
-        let request = ReadIndexRequest::decode(frame::next(&out).unwrap().unwrap().body).unwrap();
+        let request =
+            ReadIndexRequest::decode(frame::next(&out, Channel::Raft).unwrap().unwrap().body).unwrap();
         assert_eq!((request.number, request.node, request.worker), (7, "n2", 1));
         assert!(request.groups().eq([4, 1024]) && request.uses().eq([(3, &b"key"[..])]));
 
         let (mut out, mut answers) = (Vec::new(), [ReadIndex::new(4, 1, (2, 30), 400), ReadIndex::default()]);
         answers[0].add_accepted(16_383);
         ReadIndex::encode_reply(&mut out, 7, answers.into_iter());
-        let (number, decoded) = ReadIndex::decode_reply(frame::next(&out).unwrap().unwrap().body).unwrap();
+        let (number, decoded) =
+            ReadIndex::decode_reply(frame::next(&out, Channel::Raft).unwrap().unwrap().body).unwrap();
         assert!(number == 7 && decoded.eq(answers));
     }
 
@@ -163,6 +165,6 @@ mod tests {
     fn a_request_for_more_groups_than_a_cluster_can_have_is_malformed() {
         let mut out = Vec::new();
         ReadIndexRequest::encode(&mut out, 7, ("n2", 1), &[1; 1025], &[]);
-        assert!(ReadIndexRequest::decode(frame::next(&out).unwrap().unwrap().body).is_err());
+        assert!(ReadIndexRequest::decode(frame::next(&out, Channel::Raft).unwrap().unwrap().body).is_err());
     }
 }

@@ -37,7 +37,7 @@
 //! that has too many unanswered requests; it does not check their bytes.
 
 use crate::carried::reports::Publishes;
-use crate::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError, put_bytes};
+use crate::frame::{self, FRAME_BYTES_MAX, FrameKind, Reader, WireError, put_bytes};
 use core::num::NonZeroU16;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
@@ -103,7 +103,7 @@ impl<'a> Request<'a> {
     /// Appends the frame.
     #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::Request, |out| {
+        frame::put(out, FrameKind::Request, |out| {
             let mut head = [0u8; REQUEST_HEADER_BYTES];
             head[..8].copy_from_slice(&self.id.to_le_bytes());
             head[8..10].copy_from_slice(&self.partition.0.to_le_bytes());
@@ -172,7 +172,7 @@ pub struct Reply<'a> {
 impl<'a> Reply<'a> {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::Reply, |out| {
+        frame::put(out, FrameKind::Reply, |out| {
             out.extend_from_slice(&self.id.to_le_bytes());
             match self.status {
                 Status::Done(reply) => {
@@ -243,7 +243,7 @@ pub struct ReplyPart<'a> {
 impl<'a> ReplyPart<'a> {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::ReplyPart, |out| {
+        frame::put(out, FrameKind::ReplyPart, |out| {
             out.extend_from_slice(&self.id.to_le_bytes());
             out.extend_from_slice(&self.whole_len.to_le_bytes());
             out.extend_from_slice(self.bytes);
@@ -556,6 +556,7 @@ fn is_script(command: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hello::Channel;
 
     #[test]
     fn only_a_script_can_be_monitored() {
@@ -611,7 +612,7 @@ mod tests {
         };
         let mut out = Vec::new();
         request.encode(&mut out);
-        let frame = frame::next(&out).unwrap().unwrap();
+        let frame = frame::next(&out, Channel::Requests).unwrap().unwrap();
         assert_eq!(Request::decode(frame.body).unwrap(), request);
         let body = CommandBody::decode(request.command).unwrap();
         assert_eq!((body.command, body.protocol), (2, Protocol::Resp3));
@@ -634,7 +635,7 @@ mod tests {
         ] {
             let mut out = Vec::new();
             Reply { id: 1, status }.encode(&mut out);
-            let frame = frame::next(&out).unwrap().unwrap();
+            let frame = frame::next(&out, Channel::Requests).unwrap().unwrap();
             assert_eq!(Reply::decode(frame.body).unwrap(), Reply { id: 1, status });
         }
     }
@@ -642,7 +643,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn any_bytes_decode_without_panic(bytes: Vec<u8>) {
-            let _ = frame::next(&bytes);
+            let _ = frame::next(&bytes, Channel::Requests);
             let _ = Request::decode(&bytes);
             let _ = Reply::decode(&bytes);
             if let Ok(body) = CommandBody::decode(&bytes) {

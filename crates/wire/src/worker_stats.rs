@@ -1,4 +1,4 @@
-//! A worker's memory use and counters, which it sends to proxies for INFO in a [`Kind::Tally`] frame.
+//! A worker's memory use and counters, which it sends to proxies for INFO in a [`FrameKind::WorkerStats`] frame.
 //!
 //! The body is the fields of [`WorkerStats`] in their order: 8 bytes for each number, 2 for each partition.
 //! The count of expired hash fields comes last, as if it were a partition. It is sent only if it is not zero, and
@@ -6,7 +6,7 @@
 
 pub(crate) mod report;
 
-use crate::frame::{self, Kind, Reader, WireError};
+use crate::frame::{self, FrameKind, Reader, WireError};
 use report::EXPIRED_FIELDS;
 use ringfort_ring::PartitionId;
 
@@ -70,7 +70,7 @@ impl WorkerStats {
         let KeyEvents { hits, misses, expired, expired_fields, evicted } = self.events;
         let fields = [(EXPIRED_FIELDS, expired_fields)];
         let others = gauges.iter().chain(&fields).filter(|(_, number)| *number != 0);
-        frame::put(out, Kind::Tally, |out| {
+        frame::put(out, FrameKind::WorkerStats, |out| {
             for number in [self.run, hits, misses, expired, evicted, self.resident_bytes, self.replica_bytes]
             {
                 out.extend(number.to_le_bytes());

@@ -1,4 +1,4 @@
-//! The frame [`Kind::Working`], by which a node tells a proxy to keep waiting.
+//! The frame [`FrameKind::Working`], by which a node tells a proxy to keep waiting.
 //!
 //! A proxy treats a silent node as dead, and times a command out after a few seconds. A node that is merely slow
 //! therefore repeats this frame every 100 ms. The length of the body determines its form:
@@ -13,7 +13,7 @@
 //! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
 //! | over 16 | a report of held slots; see `distributed/long_holds.rs` | level 8 |
 
-use crate::frame::{self, Kind, Reader, WireError};
+use crate::frame::{self, FrameKind, Reader, WireError};
 use ringfort_ring::PartitionId;
 
 /// Size of the body of a [`Timing`].
@@ -125,7 +125,7 @@ impl Overdue {
 impl Working {
     /// Appends the frame.
     pub fn encode(self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::Working, |out| match self {
+        frame::put(out, FrameKind::Working, |out| match self {
             Self::Partition(partition) => out.extend_from_slice(&partition.0.to_le_bytes()),
             Self::Overdue(partition, overdue) => {
                 out.extend_from_slice(&partition.0.to_le_bytes());
@@ -166,6 +166,7 @@ impl Working {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hello::Channel;
 
     #[test]
     fn every_form_round_trips_and_no_other_is_read() {
@@ -183,7 +184,10 @@ mod tests {
         ] {
             let mut out = Vec::new();
             working.encode(&mut out);
-            assert_eq!(Working::decode(frame::next(&out).unwrap().unwrap().body).unwrap(), working);
+            assert_eq!(
+                Working::decode(frame::next(&out, Channel::Requests).unwrap().unwrap().body).unwrap(),
+                working
+            );
         }
         for body in [&[][..], &[1], &[1, 0, 4], &[0; 9], &[3; TIMING_BYTES]] {
             assert!(Working::decode(body).is_err());

@@ -5,10 +5,10 @@ use crate::upstream::WantedLink;
 use ringfort_session::Answer;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, HoldReport, WorkerReport, next_frame};
+use ringfort_wire::internal::{HoldReport, WorkerReport};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
-use ringfort_wire::{Reply, WireError};
+use ringfort_wire::{FrameKind, Reply, WireError, frame};
 
 impl Proxy {
     /// The links that the shell should keep open.
@@ -68,7 +68,7 @@ impl Proxy {
     pub fn link_data(&mut self, link: LinkId, bytes: &[u8], now_us: u64) -> Result<usize, WireError> {
         let mut consumed = 0;
         self.link_received(link, now_us);
-        while let Some(frame) = next_frame(&bytes[consumed..], Channel::Requests)? {
+        while let Some(frame) = frame::next(&bytes[consumed..], Channel::Requests)? {
             match frame.kind {
                 FrameKind::Reply => self.link_reply(link, &Reply::decode(frame.body)?, now_us),
                 FrameKind::ReplyPart => {
@@ -102,7 +102,7 @@ impl Proxy {
         WorkerReport::decode(body).map(|report| self.upstream.handle_worker_report(link, report))
     }
 
-    /// Handles a [`Working`](ringfort_wire::Kind::Working) frame, in which a leader reports progress.
+    /// Handles a [`Working`](ringfort_wire::FrameKind::Working) frame, in which a leader reports progress.
     ///
     /// # Errors
     /// The frame is malformed. The caller should drop the link.

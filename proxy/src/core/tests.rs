@@ -20,13 +20,12 @@ use ringfort_resp::{Command, ReplyWriter, reply};
 use ringfort_ring::PartitionId;
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::meta_requests::META_REQUESTS_MAX;
-use ringfort_testing::Rng;
-use ringfort_testing::slot_of;
-use ringfort_wire::frame::{self, Kind};
+use ringfort_testing::{Rng, slot_of};
+use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::split::{splits_of, without_splits};
 use ringfort_wire::map::MapSeat;
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
-use ringfort_wire::{Reply, Request, RequestKind, Status};
+use ringfort_wire::{FrameKind, Reply, Request, RequestKind, Status, frame};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -329,7 +328,7 @@ impl Sim {
                     if !is_copy {
                         model.unanswered -= 1;
                     }
-                    let frame = frame::next(&frame).unwrap().unwrap();
+                    let frame = frame::next(&frame, Channel::Requests).unwrap().unwrap();
                     let reply = Reply::decode(frame.body).unwrap();
                     self.proxy.link_reply(link, &reply, self.now_us);
                 }
@@ -533,7 +532,7 @@ impl Sim {
             let mut bytes = Vec::new();
             self.proxy.take_link_output(link, &mut bytes);
             let mut rest = &bytes[..];
-            while let Some(frame) = frame::next(rest).unwrap() {
+            while let Some(frame) = frame::next(rest, Channel::Requests).unwrap() {
                 let delay = self.delay_us();
                 let model = self.links.get_mut(&link).unwrap();
                 assert!(model.is_up, "frames for a link that is down");

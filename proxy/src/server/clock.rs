@@ -78,7 +78,7 @@ async fn read(link: &mut Link, shared: &Shared) -> io::Result<bool> {
     let mut bytes = Vec::new();
     ClockRequest { sent_us: shared.now_us(), node: NodeId(String::new()) }.encode(&mut bytes);
     link.write_all(&bytes).await?;
-    timeout(REPLY_TIMEOUT, link.read_control_frame(&mut bytes)).await??;
+    timeout(REPLY_TIMEOUT, link.read_frame(&mut bytes)).await??;
     let (reply, now_us) = (ClockReply::decode(&bytes).map_err(io::Error::other)?, shared.now_us());
     let Some(offsets) = reply.agreed_ms.and_then(|time_ms| reply.offsets(time_ms, now_us)) else {
         return Ok(false);

@@ -10,7 +10,7 @@ use ringfort_net::{peer, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::internal::{replaces, succeeds};
-use ringfort_wire::{ClusterMap, Kind, frame};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -171,7 +171,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         if plain.is_some_and(|plain| plain.ends_map_link(level, now())) {
             return Err(io::Error::other("the link is not encrypted, and must be opened again"));
         }
-        if kind != Kind::Map {
+        if kind != FrameKind::Map {
             return Err(io::Error::other("the node did not answer with a map"));
         }
         if !body.is_empty() {

@@ -13,7 +13,7 @@ use ringfort_net::system::now;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::leads::{self, Leads};
-use ringfort_wire::{ClusterMap, Kind, frame};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use tokio::time::{sleep, timeout};
 
 /// Pause between two checks.
@@ -64,8 +64,9 @@ async fn connect_and_ask(shared: &Shared, map: &ClusterMap, node: &NodeId) -> Op
 /// Returns `None` if the node does not answer, or leads nothing.
 async fn ask(mut link: Box<Link>) -> Option<Leader> {
     let mut bytes = Vec::new();
-    frame::put(&mut bytes, Kind::Leads, |_| {});
+    frame::put(&mut bytes, FrameKind::Leads, |_| {});
     link.write_all(&bytes).await.ok()?;
     let kind = timeout(ANSWER_TIMEOUT, link.read_frame(&mut bytes)).await.ok()?.ok()?;
-    (kind == Kind::Leads && !Leads::decode(&bytes).ok()?.offices.is_empty()).then_some(Leader::Linked(link))
+    (kind == FrameKind::Leads && !Leads::decode(&bytes).ok()?.offices.is_empty())
+        .then_some(Leader::Linked(link))
 }

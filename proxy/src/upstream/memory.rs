@@ -3,7 +3,7 @@
 use super::{Origin, Upstream, flight_key};
 use crate::lane::{Call, What};
 use ringfort_session::link::LinkId;
-use ringfort_wire::{Kind, frame};
+use ringfort_wire::{FrameKind, frame};
 
 /// A read that is in no lane and no bundle.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl Upstream {
         if core::mem::replace(&mut self.delays_large_replies, is_delaying) && !is_delaying {
             for link in self.nodes.iter_mut().flat_map(|node| &mut node.links) {
                 for _ in 0..core::mem::take(&mut link.unacknowledged_parts) {
-                    frame::put(&mut link.output, Kind::PartTaken, |_| ());
+                    frame::put(&mut link.output, FrameKind::PartTaken, |_| ());
                 }
             }
         }

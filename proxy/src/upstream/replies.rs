@@ -9,7 +9,7 @@ use ringfort_session::link::LinkId;
 use ringfort_wire::internal::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::script::ROAMS;
-use ringfort_wire::{Kind, Reply, Status, WireError, carried, frame};
+use ringfort_wire::{FrameKind, Reply, Status, WireError, carried, frame};
 
 /// Maximum number of command buffers that are kept for reuse.
 const SPARES_MAX: usize = 1024;
@@ -211,9 +211,9 @@ impl Upstream {
         let Some(link) = self.link_mut(id) else { return };
         link.large.take_if(|large| large.id() == part.id);
         // Acknowledge even a discarded part: the node limits the number of unacknowledged parts on a link.
-        frame::put(&mut link.output, Kind::PartTaken, |_| ());
+        frame::put(&mut link.output, FrameKind::PartTaken, |_| ());
         if is_in_flight {
-            frame::put(&mut link.output, Kind::RestUnwanted, |out| out.extend(part.id.to_le_bytes()));
+            frame::put(&mut link.output, FrameKind::RestUnwanted, |out| out.extend(part.id.to_le_bytes()));
         }
     }
 
@@ -234,7 +234,7 @@ impl Upstream {
         }
         match is_delayed {
             true => link.unacknowledged_parts += 1,
-            false => frame::put(&mut link.output, Kind::PartTaken, |_| ()),
+            false => frame::put(&mut link.output, FrameKind::PartTaken, |_| ()),
         }
         let Some(whole) = link.large.take_if(|large| large.is_whole()) else { return Ok(None) };
         self.expect_large_reply(part.id);

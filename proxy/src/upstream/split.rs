@@ -13,9 +13,8 @@ use crate::lane::{Call, Lane, What};
 use crate::limits::Used;
 use core::ops::Range;
 use ringfort_resp::Command;
-use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::split::{NOT_EXECUTED, with_splits};
-use ringfort_wire::internal::{FrameKind, put_frame};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 
 /// An encoded command for one partition, with the recipient of its reply.
 pub(crate) type Routed = (u16, Origin, Vec<u8>);
@@ -133,7 +132,7 @@ impl Upstream {
         for link in self.nodes.iter_mut().flat_map(|node| &mut node.links) {
             if link.is_up && link.quiet_attempt < attempt {
                 link.quiet_attempt = attempt;
-                put_frame(&mut link.output, FrameKind::Quiet, |out| out.extend(attempt.to_le_bytes()));
+                frame::put(&mut link.output, FrameKind::Quiet, |out| out.extend(attempt.to_le_bytes()));
             }
         }
     }

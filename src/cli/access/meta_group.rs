@@ -11,7 +11,7 @@ use ringfort_net::meta_request::wait_until_everywhere;
 use ringfort_net::{meta, peer};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::map::ACCESS_SETTINGS;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, PeerSecret, level};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, PeerSecret, level};
 
 use super::find::{Answer, choose, in_parallel};
 use crate::config::Config;
@@ -108,7 +108,8 @@ impl MetaGroup {
         let prober = Prober { timeout: FOUNDING_TIMEOUT, ..self.prober(map.feature_level) };
         let answer = self.runtime.block_on(async {
             let (mut link, _) = prober.connect(address).await?;
-            let body = prober.exchange(&mut link, Kind::Map, &map.to_json(), Kind::MetaAnswer).await?;
+            let body =
+                prober.exchange(&mut link, FrameKind::Map, &map.to_json(), FrameKind::MetaAnswer).await?;
             anyhow::Ok(MetaAnswer::decode(&body)?)
         });
         let node = format!("the node at {}", escape(address));

@@ -10,10 +10,9 @@ use ringfort_net::next_finished;
 use ringfort_net::page::Process;
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
 use ringfort_session::internal::{Event, Query};
-use ringfort_wire::frame::Reader;
-use ringfort_wire::internal::{FrameKind, put_frame};
+use ringfort_wire::frame::{self, Reader};
 use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, level, settings};
+use ringfort_wire::{ClusterMap, FrameKind, level, settings};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -135,9 +134,9 @@ async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::
     let (mut stream, ack) = link.await.map_err(plain)?;
     anyhow::ensure!(ack.feature_level >= level::internal::PAGE_REPORTS, TooOld(node.clone()));
     let mut bytes = Vec::new();
-    put_frame(&mut bytes, FrameKind::PageReport, |_| ());
+    frame::put(&mut bytes, FrameKind::PageReport, |_| ());
     stream.write_all(&bytes).await.map_err(plain)?;
-    let kind = stream.read_control_frame(&mut bytes).await.map_err(plain)?;
+    let kind = stream.read_frame(&mut bytes).await.map_err(plain)?;
     let mut r = (kind == FrameKind::PageReport)
         .then(|| Reader::new(&bytes, "report"))
         .context("it sends no report")?;

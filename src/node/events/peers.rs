@@ -9,8 +9,7 @@ use ringfort_net::link::Link;
 use ringfort_ring::NodeId;
 use ringfort_session::internal::{Event, EventKind};
 use ringfort_wire::hello::HelloAck;
-use ringfort_wire::internal::{FrameKind, put_frame};
-use ringfort_wire::{ClusterMap, frame, level};
+use ringfort_wire::{ClusterMap, FrameKind, frame, level};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -150,13 +149,13 @@ async fn receive(
     let (mut request, mut report) = (Vec::new(), Vec::new());
     let has_conditions = ack.feature_level >= level::internal::EVENTS;
     match has_conditions {
-        true => put_frame(&mut request, FrameKind::Condition, |_| ()),
+        true => frame::put(&mut request, FrameKind::Condition, |_| ()),
         // An older node answers a long poll for a map that never comes with an empty body, like a fit node.
         false => frame::put_map_get(&mut request, u64::MAX, REPORT_MS),
     }
     link.write_all(&request).await?;
     loop {
-        if timeout(SILENCE_MAX, link.read_control_frame(&mut report)).await?? == FrameKind::FolderReport {
+        if timeout(SILENCE_MAX, link.read_frame(&mut report)).await?? == FrameKind::FolderReport {
             control.receive_progress(ack.store_id, &report)?;
             continue;
         }
@@ -173,7 +172,7 @@ impl Control {
         let mut is_stopping = self.events.is_stopping.subscribe();
         loop {
             let mut report = Vec::new();
-            put_frame(&mut report, FrameKind::Condition, |out| out.extend(self.condition().as_bytes()));
+            frame::put(&mut report, FrameKind::Condition, |out| out.extend(self.condition().as_bytes()));
             if known >= level::internal::FOLDER_EVIDENCE {
                 self.put_progress(&mut report);
             }

@@ -6,7 +6,7 @@ use super::addresses::Table;
 use super::masters::Readiness;
 use crate::node::control::Control;
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::{FrameKind, put_frame};
+use ringfort_wire::{FrameKind, frame};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -81,9 +81,9 @@ async fn keep_asking(control: &Control, node: &NodeId, answer: &Cell<Answer>) ->
     loop {
         let mut bytes = Vec::new();
         // A request with a body allows the answer 2, "ready but slow", and the count after it.
-        put_frame(&mut bytes, FrameKind::ProxyReady, |body| body.push(1));
+        frame::put(&mut bytes, FrameKind::ProxyReady, |body| body.push(1));
         link.write_all(&bytes).await.ok()?;
-        let kind = timeout(DOWN_AFTER, link.read_control_frame(&mut bytes)).await.ok()?.ok()?;
+        let kind = timeout(DOWN_AFTER, link.read_frame(&mut bytes)).await.ok()?.ok()?;
         let (state, count) = bytes.split_first()?;
         let count = count.try_into().ok().map(u16::from_le_bytes);
         answer.set(match (kind, state) {

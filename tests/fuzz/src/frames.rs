@@ -11,7 +11,7 @@ use ringfort_engine::shard::raft::Message;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
-use ringfort_wire::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError};
+use ringfort_wire::frame::{self, FRAME_BYTES_MAX, Reader, WireError};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, Initiator, ProbeAck, Responder};
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::leads::Leads;
@@ -19,7 +19,7 @@ use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::{CommandBody, Reply, Request, Status};
 use ringfort_wire::worker_stats::WorkerStats;
-use ringfort_wire::{ClusterMap, MetaAnswer, MetaChange, PeerSecret, carried, settings};
+use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret, carried, settings};
 use std::sync::OnceLock;
 
 use super::input::{Input, pieces};
@@ -37,14 +37,14 @@ pub fn run(data: &[u8]) {
 }
 
 /// The kind and body of each frame in a stream, and the error that ended the stream, if any.
-type Frames = (Vec<(Kind, Vec<u8>)>, Option<WireError>);
+type Frames = (Vec<(FrameKind, Vec<u8>)>, Option<WireError>);
 
 fn split_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Frames {
     let (mut buf, mut frames) = (Vec::new(), Vec::new());
     for piece in pieces {
         buf.extend_from_slice(piece);
         loop {
-            match frame::next(&buf) {
+            match frame::next(&buf, Channel::Requests) {
                 Ok(Some(frame)) => {
                     let consumed = frame.consumed;
                     assert!(consumed == 5 + frame.body.len() && consumed <= 4 + FRAME_BYTES_MAX);
@@ -67,7 +67,7 @@ fn stream(bytes: &[u8], seed: u8) {
         let mut again = Vec::new();
         frame::put(&mut again, kind, |out| out.extend_from_slice(&body));
         assert_eq!(split_frames([again.as_slice()]), (vec![(kind, body.clone())], None));
-        self::body(kind as u8, &body);
+        self::body(kind.number(), &body);
     }
 }
 
@@ -100,7 +100,7 @@ pub fn body(kind: u8, bytes: &[u8]) {
             if let (Ok(epoch), Ok(wait_ms)) = (r.u64(), r.u32()) {
                 let mut out = Vec::new();
                 frame::put_map_get(&mut out, epoch, wait_ms);
-                assert_eq!(split_frames([out.as_slice()]).0, [(Kind::MapGet, bytes[..12].to_vec())]);
+                assert_eq!(split_frames([out.as_slice()]).0, [(FrameKind::MapGet, bytes[..12].to_vec())]);
             }
         }
         21 => {
@@ -163,7 +163,7 @@ fn round_trip<'a, T: PartialEq + core::fmt::Debug>(
     let Ok(value) = decode(bytes) else { return };
     let mut frame = Vec::new();
     encode(&value, &mut frame);
-    let body = frame::next(&frame).expect("it is a frame").expect("it is whole").body;
+    let body = frame::next(&frame, Channel::Requests).expect("it is a frame").expect("it is whole").body;
     // The decoder ignores bytes after the last field, so only a prefix has to match.
     assert!(bytes.starts_with(body), "{value:?} is encoded as other bytes");
     assert_eq!(decode(&bytes[..body.len()]).as_ref(), Ok(&value));
@@ -370,7 +370,10 @@ fn handshake(bytes: &[u8]) {
                 Ok(Some(_)) if secret.is_some() => assert_eq!(seen, recorded[0], "who proved this?"),
                 Ok(_) => assert!(split_frames([out.as_slice()]).1.is_none(), "it answers with frames"),
                 Err(_) => {
-                    assert_eq!(split_frames([out.as_slice()]).0.last().map(|f| f.0), Some(Kind::HelloRefuse));
+                    assert_eq!(
+                        split_frames([out.as_slice()]).0.last().map(|f| f.0),
+                        Some(FrameKind::HelloRefuse)
+                    );
                     break;
                 }
             }

@@ -14,9 +14,10 @@ use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
-use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::split::{splits_of, without_splits};
 use ringfort_wire::request::{Request, Status};
+use ringfort_wire::{FrameKind, frame};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often the paths of the protocol were taken.
@@ -359,9 +360,9 @@ impl Logs {
 
     /// Counts the deliveries among the requests that one node has sent to another.
     pub(crate) fn count_deliveries(&mut self, mut bytes: &[u8]) {
-        while let Ok(Some(f)) = frame::next(bytes) {
+        while let Ok(Some(f)) = frame::next(bytes, Channel::Requests) {
             bytes = &bytes[f.consumed..];
-            if f.kind == Kind::Request
+            if f.kind == FrameKind::Request
                 && let Ok(request) = Request::decode(f.body)
                 && let Ok(Step::Run { id, .. }) = Step::decode(request.command)
             {

@@ -5,10 +5,9 @@ use ringfort_engine::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored
 use ringfort_engine::shard::invariants as laws;
 use ringfort_engine::shard::raft::Message;
 use ringfort_engine::worker::Core;
-use ringfort_wire::GroupId;
-use ringfort_wire::frame::Reader;
+use ringfort_wire::frame::{self, Reader};
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, next_frame};
+use ringfort_wire::{FrameKind, GroupId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,7 +30,7 @@ impl Invariants {
         }
         let mut images: [Option<BTreeMap<u16, Recovered>>; 2] = [None, None];
         for mut rest in batches {
-            while let Ok(Some(f)) = next_frame(rest, Channel::Raft) {
+            while let Ok(Some(f)) = frame::next(rest, Channel::Raft) {
                 rest = &rest[f.consumed..];
                 let mut r = Reader::new(f.body, "Raft frame");
                 if f.kind != FrameKind::Raft {

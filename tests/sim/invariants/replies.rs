@@ -3,15 +3,14 @@
 use super::Invariants;
 use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::request::{Request, RequestKind, Status};
-use ringfort_wire::{GroupId, Reply};
+use ringfort_wire::{FrameKind, GroupId, Reply, frame};
 use twox_hash::XxHash3_64;
 
 impl Invariants {
     /// Records the writes and `Try` steps that a node receives from a proxy.
     pub(crate) fn record_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
-        while let Ok(Some(f)) = next_frame(bytes, Channel::Requests) {
+        while let Ok(Some(f)) = frame::next(bytes, Channel::Requests) {
             bytes = &bytes[f.consumed..];
             if f.kind == FrameKind::Request
                 && let Ok(request) = Request::decode(f.body)

@@ -8,8 +8,8 @@ use crate::options::SECOND;
 use ringfort_engine::internal::largest_window;
 use ringfort_engine::shard::invariants::internal::{steady_terms, within_window};
 use ringfort_resp::reply::Value;
+use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::next_frame;
 
 /// The time by which the preferred leaders lead.
 pub(super) const FIRST_US: u64 = 7 * SECOND;
@@ -102,7 +102,7 @@ impl World {
 
 fn frame_sizes(mut bytes: &[u8]) -> impl Iterator<Item = usize> {
     std::iter::from_fn(move || {
-        let size = next_frame(bytes, Channel::Raft).unwrap()?.consumed;
+        let size = frame::next(bytes, Channel::Raft).unwrap()?.consumed;
         bytes = &bytes[size..];
         Some(size)
     })

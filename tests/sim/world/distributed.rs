@@ -9,8 +9,8 @@ use crate::distributed::{self, Tags};
 use crate::options::{Options, SECOND};
 use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::distributed::{Step, step_of};
-use ringfort_wire::frame::{self, Kind};
-use ringfort_wire::{GroupId, level};
+use ringfort_wire::hello::Channel;
+use ringfort_wire::{FrameKind, GroupId, frame, level};
 use std::collections::VecDeque;
 
 const CLIENTS: usize = 5;
@@ -254,9 +254,9 @@ impl World {
     fn bytes_before_stop(&mut self, bytes: &[u8]) -> Option<(usize, Stop)> {
         let mut len = 0;
         while distributed::is_in(self.options.seed) && !self.is_healed && !self.options.is_faultless {
-            let f = frame::next(&bytes[len..]).ok()??;
+            let f = frame::next(&bytes[len..], Channel::Requests).ok()??;
             let request =
-                ringfort_wire::request::Request::decode(f.body).ok().filter(|_| f.kind == Kind::Request);
+                ringfort_wire::request::Request::decode(f.body).ok().filter(|_| f.kind == FrameKind::Request);
             if let Some(step) = request.map(|request| request.command).filter(|step| step_of(step).is_some())
             {
                 if matches!(Step::decode(step), Ok(Step::Try { options, .. }) if options.draft != 0)

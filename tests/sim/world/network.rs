@@ -4,12 +4,10 @@ use super::{Event, World};
 use crate::net::{Conn, Host, Packet, Use};
 use crate::options::SECOND;
 use ringfort_session::clients::Address;
-use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::next_frame;
 use ringfort_wire::internal::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::{Reply, Status};
+use ringfort_wire::{FrameKind, Reply, Status, frame};
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
@@ -138,7 +136,7 @@ impl World {
                 let Some(core) = &mut self.nodes[to].workers[worker].core else { return Ok(()) };
                 let mut rest = &packet.bytes[..];
                 while let Some(f) =
-                    next_frame(rest, Channel::Raft).map_err(|e| format!("a node sent a bad frame: {e}"))?
+                    frame::next(rest, Channel::Raft).map_err(|e| format!("a node sent a bad frame: {e}"))?
                 {
                     core.handle_peer_frame(f.kind, f.body, now)
                         .map_err(|e| format!("a node sent a bad Raft frame: {e}"))?;
@@ -170,8 +168,10 @@ impl World {
                 let node = self.conns[conn].ends[1];
                 let Some(link) = self.link_of(proxy, node, worker) else { return Ok(()) };
                 let mut rest = &packet.bytes[..];
-                while let Some(f) = frame::next(rest).map_err(|e| format!("a node sent a bad frame: {e}"))? {
-                    if f.kind == Kind::Reply {
+                while let Some(f) = frame::next(rest, Channel::Requests)
+                    .map_err(|e| format!("a node sent a bad frame: {e}"))?
+                {
+                    if f.kind == FrameKind::Reply {
                         let reply =
                             Reply::decode(f.body).map_err(|e| format!("a node sent a bad reply: {e}"))?;
                         if self.trace.lines.is_some() {
@@ -192,14 +192,14 @@ impl World {
                     }
                     let core = &mut self.proxies[proxy].core;
                     let taken = match f.kind {
-                        Kind::Working => core.link_working(link, f.body, self.now),
-                        Kind::Leads => core.link_leads(link, f.body, self.now),
-                        Kind::Note => core.link_hub_event(link, f.body, self.now),
-                        Kind::Tally => core.link_worker_stats(link, f.body),
+                        FrameKind::Working => core.link_working(link, f.body, self.now),
+                        FrameKind::Leads => core.link_leads(link, f.body, self.now),
+                        FrameKind::HubEvent => core.link_hub_event(link, f.body, self.now),
+                        FrameKind::WorkerStats => core.link_worker_stats(link, f.body),
                         _ => Ok(()),
                     };
                     taken.map_err(|e| e.to_string())?;
-                    if f.kind == Kind::ReplyPart {
+                    if f.kind == FrameKind::ReplyPart {
                         let bad = |e| format!("a node sent a bad part of a reply: {e}");
                         let part = ReplyPart::decode(f.body).map_err(bad)?;
                         let core = &mut self.proxies[proxy].core;

@@ -4,9 +4,8 @@ use super::World;
 use crate::net::Use;
 use ringfort_engine::shard::invariants::answered_request;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::{Reply, Request};
+use ringfort_wire::{FrameKind, Reply, Request, frame};
 use std::collections::BTreeMap;
 
 /// The arrival time of each unanswered request, by its connection, the life of that connection, and its id.
@@ -19,7 +18,7 @@ impl World {
             return;
         }
         let life = self.conns[conn].life;
-        while let Ok(Some(f)) = next_frame(bytes, Channel::Requests) {
+        while let Ok(Some(f)) = frame::next(bytes, Channel::Requests) {
             bytes = &bytes[f.consumed..];
             match f.kind {
                 FrameKind::Request => {

@@ -6,14 +6,12 @@
 use super::{Event, World};
 use crate::node::Death;
 use crate::options::{Options, SECOND, SLOW_NODES_BIT};
-use ringfort_engine::log::MemDisk;
 use ringfort_engine::shard::invariants::internal::{
     few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing,
 };
 use ringfort_engine::shard::raft::Message;
 use ringfort_engine::worker::Core;
-use ringfort_wire::GroupId;
-use ringfort_wire::internal::FrameKind;
+use ringfort_wire::{FrameKind, GroupId};
 
 /// When a scenario starts. The preferred replicas lead by then.
 pub(super) const START_US: u64 = 2 * SECOND;

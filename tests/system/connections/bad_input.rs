@@ -3,7 +3,7 @@
 use crate::support::client::{Client, encode, encode_line, proxy_hello};
 use crate::support::cluster::{Cluster, Options};
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::{Kind, Request, RequestKind, frame};
+use ringfort_wire::{FrameKind, Request, RequestKind, frame};
 use std::net::SocketAddr;
 
 /// Returns pairs of malformed input and the protocol error that Redis sends before it closes the connection.
@@ -103,7 +103,7 @@ fn web_pages_are_cut_off(address: SocketAddr) {
     assert_eq!(client.rest(), "");
 }
 
-fn framed(kind: Kind, body: &[u8]) -> Vec<u8> {
+fn framed(kind: FrameKind, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     frame::put(&mut out, kind, |out| out.extend_from_slice(body));
     out
@@ -140,31 +140,31 @@ fn garbage(cluster_id: u128) -> Vec<Vec<u8>> {
         u32::MAX.to_le_bytes().to_vec(),
         [&u32::MAX.to_le_bytes()[..], &noise(4096)].concat(),
         // The header of a frame of the maximum length, whose body never arrives.
-        [&(64_u32 << 20).to_le_bytes()[..], &[Kind::Hello as u8]].concat(),
+        [&(64_u32 << 20).to_le_bytes()[..], &[FrameKind::Hello.number()]].concat(),
         vec![0; 64],
-        framed(Kind::Raft, &noise(100)),
-        framed(Kind::Hello, &[]),
+        framed(FrameKind::Raft, &noise(100)),
+        framed(FrameKind::Hello, &[]),
         hello(Channel::Requests, u16::MAX),
         hello(Channel::Raft, 0),
         hello(Channel::Snapshot, 0),
-        [hello(Channel::Control, 0), framed(Kind::Probe, b"")].concat(),
-        [hello(Channel::Control, 0), framed(Kind::MapGet, &[1, 2])].concat(),
-        [hello(Channel::Control, 0), framed(Kind::Raft, &noise(300))].concat(),
+        [hello(Channel::Control, 0), framed(FrameKind::Probe, b"")].concat(),
+        [hello(Channel::Control, 0), framed(FrameKind::MapGet, &[1, 2])].concat(),
+        [hello(Channel::Control, 0), framed(FrameKind::Raft, &noise(300))].concat(),
         link(&request(u16::MAX, b"")),
         link(&request(0, b"")),
         link(&request(0, &noise(50))),
         link(&request(0, &[0xff, 0xff, 3, 0xff, 0xff, 0xff, 0xff])),
-        link(&framed(Kind::Request, &noise(10))),
-        link(&framed(Kind::Raft, &noise(10))),
+        link(&framed(FrameKind::Request, &noise(10))),
+        link(&framed(FrameKind::Raft, &noise(10))),
         link(&noise(5000)),
     ];
     all.extend((0..50).map(|_| {
         let noise = noise(200);
-        framed(Kind::Hello, &noise)
+        framed(FrameKind::Hello, &noise)
     }));
     all.extend((0..50).map(|i| {
         let noise = noise(35 + i);
-        link(&framed(Kind::Request, &noise))
+        link(&framed(FrameKind::Request, &noise))
     }));
     all
 }
@@ -182,16 +182,17 @@ fn damaged_raft_frames(cluster: &Cluster, cluster_id: u128) -> Vec<Vec<u8>> {
     // A group, an incarnation, and garbage in place of the Raft message.
     let message = [&1_u16.to_le_bytes()[..], &1_u32.to_le_bytes(), &[0xff; 40]].concat();
     let mut all: Vec<Vec<u8>> = (0..message.len())
-        .map(|len| [hello(Channel::Raft), framed(Kind::Raft, &message[..len])].concat())
+        .map(|len| [hello(Channel::Raft), framed(FrameKind::Raft, &message[..len])].concat())
         .collect();
     let other_group = [&u16::MAX.to_le_bytes()[..], &message[2..]].concat();
-    all.push([hello(Channel::Raft), framed(Kind::Raft, &other_group)].concat());
-    all.push([hello(Channel::Raft), framed(Kind::Request, &message)].concat());
+    all.push([hello(Channel::Raft), framed(FrameKind::Raft, &other_group)].concat());
+    all.push([hello(Channel::Raft), framed(FrameKind::Request, &message)].concat());
     all.push([hello(Channel::Raft), u32::MAX.to_le_bytes().to_vec()].concat());
-    all.push([hello(Channel::Snapshot), framed(Kind::SnapshotChunk, &message)].concat());
-    all.push([hello(Channel::Snapshot), framed(Kind::SnapshotBegin, &message)].concat());
+    all.push([hello(Channel::Snapshot), framed(FrameKind::SnapshotChunk, &message)].concat());
+    all.push([hello(Channel::Snapshot), framed(FrameKind::SnapshotBegin, &message)].concat());
     all.push(
-        [hello(Channel::Snapshot), framed(Kind::SnapshotBegin, &[1, 0, 1, 0, 0, 0, 9, 0, 0, 0])].concat(),
+        [hello(Channel::Snapshot), framed(FrameKind::SnapshotBegin, &[1, 0, 1, 0, 0, 0, 9, 0, 0, 0])]
+            .concat(),
     );
     all
 }

@@ -91,7 +91,7 @@ fn a_proxy_that_dies_with_much_unsent_is_forgotten() {
         }
         link.write_all(&out).await.expect("sent");
         // Wait until the node has started to send the first value.
-        while link.read_frame(&mut out).await.expect("a frame") != ringfort_wire::Kind::ReplyPart {}
+        while link.read_frame(&mut out).await.expect("a frame") != ringfort_wire::FrameKind::ReplyPart {}
         link
     });
     let own = link.tcp().local_addr().expect("its address");

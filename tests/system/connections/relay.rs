@@ -9,7 +9,7 @@ use ringfort_net::directory::Directory;
 use ringfort_net::link::{Link, connect_within};
 use ringfort_net::peer;
 use ringfort_wire::hello::{Channel, Hello, Initiator};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, PeerSecret, frame, level};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, PeerSecret, frame, level};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -250,7 +250,7 @@ async fn open_plain_link(address: SocketAddr, hello: Hello, secret: &PeerSecret)
     let mut initiator = Initiator::new(hello, Some(secret), peer::nonce()?, &mut out);
     loop {
         socket.write_all(&std::mem::take(&mut out)).await?;
-        let kind = peer::read_frame(&mut socket, &mut body).await?;
+        let kind = peer::read_frame(frame::FRAME_BYTES_MAX, &mut socket, &mut body).await?;
         if initiator.take(kind, &body, &mut out).map_err(peer::invalid)?.is_some() {
             return Ok(());
         }
@@ -263,7 +263,7 @@ async fn read_map_over_links(address: SocketAddr, secret: &PeerSecret) -> io::Re
         let mut bytes = Vec::new();
         frame::put_map_get(&mut bytes, 0, 0);
         link.write_all(&bytes).await?;
-        assert_eq!(link.read_frame(&mut bytes).await?, Kind::Map);
+        assert_eq!(link.read_frame(&mut bytes).await?, FrameKind::Map);
         ClusterMap::from_json(&bytes).map_err(peer::invalid)
     };
     let hello = proxy_hello(Channel::Control);

@@ -4,7 +4,7 @@ use crate::support::client::{Client, proxy_hello};
 use crate::support::cluster::{Cluster, Options};
 use crate::support::process::Process;
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::{Kind, frame};
+use ringfort_wire::{FrameKind, frame};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -97,17 +97,18 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     let secret_free = |channel, nonce| {
         let mut out = Vec::new();
         Hello { nonce, ..proxy_hello(channel) }.encode(&mut out);
-        frame::put(&mut out, Kind::Probe, |_| {});
+        frame::put(&mut out, FrameKind::Probe, |_| {});
         frame::put_map_get(&mut out, 0, 0);
         out
     };
     for channel in [Channel::Control, Channel::Requests, Channel::Raft, Channel::Snapshot] {
-        for (nonce, kinds) in
-            [(None, vec![Kind::HelloRefuse]), (Some([7; 32]), vec![Kind::Challenge, Kind::HelloRefuse])]
-        {
+        for (nonce, kinds) in [
+            (None, vec![FrameKind::HelloRefuse]),
+            (Some([7; 32]), vec![FrameKind::Challenge, FrameKind::HelloRefuse]),
+        ] {
             let answer = answer(cluster.addresses[0].peer, &secret_free(channel, nonce));
             let (mut seen, mut at) = (Vec::new(), 0);
-            while let Some(frame) = frame::next(&answer[at..]).expect("frames") {
+            while let Some(frame) = frame::next(&answer[at..], Channel::Control).expect("frames") {
                 seen.push(frame.kind);
                 at += frame.consumed;
             }

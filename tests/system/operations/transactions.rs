@@ -27,7 +27,7 @@ fn abandon_hold(cluster: &Cluster, key: &str, home: PartitionId) {
         let hello = Hello { cluster_id: ack.cluster_id, ..proxy_hello(Channel::Requests) };
         let (mut link, _) = open_link(&address, hello).await.expect("greeted");
         link.write_all(&frame).await.expect("sent");
-        while link.read_frame(&mut frame).await.expect("a frame") != ringfort_wire::Kind::Reply {}
+        while link.read_frame(&mut frame).await.expect("a frame") != ringfort_wire::FrameKind::Reply {}
     });
 }
 

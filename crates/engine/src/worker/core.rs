@@ -103,7 +103,7 @@ use lifecycle::Lifecycle;
 use log_writer::LogWriter;
 use partitions::Partitions;
 use reads::ReadBatch;
-use ringfort_wire::internal::FrameKind;
+use ringfort_wire::FrameKind;
 use run_queue::RunQueue;
 use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};

@@ -448,6 +448,7 @@ impl LinkReplies {
 mod tests {
     use super::*;
     use ringfort_wire::frame;
+    use ringfort_wire::hello::Channel;
 
     const LIMITS: Limits = Limits { reply_room_bytes: 100, large_reply_bytes: 10, ..Limits::USUAL };
 
@@ -477,8 +478,8 @@ mod tests {
             replies.part_taken();
         }
         let (mut ids, mut rest, mut come) = (Vec::new(), &bytes[..], 0);
-        while let Some(frame) = frame::next(rest).unwrap() {
-            if frame.kind == frame::Kind::Reply {
+        while let Some(frame) = frame::next(rest, Channel::Requests).unwrap() {
+            if frame.kind == frame::FrameKind::Reply {
                 ids.push(Reply::decode(frame.body).unwrap().id);
             } else {
                 let part = ReplyPart::decode(frame.body).unwrap();
@@ -637,7 +638,7 @@ mod tests {
         let (mut replies, piece) = (LinkReplies::default(), Bytes::from(vec![0; 1 << 20]));
         replies.put_large(LargeReply::new(1, vec![piece; LARGE_BYTES_MAX >> 20]));
         put(&mut replies, 2, 50);
-        let frame = frame::next(&replies.small).unwrap().unwrap();
+        let frame = frame::next(&replies.small, Channel::Requests).unwrap().unwrap();
         assert_eq!(Reply::decode(frame.body).unwrap(), Reply { id: 2, status: Status::Retry });
         replies.drop_rest(1);
         put(&mut replies, 3, 50);

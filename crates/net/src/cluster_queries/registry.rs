@@ -6,7 +6,7 @@ use crate::system::wall_us;
 use core::cell::{Cell, RefCell};
 use core::time::Duration;
 use ringfort_session::internal::{NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryFrame};
-use ringfort_wire::internal::FrameKind;
+use ringfort_wire::FrameKind;
 use std::io;
 use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot};
@@ -155,7 +155,7 @@ impl KnownProxy {
             let mut body = Vec::new();
             let (query, asker) = tokio::select! {
                 biased;
-                kind = link.read_control_frame(&mut body) => break kind?,
+                kind = link.read_frame(&mut body) => break kind?,
                 request = queue.recv() => request.unzip(),
                 () = sleep(HEARTBEAT_INTERVAL) => (None, None),
             };
@@ -164,7 +164,7 @@ impl KnownProxy {
             }
             self.asked_at.set(Some(Instant::now()));
             send(&mut link, FrameKind::ClusterQuery, query.as_deref().unwrap_or_default()).await?;
-            let kind = timeout(SILENCE_MAX, link.read_control_frame(&mut body)).await??;
+            let kind = timeout(SILENCE_MAX, link.read_frame(&mut body)).await??;
             if kind != FrameKind::ClusterAnswer {
                 break kind;
             }

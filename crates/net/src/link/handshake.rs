@@ -7,7 +7,7 @@
 //! - Once the cluster's level requires TLS, nobody tries a plain link, and older processes are refused by their level.
 
 use super::{Link, tls};
-use crate::peer::{nonce, prepare, read_frame_up_to};
+use crate::peer::{nonce, prepare, read_frame};
 use crate::tls::HANDSHAKE_RECORD;
 use crate::{faults, resolver};
 use core::net::SocketAddr;
@@ -113,7 +113,7 @@ async fn initiate(link: &mut Link, hello: Hello, secret: Option<&PeerSecret>) ->
     loop {
         link.write_all(&out).await?;
         out.clear();
-        let kind = read_frame_up_to(HANDSHAKE_BYTES_MAX, link, &mut body).await?;
+        let kind = read_frame(HANDSHAKE_BYTES_MAX, link, &mut body).await?;
         if let Some(ack) = initiator.take(kind, &body, &mut out).map_err(refusal)? {
             return Ok(ack);
         }
@@ -136,7 +136,7 @@ pub async fn accept(tcp: TcpStream, secret: Option<&PeerSecret>) -> io::Result<(
     let mut responder = Responder::new(secret, nonce()?).bound_to(binding);
     let (mut body, mut out) = (Vec::new(), Vec::new());
     let hello = loop {
-        let kind = read_frame_up_to(HANDSHAKE_BYTES_MAX, &mut link, &mut body).await?;
+        let kind = read_frame(HANDSHAKE_BYTES_MAX, &mut link, &mut body).await?;
         let outcome = responder.take(kind, &body, &mut out);
         // Write before looking at the outcome: after an error, `out` holds the refusal.
         link.write_all(&out).await?;

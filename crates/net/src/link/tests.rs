@@ -7,7 +7,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use ringfort_wire::hello::{Channel, Hello, HelloAck, Responder};
 use ringfort_wire::{FEATURE_LEVEL, PeerSecret, frame, level};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 /// The feature level of version 0.2.0, which has no TLS.
@@ -90,7 +90,7 @@ async fn pair() -> (Link, Link) {
 
 fn chunk(body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    frame::put(&mut out, Kind::SnapshotChunk, |out| out.extend_from_slice(body));
+    frame::put(&mut out, FrameKind::SnapshotChunk, |out| out.extend_from_slice(body));
     out
 }
 
@@ -111,7 +111,7 @@ fn frames_of_any_size_pass_both_ways_across_threads_and_key_updates() {
             from.0.tls.as_mut().unwrap().get_mut().update_keys();
             let (written, read) = tokio::join!(from.write_all(&frames), to.read_frame(&mut body));
             written.unwrap();
-            assert!(read.unwrap() == Kind::SnapshotChunk && body == sent, "{len} bytes");
+            assert!(read.unwrap() == FrameKind::SnapshotChunk && body == sent, "{len} bytes");
             // TLS may hold the second frame already, so that the socket does not report it.
             to = to.detach().unwrap().attach().unwrap();
             let (mut buffer, mut rest) = (vec![0; ClientStream::READ_BYTES_MIN], Vec::new());

@@ -5,8 +5,7 @@ use crate::access_lease::needs_lease;
 use core::time::Duration;
 use ringfort_session::access_lease::{AccessReport, LEASE_US, holds_everywhere};
 use ringfort_wire::hello::Hello;
-use ringfort_wire::internal::FrameKind;
-use ringfort_wire::{ClusterMap, PeerSecret, level};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, level};
 
 /// How long the nodes may take to store the change, and the leases from before then to end.
 const WAIT_MAX: Duration = Duration::from_micros(2 * LEASE_US + 500_000);

@@ -7,8 +7,7 @@ use core::convert::Infallible;
 use core::time::Duration;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::Hello;
-use ringfort_wire::internal::{FrameKind, put_frame};
-use ringfort_wire::{ClusterMap, PeerSecret};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};
 use serde::de::DeserializeOwned;
 use std::io;
 use tokio::sync::watch;
@@ -101,11 +100,11 @@ impl Poll<'_> {
         }
         record(NodeProgress::Asked);
         let (mut request, mut answer) = (Vec::new(), Vec::new());
-        put_frame(&mut request, self.kind, |out| out.extend(self.epoch.to_le_bytes()));
+        frame::put(&mut request, self.kind, |out| out.extend(self.epoch.to_le_bytes()));
         let mut pause = POLL_MIN;
         loop {
             link.write_all(&request).await?;
-            if timeout(self.report_timeout, link.read_control_frame(&mut answer)).await?? != self.kind {
+            if timeout(self.report_timeout, link.read_frame(&mut answer)).await?? != self.kind {
                 return Err(invalid("the node did not answer with a report"));
             }
             record(NodeProgress::Reported(serde_json::from_slice(&answer)?));

@@ -7,8 +7,8 @@
 use super::reports::{NodeProgress, Poll, Verdict};
 use core::time::Duration;
 use ringfort_wire::hello::Hello;
-use ringfort_wire::internal::{FrameKind, SettingsReport};
-use ringfort_wire::{ClusterMap, PeerSecret, level};
+use ringfort_wire::internal::SettingsReport;
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, level};
 use std::collections::BTreeSet;
 
 /// How long a silent node is awaited if other nodes lead all partitions. Longer than two heartbeats, which bring it the map.

@@ -15,6 +15,7 @@ use super::split::Factor;
 use super::{Hub, HubClients};
 use crate::link::{LANE_SILENCE_US, LinkId};
 use ringfort_wire::frame;
+use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::internal::split::CHILD_TERM;
 use ringfort_wire::leads::LeaderTerm;
@@ -243,7 +244,7 @@ impl Hub {
                 self.term_started(partition, clients);
             }
             let mut rest = &events[..];
-            while let Ok(Some(frame)) = frame::next(rest) {
+            while let Ok(Some(frame)) = frame::next(rest, Channel::Requests) {
                 match HubEvent::decode(frame.body) {
                     Ok(HubEvent::Stamped { publisher, number, stamps, .. }) => {
                         self.received_stamps.record(publisher, number, stamps);

@@ -6,7 +6,7 @@
 //! | [`HoldReport`] | a `Working` frame | a mark (16); partition (2); length (4) and ranges of slots (4 each); request ids (8 each) |
 
 use super::{AttemptId, HEADER_BYTES, decode_all};
-use crate::frame::{self, Kind, Reader, WireError, put_bytes};
+use crate::frame::{self, FrameKind, Reader, WireError, put_bytes};
 use crate::request::CommandBody;
 use crate::working::Overdue;
 use ringfort_resp::{Command, Protocol};
@@ -156,7 +156,7 @@ impl HoldReport {
 
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        frame::put(out, Kind::Working, |out| {
+        frame::put(out, FrameKind::Working, |out| {
             out.extend(REPORT_MARK);
             out.extend(self.partition.0.to_le_bytes());
             let ends = self.ranges.iter().flat_map(|(first, last)| [first.0, last.0]);
@@ -182,6 +182,7 @@ impl HoldReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hello::Channel;
 
     #[test]
     fn a_report_round_trips() {
@@ -189,7 +190,7 @@ mod tests {
             HoldReport { partition: PartitionId(3), ranges: vec![(Slot(1), Slot(9))], waiting: vec![7] };
         let mut out = Vec::new();
         report.encode(&mut out);
-        let body = frame::next(&out).unwrap().unwrap().body;
+        let body = frame::next(&out, Channel::Requests).unwrap().unwrap().body;
         assert!(HoldReport::is_in(body));
         assert_eq!(HoldReport::decode(body), Ok(report));
     }

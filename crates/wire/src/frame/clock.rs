@@ -12,8 +12,9 @@
 //!
 //! Both need [`MAJORITY_CLOCK`](crate::level::internal::MAJORITY_CLOCK).
 
-use super::kind::{FrameKind, put_frame};
+use super::kind::FrameKind;
 use super::{Reader, WireError};
+use crate::frame;
 use core::ops::RangeInclusive;
 use ringfort_ring::NodeId;
 
@@ -52,7 +53,7 @@ pub struct ClockReply {
 impl ClockRequest {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_frame(out, FrameKind::ClockRequest, |out| {
+        frame::put(out, FrameKind::ClockRequest, |out| {
             out.extend(self.sent_us.to_le_bytes());
             out.extend(self.node.0.as_bytes());
         });
@@ -71,7 +72,7 @@ impl ClockRequest {
 impl ClockReply {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_frame(out, FrameKind::ClockReply, |out| {
+        frame::put(out, FrameKind::ClockReply, |out| {
             out.extend(
                 [self.asked_us, self.wall_ms, self.agreed_ms.unwrap_or(0)]
                     .map(u64::to_le_bytes)

@@ -1,8 +1,7 @@
 //! The kinds of frames and their numbers.
 //!
-//! The released [`Kind`](super::Kind), which describes the bodies, cannot grow. So three messages share the number of
-//! another one, and the link's channel tells them apart. A new message gets a row with a number of its own. Send it only
-//! to a peer that knows its feature level, because an unknown number ends the link.
+//! Three messages share the number of another one, and the link's channel tells them apart. A new message gets a row with a
+//! number of its own. Send it only to a peer that knows its feature level, because an unknown number ends the link.
 
 use super::WireError;
 use crate::hello::Channel;
@@ -41,61 +40,70 @@ macro_rules! frame_kinds {
 }
 
 frame_kinds! {
-    /// Opens a link.
+    /// Opens a link ([`crate::hello::Hello`]).
     Hello = 1,
-    /// Accepts a link.
+    /// Accepts a link ([`crate::hello::HelloAck`]).
     HelloAck = 2,
-    /// Refuses a link.
+    /// Refuses a link. The body is the reason, as text.
     HelloRefuse = 3,
-    /// Asks for a proof of the peer secret.
+    /// Asks the side that connects to prove that it knows the peer secret; see [`crate::hello`].
     Challenge = 4,
     /// The answer to a challenge.
     Proof = 5,
-    /// A command for a partition.
+    /// A command for a partition ([`crate::Request`]).
     Request = 10,
     /// A leader's answer to a ReadIndex request.
     ReadIndexReply = 11 on Raft,
-    /// The reply to a request.
+    /// The reply to a request ([`crate::Reply`]).
     Reply = 11,
-    /// One part of a large reply.
+    /// One part of a large reply ([`crate::request::ReplyPart`]).
     ReplyPart = 12,
-    /// Acknowledges one part of a large reply.
+    /// Acknowledges one part of a large reply; no body. A node sends only a few unacknowledged parts (its limit
+    /// `parts_ahead`), so a small reply never queues behind many bytes.
     PartTaken = 13,
-    /// Cancels the rest of a large reply.
+    /// Cancels the rest of a large reply, because its client is gone or it has timed out. The body is the request id (8
+    /// bytes). Both sides treat the request as answered, and parts in transit are acknowledged as usual. The node may
+    /// refuse the other reads of the same connection.
     RestUnwanted = 14,
-    /// One of the messages of [`Working`](crate::working::Working), whose decoder tells them apart.
+    /// A node is working on requests that it has not answered ([`crate::working`]).
     Working = 15,
     /// A follower's [ReadIndex](crate::read_index) request.
     ReadIndex = 16 on Raft,
-    /// Reads of several partitions.
+    /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`].
     ReadMany = 16,
-    /// The partitions that a worker leads.
+    /// The partitions that a worker leads ([`crate::leads`]), sent to proxies and nodes. On a control link, an empty body
+    /// asks the node for its announcements.
     Leads = 17,
-    /// A node's report for the status page, or the request for it.
+    /// A node's report for the status page: the JSON of RINGFORT NODE and a JSON object of its activity, each after its
+    /// length (4 bytes). An empty body asks for it.
     PageReport = 18 on Control,
-    /// A worker's memory use and counters.
+    /// A worker's memory use and counters ([`crate::worker_stats`]), sent to proxies.
     WorkerStats = 18,
-    /// Requests the cluster map.
+    /// Requests the cluster map if it is newer than an epoch (8 bytes). The node may wait for such a map for the given
+    /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
     MapGet = 20,
-    /// The cluster map.
+    /// The cluster map, as JSON. The body is empty if the node has no newer map. Sent to a node of level 8 or later, it
+    /// is the first map of a recovered cluster; the answer is a [`FrameKind::MetaAnswer`].
     Map = 21,
-    /// A change for the meta group.
+    /// A change for the meta group ([`crate::MetaChange`]).
     MetaChange = 22,
-    /// The outcome of a change for the meta group.
+    /// The answer to a meta write ([`crate::MetaAnswer`]).
     MetaAnswer = 23,
-    /// A hub's request to a worker.
+    /// A hub's request to a worker ([`crate::hub::HubRequest`]). Sent only to nodes that know [`crate::hub::LEVEL`].
     HubRequest = 24,
-    /// A worker's event for a hub.
+    /// A worker's event for a hub ([`crate::hub::HubEvent`]).
     HubEvent = 25,
     /// A Raft message of one group.
     Raft = 30,
-    /// Starts a snapshot transfer.
+    /// Starts a snapshot transfer, with the snapshot's length and its Raft message.
     SnapshotBegin = 31,
     /// The next bytes of a snapshot.
     SnapshotChunk = 32,
     /// Ends a snapshot transfer.
     SnapshotEnd = 33,
-    /// A node's report to the meta group.
+    /// On a Raft link, a group's report to the meta group ([`crate::MetaChange::Left`]), which is never answered. On a
+    /// control link, a node's request to be admitted ([`crate::MetaChange::Replace`]), whose answer is empty or the
+    /// reason for refusing.
     MetaReport = 34,
     /// Asks a node for its [clock](super::clock).
     ClockRequest = 70,
@@ -103,9 +111,10 @@ frame_kinds! {
     ClockReply = 71,
     /// Asks a node for its state before a cluster exists.
     Probe = 40,
-    /// The answer to a probe.
+    /// The answer to a probe ([`crate::hello::ProbeAck`]).
     ProbeAck = 41,
-    /// Where the logs of a node's groups end, or the request for that.
+    /// Asks a node where the logs of the groups that it leads end; no body. The answer is of the same kind: a JSON object
+    /// of group numbers and indexes. Only to nodes that know [`crate::level::TRANSACTIONS`].
     LogEnds = 45,
     /// Whether a node's proxy is ready, as one byte that is 1 or 0, or the request for that. If the request is not empty, a
     /// node that is ready but slow answers 2.
@@ -132,54 +141,31 @@ frame_kinds! {
     AccessReport = 61,
 }
 
-/// A frame at the start of a link's input.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LinkFrame<'a> {
-    /// The kind of frame.
-    pub kind: FrameKind,
-    /// The bytes after the header.
-    pub body: &'a [u8],
-    /// The size of the whole frame, including its header.
-    pub consumed: usize,
-}
-
-/// Parses the first frame in the input of a link. Returns `None` while it is incomplete.
-///
-/// # Errors
-/// The length or the kind is invalid. The caller should drop the link.
-#[inline]
-pub fn next_frame(input: &[u8], channel: Channel) -> Result<Option<LinkFrame<'_>>, WireError> {
-    let Some((number, consumed)) = super::header(input)? else { return Ok(None) };
-    let kind = FrameKind::decode(number, channel)?;
-    Ok(input.get(super::FRAME_HEADER_BYTES..consumed).map(|body| LinkFrame { kind, body, consumed }))
-}
-
-/// Appends a frame whose body `write` appends.
-pub fn put_frame(out: &mut Vec<u8>, kind: FrameKind, write: impl FnOnce(&mut Vec<u8>)) {
-    super::put_numbered(out, kind.number(), write);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Kind;
+    use crate::frame::{self, Frame};
 
     #[test]
     fn every_released_kind_keeps_its_number_and_meaning() {
-        for released in (0..=u8::MAX).filter_map(Kind::from_u8) {
+        use FrameKind::*;
+        #[rustfmt::skip]
+        let released = [
+            (1, Hello), (2, HelloAck), (3, HelloRefuse), (4, Challenge), (5, Proof), (10, Request),
+            (11, Reply), (12, ReplyPart), (13, PartTaken), (14, RestUnwanted), (15, Working), (16, ReadMany),
+            (17, Leads), (18, WorkerStats), (20, MapGet), (21, Map), (22, MetaChange), (23, MetaAnswer),
+            (24, HubRequest), (25, HubEvent), (30, Raft), (31, SnapshotBegin), (32, SnapshotChunk),
+            (33, SnapshotEnd), (34, MetaReport), (40, Probe), (41, ProbeAck), (45, LogEnds),
+        ];
+        for (number, kind) in released {
             for channel in [Channel::Raft, Channel::Requests, Channel::Snapshot, Channel::Control] {
-                let expected = match (released, channel) {
-                    (Kind::ReadMany, Channel::Raft) => "ReadIndex",
-                    (Kind::Reply, Channel::Raft) => "ReadIndexReply",
-                    (Kind::Tally, Channel::Control) => "PageReport",
-                    (Kind::Tally, _) => "WorkerStats",
-                    (Kind::MetaWrite, _) => "MetaChange",
-                    (Kind::Watch, _) => "HubRequest",
-                    (Kind::Note, _) => "HubEvent",
-                    _ => &format!("{released:?}"),
+                let expected = match (kind, channel) {
+                    (ReadMany, Channel::Raft) => ReadIndex,
+                    (Reply, Channel::Raft) => ReadIndexReply,
+                    (WorkerStats, Channel::Control) => PageReport,
+                    _ => kind,
                 };
-                let kind = FrameKind::decode(released as u8, channel).unwrap();
-                assert_eq!((format!("{kind:?}").as_str(), kind.number()), (expected, released as u8));
+                assert_eq!((FrameKind::decode(number, channel), expected.number()), (Ok(expected), number));
             }
         }
     }
@@ -187,12 +173,12 @@ mod tests {
     #[test]
     fn a_frame_is_awaited_unless_its_kind_is_unknown() {
         let mut out = Vec::new();
-        put_frame(&mut out, FrameKind::ReadIndex, |out| out.push(7));
+        frame::put(&mut out, FrameKind::ReadIndex, |out| out.push(7));
         for cut in 0..out.len() {
-            assert_eq!(next_frame(&out[..cut], Channel::Raft), Ok(None));
+            assert_eq!(frame::next(&out[..cut], Channel::Raft), Ok(None));
         }
-        let frame = LinkFrame { kind: FrameKind::ReadIndex, body: &[7], consumed: 6 };
-        assert_eq!(next_frame(&out, Channel::Raft), Ok(Some(frame)));
-        assert_eq!(next_frame(&[9, 0, 0, 0, 99], Channel::Raft), Err(WireError::UnknownKind(99)));
+        let frame = Frame { kind: FrameKind::ReadIndex, body: &[7], consumed: 6 };
+        assert_eq!(frame::next(&out, Channel::Raft), Ok(Some(frame)));
+        assert_eq!(frame::next(&[9, 0, 0, 0, 99], Channel::Raft), Err(WireError::UnknownKind(99)));
     }
 }

@@ -25,9 +25,9 @@ fn ack() -> HelloAck {
 }
 
 /// The frames of `bytes`.
-fn frames(bytes: &[u8]) -> Vec<(Kind, Vec<u8>)> {
+fn frames(bytes: &[u8]) -> Vec<(FrameKind, Vec<u8>)> {
     let (mut frames, mut at) = (Vec::new(), 0);
-    while let Some(frame) = frame::next(&bytes[at..]).unwrap() {
+    while let Some(frame) = frame::next(&bytes[at..], Channel::Control).unwrap() {
         frames.push((frame.kind, frame.body.to_vec()));
         at += frame.consumed;
     }
@@ -40,7 +40,7 @@ fn shake(
     mut change: impl FnMut(usize, &mut Vec<u8>),
 ) -> [Result<bool, String>; 2] {
     let mut number = 0;
-    let mut deliver = |bytes: &mut Vec<u8>| -> Vec<(Kind, Vec<u8>)> {
+    let mut deliver = |bytes: &mut Vec<u8>| -> Vec<(FrameKind, Vec<u8>)> {
         let mut frames = frames(&std::mem::take(bytes));
         for (_, body) in &mut frames {
             change(number, body);
@@ -136,7 +136,7 @@ fn each_proof_holds_only_in_its_own_tls_connection() {
         let (mut to_node, mut to_caller) = (Vec::new(), Vec::new());
         let mut initiator = Initiator::new(hello(), Some(&one), NONCE_A, &mut to_node).bound_to(near);
         let mut responder = Responder::new(Some(&one), NONCE_B).bound_to(far);
-        initiator.take(Kind::Challenge, &NONCE_B, &mut to_node).unwrap();
+        initiator.take(FrameKind::Challenge, &NONCE_B, &mut to_node).unwrap();
         let is_proven =
             frames(&to_node).iter().all(|(kind, body)| responder.take(*kind, body, &mut to_caller).is_ok());
         assert_eq!(is_proven, near == far);
@@ -155,7 +155,7 @@ fn a_node_that_does_not_prove_the_secret_is_refused() {
     Responder::new(None, NONCE_B).accept(&ack(), &mut answer);
     let (kind, body) = &frames(&answer)[0];
     assert_eq!(initiator.take(*kind, body, &mut out), Err(UNPROVEN.to_owned()), "without a challenge");
-    initiator.take(Kind::Challenge, &NONCE_B, &mut out).unwrap();
+    initiator.take(FrameKind::Challenge, &NONCE_B, &mut out).unwrap();
     assert_eq!(initiator.take(*kind, body, &mut out), Err(UNPROVEN.to_owned()), "without a proof");
     // The initiator's own proof, reflected back, does not count as the node's.
     let own = frames(&out).pop().unwrap().1;
@@ -187,7 +187,7 @@ fn a_proof_of_another_link_opens_nothing() {
     let one = secret("0123456789abcdef");
     let mut out = Vec::new();
     let mut initiator = Initiator::new(hello(), Some(&one), NONCE_A, &mut out);
-    initiator.take(Kind::Challenge, &NONCE_B, &mut out).unwrap();
+    initiator.take(FrameKind::Challenge, &NONCE_B, &mut out).unwrap();
     let recorded = frames(&out);
     let mut sent = Vec::new();
     let mut responder = Responder::new(Some(&one), [3; NONCE_BYTES]);
@@ -198,7 +198,14 @@ fn a_proof_of_another_link_opens_nothing() {
 #[test]
 fn nothing_is_taken_before_the_proof() {
     let one = secret("0123456789abcdef");
-    for kind in [Kind::Proof, Kind::Challenge, Kind::HelloAck, Kind::Probe, Kind::MapGet, Kind::Raft] {
+    for kind in [
+        FrameKind::Proof,
+        FrameKind::Challenge,
+        FrameKind::HelloAck,
+        FrameKind::Probe,
+        FrameKind::MapGet,
+        FrameKind::Raft,
+    ] {
         let mut out = Vec::new();
         assert!(
             Responder::new(Some(&one), NONCE_B).take(kind, &[0; 32], &mut out).is_err(),
@@ -207,9 +214,9 @@ fn nothing_is_taken_before_the_proof() {
         let mut responder = Responder::new(Some(&one), NONCE_B);
         Hello { nonce: Some(NONCE_A), ..hello() }.encode(&mut out);
         let hello = frames(&out).pop().unwrap().1;
-        assert_eq!(responder.take(Kind::Hello, &hello, &mut out), Ok(None));
+        assert_eq!(responder.take(FrameKind::Hello, &hello, &mut out), Ok(None));
         assert!(responder.take(kind, &[0; 32], &mut out).is_err(), "{kind:?} in place of the proof");
-        assert!(responder.take(Kind::Hello, &hello, &mut out).is_err(), "twice");
+        assert!(responder.take(FrameKind::Hello, &hello, &mut out).is_err(), "twice");
     }
 }
 
@@ -219,7 +226,7 @@ fn the_own_draft_is_accepted_and_another_is_refused_by_name() {
     let mut out = Vec::new();
     newest.encode(&mut out);
     let mut body = frames(&out).remove(0).1;
-    let take = |body: &[u8]| Responder::new(None, NONCE_B).take(Kind::Hello, body, &mut Vec::new());
+    let take = |body: &[u8]| Responder::new(None, NONCE_B).take(FrameKind::Hello, body, &mut Vec::new());
     assert_eq!(take(&body), Ok(Some(newest)));
     body[5] = 200;
     let refused = take(&body).unwrap_err();

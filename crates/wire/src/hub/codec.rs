@@ -73,9 +73,9 @@ impl<'a> Field<'a> for Numbers<'a> {
     }
 }
 
-/// Declares the enum that frames of one [`Kind`](crate::Kind) hold.
+/// Declares the enum that frames of the [`FrameKind`](crate::FrameKind) with the same name hold.
 macro_rules! messages {
-    ($(#[$doc:meta])* $name:ident in $kind:ident {
+    ($(#[$doc:meta])* $name:ident {
         $($(#[$about:meta])* $number:literal $variant:ident { $($field:ident: $type:ty),* })*
     }) => {
         $(#[$doc])*
@@ -88,7 +88,7 @@ macro_rules! messages {
         impl<'a> $name<'a> {
             /// Appends the frame.
             pub fn encode(&self, out: &mut Vec<u8>) {
-                frame::put(out, Kind::$kind, |out| match *self {
+                frame::put(out, FrameKind::$name, |out| match *self {
                     $(Self::$variant { $($field),* } => {
                         out.push($number);
                         $(Field::put($field, out);)*
@@ -101,7 +101,7 @@ macro_rules! messages {
             /// # Errors
             /// The body is malformed. The caller should drop the link.
             pub fn decode(body: &'a [u8]) -> Result<Self, WireError> {
-                let mut r = Reader::new(body, concat!(stringify!($kind), " frame"));
+                let mut r = Reader::new(body, concat!(stringify!($name), " frame"));
                 let message = match r.u8()? {
                     $($number => Self::$variant { $($field: Field::get(&mut r)?),* },)*
                     _ => return Err(r.malformed()),

@@ -13,10 +13,13 @@ mod waits;
 use crate::{ClientId, Proxy, testing};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
+use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::internal::Stamp;
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, Reply, Request, RequestKind, Status, carried, frame};
+use ringfort_wire::{
+    ClusterMap, FEATURE_LEVEL, FrameKind, Reply, Request, RequestKind, Status, carried, frame,
+};
 use std::sync::Arc;
 
 /// The partition of the slot of `c`.
@@ -32,7 +35,7 @@ struct Bench {
     clients: Arc<Clients>,
     now_us: u64,
     /// For each node, the frames that it has not read yet.
-    unread: [Vec<(Kind, Vec<u8>)>; 3],
+    unread: [Vec<(FrameKind, Vec<u8>)>; 3],
     /// A client subscribed to `c`. Node 0 leads [`P`] and [`LAST`] in term 1.
     subscriber: ClientId,
 }
@@ -83,7 +86,7 @@ impl Bench {
         for (node, unread) in self.unread.iter_mut().enumerate() {
             let mut bytes = Vec::new();
             self.proxy.take_link_output(link(node), &mut bytes);
-            while let Some(frame) = frame::next(&bytes).unwrap() {
+            while let Some(frame) = frame::next(&bytes, Channel::Requests).unwrap() {
                 unread.push((frame.kind, frame.body.to_vec()));
                 bytes.drain(..frame.consumed);
             }
@@ -110,14 +113,14 @@ impl Bench {
         self.turn();
     }
 
-    fn take(&mut self, node: usize, kind: Kind) -> Vec<Vec<u8>> {
+    fn take(&mut self, node: usize, kind: FrameKind) -> Vec<Vec<u8>> {
         self.unread[node].extract_if(.., |(of, _)| *of == kind).map(|(_, body)| body).collect()
     }
 
     /// Reads a node's hub requests and answers each `Sync`. Returns the publications, receipts and stamps among them.
     fn serve(&mut self, node: usize) -> Vec<String> {
         let mut seen = Vec::new();
-        for body in self.take(node, Kind::Watch) {
+        for body in self.take(node, FrameKind::HubRequest) {
             match HubRequest::decode(&body).unwrap() {
                 HubRequest::Sync { serial } => self.send_events(node, &[HubEvent::Synced { serial }]),
                 HubRequest::Publish { number, payload, .. } => {
@@ -140,7 +143,7 @@ impl Bench {
 
     /// Answers the writes that the lane has sent to the preferred leader.
     fn commit(&mut self, reply: &[u8]) {
-        while let Some(body) = self.take(1, Kind::Request).pop() {
+        while let Some(body) = self.take(1, FrameKind::Request).pop() {
             let Request { id, kind, .. } = Request::decode(&body).unwrap();
             let status =
                 if kind == RequestKind::OpenSession { Status::Opened(1) } else { Status::Done(reply) };
@@ -300,7 +303,7 @@ fn a_subscriber_of_keyspace_events_survives_a_crash_unless_it_gets_messages_too(
 fn subscriptions_are_sent_again_when_a_node_has_forgotten_them() {
     let mut bench = Bench::new();
     bench.send_events(1, &[HubEvent::Forgot {}]);
-    let is_set = |(_, body): &(Kind, Vec<u8>)| {
+    let is_set = |(_, body): &(FrameKind, Vec<u8>)| {
         matches!(HubRequest::decode(body), Ok(HubRequest::Subscribe { name: b"c", .. }))
     };
     assert!(bench.unread[1].iter().any(is_set));
@@ -352,7 +355,7 @@ fn what_a_reply_carries_keeps_its_place_among_the_publications() {
     let client = bench.open("SET c 0");
     bench.commit(b"+OK\r\n");
     bench.send(client, "SET c 1\nPUBLISH c a\nSET c 2\nPUBLISH c c");
-    for (body, reply) in bench.take(1, Kind::Request).iter().zip([&b"+OK\r\n"[..], &wrapped[..]]) {
+    for (body, reply) in bench.take(1, FrameKind::Request).iter().zip([&b"+OK\r\n"[..], &wrapped[..]]) {
         let id = Request::decode(body).unwrap().id;
         bench.proxy.link_reply(link(1), &Reply { id, status: Status::Done(reply) }, 0);
     }

@@ -11,10 +11,9 @@ use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{StepAnswer, Writes};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::split::{NOT_EXECUTED, splits_of, without_splits};
-use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::working::Working;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Reply, Request, RequestKind, Status};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, Reply, Request, RequestKind, Status, frame};
 use std::collections::BTreeMap;
 
 const LINK: LinkId = LinkId { node: 0, worker: 0 };
@@ -59,7 +58,7 @@ impl Bench {
             self.proxy.turn(self.now_us);
             self.proxy.check_invariants();
             self.proxy.take_link_output(LINK, &mut bytes);
-            let Some(frame) = next_frame(&bytes, Channel::Requests).unwrap() else { break };
+            let Some(frame) = frame::next(&bytes, Channel::Requests).unwrap() else { break };
             match frame.kind {
                 FrameKind::Request => shown.extend(self.take_request(&Request::decode(frame.body).unwrap())),
                 FrameKind::Quiet => shown.push(format!("Quiet {}", frame.body[0])),

@@ -2,6 +2,7 @@
 
 use super::*;
 use ringfort_session::internal::{HeldBytes, TOO_MANY_LARGE};
+use ringfort_wire::hello::Channel;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::ReplyPart;
 use std::sync::Arc;
@@ -46,10 +47,10 @@ impl Bench {
         self.proxy.check_invariants();
     }
 
-    fn frames(&mut self, link: LinkId) -> Vec<(Kind, Vec<u8>)> {
+    fn frames(&mut self, link: LinkId) -> Vec<(FrameKind, Vec<u8>)> {
         let (mut bytes, mut frames) = (Vec::new(), Vec::new());
         self.proxy.take_link_output(link, &mut bytes);
-        while let Some(frame) = frame::next(&bytes).unwrap() {
+        while let Some(frame) = frame::next(&bytes, Channel::Requests).unwrap() {
             frames.push((frame.kind, frame.body.to_vec()));
             bytes.drain(..frame.consumed);
         }
@@ -61,7 +62,7 @@ impl Bench {
         self.turn();
         let mut requests = Vec::new();
         for link in self.proxy.links_with_output() {
-            let frames = self.frames(link).into_iter().filter(|(kind, _)| *kind == Kind::Request);
+            let frames = self.frames(link).into_iter().filter(|(kind, _)| *kind == FrameKind::Request);
             requests.extend(frames.map(|(_, body)| (link, Request::decode(&body).unwrap().id)));
         }
         requests
@@ -84,11 +85,11 @@ impl Bench {
         let link = LinkId { node, worker: 0 };
         for (kind, body) in self.frames(link) {
             let (id, reply) = match kind {
-                Kind::Request => {
+                FrameKind::Request => {
                     let request = Request::decode(&body).unwrap();
                     (request.id, self.execute_mget(request.command))
                 }
-                Kind::ReadMany => {
+                FrameKind::ReadMany => {
                     let (request, mut answers) = (ReadMany::decode(&body).unwrap(), Vec::new());
                     for (_, part) in many::parts(request.parts) {
                         many::put_answer(
@@ -180,7 +181,7 @@ fn a_large_reply_waits_at_its_leader_while_memory_is_full() {
     assert_eq!(bench.frames(link), []);
     drop(others);
     bench.turn();
-    assert_eq!(bench.frames(link), [(Kind::PartTaken, Vec::new())]);
+    assert_eq!(bench.frames(link), [(FrameKind::PartTaken, Vec::new())]);
 }
 
 #[test]
@@ -204,7 +205,7 @@ fn the_large_reads_of_a_client_that_has_left_go_one_at_a_time_and_its_write_foll
     let large = vec![b'+'; 2 << 20];
     let part = |id| ReplyPart { id, whole_len: large.len() as u32, bytes: &large };
     assert_eq!(bench.proxy.link_part(link, &part(first), bench.now_us), Ok(None));
-    assert!(bench.frames(link).contains(&(Kind::RestUnwanted, first.to_le_bytes().to_vec())));
+    assert!(bench.frames(link).contains(&(FrameKind::RestUnwanted, first.to_le_bytes().to_vec())));
     bench.answer(second, Status::Refused(TOO_MANY_LARGE));
     for _ in 0..2 {
         let [(_, again)] = bench.requests()[..] else { panic!("one read at a time") };

@@ -1,6 +1,7 @@
 //! Large replies and long commands: the proxy keeps waiting while a leader shows that it works.
 
 use super::*;
+use ringfort_wire::hello::Channel;
 use ringfort_wire::request::ReplyPart;
 
 #[test]
@@ -99,10 +100,12 @@ fn a_write_whose_client_is_gone_is_settled_and_acknowledged_at_the_first_part_of
         let (link, mut bytes) = (proxy.links_with_output()[0], Vec::new());
         proxy.take_link_output(link, &mut bytes);
         let mut rest = &bytes[..];
-        while let Some(frame) = frame::next(rest).unwrap().filter(|frame| frame.kind != Kind::Request) {
+        while let Some(frame) =
+            frame::next(rest, Channel::Requests).unwrap().filter(|frame| frame.kind != FrameKind::Request)
+        {
             rest = &rest[frame.consumed..];
         }
-        let request = Request::decode(frame::next(rest).unwrap().unwrap().body).unwrap();
+        let request = Request::decode(frame::next(rest, Channel::Requests).unwrap().unwrap().body).unwrap();
         (link, request.id, (request.kind, request.seq, request.acked))
     };
     proxy.client_data(client, b"GETDEL k1\r\n");
@@ -125,7 +128,7 @@ fn the_reads_of_a_new_client_do_not_follow_those_of_one_that_has_left() {
         proxy.client_close(client);
         let (link, mut bytes) = (proxy.links_with_output()[0], Vec::new());
         proxy.take_link_output(link, &mut bytes);
-        let request = Request::decode(frame::next(&bytes).unwrap().unwrap().body).unwrap();
+        let request = Request::decode(frame::next(&bytes, Channel::Requests).unwrap().unwrap().body).unwrap();
         ringfort_wire::request::connection_of(request.id).unwrap()
     });
     assert_ne!(first, second);
@@ -143,7 +146,7 @@ fn of_a_large_reply_no_more_is_sent_when_its_client_is_gone() {
             let mut bytes = Vec::new();
             proxy.take_link_output(link, &mut bytes);
             let (mut frames, mut rest) = (Vec::new(), &bytes[..]);
-            while let Some(frame) = frame::next(rest).unwrap() {
+            while let Some(frame) = frame::next(rest, Channel::Requests).unwrap() {
                 frames.push((frame.kind, frame.body.to_vec()));
                 rest = &rest[frame.consumed..];
             }
@@ -153,7 +156,7 @@ fn of_a_large_reply_no_more_is_sent_when_its_client_is_gone() {
         let requests = frames(proxy);
         let ids: Vec<u64> = requests.iter().map(|(_, body)| Request::decode(body).unwrap().id).collect();
         let [gone, stays] = ids[..] else { panic!("{requests:?}") };
-        let taken = (Kind::PartTaken, Vec::new());
+        let taken = (FrameKind::PartTaken, Vec::new());
         let text = format!("*1\r\n$200000\r\n{}\r\n", "v".repeat(200_000));
         let whole = if ask.starts_with('M') { text.as_bytes() } else { &text.as_bytes()[4..] };
         let part = |id, bytes| ReplyPart { id, whole_len: whole.len() as u32, bytes };
@@ -161,7 +164,7 @@ fn of_a_large_reply_no_more_is_sent_when_its_client_is_gone() {
         assert_eq!(proxy.link_part(link, &part(gone, first), quiet.0.now_us), Ok(None));
         assert_eq!(frames(proxy), core::slice::from_ref(&taken));
         proxy.client_close(quiet.0.clients[0].id);
-        let unwanted = (Kind::RestUnwanted, gone.to_le_bytes().to_vec());
+        let unwanted = (FrameKind::RestUnwanted, gone.to_le_bytes().to_vec());
         for expected in [vec![taken.clone(), unwanted], vec![taken.clone()]] {
             assert_eq!(proxy.link_part(link, &part(gone, &rest[..10]), quiet.0.now_us), Ok(None));
             assert_eq!(frames(proxy), expected);

@@ -3,12 +3,12 @@
 
 use super::*;
 use crate::limits::Limits;
-use crate::testing;
-use crate::{ClientId, Proxy};
+use crate::{ClientId, Proxy, testing};
 use ringfort_session::clients::{Address, Clients};
+use ringfort_wire::hello::Channel;
 use ringfort_wire::many::Answered;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{Kind, Request, frame};
+use ringfort_wire::{FrameKind, Request, frame};
 
 const LINK: LinkId = LinkId { node: 0, worker: 0 };
 const DEADLINE_US: u64 = 5_000_000;
@@ -49,9 +49,9 @@ impl Rig {
         let (mut bytes, mut requests) = (Vec::new(), Vec::new());
         self.proxy.take_link_output(LINK, &mut bytes);
         let mut rest = &bytes[..];
-        while let Some(frame) = frame::next(rest).unwrap() {
+        while let Some(frame) = frame::next(rest, Channel::Requests).unwrap() {
             rest = &rest[frame.consumed..];
-            if frame.kind == Kind::ReadMany {
+            if frame.kind == FrameKind::ReadMany {
                 let request = ReadMany::decode(frame.body).unwrap();
                 let parts: Vec<_> = many::parts(request.parts).map(|(_, body)| text(body)).collect();
                 self.ids.push(request.id);

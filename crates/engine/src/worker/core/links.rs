@@ -16,15 +16,14 @@ use ringfort_resp::Command;
 use ringfort_resp::lock::REFUSED_IN_CACHE;
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
-use ringfort_wire::GroupId;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::frame::WireError;
+use ringfort_wire::frame::{self, WireError};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::split::with_splits;
-use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::many::ReadMany;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Request, RequestKind, Status};
+use ringfort_wire::{FrameKind, GroupId};
 
 /// The reply to a write while the disk is almost full. MISCONF is Redis's prefix for a server that cannot persist.
 pub(super) const DISK_FULL: &[u8] =
@@ -78,7 +77,7 @@ impl Core {
     /// Handles the complete frames at the start of `input`, and returns their total length.
     fn requests(&mut self, link: u64, input: &[u8], now: Now) -> Result<usize, WireError> {
         let mut start = 0;
-        while let Some(frame) = next_frame(&input[start..], Channel::Requests)? {
+        while let Some(frame) = frame::next(&input[start..], Channel::Requests)? {
             match frame.kind {
                 FrameKind::Request => self.request(link, &Request::decode(frame.body)?, now)?,
                 FrameKind::ReadMany => {

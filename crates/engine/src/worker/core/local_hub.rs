@@ -23,8 +23,7 @@ use ringfort_session::slab::Slab;
 use ringfort_session::{Host as _, Session, Ticket};
 use ringfort_wire::distributed::StepAnswer;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, next_frame, put_frame};
-use ringfort_wire::{ClusterMap, GroupId, WireError};
+use ringfort_wire::{ClusterMap, FrameKind, GroupId, WireError, frame};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time allowed for a command, µs. The same as a proxy's default.
@@ -90,7 +89,7 @@ impl LocalHub {
         if self.quiet_attempt != attempt && self.is_quiet() {
             self.quiet_attempt = attempt;
             let mut frame = Vec::new();
-            put_frame(&mut frame, FrameKind::Quiet, |out| out.extend_from_slice(&attempt.to_le_bytes()));
+            frame::put(&mut frame, FrameKind::Quiet, |out| out.extend_from_slice(&attempt.to_le_bytes()));
             self.output.extend(self.up.keys().map(|link| (*link, frame.clone())));
         }
     }
@@ -257,7 +256,7 @@ impl Core {
     pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
         let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
-        while let Some(frame) = next_frame(&bytes[start..], Channel::Requests)? {
+        while let Some(frame) = frame::next(&bytes[start..], Channel::Requests)? {
             if frame.kind == FrameKind::HubEvent {
                 hub.handle_event(link, frame.body, now.boot_us, &mut self.ports)?;
             } else if let Some(forwarder) = forwarder {
@@ -342,7 +341,7 @@ impl Core {
     /// Handles requests from the hub of a worker of this node.
     pub(super) fn take_local_hub_requests(&mut self, worker: u16, mut frames: &[u8], now: Now) {
         self.ports.now_us = now.boot_us;
-        while let Ok(Some(frame)) = next_frame(frames, Channel::Requests) {
+        while let Ok(Some(frame)) = frame::next(frames, Channel::Requests) {
             let taken = self.take_hub_request(HubRoute::Worker(worker), frame.body);
             debug_assert!(taken.is_ok(), "a hub keeps its bounds");
             frames = &frames[frame.consumed..];

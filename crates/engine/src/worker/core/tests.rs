@@ -28,8 +28,7 @@ use crate::shard::{Origin, Submission};
 use ringfort_cluster::internal::samples::sample_map;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::next_frame;
-use ringfort_wire::{FEATURE_LEVEL, GroupId, Kind, MetaAnswer, MetaChange};
+use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -84,7 +83,7 @@ fn options_of(n: u64, has_run: bool) -> WorkerOptions {
 fn deliver(from: &mut Core, to: &mut Core) {
     from.send_raft_output(|node, _, bytes| {
         let mut rest = bytes;
-        while let Some(frame) = next_frame(rest, Channel::Raft).unwrap().filter(|_| *node == to.options.node)
+        while let Some(frame) = frame::next(rest, Channel::Raft).unwrap().filter(|_| *node == to.options.node)
         {
             to.handle_peer_frame(frame.kind, frame.body, Still.now()).unwrap();
             rest = &rest[frame.consumed..];
@@ -239,7 +238,7 @@ impl Cluster {
                 for (to, bytes) in sent.into_iter().filter(|(to, _)| !is_off(*to)) {
                     self.wakes[to] += 1;
                     let (now, mut rest) = (self.now(to), &bytes[..]);
-                    while let Some(frame) = next_frame(rest, Channel::Raft).unwrap() {
+                    while let Some(frame) = frame::next(rest, Channel::Raft).unwrap() {
                         self.nodes[to].handle_peer_frame(frame.kind, frame.body, now).unwrap();
                         rest = &rest[frame.consumed..];
                     }

@@ -2,8 +2,7 @@
 
 use super::{LINK_BYTES_KEPT, worker_of};
 use ringfort_ring::NodeId;
-use ringfort_wire::GroupId;
-use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::{FrameKind, GroupId, frame};
 use std::collections::BTreeMap;
 
 /// Most bytes of Raft messages buffered for a peer that is not reading. Further ones are dropped, and Raft resends
@@ -114,7 +113,7 @@ impl Peers {
         peer.is_urgent = true;
         let buffer = peer.buffer(worker_of(GroupId::META, 1));
         if buffer.len() < PEER_BYTES_MAX {
-            frame::put(buffer, Kind::MetaReport, |out| out.extend_from_slice(body));
+            frame::put(buffer, FrameKind::MetaReport, |out| out.extend_from_slice(body));
         }
     }
 }
@@ -170,7 +169,7 @@ pub(in crate::worker) fn put_raft_frame(
     incarnation: u32,
     encode: impl FnOnce(&mut Vec<u8>),
 ) {
-    frame::put(out, Kind::Raft, |out| {
+    frame::put(out, FrameKind::Raft, |out| {
         out.extend_from_slice(&group.0.to_le_bytes());
         out.extend_from_slice(&incarnation.to_le_bytes());
         encode(out);

@@ -11,8 +11,7 @@ use ringfort_net::link::Link;
 use ringfort_net::{meta_request, peer, stream};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
-use ringfort_wire::internal::next_frame;
-use ringfort_wire::{FEATURE_LEVEL, MetaChange};
+use ringfort_wire::{FEATURE_LEVEL, MetaChange, frame};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -151,7 +150,7 @@ impl Shell {
             let now = self.clock.now();
             let mut start = 0;
             loop {
-                match next_frame(&input[start..], Channel::Raft) {
+                match frame::next(&input[start..], Channel::Raft) {
                     Ok(Some(f)) => {
                         let outcome = self.core.borrow_mut().handle_peer_frame(f.kind, f.body, now);
                         if let Err(error) = outcome {

@@ -12,7 +12,8 @@ use crate::shard::raft::TICK_MS;
 use anyhow::Context as _;
 use ringfort_net::link::{DetachedLink, Link};
 use ringfort_net::peer::is_refusal;
-use ringfort_wire::frame::{self, Kind, Reader, put_bytes};
+use ringfort_wire::FrameKind;
+use ringfort_wire::frame::{self, Reader, put_bytes};
 use ringfort_wire::hello::Channel;
 use std::io;
 use std::rc::Rc;
@@ -97,7 +98,7 @@ impl Shell {
         let workers = self.core.borrow_mut().peer_workers(&to);
         let (stream, _) = self.connect(&node.id, Channel::Snapshot, worker_of(group, workers)).await?;
         let mut begin = Vec::new();
-        frame::put(&mut begin, Kind::SnapshotBegin, |out| {
+        frame::put(&mut begin, FrameKind::SnapshotBegin, |out| {
             out.extend_from_slice(&group.0.to_le_bytes());
             out.extend_from_slice(&incarnation.to_le_bytes());
             let mut announced = Vec::new();
@@ -129,7 +130,7 @@ impl Shell {
     async fn take_snapshot(&self, mut stream: Link, level: u16) -> anyhow::Result<()> {
         let mut body = Vec::new();
         let kind = tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.read_frame(&mut body)).await??;
-        anyhow::ensure!(kind == Kind::SnapshotBegin, "a snapshot must begin with its announcement");
+        anyhow::ensure!(kind == FrameKind::SnapshotBegin, "a snapshot must begin with its announcement");
         let mut r = Reader::new(&body, "announcement of a snapshot");
         let (group, incarnation, message) = (r.u16()?, r.u32()?, r.bytes()?);
         // The worker creates the file itself, which would block it on a stalled disk.
@@ -159,7 +160,7 @@ impl Shell {
         anyhow::ensure!(durable.await.unwrap_or(false), "the snapshot could not be made durable");
         failpoint::hit(Point::SnapshotAcknowledge)?;
         let mut out = Vec::new();
-        frame::put(&mut out, Kind::SnapshotEnd, |_| {});
+        frame::put(&mut out, FrameKind::SnapshotEnd, |_| {});
         stream.write_all(&out).await?;
         Ok(())
     }
@@ -175,7 +176,9 @@ async fn send_bytes(
     loop {
         let before = out.len();
         let mut read = Ok(0);
-        frame::put(&mut out, Kind::SnapshotChunk, |out| read = reader.next_raw(SNAPSHOT_FRAME_BYTES, out));
+        frame::put(&mut out, FrameKind::SnapshotChunk, |out| {
+            read = reader.next_raw(SNAPSHOT_FRAME_BYTES, out)
+        });
         let bytes = read?;
         if bytes == 0 {
             out.truncate(before);
@@ -186,11 +189,11 @@ async fn send_bytes(
         out.clear();
         keep_pace(&shared.sending, shared, bytes).await;
     }
-    frame::put(&mut out, Kind::SnapshotEnd, |_| {});
+    frame::put(&mut out, FrameKind::SnapshotEnd, |_| {});
     tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.write_all(&out)).await??;
     failpoint::hit(Point::SnapshotSent)?;
     let kind = tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.read_frame(&mut out)).await??;
-    anyhow::ensure!(kind == Kind::SnapshotEnd, "the receiver did not take the snapshot");
+    anyhow::ensure!(kind == FrameKind::SnapshotEnd, "the receiver did not take the snapshot");
     Ok(())
 }
 
@@ -203,11 +206,11 @@ async fn take_bytes(
 ) -> anyhow::Result<(DetachedLink, SnapshotReceive)> {
     loop {
         match tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.read_frame(&mut body)).await?? {
-            Kind::SnapshotChunk => {
+            FrameKind::SnapshotChunk => {
                 receive.write(&body)?;
                 keep_pace(&shared.receiving, shared, body.len()).await;
             }
-            Kind::SnapshotEnd => return Ok((stream.detach()?, receive)),
+            FrameKind::SnapshotEnd => return Ok((stream.detach()?, receive)),
             _ => anyhow::bail!("a frame of another kind in a snapshot"),
         }
     }

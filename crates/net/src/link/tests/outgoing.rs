@@ -1,5 +1,6 @@
 use super::*;
 use crate::internal::{LinkHandler, OutgoingLink};
+use ringfort_wire::hello::Channel;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// Far more than the sockets and TLS hold.
@@ -33,7 +34,7 @@ impl LinkHandler for Recorder {
 
     fn receive(&self, (): (), bytes: &[u8]) -> io::Result<usize> {
         let mut consumed = 0;
-        while let Some(frame) = frame::next(&bytes[consumed..]).map_err(peer::invalid)? {
+        while let Some(frame) = frame::next(&bytes[consumed..], Channel::Requests).map_err(peer::invalid)? {
             self.events.send(Event::Frame(frame.body.to_vec())).unwrap();
             consumed += frame.consumed;
         }

@@ -21,9 +21,9 @@ impl Bench {
     fn requests(&mut self) -> Vec<Received> {
         let mut requests = Vec::new();
         while let Some(node) =
-            (0..3).find(|node| self.unread[*node].iter().any(|(kind, _)| *kind == Kind::Request))
+            (0..3).find(|node| self.unread[*node].iter().any(|(kind, _)| *kind == FrameKind::Request))
         {
-            for body in self.take(node, Kind::Request) {
+            for body in self.take(node, FrameKind::Request) {
                 let Request { id, kind, seq, command, .. } = Request::decode(&body).unwrap();
                 let request =
                     Received { node, id, kind, seq, is_marked: CommandBody::is_acceptable(command) };

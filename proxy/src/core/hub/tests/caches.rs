@@ -41,7 +41,7 @@ impl Bench {
     fn vouch(&mut self, us: u64, late_us: u64) {
         for _ in 0..us / 100_000 {
             self.wait(100_000, &[0, 1, 2]);
-            for body in self.take(1, Kind::Watch) {
+            for body in self.take(1, FrameKind::HubRequest) {
                 if let Ok(HubRequest::Probe { partition, asked_us, .. }) = HubRequest::decode(&body) {
                     self.send_events(1, &[HubEvent::Vouched { partition, asked_us: asked_us - late_us }]);
                 }
@@ -56,8 +56,8 @@ fn a_key_is_named_before_its_read_also_in_a_bundle() {
     bench.get(client);
     bench.serve(1);
     bench.send(client, "MGET {c}2 a");
-    let kinds: Vec<Kind> = bench.unread[1].iter().map(|(kind, _)| *kind).collect();
-    assert_eq!(kinds[..3], [Kind::Watch, Kind::Watch, Kind::ReadMany]);
+    let kinds: Vec<FrameKind> = bench.unread[1].iter().map(|(kind, _)| *kind).collect();
+    assert_eq!(kinds[..3], [FrameKind::HubRequest, FrameKind::HubRequest, FrameKind::ReadMany]);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_key_is_tracked_in_the_partition_of_its_database() {
             HubRequest::Track { partition, .. } => Some(partition),
             _ => None,
         };
-        assert_eq!(bench.take(1, Kind::Watch).iter().find_map(tracked), Some(expected), "{lines}");
+        assert_eq!(bench.take(1, FrameKind::HubRequest).iter().find_map(tracked), Some(expected), "{lines}");
         bench.read(client);
         bench.send_events(1, &[HubEvent::Changed { partition: expected, hash: key_hash(b"c"), author: 0 }]);
         assert_eq!(bench.read(client), "invalidate c", "{lines}");
@@ -146,7 +146,7 @@ fn an_event_is_sent_once_and_a_gap_disconnects_its_subscribers() {
 fn a_request_id_that_recurs_is_not_taken_for_a_noloop_clients_write() {
     let (mut bench, client) = Bench::with("CLIENT TRACKING ON NOLOOP");
     bench.send(client, "GET c");
-    let author = Request::decode(&bench.take(1, Kind::Request)[0]).unwrap().id;
+    let author = Request::decode(&bench.take(1, FrameKind::Request)[0]).unwrap().id;
     bench.proxy.link_reply(link(1), &Reply { id: author, status: Status::Done(b"+v\r\n") }, 0);
     bench.vouch(300_000, 0);
     bench.send_events(1, &[HubEvent::Changed { partition: P, hash: key_hash(b"c"), author }]);

@@ -28,7 +28,7 @@ impl Bench {
     fn confirm(&mut self, reply: &[u8]) -> Vec<u64> {
         let mut numbers = Vec::new();
         while let Some((node, body)) =
-            (0..3).find_map(|node| Some((node, self.take(node, Kind::Request).pop()?)))
+            (0..3).find_map(|node| Some((node, self.take(node, FrameKind::Request).pop()?)))
         {
             let Request { id, kind, command, .. } = Request::decode(&body).unwrap();
             let status =

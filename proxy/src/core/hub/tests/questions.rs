@@ -21,7 +21,7 @@ impl Bench {
             HubRequest::Count { question, part, topic, name: b"c" } => Some((question, part, topic)),
             _ => None,
         };
-        let counts: Vec<_> = self.take(1, Kind::Watch).iter().filter_map(count).collect();
+        let counts: Vec<_> = self.take(1, FrameKind::HubRequest).iter().filter_map(count).collect();
         <[_; 1]>::try_from(counts).unwrap()[0]
     }
 
@@ -29,7 +29,7 @@ impl Bench {
         let is_commit = |body: &[u8]| {
             Request::decode(body).is_ok_and(|request| step_of(request.command) == Some(Command::Commit))
         };
-        self.unread[1].iter().any(|(kind, body)| *kind == Kind::Request && is_commit(body))
+        self.unread[1].iter().any(|(kind, body)| *kind == FrameKind::Request && is_commit(body))
     }
 
     /// Lets a script commit that has ended, and returns what its client gets.

@@ -34,14 +34,14 @@ impl Bench {
             HubRequest::Sync { serial } => Some(serial),
             _ => None,
         };
-        self.take(node, Kind::Watch).iter().find_map(serial).unwrap()
+        self.take(node, FrameKind::HubRequest).iter().find_map(serial).unwrap()
     }
 
     /// Like [`Bench::serve`], but returns the publications with their partitions, and `level` for each request that
     /// passes the level on.
     fn routes(&mut self, node: usize) -> Vec<String> {
-        let hub_requests = self.unread[node].iter().filter(|(kind, _)| *kind == Kind::Watch);
-        let word = |(_, body): &(Kind, Vec<u8>)| match HubRequest::decode(body).unwrap() {
+        let hub_requests = self.unread[node].iter().filter(|(kind, _)| *kind == FrameKind::HubRequest);
+        let word = |(_, body): &(FrameKind, Vec<u8>)| match HubRequest::decode(body).unwrap() {
             HubRequest::Publish { partition, number, payload, .. } => {
                 Some(format!("{} as {number} at {partition}", payload.escape_ascii()))
             }
@@ -70,7 +70,7 @@ fn patterns_and_queries_need_only_the_last_partition() {
     assert_eq!(bench.read(subscriber), "psubscribe news.* :1");
     for (question, query) in (1..).zip(["NUMSUB b", "NUMPAT", "CHANNELS"]) {
         let client = bench.open(&format!("PUBSUB {query}"));
-        assert_eq!(bench.take(0, Kind::Watch).len(), 1, "{query}");
+        assert_eq!(bench.take(0, FrameKind::HubRequest).len(), 1, "{query}");
         bench.send_events(0, &[HubEvent::Answer { question, part: 0, count: 1, names: b"\x01\0\0\0b" }]);
         assert_eq!(bench.read(client), ["b :1", ":1", "b"][question as usize - 1]);
     }
@@ -216,5 +216,8 @@ fn a_worker_without_the_last_partition_forgets_old_subscriptions() {
     let is_withdrawal = |body: &Vec<u8>| {
         matches!(HubRequest::decode(body), Ok(HubRequest::Subscribe { name: b"news.*", subscribers: 0, .. }))
     };
-    assert_eq!([0, 2].map(|node| bench.take(node, Kind::Watch).iter().any(is_withdrawal)), [false, true]);
+    assert_eq!(
+        [0, 2].map(|node| bench.take(node, FrameKind::HubRequest).iter().any(is_withdrawal)),
+        [false, true]
+    );
 }

@@ -5,7 +5,7 @@ use super::*;
 impl Bench {
     /// Takes the requests that have been sent to any node, and answers them with `reply`. Returns their kinds.
     fn answer_all(&mut self, reply: &[u8]) -> Vec<RequestKind> {
-        let sent: Vec<_> = (0..3).map(|node| self.take(node, Kind::Request)).collect();
+        let sent: Vec<_> = (0..3).map(|node| self.take(node, FrameKind::Request)).collect();
         let mut kinds = Vec::new();
         for (node, body) in
             sent.iter().enumerate().flat_map(|(node, all)| all.iter().map(move |body| (node, body)))

@@ -93,7 +93,7 @@ fn a_late_hub_that_a_worker_has_forgotten_attaches_again() {
     bench.wait(6 * SECOND_US, &[0, 2]);
     bench.decide();
     let is_attach = |body: &Vec<u8>| matches!(HubRequest::decode(body), Ok(HubRequest::Attach { .. }));
-    assert!(bench.take(1, Kind::Watch).iter().any(is_attach));
+    assert!(bench.take(1, FrameKind::HubRequest).iter().any(is_attach));
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_waiter_enters_at_the_child_once_in_any_order_of_events() {
         bench.open("BLPOP c 0");
         bench.seal(ATTEMPT);
         order.into_iter().for_each(|step| steps[step](&mut bench));
-        let partitions: Vec<_> = bench.take(1, Kind::Watch).iter().filter_map(entered).collect();
+        let partitions: Vec<_> = bench.take(1, FrameKind::HubRequest).iter().filter_map(entered).collect();
         assert_eq!(partitions, [2 * P], "{order:?}");
     }
 }
@@ -130,7 +130,10 @@ fn the_worker_of_a_future_child_gets_the_subscriptions_before_the_split() {
     assert!(bench.proxy.link_up(link(1), 2, FEATURE_LEVEL, 0));
     bench.open("SSUBSCRIBE {c}sharded");
     let is_subscribed = |bench: &mut Bench| {
-        bench.take(1, Kind::Watch).iter().any(|body| String::from_utf8_lossy(body).contains("{c}sharded"))
+        bench
+            .take(1, FrameKind::HubRequest)
+            .iter()
+            .any(|body| String::from_utf8_lossy(body).contains("{c}sharded"))
     };
     assert!(!is_subscribed(&mut bench));
 

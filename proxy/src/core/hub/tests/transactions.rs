@@ -21,7 +21,7 @@ impl Bench {
         let other = bench.open("DEL c");
         bench.commit(b":0\r\n");
         bench.send(other, "DEL b");
-        let id = Request::decode(&bench.take(0, Kind::Request)[0]).unwrap().id;
+        let id = Request::decode(&bench.take(0, FrameKind::Request)[0]).unwrap().id;
         bench.proxy.link_reply(link(0), &Reply { id, status: Status::NotLeader("n2") }, 0);
         bench.turn();
         bench.commit(b":0\r\n");
@@ -36,7 +36,7 @@ impl Bench {
 
     pub(super) fn answer_requests(&mut self, step: Command, answer: &[u8]) -> u64 {
         let mut last = None;
-        for body in self.take(1, Kind::Request) {
+        for body in self.take(1, FrameKind::Request) {
             let Request { id, command, .. } = Request::decode(&body).unwrap();
             assert_eq!(CommandBody::decode(command).unwrap().command, step as u16);
             self.proxy.link_reply(link(1), &Reply { id, status: Status::Done(answer) }, self.now_us);
@@ -65,7 +65,10 @@ fn keys_are_tracked_before_their_try_and_a_change_is_repeated_behind_the_reply()
         HubRequest::Track { partition, .. } => Some(partition),
         _ => None,
     };
-    assert_eq!(bench.take(1, Kind::Watch).iter().filter_map(tracked).collect::<Vec<_>>(), [P, HOME]);
+    assert_eq!(
+        bench.take(1, FrameKind::HubRequest).iter().filter_map(tracked).collect::<Vec<_>>(),
+        [P, HOME]
+    );
     bench.send_events(1, &[changed(P, 0)]);
     assert_eq!(bench.read(client), "+OK +QUEUED +QUEUED invalidate c");
     bench.transact(b"*1\r\n+v\r\n");
@@ -77,7 +80,7 @@ fn a_hold_is_sent_although_another_lane_has_used_up_the_link() {
     let (mut bench, client) = Bench::with_lanes("PING");
     bench.proxy.set_limits(crate::limits::Limits { credit_requests: 1, ..Default::default() });
     let steps = |bench: &mut Bench| -> Vec<_> {
-        let bodies = bench.take(1, Kind::Request);
+        let bodies = bench.take(1, FrameKind::Request);
         let requests = bodies.iter().map(|body| Request::decode(body).unwrap());
         requests.map(|request| (request.partition.0, step_of(request.command))).collect()
     };
@@ -93,7 +96,7 @@ fn a_refused_write_that_is_in_doubt_does_not_repeat_the_steps_in_flight() {
     let (mut bench, client) = Bench::with_lanes("PING");
     // Returns the ids of the ordinary writes, and whether a `Commit` was sent.
     let take = |bench: &mut Bench| {
-        let bodies = bench.take(1, Kind::Request);
+        let bodies = bench.take(1, FrameKind::Request);
         let requests = || bodies.iter().map(|body| Request::decode(body).unwrap());
         let writes = requests().filter(|request| request.kind == RequestKind::Write && request.session != 0);
         let has_commit = requests().any(|request| step_of(request.command) == Some(Command::Commit));
@@ -185,7 +188,7 @@ impl Bench {
 
     /// Takes the requests that node 1 has, and returns the step that each is.
     fn steps(&mut self) -> Vec<Option<Command>> {
-        self.take(1, Kind::Request)
+        self.take(1, FrameKind::Request)
             .iter()
             .map(|body| step_of(Request::decode(body).unwrap().command))
             .collect()
@@ -199,7 +202,7 @@ fn a_move_between_slots_holds_nothing_while_it_waits_and_goes_on_waiting_after_t
     bench.send_events(1, &[entered(P, WAIT_ENTRY, false)]);
     assert!(bench.steps().is_empty() && !bench.proxy.has_transactions());
     bench.send_events(1, &[HubEvent::Offer { partition: P, id: WAIT_ENTRY }]);
-    for body in bench.take(1, Kind::Request) {
+    for body in bench.take(1, FrameKind::Request) {
         let id = Request::decode(&body).unwrap().id;
         let status = Status::Done(b"-TRYAGAIN A transaction holds the slot\r\n");
         bench.proxy.link_reply(link(1), &Reply { id, status }, bench.now_us);

@@ -35,12 +35,13 @@ impl Bench {
             HubRequest::Leave { .. } => Some("leave".to_owned()),
             _ => None,
         };
-        self.take(node, Kind::Watch).iter().filter_map(word).collect()
+        self.take(node, FrameKind::HubRequest).iter().filter_map(word).collect()
     }
 
     /// Answers the next command that any node was sent, and returns it.
     fn execute(&mut self, reply: &[u8]) -> Option<String> {
-        let (node, body) = (0..3).find_map(|node| Some((node, self.take(node, Kind::Request).pop()?)))?;
+        let (node, body) =
+            (0..3).find_map(|node| Some((node, self.take(node, FrameKind::Request).pop()?)))?;
         let Request { id, kind, command, .. } = Request::decode(&body).unwrap();
         let status = if kind == RequestKind::OpenSession { Status::Opened(1) } else { Status::Done(reply) };
         self.proxy.link_reply(link(node), &Reply { id, status }, self.now_us);
@@ -122,13 +123,16 @@ fn an_unsharded_database_is_waited_for_and_put_back_to_in_its_own_partition() {
         HubRequest::Enter { partition, database, .. } => Some((partition, database)),
         _ => None,
     };
-    assert_eq!(bench.take(0, Kind::Watch).iter().filter_map(entered).collect::<Vec<_>>(), [(LAST, 31); 2]);
+    assert_eq!(
+        bench.take(0, FrameKind::HubRequest).iter().filter_map(entered).collect::<Vec<_>>(),
+        [(LAST, 31); 2]
+    );
     let offered =
         HubEvent::Entered { partition: LAST, id: PLACE, is_offered: true, is_faulty: false, after: b"" };
     bench.send_events(0, &[offered]);
     bench.proxy.client_end_input(client);
     assert_eq!(bench.execute(b"*2\r\n$1\r\nb\r\n$1\r\nx\r\n").unwrap(), "BLPop b 0");
-    let body = (0..3).find_map(|node| bench.take(node, Kind::Request).pop()).unwrap();
+    let body = (0..3).find_map(|node| bench.take(node, FrameKind::Request).pop()).unwrap();
     let Request { partition, command, .. } = Request::decode(&body).unwrap();
     let put_back = CommandBody::decode(command).unwrap();
     assert_eq!((partition.0, put_back.command, put_back.database()), (LAST, Command::PutBack as u16, 31));

@@ -8,8 +8,7 @@ use ringfort_resp::write_command;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::next_frame;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
 
 /// A clock that always shows the given time, in µs.
 struct At(u64);
@@ -53,7 +52,7 @@ impl Trio {
             for (to, bytes) in sent {
                 let (node, mut rest) =
                     (self.nodes.iter_mut().find(|n| n.options.node == to).unwrap(), &bytes[..]);
-                while let Some(frame) = next_frame(rest, Channel::Raft).unwrap() {
+                while let Some(frame) = frame::next(rest, Channel::Raft).unwrap() {
                     node.handle_peer_frame(frame.kind, frame.body, self.clock.now()).unwrap();
                     rest = &rest[frame.consumed..];
                 }

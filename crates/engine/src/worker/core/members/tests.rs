@@ -442,12 +442,7 @@ fn the_others_begin_with_nothing_and_frames_of_the_old_incarnation_are_void() {
         body
     };
     let mut term_after = |incarnation| {
-        core.handle_peer_frame(
-            ringfort_wire::internal::FrameKind::Raft,
-            &heartbeat(incarnation),
-            Still.now(),
-        )
-        .unwrap();
+        core.handle_peer_frame(ringfort_wire::FrameKind::Raft, &heartbeat(incarnation), Still.now()).unwrap();
         core.group(GROUP).expect("it runs").raft().term()
     };
     assert_eq!(term_after(1), 0, "it is not for this incarnation");

@@ -6,11 +6,10 @@ use crate::shard::{Origin, Submission};
 use crate::worker::Core;
 use ringfort_cluster::internal::samples::sample_map;
 use ringfort_resp::{Command, Protocol};
-use ringfort_wire::ClusterMap;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::next_frame;
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::{ClusterMap, frame};
 
 const GROUP: GroupId = GroupId(5);
 /// A value that tests can search for in files.
@@ -84,7 +83,7 @@ impl Trio {
         core.send_raft_output(|to, _, bytes| sent.push((number(to), bytes.to_vec())));
         for (to, bytes) in sent {
             let mut start = 0;
-            while let Some(frame) = next_frame(&bytes[start..], Channel::Raft).unwrap() {
+            while let Some(frame) = frame::next(&bytes[start..], Channel::Raft).unwrap() {
                 if ![Some(n), Some(to)].contains(&self.cut) {
                     self.cores[to].handle_peer_frame(frame.kind, frame.body, self.now).unwrap();
                 }

@@ -12,6 +12,7 @@ use ringfort_session::clients::Address;
 use ringfort_session::internal::TOO_MANY_LARGE;
 use ringfort_testing::slot_of;
 use ringfort_wire::frame;
+use ringfort_wire::hello::Channel;
 use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
 use ringfort_wire::working::Working;
 use std::collections::BTreeMap;
@@ -51,7 +52,7 @@ impl Leader {
         cluster.run(500_000, |_| false);
         let leads = |node: &Core| node.group(GroupId::of(partition_of("k"))).unwrap().raft().is_leader();
         let n = cluster.nodes.iter().position(leads).unwrap();
-        let link = cluster.nodes[n].link_open(ringfort_wire::FEATURE_LEVEL);
+        let link = cluster.nodes[n].link_open(FEATURE_LEVEL);
         Self { cluster, n, link, replies: Vec::new(), received_bytes: 0, reports: Vec::new() }
     }
 
@@ -116,16 +117,16 @@ impl Leader {
                 return;
             }
             let mut rest = &output[..];
-            while let Some(frame) = frame::next(rest).unwrap() {
+            while let Some(frame) = frame::next(rest, Channel::Requests).unwrap() {
                 self.take_frame(frame.kind, frame.body);
                 rest = &rest[frame.consumed..];
             }
         }
     }
 
-    fn take_frame(&mut self, kind: Kind, body: &[u8]) {
+    fn take_frame(&mut self, kind: FrameKind, body: &[u8]) {
         match kind {
-            Kind::Reply => match Reply::decode(body).unwrap() {
+            FrameKind::Reply => match Reply::decode(body).unwrap() {
                 Reply { id: 0, .. } => {}
                 Reply { id, status: Status::Done(reply) } => {
                     self.replies.push((id, String::from_utf8_lossy(reply).into()))
@@ -142,7 +143,7 @@ impl Leader {
                 }
                 other => panic!("{other:?}"),
             },
-            Kind::ReplyPart => {
+            FrameKind::ReplyPart => {
                 let (part, link) = (ReplyPart::decode(body).unwrap(), self.link);
                 self.received_bytes += part.bytes.len();
                 if self.received_bytes == part.whole_len as usize {
@@ -151,7 +152,7 @@ impl Leader {
                 }
                 self.node().ports.part_taken(link);
             }
-            Kind::Working => self.reports.push(Working::decode(body).unwrap()),
+            FrameKind::Working => self.reports.push(Working::decode(body).unwrap()),
             _ => {}
         }
     }
@@ -308,7 +309,7 @@ fn a_congested_link_pauses_only_its_own_writes_that_return_data() {
     let is_running = |key: &&String| !node.group(GroupId::of(partition_of(key))).unwrap().is_busy();
     let key = keys.iter().find(is_running).unwrap();
     // One entry holds a script of another link, and behind it a plain SET of the congested one.
-    let (congested, other) = (leader.link, leader.node().link_open(ringfort_wire::FEATURE_LEVEL));
+    let (congested, other) = (leader.link, leader.node().link_open(FEATURE_LEVEL));
     leader.link = other;
     let script = encode(Command::Eval, &["for i = 1, 1e5 do end return 7", "1", key]);
     leader.submit(1, key, RequestKind::Write, &script);

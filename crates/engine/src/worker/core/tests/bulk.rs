@@ -21,7 +21,7 @@ struct Bench {
 
 fn frames(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     std::iter::from_fn(move || {
-        bytes.split_off(..next_frame(bytes, Channel::Raft).unwrap()?.consumed).map(Vec::from)
+        bytes.split_off(..frame::next(bytes, Channel::Raft).unwrap()?.consumed).map(Vec::from)
     })
 }
 
@@ -63,7 +63,7 @@ impl Bench {
             });
             open.iter().for_each(|&to| sent.extend(self.held[to].drain(..).map(|frame| (to, frame))));
             for (to, bytes) in sent {
-                let frame = next_frame(&bytes, Channel::Raft).unwrap().unwrap();
+                let frame = frame::next(&bytes, Channel::Raft).unwrap().unwrap();
                 self.cluster.nodes[to].handle_peer_frame(frame.kind, frame.body, now).unwrap();
             }
             self.cluster.run_jobs(from);

@@ -3,9 +3,9 @@
 mod blocking;
 
 use super::*;
-use ringfort_wire::frame;
+use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, REFUSED, Topic};
-use ringfort_wire::level;
+use ringfort_wire::{frame, level};
 
 const SUBSCRIBE: HubRequest<'static> =
     HubRequest::Subscribe { id: 1, topic: Topic::Shard, subscribers: 3, name: b"c" };
@@ -32,7 +32,7 @@ impl HubLinks {
     }
 
     fn attach(&mut self, hub: u64, serial: u64) -> u64 {
-        let link = self.cluster.nodes[0].link_open(ringfort_wire::FEATURE_LEVEL);
+        let link = self.cluster.nodes[0].link_open(FEATURE_LEVEL);
         self.send(link, HubRequest::Attach { hub, serial, is_foreign: false });
         self.send(link, HubRequest::Sync { serial });
         link
@@ -67,22 +67,24 @@ impl HubLinks {
     fn read(&mut self, link: u64) -> String {
         let node = &mut self.cluster.nodes[0];
         let (mut words, output, mut start) = (Vec::new(), node.link_output(link).0, 0);
-        while let Some(frame) = frame::next(&output[start..]).unwrap() {
+        while let Some(frame) = frame::next(&output[start..], Channel::Requests).unwrap() {
             start += frame.consumed;
-            words.push(match HubEvent::decode(frame.body).ok().filter(|_| frame.kind == Kind::Note) {
-                Some(HubEvent::Entered { id, is_offered: false, .. }) => format!("{id} waits"),
-                Some(HubEvent::Offer { id, .. }) => format!("offer {id}"),
-                Some(HubEvent::Held { followers, .. }) => format!("held by {followers}"),
-                Some(HubEvent::Message { .. }) => "message".to_owned(),
-                Some(HubEvent::Published { subscribers: REFUSED, .. }) => "refused".to_owned(),
-                Some(HubEvent::Published { subscribers, hubs, .. }) => {
-                    format!("{subscribers} at {} hubs", hubs.len())
-                }
-                Some(HubEvent::Office { has_told: true, .. }) => "has told".to_owned(),
-                Some(HubEvent::Vouched { .. }) => "vouched".to_owned(),
-                Some(HubEvent::Forgot {}) => "forgot".to_owned(),
-                _ => continue,
-            });
+            words.push(
+                match HubEvent::decode(frame.body).ok().filter(|_| frame.kind == FrameKind::HubEvent) {
+                    Some(HubEvent::Entered { id, is_offered: false, .. }) => format!("{id} waits"),
+                    Some(HubEvent::Offer { id, .. }) => format!("offer {id}"),
+                    Some(HubEvent::Held { followers, .. }) => format!("held by {followers}"),
+                    Some(HubEvent::Message { .. }) => "message".to_owned(),
+                    Some(HubEvent::Published { subscribers: REFUSED, .. }) => "refused".to_owned(),
+                    Some(HubEvent::Published { subscribers, hubs, .. }) => {
+                        format!("{subscribers} at {} hubs", hubs.len())
+                    }
+                    Some(HubEvent::Office { has_told: true, .. }) => "has told".to_owned(),
+                    Some(HubEvent::Vouched { .. }) => "vouched".to_owned(),
+                    Some(HubEvent::Forgot {}) => "forgot".to_owned(),
+                    _ => continue,
+                },
+            );
         }
         node.link_sent(link, start, at(self.cluster.now_us));
         words.join(", ")
@@ -180,7 +182,7 @@ fn a_node_counts_its_own_subscribers_and_those_of_proxies_in_the_partitions_that
     let subscribe =
         HubRequest::Subscribe { id: 2, topic: Topic::Shard, subscribers: 3, name: name.as_bytes() };
     hubs.send(hubs.subscriber, subscribe);
-    let other_node = hubs.cluster.nodes[0].link_open(ringfort_wire::FEATURE_LEVEL);
+    let other_node = hubs.cluster.nodes[0].link_open(FEATURE_LEVEL);
     hubs.send(other_node, HubRequest::Attach { hub: 3, serial: 5, is_foreign: true });
     hubs.send(other_node, subscribe);
     let query = format!("PUBSUB SHARDNUMSUB {name}");

@@ -5,6 +5,7 @@ use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
 use ringfort_testing::slot_of;
 use ringfort_wire::frame;
+use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Reply, Request, RequestKind, Status};
@@ -39,7 +40,7 @@ impl Linked {
         let partition = map.partitions.of(slot_of(b"k"));
         let leads = |node: &Core| node.group(GroupId::of(partition)).unwrap().raft().is_leader();
         let leader = cluster.nodes.iter().position(leads).unwrap();
-        let link = cluster.nodes[leader].link_open(ringfort_wire::FEATURE_LEVEL);
+        let link = cluster.nodes[leader].link_open(FEATURE_LEVEL);
         let mut linked = Self { cluster, leader, link, partition };
         linked.set(&["k", "v"]);
         linked
@@ -64,10 +65,12 @@ impl Linked {
         let output = node.link_output(self.link).0.to_vec();
         node.link_sent(self.link, output.len(), now);
         let mut rest = &output[..];
-        while let Some(news) = frame::next(rest).unwrap().filter(|frame| frame.kind != Kind::Reply) {
+        while let Some(news) =
+            frame::next(rest, Channel::Requests).unwrap().filter(|frame| frame.kind != FrameKind::Reply)
+        {
             rest = &rest[news.consumed..];
         }
-        let reply = Reply::decode(frame::next(rest).unwrap().unwrap().body).unwrap();
+        let reply = Reply::decode(frame::next(rest, Channel::Requests).unwrap().unwrap().body).unwrap();
         let Reply { id: 1, status: Status::Done(answers) } = reply else { panic!("{reply:?}") };
         let applied = node.group(GroupId::of(self.partition)).unwrap().raft().applied_index();
         assert!(many::answers(answers).flatten().all(|answer| answer.applied_index == applied));

@@ -270,7 +270,7 @@ fn replies_after_a_cancellation(level: u16) -> Vec<String> {
         }
         leader.run(5_000);
     }
-    frame::put(&mut cancellation, Kind::RestUnwanted, |out| out.extend(id(1, 1).to_le_bytes()));
+    frame::put(&mut cancellation, FrameKind::RestUnwanted, |out| out.extend(id(1, 1).to_le_bytes()));
     let (link, now) = (leader.link, leader.now());
     leader.node().link_data(link, &cancellation, now).unwrap();
     for _ in 0..12 {
