@@ -17,7 +17,6 @@
 pub mod check;
 pub mod cli;
 pub mod compare;
-mod compat;
 pub mod conn;
 pub mod encode;
 pub mod linear;

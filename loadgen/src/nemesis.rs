@@ -25,8 +25,7 @@ use tokio::time::{sleep, timeout};
 use cluster::{Cluster, call, process_id};
 use schedule::{Action, Endpoint, Fault, Schedule};
 
-pub(crate) use schedule::Slowdown;
-pub use schedule::{Kind, ProxyFault};
+pub use schedule::{Kind, ProxyFault, Slowdown};
 
 /// Extra time that each fsync takes on a slow disk, in milliseconds.
 const SYNC_LONGER_MS: &str = "2000";
@@ -54,17 +53,12 @@ const GRACE: Duration = Duration::from_secs(1);
 pub struct Options {
     /// The kinds of faults, from which each fault is chosen at random.
     pub kinds: Vec<Kind>,
+    /// Further faults, for the first target, which must be a proxy that something restarts.
+    pub proxy_faults: Vec<ProxyFault>,
+    /// Further faults, which slow a node down.
+    pub slowdowns: Vec<Slowdown>,
     /// Time between faults. The next one is delayed while the cluster is not healthy.
     pub every: Duration,
-}
-
-/// What a nemesis does beyond its [`Options`].
-#[derive(Debug)]
-pub(crate) struct Scope {
-    pub(crate) proxy_faults: Vec<ProxyFault>,
-    pub(crate) slowdowns: Vec<Slowdown>,
-    /// Whether to verify at the end that transactions have left nothing behind.
-    pub(crate) has_transactions: bool,
 }
 
 /// A fault that was injected.
@@ -173,7 +167,7 @@ impl Nemesis {
     pub(crate) async fn start(
         target: &str,
         options: &Options,
-        scope: Scope,
+        has_transactions: bool,
         seed: u64,
         start: Instant,
         is_verbose: bool,
@@ -181,13 +175,13 @@ impl Nemesis {
         let cluster = Cluster::find(target)
             .await
             .map_err(|error| format!("cannot inject faults into the cluster at {target}: {error}"))?;
-        if cluster.proxy.is_none() && !scope.proxy_faults.is_empty() {
+        if cluster.proxy.is_none() && !options.proxy_faults.is_empty() {
             return Err(format!(
                 "{target} is a node: kill-proxy and pause-proxy need a proxy as the first target"
             ));
         }
         // Fail now, rather than at the first fault, if a process was started without `--faults`.
-        let of_slowdowns = scope.slowdowns.iter().map(|slowdown| slowdown.kind());
+        let of_slowdowns = options.slowdowns.iter().map(|slowdown| slowdown.kind());
         if options.kinds.iter().copied().chain(of_slowdowns).any(Kind::needs_faults) {
             for (_, address) in cluster.endpoints() {
                 let result = call(address, &["RINGFORT", "FAULT"]).await;
@@ -198,15 +192,15 @@ impl Nemesis {
         }
         let names = cluster.nodes.iter().map(|node| node.id.clone()).collect();
         let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every)
-            .with_proxy_faults(scope.proxy_faults)
-            .with_slowdowns(scope.slowdowns);
+            .with_proxy_faults(options.proxy_faults.clone())
+            .with_slowdowns(options.slowdowns.clone());
         let (stop, stopped) = oneshot::channel();
         let (report_out, report) = oneshot::channel();
         let run = Run {
             cluster,
             schedule,
             every: options.every,
-            has_transactions: scope.has_transactions,
+            has_transactions,
             start,
             is_verbose,
             report: Report::default(),

@@ -14,9 +14,9 @@
 //! | queue | RPUSH of unique jobs, LPOP | each lost, duplicated or reordered job |
 //! | leaderboard | ZADD, ZREM, ZINCRBY; one writer per member | the anomalies of a hash, and ranks that contradict scores |
 //!
-//! Sets, hashes, lists and sorted sets are skipped if the server does not support them. [`run_with_transactions`] adds
+//! Sets, hashes, lists and sorted sets are skipped if the server does not support them. [`Options`] can add
 //! transfers between accounts (see `bank.rs`), and transactions on lists in several slots (see `appends/`).
-//! [`run_with`] can also add queues, channels and streams with blocked or subscribed clients (see `delivery/`), and
+//! They can also add queues, channels and streams with blocked or subscribed clients (see `delivery/`), and
 //! contending holders of locks (see `locks/`), and writes that only a leader acknowledges (see `leader_writes.rs`).
 //!
 //! Three quarters of the keys have a single writer, and the rest are written by all clients. Every client reads every
@@ -87,13 +87,12 @@ use history::{History, Kind, ObjectId, Operation, Outcome, Phase};
 use outage::Outages;
 use plan::Plan;
 
-pub use crate::compat::check::{Extras, run, run_until, run_with, run_with_transactions};
 pub use bank::{CrossSlot, Transactions};
 pub use client::{Failure, classify};
 pub use delivery::{Deliveries, Delivery};
 pub use leader_writes::LeaderWrites;
 pub use locks::{Locking, Locks};
-pub(crate) use runner::Check;
+pub use runner::run;
 
 /// How long the first connection is retried.
 const FIRST_CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -137,6 +136,17 @@ pub struct Options {
     pub progress: bool,
     /// The faults to inject during the check, if any.
     pub nemesis: Option<nemesis::Options>,
+    /// Whether a transaction replaces every fourth batch. A clean report covers transactions only if
+    /// [`Transactions::is_conclusive`].
+    pub has_transactions: bool,
+    /// The deliveries to check. They have their own clients and rate, and need targets that serve every key.
+    pub deliveries: Vec<Delivery>,
+    /// The way to lock that is checked, if any. Its clients need targets that serve every key.
+    pub locking: Option<Locking>,
+    /// Whether further clients write under `CLIENT ACKNOWLEDGE LEADER`.
+    pub has_leader_writes: bool,
+    /// Whether the clients use only commands after which they can accept a miss.
+    pub is_cache: bool,
 }
 
 impl Options {
@@ -156,6 +166,11 @@ impl Options {
             keep: false,
             progress: false,
             nemesis: None,
+            has_transactions: false,
+            deliveries: Vec::new(),
+            locking: None,
+            has_leader_writes: false,
+            is_cache: false,
         }
     }
 }
@@ -266,10 +281,10 @@ impl fmt::Display for Report {
     }
 }
 
-/// A report, together with how much work the [`Extras`] did.
+/// A report, together with how much work the optional workloads did.
 #[derive(Debug, Clone, Serialize)]
 pub struct Findings {
-    /// The report, which includes the violations that the extras found.
+    /// The report, which includes the violations that those workloads found.
     #[serde(flatten)]
     pub report: Report,
     /// Counts of transactions; `None` if they were not enabled.

@@ -12,148 +12,73 @@ use super::history::{History, Violations};
 use super::outage::{BUCKETS, Outages};
 use super::plan::Plan;
 use super::{
-    CheckError, Deliveries, Delivery, FIRST_CONNECT_MAX, Findings, KINDS, Locking, Locks, Options,
-    RECORDED_MAX, Report, Shared, appends, bank_client, cache, client, delivery, join, leader_writes, locks,
-    probe, verify,
+    CheckError, Deliveries, FIRST_CONNECT_MAX, Findings, KINDS, Locks, Options, RECORDED_MAX, Report, Shared,
+    appends, bank_client, cache, client, delivery, join, leader_writes, locks, probe, verify,
 };
 use crate::conn::Conn;
-use crate::nemesis::{self, Nemesis, ProxyFault, Slowdown};
+use crate::nemesis::{self, Nemesis};
 use crate::plural::counted;
 use crate::routes::Routes;
 
-/// Everything that configures a check. A new option belongs here, because the public [`Options`] cannot grow.
-#[derive(Debug)]
-pub(crate) struct Check {
-    options: Options,
-    has_transactions: bool,
-    deliveries: Vec<Delivery>,
-    proxy_faults: Vec<ProxyFault>,
-    slowdowns: Vec<Slowdown>,
-    locking: Option<Locking>,
-    has_leader_writes: bool,
-    is_cache: bool,
-}
-
-impl Check {
-    /// A check of single commands only.
-    pub(crate) fn new(options: Options) -> Self {
-        Self {
-            options,
-            has_transactions: false,
-            deliveries: Vec::new(),
-            proxy_faults: Vec::new(),
-            slowdowns: Vec::new(),
-            locking: None,
-            has_leader_writes: false,
-            is_cache: false,
+/// Runs a check on a thread of its own, and blocks until the final reads are done. The clients stop early when
+/// `end` completes.
+///
+/// # Errors
+/// The options are invalid, or no target accepts the clients.
+pub fn run(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Findings, CheckError> {
+    validate(options)?;
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("check".to_owned()).spawn_scoped(scope, move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            LocalSet::new().block_on(&runtime.map_err(CheckError::Start)?, drive(options, end))
+        });
+        match thread.map_err(CheckError::Start)?.join() {
+            Ok(result) => result,
+            Err(panic) => std::panic::resume_unwind(panic),
         }
-    }
-
-    /// Sets whether a transaction replaces every fourth batch.
-    pub(crate) fn with_transactions(self, has_transactions: bool) -> Self {
-        Self { has_transactions, ..self }
-    }
-
-    /// Sets the deliveries to check. They have their own clients and rate, and need targets that serve every key.
-    pub(crate) fn with_deliveries(self, deliveries: Vec<Delivery>) -> Self {
-        Self { deliveries, ..self }
-    }
-
-    /// Sets the faults that the nemesis also injects into the first target, a proxy that something restarts.
-    pub(crate) fn with_proxy_faults(self, proxy_faults: Vec<ProxyFault>) -> Self {
-        Self { proxy_faults, ..self }
-    }
-
-    /// Sets the ways in which the nemesis also slows a node down.
-    pub(crate) fn with_slowdowns(self, slowdowns: Vec<Slowdown>) -> Self {
-        Self { slowdowns, ..self }
-    }
-
-    /// Sets the way to lock that is checked. Its clients need targets that serve every key.
-    pub(crate) fn with_locking(self, locking: Option<Locking>) -> Self {
-        Self { locking, ..self }
-    }
-
-    /// Sets whether further clients write under `CLIENT ACKNOWLEDGE LEADER`.
-    pub(crate) fn with_leader_writes(self, has_leader_writes: bool) -> Self {
-        Self { has_leader_writes, ..self }
-    }
-
-    /// Sets whether the clients use only commands after which they can accept a miss.
-    pub(crate) fn with_cache(self, is_cache: bool) -> Self {
-        Self { is_cache, ..self }
-    }
-
-    pub(crate) fn options(&self) -> &Options {
-        &self.options
-    }
-
-    /// Runs the check on a thread of its own, and blocks until the final reads are done. The clients stop early when
-    /// `end` completes.
-    ///
-    /// # Errors
-    /// The options are invalid, or no target accepts the clients.
-    pub(crate) fn run(&self, end: impl Future<Output = ()> + Send) -> Result<Findings, CheckError> {
-        self.validate()?;
-        std::thread::scope(|scope| {
-            let thread =
-                std::thread::Builder::new().name("check".to_owned()).spawn_scoped(scope, move || {
-                    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                    LocalSet::new().block_on(&runtime.map_err(CheckError::Start)?, drive(self, end))
-                });
-            match thread.map_err(CheckError::Start)?.join() {
-                Ok(result) => result,
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
-        })
-    }
-
-    fn validate(&self) -> Result<(), CheckError> {
-        let options = &self.options;
-        let least = u32::from(options.clients) + 4;
-        let problem = if options.clients == 0 || options.pipeline == 0 || options.targets.is_empty() {
-            "at least one target, one client and a pipeline of 1 are needed".to_owned()
-        } else if options.keys < least {
-            format!(
-                "{} need{} at least {}",
-                counted(options.clients, "client"),
-                if options.clients == 1 { "s" } else { "" },
-                counted(least, "key")
-            )
-        } else if options.keys >= 1 << 18 {
-            format!("at most {} keys are supported", (1 << 18) - 1)
-        } else if options.reads_percent > 100 {
-            "the share of reads is above 100 %".to_owned()
-        } else if options.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
-            "the rate must be above 0".to_owned()
-        } else if options.nemesis.as_ref().is_some_and(|nemesis| nemesis.kinds.is_empty())
-            && self.proxy_faults.is_empty()
-            && self.slowdowns.is_empty()
-        {
-            "a nemesis needs at least one kind of fault".to_owned()
-        } else if options.nemesis.is_none() && !self.proxy_faults.is_empty() {
-            "faults of the proxy need a nemesis".to_owned()
-        } else if options.is_cluster && !self.deliveries.is_empty() {
-            "--deliveries blocks on keys in several slots: use a proxy as the target, and leave out --cluster"
-                .to_owned()
-        } else if options.is_cluster && self.locking.is_some() {
-            "--locks fences keys in other slots: use a proxy as the target, and leave out --cluster"
-                .to_owned()
-        } else {
-            return Ok(());
-        };
-        Err(CheckError::Usage(problem))
-    }
+    })
 }
 
-async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings, CheckError> {
-    let options = &check.options;
+fn validate(options: &Options) -> Result<(), CheckError> {
+    let least = u32::from(options.clients) + 4;
+    let problem = if options.clients == 0 || options.pipeline == 0 || options.targets.is_empty() {
+        "at least one target, one client and a pipeline of 1 are needed".to_owned()
+    } else if options.keys < least {
+        format!(
+            "{} need{} at least {}",
+            counted(options.clients, "client"),
+            if options.clients == 1 { "s" } else { "" },
+            counted(least, "key")
+        )
+    } else if options.keys >= 1 << 18 {
+        format!("at most {} keys are supported", (1 << 18) - 1)
+    } else if options.reads_percent > 100 {
+        "the share of reads is above 100 %".to_owned()
+    } else if options.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
+        "the rate must be above 0".to_owned()
+    } else if options.nemesis.as_ref().is_some_and(|nemesis| {
+        nemesis.kinds.is_empty() && nemesis.proxy_faults.is_empty() && nemesis.slowdowns.is_empty()
+    }) {
+        "a nemesis needs at least one kind of fault".to_owned()
+    } else if options.is_cluster && !options.deliveries.is_empty() {
+        "--deliveries blocks on keys in several slots: use a proxy as the target, and leave out --cluster"
+            .to_owned()
+    } else if options.is_cluster && options.locking.is_some() {
+        "--locks fences keys in other slots: use a proxy as the target, and leave out --cluster".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(CheckError::Usage(problem))
+}
+
+async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Findings, CheckError> {
     let routes = connect_once(options).await?;
     let run = format!("{:016x}", run_id(options.seed));
     let newer = probe::supported_kinds(options, &run).await;
     let left_out = probe::OPTIONAL_KINDS.iter().filter(|(kind, ..)| !newer.contains(kind));
     let mut left_out: Vec<_> = left_out.map(|&(_, name, _)| name.to_owned()).collect();
-    let layout = if check.has_transactions { Some(probe::widest_layout(options, &run).await) } else { None };
+    let layout =
+        if options.has_transactions { Some(probe::widest_layout(options, &run).await) } else { None };
     left_out.extend((layout == Some(Layout::OneSlot)).then(|| "transactions over several slots".to_owned()));
     let mut history = History::default();
     let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
@@ -181,24 +106,22 @@ async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings,
         None => None,
         Some(nemesis) => {
             let (target, start) = (&options.targets[0], shared.borrow().start);
-            let scope = nemesis::Scope {
-                proxy_faults: check.proxy_faults.clone(),
-                slowdowns: check.slowdowns.clone(),
-                has_transactions: check.has_transactions || check.locking.is_some(),
-            };
-            let started = Nemesis::start(target, nemesis, scope, options.seed, start, options.progress).await;
+            let has_transactions = options.has_transactions || options.locking.is_some();
+            let started =
+                Nemesis::start(target, nemesis, has_transactions, options.seed, start, options.progress)
+                    .await;
             Some(started.map_err(CheckError::Nemesis)?)
         }
     };
-    let clients = if check.is_cache {
+    let clients = if options.is_cache {
         cache::spawn(&shared)
     } else {
         (0..options.clients).map(|id| tokio::task::spawn_local(client::run(Rc::clone(&shared), id))).collect()
     };
     let progress = options.progress.then(|| tokio::task::spawn_local(show_progress(Rc::clone(&shared))));
-    let mut rounds = delivery::spawn(&shared, &check.deliveries);
-    rounds.extend(check.locking.map(|locking| locks::spawn(&shared, locking)));
-    if check.has_leader_writes {
+    let mut rounds = delivery::spawn(&shared, &options.deliveries);
+    rounds.extend(options.locking.map(|locking| locks::spawn(&shared, locking)));
+    if options.has_leader_writes {
         rounds.extend(leader_writes::spawn(&shared));
     }
     if layout == Some(Layout::AnySlots) {
@@ -225,7 +148,7 @@ async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings,
     }
     // The final reads come last, when no client is writing and the faults are healed.
     bank_client::close_banks(&shared).await;
-    if check.is_cache {
+    if options.is_cache {
         cache::verify(&shared).await;
     } else {
         verify::run(&shared).await;
@@ -236,12 +159,12 @@ async fn drive(check: &Check, end: impl Future<Output = ()>) -> Result<Findings,
     let report = conclude(&mut shared);
     Ok(Findings {
         proxy_faults: report.nemesis.as_ref().map(nemesis::Report::proxy_rows).unwrap_or_default(),
-        misses: check.is_cache.then_some(shared.cache.misses),
+        misses: options.is_cache.then_some(shared.cache.misses),
         report,
-        transactions: check.has_transactions.then_some(shared.banks.answered),
+        transactions: options.has_transactions.then_some(shared.banks.answered),
         deliveries: std::mem::take(&mut shared.deliveries),
-        locks: check.locking.map(|_| shared.locks),
-        leader_writes: check.has_leader_writes.then_some(shared.leader_writes.counts),
+        locks: options.locking.map(|_| shared.locks),
+        leader_writes: options.has_leader_writes.then_some(shared.leader_writes.counts),
     })
 }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::check::{Check, Delivery, Findings, Locking, Options, Report, Transactions};
+use crate::check::{self, Delivery, Findings, Locking, Options, Report, Transactions};
 use crate::nemesis::{self, Kind, ProxyFault, Row, Slowdown};
 use crate::plural::counted;
 use crate::terminal::escape;
@@ -144,11 +144,10 @@ fn proxy_fault_name(kind: Kind) -> String {
 
 pub(super) fn main(args: Args) -> ExitCode {
     let (json, is_strict) = (args.json.clone(), args.strict);
-    let check = args.into_check();
-    let options = check.options();
+    let options = args.into_options();
     let mut out = std::io::stdout();
     let _ = writeln!(out, "checking {} with seed {}", options.targets.join(", "), options.seed);
-    let findings = match check.run(shutdown_signal()) {
+    let findings = match check::run(&options, shutdown_signal()) {
         Ok(found) => found,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {}", escape(&error.to_string()));
@@ -230,7 +229,7 @@ async fn shutdown_signal() {
 }
 
 impl Args {
-    fn into_check(self) -> Check {
+    fn into_options(self) -> Options {
         let (mut kinds, mut proxy_faults, mut slowdowns) = (Vec::new(), Vec::new(), Vec::new());
         for fault in &self.nemesis {
             match *fault {
@@ -239,7 +238,7 @@ impl Args {
                 Fault::Slow(slowdown) => slowdowns.push(slowdown),
             }
         }
-        let options = Options {
+        Options {
             targets: self.target,
             clients: self.clients,
             duration: self.duration,
@@ -252,17 +251,18 @@ impl Args {
             seed: self.seed.unwrap_or_else(seed_from_clock),
             keep: self.keep,
             progress: !self.quiet,
-            nemesis: (!self.nemesis.is_empty())
-                .then_some(nemesis::Options { kinds, every: self.fault_every }),
-        };
-        Check::new(options)
-            .with_transactions(self.transactions)
-            .with_deliveries(self.deliveries)
-            .with_proxy_faults(proxy_faults)
-            .with_slowdowns(slowdowns)
-            .with_locking(self.locks)
-            .with_leader_writes(self.leader_writes)
-            .with_cache(self.cache)
+            nemesis: (!self.nemesis.is_empty()).then_some(nemesis::Options {
+                kinds,
+                proxy_faults,
+                slowdowns,
+                every: self.fault_every,
+            }),
+            has_transactions: self.transactions,
+            deliveries: self.deliveries,
+            locking: self.locks,
+            has_leader_writes: self.leader_writes,
+            is_cache: self.cache,
+        }
     }
 }
 

@@ -120,11 +120,14 @@ impl ProxyFault {
     }
 }
 
-/// A fault under which a node keeps working, but slowly. These are not variants of [`Kind`], which cannot grow.
+/// A fault under which a node keeps working, but slowly. A report lists it under the [`Kind`] of which it is a milder form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Slowdown {
+pub enum Slowdown {
+    /// Each fsync on the node takes a little longer.
     DiskLag,
+    /// The node gets only a small share of CPU time.
     Starve,
+    /// The links of the node lose packets.
     PacketLoss,
 }
 

@@ -36,7 +36,7 @@ fn check_with(fault: Fault, options: impl FnOnce(String) -> Options) -> Report {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let report = check::run_until(&options, enough).expect("the server runs");
+    let report = check::run(&options, enough).expect("the server runs").report;
     assert!(report.acknowledged > 1000, "{report}");
     assert!(report.reads > 500, "{report:?}");
     // The rate allows 20,000 operations a second, plus the last batches.
@@ -147,7 +147,8 @@ fn a_missing_password_ends_the_check_with_one_error() {
         options(locked.clone()),
         Options { targets: vec![open.clone(), locked.clone()], ..options(open) },
     ] {
-        let error = check::run(&options).expect_err("nothing can be checked").to_string();
+        let error =
+            check::run(&options, core::future::pending()).expect_err("nothing can be checked").to_string();
         let why = "NOAUTH Authentication required: set RINGFORT_PASSWORD, and RINGFORT_USER for a user other than default";
         assert_eq!(error, format!("cannot connect to {locked}: {why}"));
     }
@@ -206,7 +207,7 @@ fn an_outage_is_timed() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let report = check::run_until(&options(address), over).expect("the server runs");
+    let report = check::run(&options(address), over).expect("the server runs").report;
     outage.join().expect("no panic");
     assert!(report.is_clean(), "{report:?}");
     assert!(report.longest_outage_ms >= 650.0, "{report:?}");
@@ -222,7 +223,7 @@ fn a_run_that_is_ended_early_has_a_report() {
             tokio::task::yield_now().await;
         }
     };
-    let report = check::run_until(&options, enough()).expect("the server runs");
+    let report = check::run(&options, enough()).expect("the server runs").report;
     assert!(report.is_clean() && report.acknowledged > 100, "{report:?}");
     assert_eq!(report.unknown, 0, "operations in flight were awaited: {report:?}");
 }
@@ -232,7 +233,9 @@ fn no_server_is_an_error() {
     // The socket never listens, and keeps other tests from getting its port.
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
-    let result = check::run(&options(socket.local_addr().expect("bound").to_string()));
+    let result =
+        check::run(&options(socket.local_addr().expect("bound").to_string()), core::future::pending())
+            .map(|findings| findings.report);
     assert!(matches!(result, Err(CheckError::Connect { .. })), "{result:?}");
 }
 
@@ -244,6 +247,9 @@ fn wrong_options_are_refused() {
         Options { rate: Some(0.0), ..options("127.0.0.1:1".to_owned()) },
         Options { reads_percent: 101, ..options("127.0.0.1:1".to_owned()) },
     ] {
-        assert!(matches!(check::run(&wrong), Err(CheckError::Usage(_))), "{wrong:?}");
+        assert!(
+            matches!(check::run(&wrong, core::future::pending()), Err(CheckError::Usage(_))),
+            "{wrong:?}"
+        );
     }
 }

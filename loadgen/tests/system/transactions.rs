@@ -134,9 +134,10 @@ fn check(flaw: Flaw) -> (Report, Transactions) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let result = check::run_with_transactions(&options, enough).expect("the server runs");
+    let findings =
+        check::run(&Options { has_transactions: true, ..options }, enough).expect("the server runs");
     assert_eq!(server.lock().expect("no thread panicked").numbers, Numbers::new(), "the banks are removed");
-    result
+    (findings.report, findings.transactions.expect("they are enabled"))
 }
 
 #[test]

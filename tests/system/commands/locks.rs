@@ -2,7 +2,7 @@
 
 use crate::support::client::{Client, encode_line, wait_for_part};
 use crate::support::cluster::{Cluster, Options, assert_clean};
-use ringfort_loadgen::check::{self, Extras, Locking};
+use ringfort_loadgen::check::{self, Locking};
 use std::time::Duration;
 
 const OK: &str = "+OK\r\n";
@@ -30,9 +30,8 @@ fn the_checker_finds_old_writes_only_without_a_fence() {
     let cluster = Cluster::start(Options::default());
     let options = check::Options { rate: Some(500.0), ..cluster.check_options(Duration::from_secs(2)) };
     let [fenced, set_nx] = [Locking::Fenced, Locking::SetNx].map(|locking| {
-        let mut extras = Extras::default();
-        extras.locking = Some(locking);
-        check::run_with(&options, &extras, std::future::pending()).expect("the check runs")
+        let options = check::Options { locking: Some(locking), ..options.clone() };
+        check::run(&options, std::future::pending()).expect("the check runs")
     });
     assert_clean(&fenced.report);
     assert!(fenced.locks.is_some_and(|locks| locks.is_conclusive()), "{:?}", fenced.locks);

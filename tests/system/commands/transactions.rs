@@ -170,7 +170,9 @@ fn transfers_keep_their_sum_while_a_node_is_killed() {
         (
             end,
             std::thread::spawn(move || {
-                check::run_with_transactions(&options, async { ended.await.unwrap_or(()) })
+                check::run(&check::Options { has_transactions: true, ..options }, async {
+                    ended.await.unwrap_or(())
+                })
             }),
         )
     });
@@ -181,7 +183,8 @@ fn transfers_keep_their_sum_while_a_node_is_killed() {
     wait_for_execs(&mut cluster.client());
     for (end, checking) in checks {
         drop(end);
-        let (report, transactions) = checking.join().expect("the check ends").expect("the check can run");
+        let findings = checking.join().expect("the check ends").expect("the check can run");
+        let (report, transactions) = (findings.report, findings.transactions.expect("they are enabled"));
         assert_clean(&report);
         assert!(transactions.is_conclusive(), "{transactions}");
     }

@@ -55,7 +55,7 @@ fn a_nodes_workers_serve_everything_on_its_proxy_port_while_another_node_is_kill
     let options = check::Options { targets, keys: 64, ..cluster.check_options(Duration::from_secs(120)) };
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     let checking = std::thread::spawn(move || {
-        check::run_with_transactions(&options, async { ended.await.unwrap_or(()) })
+        check::run(&check::Options { has_transactions: true, ..options }, async { ended.await.unwrap_or(()) })
     });
     wait_for_follower_reads(&cluster);
     wait_for_execs(&mut one);
@@ -65,6 +65,6 @@ fn a_nodes_workers_serve_everything_on_its_proxy_port_while_another_node_is_kill
     wait_for_follower_reads(&cluster);
     wait_for_execs(&mut one);
     drop(end);
-    let (report, _) = checking.join().expect("the check ends").expect("the check can run");
+    let report = checking.join().expect("the check ends").expect("the check can run").report;
     assert!(report.is_clean() && report.acknowledged > 0, "{report}\n{:#?}", report.violations);
 }

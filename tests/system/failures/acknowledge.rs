@@ -96,12 +96,14 @@ fn on_a_nodes_port_a_write_is_lost_with_its_leader_and_wait_says_so() {
 fn the_check_writes_under_it_through_a_proxy_and_on_the_nodes_ports() {
     let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     cluster.wait_for_preferred_leaders();
-    let mut extras = check::Extras::default();
-    extras.has_leader_writes = true;
-    let through_proxy = check::Options { rate: Some(500.0), ..cluster.check_options(Duration::from_secs(1)) };
+    let through_proxy = check::Options {
+        rate: Some(500.0),
+        has_leader_writes: true,
+        ..cluster.check_options(Duration::from_secs(1))
+    };
     let targets = vec![cluster.addresses[0].client.to_string()];
     for options in [check::Options { targets, is_cluster: true, ..through_proxy.clone() }, through_proxy] {
-        let findings = check::run_with(&options, &extras, core::future::pending()).unwrap();
+        let findings = check::run(&options, core::future::pending()).unwrap();
         assert!(findings.report.is_clean(), "{:?}", findings.report);
         assert!(findings.leader_writes.unwrap().acknowledged > 0);
     }

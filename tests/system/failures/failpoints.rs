@@ -150,7 +150,9 @@ impl Load {
                 while !is_over.load(Ordering::Relaxed)
                     || (acknowledged(&reports) < ACKNOWLEDGED_MIN && reports.len() < RUNS_MAX)
                 {
-                    reports.push(check::run(&options).expect("the check can run"));
+                    reports.push(
+                        check::run(&options, core::future::pending()).expect("the check can run").report,
+                    );
                 }
                 reports
             }

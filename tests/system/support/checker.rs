@@ -36,7 +36,7 @@ impl Checker {
             let _ = ended.await;
         };
         let thread =
-            std::thread::spawn(move || check::run_until(&options, until).expect("the check can run"));
+            std::thread::spawn(move || check::run(&options, until).expect("the check can run").report);
         let checker = Self { end, thread };
         checker.wait_for_progress(cluster);
         checker
