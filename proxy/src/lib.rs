@@ -39,7 +39,7 @@ mod upstream;
 pub use crate::core::{ClientId, LocalReplicas, Proxy};
 pub use limits::Limits;
 pub use ringfort_session::link::LinkId;
-pub use server::{ProxyOptions, Running, ServerError, run, start};
+pub use server::{ProxyOptions, Running, ServerError, start};
 pub use upstream::{NODE_WORKERS_MAX, WantedLink};
 
 #[cfg(test)]

@@ -249,15 +249,6 @@ impl Running {
     }
 }
 
-/// Runs a proxy until SIGTERM or SIGINT, then [shuts it down gracefully](Running::finish). A second signal ends it at
-/// once.
-///
-/// # Errors
-/// The proxy cannot start; see [`ServerError`].
-pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
-    ProxyBuilder::new(options).run().map(drop)
-}
-
 /// Starts a proxy on threads of its own.
 ///
 /// # Errors
@@ -281,7 +272,7 @@ async fn serve_metrics(
         }
     };
     tokio::select! {
-        () = serve_each(listeners, |listener| http::serve_with(listener, handler)) => {}
+        () = serve_each(listeners, |listener| http::serve(listener, handler)) => {}
         never = readiness::watch_leaders(shared) => match never {},
         // An error means that the proxy was dropped.
         _ = stopped.wait_for(|stop| *stop) => {}

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use ringfort_ring::NodeId;
 
 use crate::config::Config;
-use crate::node::{MustRestart, NodeOptions, run_from_file};
+use crate::node::{MustRestart, NodeOptions};
 use ringfort_cluster::internal::StartKeys;
 
 use super::{default_data_dir, page, process};
@@ -88,7 +88,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let tls = tls.map(Arc::new);
     let options =
         NodeOptions { config, id, data_dir, workers, tls, rebuild: args.rebuild, has_moved: args.moved };
-    match run_from_file(options, Some(page), Some(started_with)) {
+    match crate::node::run(options, Some(page), Some(started_with)) {
         Err(error) if error.is::<MustRestart>() => Err(anyhow::Error::from(restart()).context(error)),
         outcome => outcome,
     }

@@ -262,7 +262,7 @@ impl Control {
                 FrameKind::Leads => {
                     // Read the count first, so that the leaders of parents never pass for those of children.
                     let splits = self.shared.leaders.splits();
-                    self.shared.leaders.own_leads().encode_after(splits, &mut out);
+                    self.shared.leaders.own_leads().encode(splits, &mut out);
                 }
                 FrameKind::ClockRequest => {
                     self.shared

@@ -69,16 +69,12 @@ pub struct NodeOptions {
     pub has_moved: bool,
 }
 
-/// Runs the node until SIGTERM or SIGINT.
+/// Runs the node until SIGTERM or SIGINT. It serves `page` on the metrics port, and reports the keys of its config file to
+/// `ringfort plan`.
 ///
 /// # Errors
 /// The node could not start, or had to stop.
-pub fn run(options: NodeOptions) -> anyhow::Result<()> {
-    run_from_file(options, None, None)
-}
-
-/// Like [`run`], serves `page` on the metrics port, and reports the keys of its config file to `ringfort plan`.
-pub(crate) fn run_from_file(
+pub(crate) fn run(
     options: NodeOptions,
     page: Option<Page>,
     started_with: Option<StartKeys>,

@@ -66,7 +66,7 @@ impl Metrics {
     fn activity(&self) -> String {
         let (map, now_ms) = (self.shared.map(), SystemClock.now().wall_ms);
         let ports: Vec<String> =
-            self.ports().map(|port| port.activity_json_under(map.as_deref(), now_ms)).collect();
+            self.ports().map(|port| port.activity_json(map.as_deref(), now_ms)).collect();
         let largest = self.largest_keys();
         let keys = self.key_history.lock().json();
         let resident = self.shared.usage.lock().rss_bytes;

@@ -4,7 +4,7 @@ use crate::targets::frames;
 use bytes::Bytes;
 use ringfort_cluster::meta::{Change as MapChange, MetaMachine};
 use ringfort_engine::log::{
-    Disk, DiskFile, HardState, Identity, Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader,
+    Disk, HardState, Identity, Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader,
     SnapshotPoint,
 };
 use ringfort_engine::shard::machine::PartitionMachine;
@@ -270,7 +270,7 @@ fn entry() -> Vec<u8> {
     push(OpKind::Expire, 0, 0, b"12345678{24}1");
     push(OpKind::Evict, 0, 0, b"12345678{24}1");
     push(OpKind::Limit, 0, 0, &ringfort_store::MemoryLimit::default().encode());
-    builder.finish_at(1, 1_700_000_000_000, 7)
+    builder.finish(1, 1_700_000_000_000, 7)
 }
 
 /// Builds entries in the layout of the `machine` target: time, one operation, its kind, the command and its arguments.
@@ -337,7 +337,7 @@ fn exec_entry() -> Vec<u8> {
     for (kind, body) in [(OpKind::Track, &[][..]), (OpKind::Command, &exec)] {
         builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
     }
-    builder.finish_at(ringfort_wire::level::TRANSACTIONS, 1, 2)
+    builder.finish(ringfort_wire::level::TRANSACTIONS, 1, 2)
 }
 
 /// Builds an entry that runs the stream and consumer group commands on one stream.
@@ -351,7 +351,7 @@ fn stream_entry() -> Vec<u8> {
         let body = &command_of(&line.replace('@', "{24}1"));
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
     }
-    builder.finish_at(ringfort_resp::level::SCRIPTS, 7, 2)
+    builder.finish(ringfort_resp::level::SCRIPTS, 7, 2)
 }
 
 fn machine() -> Vec<(&'static str, Vec<u8>)> {
@@ -364,7 +364,7 @@ fn machine() -> Vec<(&'static str, Vec<u8>)> {
         ("entry-exec", with(&[0xff], &exec_entry())),
         ("transactions", with(&[0], &transactions())),
         ("distributed", with(&[0], &distributed())),
-        ("meta", with(&[0xff], &meta.finish_at(1, 1, 2))),
+        ("meta", with(&[0xff], &meta.finish(1, 1, 2))),
         ("script", with(&[0], &script())),
     ]
 }

@@ -12,7 +12,7 @@ fn main() -> io::Result<ExitCode> {
     let mut arguments = std::env::args().skip(1);
     let path = arguments.next().unwrap_or_default();
     let slice = arguments.next().and_then(|units| units.parse().ok()).unwrap_or(u32::MAX);
-    let mut engine = Engine::open_at(ringfort_resp::level::NEWEST);
+    let mut engine = Engine::open(ringfort_resp::level::NEWEST);
     let (printed, done) = engine.run_open(&std::fs::read(&path)?, &path, slice);
     io::stdout().write_all(&printed)?;
     writeln!(io::stderr(), "{} units, {} bytes", engine.units_used(), engine.bytes_used())?;

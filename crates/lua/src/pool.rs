@@ -47,15 +47,10 @@ impl Pool {
         POOL.with_borrow_mut(work)
     }
 
-    /// Takes an engine of feature level 6 out of the pool, or builds one.
-    pub fn take(&mut self) -> Box<Engine> {
-        self.take_at(level::SCRIPTS)
-    }
-
     /// Takes an engine of a feature level out of the pool, or builds one. A run keeps its engine for as long as it is
     /// suspended.
     #[inline]
-    pub fn take_at(&mut self, level: u16) -> Box<Engine> {
+    pub fn take(&mut self, level: u16) -> Box<Engine> {
         self.idle.pop_if(|engine| engine.level() == level).unwrap_or_else(|| self.find_or_build(level))
     }
 
@@ -109,7 +104,7 @@ impl Pool {
         let script = match self.old.remove(&key) {
             Some(script) => script,
             None => {
-                let engine = self.idle.pop().unwrap_or_default();
+                let engine = self.idle.pop().unwrap_or_else(|| Box::new(Engine::at_level(level::SCRIPTS)));
                 let compiled = compile(&engine);
                 self.give_back(engine);
                 compiled?

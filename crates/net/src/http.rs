@@ -49,9 +49,6 @@ impl Response {
     }
 }
 
-/// Returns the response for a path, or `None` for 404.
-pub type Handler = Arc<dyn Fn(&str) -> Option<Response> + Send + Sync>;
-
 /// The parts of a GET or HEAD request that a response may depend on.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Request {
@@ -113,13 +110,8 @@ fn basic_credentials(authorization: &str) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((user, password))
 }
 
-/// Answers requests for as long as it is polled.
-pub async fn serve(listener: TcpListener, handler: Handler) -> Infallible {
-    serve_with(listener, move |request| core::future::ready(handler(&request.path))).await
-}
-
-/// Like [`serve`], with a handler that sees the whole request and may wait.
-pub async fn serve_with<F: Future<Output = Option<Response>>>(
+/// Answers requests for as long as it is polled. `handler` returns `None` for 404.
+pub async fn serve<F: Future<Output = Option<Response>>>(
     listener: TcpListener,
     handler: impl Fn(Request) -> F,
 ) -> Infallible {

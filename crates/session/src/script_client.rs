@@ -223,17 +223,6 @@ impl ScriptClient {
     /// The command's error. Only commands whose reply is the same on every replica are allowed.
     pub fn execute(
         &mut self,
-        command: Command,
-        args: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-    ) -> Result<(), &'static str> {
-        self.execute_under(ImpliedTags::NONE, command, args, reply)
-    }
-
-    /// Like [`ScriptClient::execute`], under a cluster's rule for the slots of keys.
-    #[doc(hidden)]
-    pub fn execute_under(
-        &mut self,
         tags: &ImpliedTags,
         command: Command,
         args: &[&[u8]],

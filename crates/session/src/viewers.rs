@@ -92,7 +92,7 @@ mod tests {
         let (clients, mut map) = (Clients::new(1), crate::testing::map(3, 16));
         for (level, has_lists) in [(8, false), (9, true)] {
             map.feature_level = level;
-            assert_eq!(clients.activity_json_under(Some(&map), 0).contains("clients"), has_lists);
+            assert_eq!(clients.activity_json(Some(&map), 0).contains("clients"), has_lists);
         }
     }
 

@@ -184,7 +184,7 @@ fn rest(c: &mut Criterion) {
 
 fn snapshot(node: &mut Node) -> Vec<Vec<u8>> {
     let store = &mut node.stores[0];
-    store.snapshot_begin_at(1);
+    store.snapshot_begin(1);
     let mut parts = Vec::new();
     loop {
         let mut part = Vec::new();

@@ -89,7 +89,7 @@ fn set(count: usize) {
     println!("a set of {count}: {:.1} bytes a member", (rss() - empty) as f64 / count as f64);
     let snapshot = |store: &mut Store| {
         let mut bytes = Vec::with_capacity(2 * SLICE.0);
-        store.snapshot_begin_at(level::NEWEST);
+        store.snapshot_begin(level::NEWEST);
         slices(store, "snapshot", |store| {
             bytes.clear();
             store.snapshot_next(SLICE.0, &mut bytes)

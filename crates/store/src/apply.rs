@@ -244,14 +244,9 @@ impl Store {
         if is_use { commands::is_use(command) } else { command == Command::Touch }
     }
 
-    /// Estimates the bytes that GET, MGET, HGETALL or SMEMBERS would return from database 0. Returns 0 for other
+    /// Estimates the bytes that GET, MGET, HGETALL or SMEMBERS would return from `database`. Returns 0 for other
     /// commands, and if the reply would be refused as too large. Does not count as a use of the keys.
-    pub fn value_bytes(&self, command: Command, args: &[&[u8]]) -> usize {
-        self.value_bytes_in(0, command, args)
-    }
-
-    /// Like [`Store::value_bytes`], in any database.
-    pub fn value_bytes_in(&self, database: u8, command: Command, args: &[&[u8]]) -> usize {
+    pub fn value_bytes(&self, database: u8, command: Command, args: &[&[u8]]) -> usize {
         let find = |key: &&[u8]| self.record_of(Name { key, database });
         let bytes = |record: Record<'_>| match command {
             Command::Get | Command::MGet => record.string().ok().map(<[u8]>::len),

@@ -123,19 +123,14 @@ pub(crate) struct Snapshot {
 }
 
 impl Store {
-    /// Starts a snapshot of the current state. A running snapshot is aborted.
-    pub fn snapshot_begin(&mut self) {
-        self.snapshot_begin_at(level::NEWEST);
-    }
-
-    /// Like [`Store::snapshot_begin`], in the format of a feature level.
+    /// Starts a snapshot of the current state, in the format of a feature level. A running snapshot is aborted.
     ///
     /// Below [`level::COLLECTIONS`] the format has only strings in database 0. Entries of those levels create nothing
     /// else.
     ///
     /// # Panics
     /// If the undo log is open.
-    pub fn snapshot_begin_at(&mut self, level: u16) {
+    pub fn snapshot_begin(&mut self, level: u16) {
         assert!(!self.is_undo_open(), "a snapshot has no changes that may still be undone");
         self.snapshot_abort();
         self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), level, self.databases()));

@@ -330,7 +330,7 @@ impl World {
         let first_len: usize =
             (FIRST..=LAST).map(|slot| self.store.keys_in_slot(slot, usize::MAX).len()).sum();
         let level = if first_len == self.store.len() { LEVEL } else { ringfort_resp::level::NEWEST };
-        self.store.snapshot_begin_at(level);
+        self.store.snapshot_begin(level);
         self.running = Some(Running {
             models: self.models.clone(),
             level,

@@ -164,13 +164,8 @@ impl EntryBuilder {
         Some(Self { bytes: rest, count: rest_count })
     }
 
-    /// Finishes the entry and leaves the builder empty.
-    pub fn finish(&mut self, log_time_ms: u64, seed: u64) -> Vec<u8> {
-        self.finish_at(crate::FEATURE_LEVEL, log_time_ms, seed)
-    }
-
-    /// Like [`Self::finish`], for a cluster at the feature level `level`.
-    pub fn finish_at(&mut self, level: u16, log_time_ms: u64, seed: u64) -> Vec<u8> {
+    /// Finishes the entry for a cluster at the feature level `level`, and leaves the builder empty.
+    pub fn finish(&mut self, level: u16, log_time_ms: u64, seed: u64) -> Vec<u8> {
         // Copying out of a small buffer costs less than growing a new one for each entry.
         let is_kept = self.bytes.capacity() <= BUFFER_KEPT_BYTES;
         let mut bytes = if is_kept { self.bytes.clone() } else { core::mem::take(&mut self.bytes) };
@@ -282,7 +277,7 @@ mod tests {
         assert_eq!(empty.ops().count(), 0);
         empty.append(&first);
         assert!(empty.ops().map(Result::unwrap).eq([op(1), op(2), op(3)]));
-        let bytes = empty.finish_at(1, 1, 2);
+        let bytes = empty.finish(1, 1, 2);
         let ops: Vec<_> = Entry::decode(&bytes).unwrap().ops().map(Result::unwrap).collect();
         assert_eq!(ops, [op(1), op(2), op(3)]);
     }
@@ -319,7 +314,7 @@ mod tests {
         for op in &ops {
             builder.push(op);
         }
-        let bytes = builder.finish_at(7, 1000, 42);
+        let bytes = builder.finish(7, 1000, 42);
         assert!(builder.is_empty());
         let entry = Entry::decode(&bytes).unwrap();
         assert_eq!((entry.log_time_ms, entry.seed, entry.feature_level), (1000, 42, 7));

@@ -39,14 +39,8 @@ pub struct Leads {
 }
 
 impl Leads {
-    /// Appends the frame.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_after(0, out);
-    }
-
     /// Appends the frame of a worker whose partitions are those after so many splits.
-    #[doc(hidden)]
-    pub fn encode_after(&self, splits: u8, out: &mut Vec<u8>) {
+    pub fn encode(&self, splits: u8, out: &mut Vec<u8>) {
         frame::put(out, FrameKind::Leads, |out| {
             out.extend(with_splits(self.worker, splits).to_le_bytes());
             out.extend(self.workers.to_le_bytes());
@@ -102,7 +96,7 @@ mod tests {
     fn leads_come_back_as_they_were_and_impossible_ones_are_refused() {
         let again = |leads: &Leads| {
             let mut bytes = Vec::new();
-            leads.encode(&mut bytes);
+            leads.encode(0, &mut bytes);
             Leads::decode(&bytes[frame::FRAME_HEADER_BYTES..])
         };
         let led = (PartitionId(3), LeaderTerm { incarnation: 2, term: 7 });

@@ -20,7 +20,7 @@ impl Proxy {
     #[cold]
     pub(super) fn begin_claim(&mut self, ticket: Ticket, body: Vec<u8>) {
         let map = self.upstream.map().expect("a hub claims only once there is a map");
-        let claim = OwnedCommand::decode_under(map.implied_tags(), body, ticket)
+        let claim = OwnedCommand::decode(map.implied_tags(), body, ticket)
             .expect("the hub encodes each claim from a command that it has parsed");
         self.coordinator.begin(HUB_CLIENT, &claim.command(), map, self.upstream.now_us());
         self.follow_coordinator();

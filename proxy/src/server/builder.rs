@@ -23,7 +23,7 @@ use tokio::sync::{Notify, mpsc, watch};
 /// Maximum number of accepted sockets queued for one worker. Further connections are closed.
 const HANDOVER_MAX: usize = 1024;
 
-/// All that a proxy is started with. A new option belongs here, because [`ProxyOptions`] cannot gain a field.
+/// All that a proxy is started with.
 #[must_use]
 pub struct ProxyBuilder {
     options: ProxyOptions,
@@ -90,7 +90,8 @@ impl ProxyBuilder {
         Self { first_map: Some(map), ..self.private() }
     }
 
-    /// Starts the proxy, and blocks until a signal has stopped it, as [`run`](super::run) describes.
+    /// Runs a proxy until SIGTERM or SIGINT, then [shuts it down gracefully](Running::finish). A second signal ends it at
+    /// once.
     ///
     /// # Errors
     /// The proxy cannot start; see [`ServerError`].

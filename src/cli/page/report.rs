@@ -101,10 +101,8 @@ pub(super) async fn gather(
         answers.iter().map(|(_, answer)| answer.as_ref().map_or("null", |answer| &answer.activity));
     let of_nodes = of_nodes.collect::<Vec<_>>().join(",");
     // A node has reported on its clients like any other node.
-    let of_proxy = server
-        .node
-        .is_none()
-        .then(|| process.clients().activity_json_under(Some(map), SystemClock.now().wall_ms));
+    let of_proxy =
+        server.node.is_none().then(|| process.clients().activity_json(Some(map), SystemClock.now().wall_ms));
     let events = merge(
         answers.iter().flat_map(|(_, answer)| answer).flat_map(|answer| answer.events.clone()).collect(),
     );

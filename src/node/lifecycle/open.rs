@@ -129,7 +129,7 @@ pub(super) async fn open(
     if let Some(address) = node.metrics {
         let listener = bind(address, "metrics").await?;
         let metrics = Arc::clone(&metrics);
-        spawn_local(http::serve_with(listener, move |request| {
+        spawn_local(http::serve(listener, move |request| {
             Arc::clone(&metrics).respond(request, page.clone())
         }));
     }

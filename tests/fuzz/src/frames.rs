@@ -87,7 +87,7 @@ pub fn body(kind: u8, bytes: &[u8]) {
             }
         }
         16 => read_many(bytes),
-        17 => round_trip(bytes, Leads::decode, |leads, out| leads.encode(out)),
+        17 => round_trip(bytes, Leads::decode, |leads, out| leads.encode(0, out)),
         18 => round_trip(bytes, WorkerStats::decode, |stats, out| stats.encode(out)),
         10 => {
             round_trip(bytes, Request::decode, |request, out| request.encode(out));
@@ -203,7 +203,7 @@ fn entry(bytes: &[u8]) {
                 command(op.body);
             }
         }
-        let again = builder.finish_at(entry.feature_level, entry.log_time_ms, entry.seed);
+        let again = builder.finish(entry.feature_level, entry.log_time_ms, entry.seed);
         assert!(bytes.starts_with(&again), "the same");
     }
 }
@@ -295,7 +295,7 @@ pub fn first_map_entry() -> &'static [u8] {
 fn meta_entry(body: &[u8]) -> Vec<u8> {
     let mut builder = EntryBuilder::default();
     builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
-    builder.finish_at(1, 1, 2)
+    builder.finish(1, 1, 2)
 }
 
 /// Applies a change twice on each of two replicas. They must agree, and the resulting map must still be valid.

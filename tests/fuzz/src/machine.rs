@@ -222,7 +222,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
     }
     // Occasionally raise the feature level.
     let level = if passed == PASSES_MS[7] { FEATURE_LEVEL } else { machine.level() };
-    builder.finish_at(level, time, input.number())
+    builder.finish(level, time, input.number())
 }
 
 /// Builds an EXEC. Layout: number of watched keys (1), and for each its observed version (a number), database (1) and

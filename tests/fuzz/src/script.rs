@@ -79,7 +79,7 @@ pub(crate) fn agreed<H: Host + Default>(
         }
     };
     let (mut reused, mut late, mut reply) =
-        (Pool::local(|pool| pool.take_at(level)), DeferredHost::<H>::default(), Vec::new());
+        (Pool::local(|pool| pool.take(level)), DeferredHost::<H>::default(), Vec::new());
     let begun = start(&mut reused).inspect_err(|error| check(error));
     while begun.is_ok() && reply.is_empty() {
         if reused.step(&mut late, 0, &mut reply) == Step::Waiting {

@@ -178,7 +178,7 @@ impl World {
             (None, _) => {}
             (Some(Value::Integer(snapshot_bytes)), None) => {
                 let snapshot_bytes = snapshot_bytes.cast_unsigned();
-                reading.replay = Some(Replay::under(
+                reading.replay = Some(Replay::new(
                     self.map.implied_tags(),
                     self.backup_logs().count(),
                     PartitionId(with_splits(p, self.backups.splits)),

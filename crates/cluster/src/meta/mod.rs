@@ -337,7 +337,7 @@ mod tests {
         let mut builder = EntryBuilder::default();
         let body = Change { expected_epoch, map }.encode();
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body });
-        builder.finish_at(1, 0, 0)
+        builder.finish(1, 0, 0)
     }
 
     #[test]
@@ -356,7 +356,7 @@ mod tests {
         let mut builder = EntryBuilder::default();
         let body = MetaChange::Set(pairs).to_json();
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body });
-        builder.finish_at(1, 0, 0)
+        builder.finish(1, 0, 0)
     }
 
     fn is_done(machine: &mut MetaMachine, entry: &[u8]) -> bool {
@@ -513,7 +513,7 @@ mod tests {
                 acked: 0,
                 body: &body,
             });
-            builder.finish_at(1, 0, 0)
+            builder.finish(1, 0, 0)
         };
         let mut machine = MetaMachine::default();
         assert!(!is_done(&mut machine, &write("n2", Some(7))), "there is no map yet");
@@ -560,7 +560,7 @@ mod tests {
                 acked: 0,
                 body: &body,
             });
-            assert!(is_done(&mut machine, &builder.finish_at(1, 0, 0)));
+            assert!(is_done(&mut machine, &builder.finish(1, 0, 0)));
             assert_eq!((machine.level(), machine.epoch()), (2, epoch));
         }
         // Version 0.1.0 can read the first map. It rejects the raised one with an error that says which version is
@@ -598,7 +598,7 @@ mod tests {
         for body in [&b"{}"[..], b"", b"{\"set\":5}", b"\xff"] {
             let mut builder = EntryBuilder::default();
             builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
-            assert!(!is_done(&mut MetaMachine::default(), &builder.finish_at(1, 0, 0)));
+            assert!(!is_done(&mut MetaMachine::default(), &builder.finish(1, 0, 0)));
         }
     }
 

@@ -803,13 +803,9 @@ impl PartitionMachine {
         self.store.digest() ^ self.head_digest()
     }
 
-    /// Spends up to `steps` steps on freeing memory. Has no observable effect on the state.
-    pub fn reclaim(&mut self, steps: usize) {
-        self.reclaim_step(steps);
-    }
-
-    /// Like [`PartitionMachine::reclaim`], and returns whether work may remain.
-    pub(crate) fn reclaim_step(&mut self, steps: usize) -> bool {
+    /// Spends up to `steps` steps on freeing memory, and returns whether work may remain. Has no observable effect on the
+    /// state.
+    pub fn reclaim(&mut self, steps: usize) -> bool {
         self.store.reclaim(steps)
     }
 }

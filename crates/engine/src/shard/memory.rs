@@ -364,7 +364,7 @@ impl<'a> GrowthSum<'a> {
     }
 
     fn add_command(&mut self, database: u8, command: Command, args: &[&'a [u8]]) {
-        let growth = self.store.growth_max_in(database, command, args);
+        let growth = self.store.growth_max(database, command, args);
         let pads = matches!(command, Command::SetBit | Command::BitField) || command.is_bloom();
         if pads && let [key, ..] = args {
             // Count a bitmap's growth once per key, or each command would be charged for the same megabytes of zero

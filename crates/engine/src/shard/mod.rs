@@ -686,15 +686,10 @@ impl Group {
         self.raft.report_snapshot(replica, is_delivered);
     }
 
-    /// Frees a bounded amount of the memory of deleted keys.
-    pub fn reclaim(&mut self) {
-        self.reclaim_step();
-    }
-
-    /// Like [`Group::reclaim`], and returns whether work may remain.
-    pub(crate) fn reclaim_step(&mut self) -> bool {
+    /// Frees a bounded amount of the memory of deleted keys, and returns whether work may remain.
+    pub(crate) fn reclaim(&mut self) -> bool {
         let Machine::Partition(machine) = &mut self.machine else { return false };
-        machine.reclaim_step(RECLAIM_STEPS)
+        machine.reclaim(RECLAIM_STEPS)
     }
 
     /// Bytes of replies that this replica keeps for its sessions.

@@ -219,7 +219,7 @@ impl Group {
         if KEPT_LEN < self.unpersisted.messages.capacity() && !self.holds_messages() {
             self.unpersisted.messages.shrink_to(KEPT_LEN);
         }
-        if let Some(acknowledgement) = self.raft.acknowledge_persisted(number)
+        if let Some(acknowledgement) = self.raft.persisted(number)
             && let Some(node) = self.seats.node_of(acknowledgement.to)
         {
             ports.send_fast(self.id, self.incarnation, node, &acknowledgement);

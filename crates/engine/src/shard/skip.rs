@@ -108,7 +108,7 @@ pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [
             builder.push(&op);
         }
     }
-    builder.finish_at(entry.feature_level, entry.log_time_ms, entry.seed).into()
+    builder.finish(entry.feature_level, entry.log_time_ms, entry.seed).into()
 }
 
 /// The `Commit` or `Run` of a transaction without this partition's writes; `None` for any other command. Such a step must
@@ -174,7 +174,13 @@ mod tests {
             builder.push(&Op { kind: OpKind::Command, session: u64::from(seq != 0) << 16, seq, body, ..op });
         }
         let (mut machine, mut reply) = (PartitionMachine::new(7360, 7679), Vec::new());
-        machine.apply(1, &without(&skip(place), replica, 1, &builder.finish(1, 1)), |_, _| ()).unwrap();
+        machine
+            .apply(
+                1,
+                &without(&skip(place), replica, 1, &builder.finish(ringfort_wire::FEATURE_LEVEL, 1, 1)),
+                |_, _| (),
+            )
+            .unwrap();
         machine.read_as_replica(1, &command(Command::Get, &["k"]), &mut reply);
         String::from_utf8(reply).unwrap().lines().last().unwrap().to_owned()
     }

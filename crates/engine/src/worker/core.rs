@@ -116,7 +116,7 @@ use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::{DatabaseSizes, WorkerStatus};
 use crate::clock::{Clock, Now};
-use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SyncJob};
+use crate::log::{Log, LogEntry, LogError, LogOptions, SyncJob};
 use crate::shard::fitness::Fitness;
 use crate::shard::limits::Limits;
 use crate::shard::raft::{EntryReader, FastMessage, Message, TICK_MS};
@@ -816,7 +816,7 @@ impl Core {
             self.options.worker,
             self.groups.iter().filter_map(Group::stuck_slots).collect(),
         );
-        self.shared.publish_at(
+        self.shared.publish(
             self.options.worker,
             self.splits(),
             self.groups.iter().map(Group::status).collect(),

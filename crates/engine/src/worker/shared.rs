@@ -450,13 +450,8 @@ impl Shared {
         let _ = self.epochs.subscribe().wait_for(|_| self.epoch() > epoch).await;
     }
 
-    /// Publishes the status of a worker's replicas, including the leader that each follows.
-    pub fn publish(&self, worker: u16, statuses: Vec<GroupStatus>) {
-        self.publish_at(worker, self.map().map_or(0, |map| map.splits()), statuses);
-    }
-
-    /// Like [`Self::publish`], for replicas of the count after `splits` splits.
-    pub(super) fn publish_at(&self, worker: u16, splits: u8, statuses: Vec<GroupStatus>) {
+    /// Publishes the status of a worker's replicas after `splits` splits, including the leader that each follows.
+    pub fn publish(&self, worker: u16, splits: u8, statuses: Vec<GroupStatus>) {
         let map = self.map();
         for status in &statuses {
             let Some(partition) = status.id.partition() else { continue };

@@ -19,18 +19,7 @@ use crate::{
     value::{TableId, Value},
 };
 
-impl Default for Engine {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Engine {
-    /// Creates an engine with the libraries that Redis offers to scripts. It follows the rules of feature level 6.
-    pub fn new() -> Self {
-        Self::at_level(level::SCRIPTS)
-    }
-
     /// Creates an engine that follows the rules of a [feature level](level). Level 7 has added the garbage collector,
     /// `os.clock` and Redis's limits. An engine can run the scripts that an engine of any level has compiled.
     pub fn at_level(level: u16) -> Self {

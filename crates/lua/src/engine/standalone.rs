@@ -1,8 +1,6 @@
 //! Standalone Lua, with writable globals and `print`, so that tests can compare the language with the reference
 //! interpreter.
 
-use ringfort_resp::level;
-
 use super::{Engine, Input, Limits, Step};
 use crate::{
     host::{Answered, Host},
@@ -33,16 +31,9 @@ impl Host for NoStore {
 }
 
 impl Engine {
-    /// Creates a standalone engine for tests. Writes to globals outlive the run, so use a new engine after a run that
-    /// writes any.
-    #[doc(hidden)]
-    pub fn open() -> Self {
-        Self::open_at(level::SCRIPTS)
-    }
-
-    /// Creates a standalone engine for tests that follows the rules of a feature level.
-    #[doc(hidden)]
-    pub fn open_at(level: u16) -> Self {
+    /// Creates a standalone engine for tests that follows the rules of a feature level. Writes to globals outlive the run, so
+    /// use a new engine after a run that writes any.
+    pub fn open(level: u16) -> Self {
         Self::build(true, level)
     }
 

@@ -73,7 +73,10 @@ fn no_kind_of_garbage_piles_up() {
         assert_eq!(reply, ":1\r\n", "{body}");
         assert!(taken < 4 * BYTES, "{body}: {taken} bytes");
         // Below feature level 7 the same garbage ends the run.
-        assert!(eval(&mut Engine::new(), &source, with_bytes(BYTES)).contains("its memory"), "{body}");
+        assert!(
+            eval(&mut Engine::at_level(level::SCRIPTS), &source, with_bytes(BYTES)).contains("its memory"),
+            "{body}"
+        );
     }
 }
 
@@ -161,7 +164,7 @@ fn the_memory_of_one_kind_of_object_serves_the_next() {
 #[test]
 fn small_scripts_never_collect() {
     let source = in_loop("local t = {i, i .. ' is a string that is not inline'}", 5000);
-    let [old, new] = [Engine::new(), newest()].map(|mut engine| {
+    let [old, new] = [Engine::at_level(level::SCRIPTS), newest()].map(|mut engine| {
         eval(&mut engine, &source, LIMITS);
         (engine.units_used(), engine.bytes_used())
     });

@@ -133,7 +133,7 @@ fn a_script_runs_by_the_level_of_its_engine_whichever_compiled_it() {
         pool.give_back(Box::new(Engine::at_level(compiler)));
         let script = pool.script(&Sha::of(source), source).unwrap();
         for (level, last) in LEVELS.into_iter().zip(["$-1", ":1"]) {
-            let mut engine = pool.take_at(level);
+            let mut engine = pool.take(level);
             engine.start(&script, &INPUT, LIMITS);
             let expected =
                 format!("*4\r\n$2\r\nk1\r\n$2\r\na2\r\n$29\r\na constant that is not inline\r\n{last}\r\n");

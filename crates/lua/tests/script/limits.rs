@@ -6,7 +6,7 @@ use ringfort_script::{Engine, Input, Limits, Step};
 use crate::{INPUT, LEVELS, LIMITS, eval, map::Map, newest, start, target};
 
 fn reply(source: &str) -> String {
-    eval(&mut Engine::new(), source, Limits { units: 1_000_000, bytes: 8 << 20 })
+    eval(&mut Engine::at_level(level::SCRIPTS), source, Limits { units: 1_000_000, bytes: 8 << 20 })
 }
 
 /// Defines `key(i)`: numbers that collide in a table, because the hash is the sum of a number's two 32-bit halves.
@@ -110,20 +110,26 @@ fn work_that_cannot_pause_is_bounded() {
         "local t, key = {}, ('x'):rep(2e6) setmetatable(t, {__index = t}) return t[key]",
     ];
     for source in sources {
-        let reply = eval(&mut Engine::new(), &format!("pcall(function() {source} end) return 1"), LIMITS);
+        let reply = eval(
+            &mut Engine::at_level(level::SCRIPTS),
+            &format!("pcall(function() {source} end) return 1"),
+            LIMITS,
+        );
         assert!(reply.starts_with("-ERR script exceeded its budget for one operation"), "{source}: {reply}");
     }
-    let error = Engine::new().compile(&vec![b' '; (1 << 20) + 1], "SHA").unwrap_err();
+    let error = Engine::at_level(level::SCRIPTS).compile(&vec![b' '; (1 << 20) + 1], "SHA").unwrap_err();
     assert!(error.ends_with(b"longer than 1 MiB"));
     let scopes = format!("local {}a return function() ", "a, ".repeat(190)).repeat(20);
-    let error = Engine::new().compile((scopes + &"b() ".repeat(9000)).as_bytes(), "SHA").unwrap_err();
+    let error = Engine::at_level(level::SCRIPTS)
+        .compile((scopes + &"b() ".repeat(9000)).as_bytes(), "SHA")
+        .unwrap_err();
     assert!(error.ends_with(b"too many variables in scope"));
 }
 
 #[test]
 fn library_functions_that_call_each_other_need_no_stack() {
     let run = || {
-        let eval = |source| eval(&mut Engine::new(), source, LIMITS);
+        let eval = |source| eval(&mut Engine::at_level(level::SCRIPTS), source, LIMITS);
         assert_eq!(
             eval("local t = {} for i = 1, 3000 do t[i] = pcall end return (pcall(unpack(t)))"),
             ":1\r\n"
@@ -188,7 +194,7 @@ fn endless_programs_end() {
     ];
     for source in budget {
         assert_eq!(
-            eval(&mut Engine::new(), source, Limits { units: 50_000, ..LIMITS }),
+            eval(&mut Engine::at_level(level::SCRIPTS), source, Limits { units: 50_000, ..LIMITS }),
             "-ERR script exceeded its budget script: SHA, on @user_script:1.\r\n",
             "{source}"
         );
@@ -230,7 +236,7 @@ fn programs_over_the_memory_limit_end() {
 fn deep_programs_need_little_stack() {
     const STACK_BYTES: usize = 2 << 20;
     let compile = || {
-        let engine = Engine::new();
+        let engine = Engine::at_level(level::SCRIPTS);
         let nested = [
             ("(", "1", ")"),
             ("{", "", "}"),

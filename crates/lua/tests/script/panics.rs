@@ -16,7 +16,7 @@ impl Host for Broken {
 
 fn survive_the_engine_then_panic(place: &str) {
     ringfort_script::abort_on_other_panics();
-    let mut engine = Engine::open();
+    let mut engine = Engine::open(ringfort_resp::level::SCRIPTS);
     let reply = eval(&mut engine, "left = 1 pcall(_G['\\0panic']) return 1", LIMITS);
     assert_eq!(reply, "-ERR internal error in the script engine; please report it\r\n");
     assert_eq!((engine.units_used(), engine.bytes_used()), (LIMITS.units, 0));

@@ -103,7 +103,7 @@ impl Replica {
             builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
         }
         self.index += 1;
-        builder.finish_at(self.level, log_time_ms, self.index)
+        builder.finish(self.level, log_time_ms, self.index)
     }
 }
 

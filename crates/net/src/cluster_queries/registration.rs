@@ -128,7 +128,7 @@ impl Registration<'_> {
         ProxyAnswer::Text(match query {
             Query::ClientList => clients.list_for_others((self.now_us)()),
             Query::Activity | Query::ProxyActivity => {
-                clients.activity_json_under(self.process.map().as_deref(), wall_us() / 1000)
+                clients.activity_json(self.process.map().as_deref(), wall_us() / 1000)
             }
             Query::Disconnect(user) => clients.disconnect(&user, None).to_string(),
             Query::Kill(filter) => filter.kill(clients, (self.now_us)()).to_string(),

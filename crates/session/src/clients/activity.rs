@@ -17,14 +17,10 @@ const SHOWN_WORDS: usize = 2;
 impl Clients {
     /// Returns a JSON object with the `history`, the `errors`, the `slow` commands and the `hot` keys of these clients, and
     /// keeps sampling keys. `now_ms` is the time since 1970.
-    pub fn activity_json(&self, now_ms: u64) -> String {
-        self.activity_json_under(None, now_ms)
-    }
-
-    /// Like [`Self::activity_json`], and adds the lists of `ringfort top` if the level of `map` allows it. An older process
-    /// would show those to every viewer of its page, whatever the viewer's rights.
-    #[doc(hidden)]
-    pub fn activity_json_under(&self, map: Option<&ClusterMap>, now_ms: u64) -> String {
+    ///
+    /// The object also has the lists of `ringfort top` if the level of `map` allows it. An older process would show those to
+    /// every viewer of its page, whatever the viewer's rights.
+    pub fn activity_json(&self, map: Option<&ClusterMap>, now_ms: u64) -> String {
         let mut lists;
         if let Some(map) = map.filter(|map| map.feature_level >= level::internal::CLUSTER_QUERIES) {
             lists = self.watch_load(now_ms).json(now_ms, SHOWN, map.partitions);

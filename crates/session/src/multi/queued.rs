@@ -60,13 +60,7 @@ pub struct OwnedCommand {
 
 impl OwnedCommand {
     /// Decodes a [`CommandBody`]; `None` if it is malformed. Its arity must be right.
-    pub fn decode(bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
-        Self::decode_under(ImpliedTags::NONE, bytes, ticket)
-    }
-
-    /// Like [`OwnedCommand::decode`], under a cluster's rule for the slots of keys.
-    #[doc(hidden)]
-    pub fn decode_under(tags: &ImpliedTags, bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
+    pub fn decode(tags: &ImpliedTags, bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
         let mut ranges = Vec::new();
         let (body, spec) = decode(&bytes, &mut ranges)?;
         let args = Args {
@@ -95,10 +89,10 @@ impl OwnedCommand {
         Some(Self { bytes, head, ranges, tags: tags.clone() })
     }
 
-    /// Like [`OwnedCommand::decode_under`], for a command whose ticket is never used.
+    /// Like [`OwnedCommand::decode`], for a command whose ticket is never used.
     #[doc(hidden)]
     pub fn decode_without_ticket(tags: &ImpliedTags, bytes: Vec<u8>) -> Option<Self> {
-        Self::decode_under(tags, bytes, Ticket(0))
+        Self::decode(tags, bytes, Ticket(0))
     }
 
     /// Copies a command.

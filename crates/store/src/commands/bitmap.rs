@@ -457,7 +457,7 @@ mod tests {
         let (mut session, mut bytes) = (Session::of_tag(), Vec::new());
         session.run("SETBIT {t} 0 1");
         let (slot, digest) = (session.store.first_slot(), session.store.digest());
-        session.store.snapshot_begin();
+        session.store.snapshot_begin(level::NEWEST);
         session.run("SETBIT {t} 1 1");
         session.store.snapshot_next(usize::MAX, &mut bytes);
         let mut restorer = Store::restorer(slot, slot);

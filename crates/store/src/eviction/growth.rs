@@ -43,15 +43,10 @@ pub(crate) const SAMPLE_BYTES: u64 = 128 << 10;
 pub(crate) const COLLECTION_BYTES_MAX: u64 = 128;
 
 impl Store {
-    /// An upper bound on the logical bytes by which a command grows database 0, given its arguments and the current
+    /// An upper bound on the logical bytes by which a command grows `database`, given its arguments and the current
     /// keys. It is only an estimate for RESTORE of many entries, for a part of a large collection, for what SORT
     /// finds with GET, and for a JSON write with a long text or many matches.
-    pub fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
-        self.growth_max_in(0, command, args)
-    }
-
-    /// Like [`Store::growth_max`], in any database.
-    pub fn growth_max_in(&self, database: u8, command: Command, args: &[&[u8]]) -> u64 {
+    pub fn growth_max(&self, database: u8, command: Command, args: &[&[u8]]) -> u64 {
         Estimator { store: self, database }.growth_max(command, args)
     }
 }
@@ -485,7 +480,7 @@ mod tests {
         ] {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
-            let bound = session.store.growth_max(command, &words[1..]);
+            let bound = session.store.growth_max(0, command, &words[1..]);
             let before = session.store.logical_bytes();
             assert!(!session.run(line).starts_with('-'), "{line}");
             let grown = session.store.logical_bytes().saturating_sub(before);
@@ -494,7 +489,7 @@ mod tests {
         // No key may be evicted for a command that will be refused.
         for (offset, patch) in [(i64::MAX, "x"), (i64::MAX, ""), (VALUE_BYTES_MAX as i64, "x")] {
             let args = [&b"k"[..], &offset.to_string().into_bytes(), patch.as_bytes()];
-            let bound = session.store.growth_max(Command::SetRange, &args);
+            let bound = session.store.growth_max(0, Command::SetRange, &args);
             assert!(bound < 60, "{offset} {patch}: {bound}");
         }
     }
@@ -562,7 +557,7 @@ mod tests {
         ] {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
-            let bound = session.store.growth_max(command, &words[1..]);
+            let bound = session.store.growth_max(0, command, &words[1..]);
             let before = session.store.logical_bytes();
             assert!(!session.run(&line).starts_with('-'), "{line}");
             let grown = session.store.logical_bytes().saturating_sub(before);

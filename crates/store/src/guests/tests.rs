@@ -116,7 +116,7 @@ impl Pair {
 
     fn put(&mut self, name: Name<'_>, change: &[u8]) -> Vec<u8> {
         let (store, args) = (self.store_of(name.key), [name.key, change]);
-        let bytes_max = store.logical_bytes() + store.growth_max_in(name.database, Command::Put, &args);
+        let bytes_max = store.logical_bytes() + store.growth_max(name.database, Command::Put, &args);
         let answer = self.apply(name, Command::Put, &args);
         assert!(answer.starts_with(b"-") || self.store_of(name.key).logical_bytes() <= bytes_max);
         answer

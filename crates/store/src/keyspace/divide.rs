@@ -81,7 +81,7 @@ mod tests {
 
     fn snapshot(store: &mut Store) -> Vec<u8> {
         let mut bytes = Vec::new();
-        store.snapshot_begin();
+        store.snapshot_begin(ringfort_resp::level::NEWEST);
         assert!(store.snapshot_next(usize::MAX, &mut bytes));
         bytes
     }
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn the_parts_have_the_keys_of_their_slots_despite_a_snapshot_and_a_flush() {
         let mut store = parent();
-        store.snapshot_begin();
+        store.snapshot_begin(ringfort_resp::level::NEWEST);
         store.snapshot_next(100, &mut Vec::new());
         store.flush(3);
         let digests: Vec<_> = (0..1024).map(|slot| store.digest_slot(slot)).collect();

@@ -348,7 +348,7 @@ mod tests {
         }
         add_lists(&mut session.store, [&b"l"[..], b"{t}l"], &[b"first", b"10", b"first"]);
         let mut bytes = Vec::new();
-        session.store.snapshot_begin_at(3);
+        session.store.snapshot_begin(3);
         assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
         (bytes, session.store.digest())
     }
@@ -511,7 +511,7 @@ mod tests {
         session.script("SET a 1 -> +OK");
         let [old, new] = [2, 3].map(|level| {
             let mut bytes = Vec::new();
-            session.store.snapshot_begin_at(level);
+            session.store.snapshot_begin(level);
             assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
             bytes
         });

@@ -132,5 +132,5 @@ pub(super) fn join(members: &mut [Member]) -> Option<OwnedCommand> {
     }
     let (first, mut exec) = (members.first()?, Vec::with_capacity(commands.len() + 16));
     CommandBody::encode(&mut exec, Command::Exec as u16, first.protocol, [&[][..], &commands].iter());
-    OwnedCommand::decode_under(first.command.as_ref()?.command().implied_tags, exec, first.ticket)
+    OwnedCommand::decode(first.command.as_ref()?.command().implied_tags, exec, first.ticket)
 }

@@ -184,8 +184,8 @@ impl Runs {
     /// Handles an encoded command of script `i`. Returns whether the script has its reply.
     async fn call(&mut self, context: &mut Context, i: usize, body: Vec<u8>) -> Result<bool, Stop> {
         let run = self.running(i)?;
-        let owned = OwnedCommand::decode_under(context.map.implied_tags(), body, run.ticket)
-            .ok_or_else(Stop::malformed)?;
+        let owned =
+            OwnedCommand::decode(context.map.implied_tags(), body, run.ticket).ok_or_else(Stop::malformed)?;
         let (command, is_admitted, is_reply_used) = (owned.command(), run.is_admitted, run.is_reply_used());
         let ClientCommand { spec, slots, protocol, .. } = command;
         run.is_writing = spec.is_write;

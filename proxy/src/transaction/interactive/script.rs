@@ -151,7 +151,7 @@ type Started = Result<(Box<Engine>, Option<Flags>), Vec<u8>>;
 
 fn start_script(level: u16, sha: &Sha, body: &[u8], input: &Input<'_>, limits: Limits) -> Started {
     let script = Pool::local(|pool| pool.script(sha, body))?;
-    let mut engine = Pool::local(|pool| pool.take_at(level));
+    let mut engine = Pool::local(|pool| pool.take(level));
     engine.start(&script, input, limits);
     Ok((engine, script.flags()))
 }
@@ -171,7 +171,7 @@ fn start_function(
         Ok(compiled) => compiled,
         Err(error) => return Ok(Err(error)),
     };
-    let mut engine = Pool::local(|pool| pool.take_at(context.map.feature_level));
+    let mut engine = Pool::local(|pool| pool.take(context.map.feature_level));
     Ok(match engine.start_function(&compiled, name, input, limits) {
         Ok(()) => Ok((engine, Some(Flags::from_bits(function.flags)))),
         Err(error) => check_limits(&engine, &error).map(|()| Err(error))?,
@@ -348,7 +348,7 @@ impl ScriptHost {
         match spec.command {
             Command::Info | Command::PubSub => Ok(Some(Waiting::Question(encode(args)))),
             Command::Publish | Command::SPublish => {
-                match self.client.execute_under(
+                match self.client.execute(
                     &self.tags,
                     spec.command,
                     args,
@@ -359,7 +359,7 @@ impl ScriptHost {
                 }
             }
             command if spec.scope == Scope::Connection => {
-                self.client.execute_under(&self.tags, command, args, reply).map(|()| None)
+                self.client.execute(&self.tags, command, args, reply).map(|()| None)
             }
             Command::Scan if let Some(count) = self.client.read_ahead(args) => {
                 Ok(Some(Waiting::Command(encode(&[args, &[b"count", count.as_bytes()]].concat()))))

@@ -71,7 +71,7 @@ pub(super) async fn execute(
     };
     let store = context.encode(Command::SortStore, database, &[args.get(destination), &strings]);
     drop(strings);
-    let store = OwnedCommand::decode_under(context.map.implied_tags(), store, command.ticket)
+    let store = OwnedCommand::decode(context.map.implied_tags(), store, command.ticket)
         .ok_or_else(Stop::malformed)?;
     // This makes the list a copy like the result of any other command, which a later one can take out of the commit.
     guests::execute(context, &store.command(), &holds[1..]).await

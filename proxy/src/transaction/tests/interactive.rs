@@ -21,8 +21,7 @@ impl Bench {
             script.map(str::to_owned).into_iter().chain(args.split(' ').map(with_keys)).collect();
         let command = commands::lookup(name.as_bytes()).unwrap().command;
         CommandBody::encode(&mut body, command as u16, Protocol::Resp2, args.iter());
-        let owned =
-            OwnedCommand::decode_under(self.host.map().unwrap().implied_tags(), body, ticket).unwrap();
+        let owned = OwnedCommand::decode(self.host.map().unwrap().implied_tags(), body, ticket).unwrap();
         self.coordinator.begin(1, &owned.command(), self.host.map().unwrap(), self.now_us);
         self.output()
     }

@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
         connection.send(&first)?;
         let reply = connection.receive()?;
         let snapshot_bytes = reply.as_integer().ok_or_else(|| unexpected(&reply))?.cast_unsigned();
-        let mut replay = Replay::under(
+        let mut replay = Replay::new(
             self.cluster.map.implied_tags(),
             self.cluster.map.partitions,
             PartitionId(with_splits(partition.0, splits)),

@@ -234,7 +234,7 @@ fn full_node(map: &ClusterMap, config: &Config) -> View {
     let (context, reply) = (ApplyContext { log_time_ms: 1, seed: 1 }, &mut Vec::new());
     store.apply(&context, Command::Set, &[b"k", b"v"], &mut ReplyWriter::new(reply, Protocol::Resp2));
     node.publish_databases(0, [(groups[1].id, DatabaseSizes::of(&store))].into());
-    node.publish(0, groups);
+    node.publish(0, 0, groups);
     node.publish_worker(0, WorkerStatus { proxy_level: Some(1), ..WorkerStatus::default() });
     node.memory_bytes.store(1, Ordering::Relaxed);
     *node.last_trouble.lock() = Some(Event::trouble(EventKind::Node, "node n1 is lost", 1));

@@ -21,7 +21,7 @@ fn commit(map: &mut ClusterMap, change: MetaChange) {
 fn commit_json(map: &mut ClusterMap, body: &[u8]) {
     let (mut machine, mut entry) = (MetaMachine::of(map.clone()), EntryBuilder::default());
     entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
-    machine.apply(&entry.finish_at(1, 0, 0), |_, _| ()).unwrap();
+    machine.apply(&entry.finish(1, 0, 0), |_, _| ()).unwrap();
     *map = ClusterMap::from_json(&machine.map().unwrap().to_json()).unwrap();
 }
 

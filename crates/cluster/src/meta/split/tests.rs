@@ -18,7 +18,7 @@ fn commit(map: &mut ClusterMap, change: &MetaChange) -> bool {
     let body = &change.to_json();
     entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
     let mut is_done = false;
-    let entry = entry.finish_at(1, 0, 0);
+    let entry = entry.finish(1, 0, 0);
     machine.apply(&entry, |_, status| is_done = matches!(status, Status::Done(_))).expect("a valid entry");
     let next = machine.map.expect("a map");
     assert!(next == *map || next.epoch > map.epoch, "a changed map has a new epoch");

@@ -24,16 +24,9 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Starts with an empty partition of a cluster without implied tags.
+    /// Starts with an empty partition. `partition` is the number in the backup's requests, which also names the splits.
     /// `snapshot_bytes` is the reply to `RINGFORT BACKUP PIN`.
-    pub fn new(count: PartitionCount, partition: PartitionId, snapshot_bytes: u64) -> Self {
-        Self::under(ImpliedTags::NONE, count, partition, snapshot_bytes)
-    }
-
-    /// Like [`Replay::new`], under a cluster's rule for the slots of keys. `partition` is the number in the backup's
-    /// requests, which also names the splits.
-    #[doc(hidden)]
-    pub fn under(
+    pub fn new(
         tags: &ImpliedTags,
         count: PartitionCount,
         partition: PartitionId,

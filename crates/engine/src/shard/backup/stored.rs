@@ -117,7 +117,7 @@ impl<'a> StoredPartitions<'a> {
             let mut entry = EntryBuilder::default();
             entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &step });
             index += 1;
-            let entry = entry.finish_at(machine.level(), machine.log_time_ms(), index);
+            let entry = entry.finish(machine.level(), machine.log_time_ms(), index);
             apply(&mut machine, &mut turns, index, &entry, |_, _| {})?;
         }
         Ok(machine)

@@ -126,7 +126,7 @@ mod tests {
             CommandBody::mark_database(&mut body, 3);
             let (mut entry, mut replies) = (EntryBuilder::default(), Vec::new());
             entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body });
-            let applied = machine.apply(index, &entry.finish_at(level, 1000, index), |_, status| {
+            let applied = machine.apply(index, &entry.finish(level, 1000, index), |_, status| {
                 let Status::Done(reply) = status else { panic!("{status:?}") };
                 replies.push(shown(reply));
             });

@@ -753,7 +753,7 @@ impl State {
             }
             _ => return self.start_function(invocation, script, input, keyspace, script_context),
         };
-        let mut engine = Pool::local(|pool| pool.take_at(script_context.level));
+        let mut engine = Pool::local(|pool| pool.take(script_context.level));
         let (grant, limits) = self.grant(ScriptId(hash), start_steps, keyspace, script_context);
         engine.start(&script, input, limits);
         Ok(Started { engine, flags: script.flags(), grant })

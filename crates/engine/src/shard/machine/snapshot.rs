@@ -27,7 +27,7 @@ impl PartitionMachine {
         }
         framing.extend_from_slice(&(head.iter().map(Bytes::len).sum::<usize>() as u32).to_le_bytes());
         self.snapshot_head = std::iter::once(framing.into()).chain(head).collect();
-        self.store.snapshot_begin_at(self.level);
+        self.store.snapshot_begin(self.level);
     }
 
     /// Appends roughly `bytes` bytes of the snapshot to `out`. Returns `true` when it is complete.

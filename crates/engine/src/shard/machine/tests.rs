@@ -14,7 +14,7 @@ fn entry(level: u16, command: (Command, &[&[u8]]), session: u64, seq: u64, acked
     CommandBody::encode(&mut body, command as u16, Protocol::Resp2, args.iter());
     let mut builder = EntryBuilder::default();
     builder.push(&Op { kind: OpKind::Command, database: 0, session, seq, acked, body: &body });
-    builder.finish_at(level, 1000, 7)
+    builder.finish(level, 1000, 7)
 }
 
 fn apply(machine: &mut PartitionMachine, index: u64, entry: &[u8]) -> String {
@@ -27,7 +27,7 @@ fn with_session() -> PartitionMachine {
     let mut machine = PartitionMachine::new(0, 16383);
     let mut builder = EntryBuilder::default();
     builder.push(&Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: b"" });
-    assert_eq!(apply(&mut machine, 1, &builder.finish_at(1, 1, 0)), "Opened(65536)");
+    assert_eq!(apply(&mut machine, 1, &builder.finish(1, 1, 0)), "Opened(65536)");
     machine
 }
 
@@ -90,7 +90,7 @@ fn a_skipped_seq_is_never_executed() {
     let mut machine = with_session();
     let mut builder = EntryBuilder::default();
     builder.push(&Op { kind: OpKind::Skip, database: 0, session: 65536, seq: 1, acked: 0, body: b"" });
-    apply(&mut machine, 2, &builder.finish_at(1, 1, 0));
+    apply(&mut machine, 2, &builder.finish(1, 1, 0));
     assert!(apply(&mut machine, 3, &incr(65536, 1, 0)).starts_with("Done"));
     assert_eq!(machine.store.len(), 0);
 }
@@ -114,7 +114,7 @@ fn survives_a_leap(level: u16, is_restored: bool) -> bool {
     {
         let mut builder = EntryBuilder::default();
         builder.push(op);
-        apply(&mut machine, index, &builder.finish_at(level, time_ms, 0));
+        apply(&mut machine, index, &builder.finish(level, time_ms, 0));
         if is_restored {
             let before = machine.digest();
             machine = restored(&mut machine);
@@ -146,11 +146,7 @@ fn a_session_that_is_silent_for_long_is_forgotten_at_each_level() {
     for level in level::FIRST..=level::NEWEST {
         let mut machine = with_session();
         for minute in 1..=12 {
-            apply(
-                &mut machine,
-                1 + minute,
-                &EntryBuilder::default().finish_at(level, 1 + minute * 60_000, 0),
-            );
+            apply(&mut machine, 1 + minute, &EntryBuilder::default().finish(level, 1 + minute * 60_000, 0));
             assert_eq!(machine.sessions().next().is_none(), 10 < minute, "level {level}, minute {minute}");
         }
     }
@@ -160,7 +156,7 @@ fn a_session_that_is_silent_for_long_is_forgotten_at_each_level() {
 fn a_level_never_falls_and_a_later_one_is_not_read() {
     let mut machine = with_session();
     for level in [2, 1] {
-        apply(&mut machine, 2, &EntryBuilder::default().finish_at(level, 5, 0));
+        apply(&mut machine, 2, &EntryBuilder::default().finish(level, 5, 0));
         assert_eq!(machine.level(), 2);
     }
     machine.level = level::NEWEST + 1;
@@ -176,7 +172,7 @@ fn entry_of(ops: &[(OpKind, &[u8])]) -> Vec<u8> {
     for (kind, body) in ops {
         builder.push(&Op { kind: *kind, database: 0, session: 0, seq: 0, acked: 0, body });
     }
-    builder.finish_at(1, 1000, 7)
+    builder.finish(1, 1000, 7)
 }
 
 fn command(line: &str) -> Vec<u8> {
@@ -248,7 +244,7 @@ fn no_copy_is_stored_far_beyond_the_limit() {
         assert_eq!(run(&mut machine, line), ok);
     }
     let copied = run(&mut machine, "COPY a d");
-    apply(&mut machine, 3, &EntryBuilder::default().finish_at(level::COLLECTIONS, 1000, 7));
+    apply(&mut machine, 3, &EntryBuilder::default().finish(level::COLLECTIONS, 1000, 7));
     assert_ne!(run(&mut machine, "COPY a e"), copied, "the first level has no such rule");
     assert_eq!(machine.store.len(), 4);
     assert_eq!(run(&mut machine, "SET e 12345"), ok, "room is made for what is new");
@@ -303,6 +299,6 @@ fn log_time_never_goes_back() {
     apply(&mut machine, 2, &incr(65536, 1, 0));
     let mut builder = EntryBuilder::default();
     builder.push(&Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: b"" });
-    apply(&mut machine, 3, &builder.finish_at(1, 5, 0));
+    apply(&mut machine, 3, &builder.finish(1, 5, 0));
     assert_eq!(machine.log_time_ms(), 1000);
 }

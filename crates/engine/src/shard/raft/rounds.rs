@@ -342,13 +342,9 @@ impl Raft {
         }
     }
 
-    /// Reports that all rounds up to `number` are as durable as the mode requires.
-    pub fn persisted(&mut self, number: u64) {
-        self.acknowledge_persisted(number);
-    }
-
-    /// Like [`Raft::persisted`], and returns the acknowledgement of the entries that the fast path has taken.
-    pub(in crate::shard) fn acknowledge_persisted(&mut self, number: u64) -> Option<FastMessage<'static>> {
+    /// Reports that all rounds up to `number` are as durable as the mode requires. Returns the acknowledgement of the entries
+    /// that the fast path has taken.
+    pub(in crate::shard) fn persisted(&mut self, number: u64) -> Option<FastMessage<'static>> {
         let (mut snapshot_index, mut last_entry, mut owes_acknowledgement) = (None, None, false);
         while let Some(round) = self.rounds.unpersisted.first().filter(|round| round.number <= number) {
             owes_acknowledgement |= round.owes_acknowledgement;

@@ -136,12 +136,12 @@ fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_repli
         index: taken,
         term: group.raft.term(),
         kind: raft::ENTRY_NORMAL,
-        data: EntryBuilder::default().finish_at(9, 0, 0).into(),
+        data: EntryBuilder::default().finish(9, 0, 0).into(),
     };
     let refused = group.apply(&[entry], ports).unwrap_err();
     assert!(refused.contains("knows feature levels up to 8, and the cluster is at level 9"), "{refused}");
     group.limits.feature_level = ringfort_wire::FEATURE_LEVEL;
-    let data = EntryBuilder::default().finish_at(200 << 8 | ringfort_wire::FEATURE_LEVEL, 0, 0).into();
+    let data = EntryBuilder::default().finish(200 << 8 | ringfort_wire::FEATURE_LEVEL, 0, 0).into();
     let entry = LogEntry { index: taken, term: group.raft.term(), kind: raft::ENTRY_NORMAL, data };
     let refused = group.apply(&[entry], ports).unwrap_err();
     assert!(refused.contains("it was written with draft 20"), "{refused}");

@@ -114,7 +114,7 @@ impl Announcements {
             return;
         }
         let mut frame = Vec::new();
-        leads.encode_after(splits, &mut frame);
+        leads.encode(splits, &mut frame);
         let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.offices.is_empty() {

@@ -54,7 +54,7 @@ impl Core {
     #[cold]
     pub(super) fn reclaim(&mut self, clock: &dyn Clock) {
         let end = self.groups.iter().last().map_or(0, |group| group.id().0 + 1);
-        let step = |id| self.groups.get_mut(id).is_some_and(Group::reclaim_step);
+        let step = |id| self.groups.get_mut(id).is_some_and(Group::reclaim);
         if self.partitions.reclaim.run_slice(end, clock, step) {
             // An idle worker would wake for only one tick in ten.
             self.time.mark_active();

@@ -52,5 +52,9 @@ fn a_substring_does_not_keep_its_string_alive() {
 fn garbage_counts_below_level_7() {
     let source = "for i = 1, 999 do local t = {} end return 1";
     assert_eq!(run(&mut fresh(), source, u32::MAX).0, ":1\r\n");
-    assert!(run(&mut Engine::new(), source, u32::MAX).0.starts_with("-ERR script exceeded its memory"));
+    assert!(
+        run(&mut Engine::at_level(level::SCRIPTS), source, u32::MAX)
+            .0
+            .starts_with("-ERR script exceeded its memory")
+    );
 }

@@ -432,7 +432,7 @@ mod tests {
                 apply(&mut session.store, Command::Del, &[format!("{{t}}new{old}").as_bytes()]);
             }
             if step % 20 == 0 {
-                session.store.snapshot_begin_at(3);
+                session.store.snapshot_begin(3);
                 let mut bytes = Vec::new();
                 while !session.store.snapshot_next(1 << 16, &mut bytes) {}
                 let mut restorer = Store::restorer_at(0, SLOTS - 1, 3);

@@ -183,7 +183,7 @@ fn no_other_command_does_more_to_a_lock_than_remove_it() {
                 word => word,
             };
             let args: Vec<_> = words.map(key).map(str::as_bytes).collect();
-            session.store.growth_max(spec.command, &args);
+            session.store.growth_max(0, spec.command, &args);
             session.run_args(spec.command, &args);
             let is_lock = |name| session.store.record_of(name).is_some_and(|record| record.is_lock());
             let copies = [Name::from("{t}k"), Name { key: b"{t}l", database: 1 }];

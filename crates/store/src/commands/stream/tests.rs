@@ -292,7 +292,7 @@ fn restore_takes_consistent_streams_from_their_level_on() {
         let (mut session, payload) =
             (Session::of_tag(), rdb::dump(&rdb::Value::Stream(stream.into()), Dialect::Redis));
         session.store.set_level(level);
-        let growth = session.store.growth_max(Command::Restore, &[b"t", b"0", &payload]);
+        let growth = session.store.growth_max(0, Command::Restore, &[b"t", b"0", &payload]);
         let reply = String::from_utf8(session.run_args(Command::Restore, &[b"t", b"0", &payload])).unwrap();
         assert!(session.store.logical_bytes() <= growth);
         let is_same = session.run_args(Command::Dump, &[b"t"]).ends_with(&[&payload[..], b"\r\n"].concat());
@@ -392,7 +392,11 @@ fn deleted_entries_of_a_payload_count_as_work() {
     let mut payload = [vec![rdb::write::stream::code(false), 30], block.repeat(30)].concat();
     rdb::write::seal(10, &mut payload);
     let (mut session, args) = (Session::of_tag(), [&b"t"[..], b"0", &payload]);
-    assert_ne!(session.store.growth_max(Command::Restore, &args), 0, "the estimate does not get to the end");
+    assert_ne!(
+        session.store.growth_max(0, Command::Restore, &args),
+        0,
+        "the estimate does not get to the end"
+    );
     assert_eq!(session.run_args(Command::Restore, &args), b"-ERR Bad data format\r\n");
     assert!(payload.len() / 10 < session.store.take_spent());
 }

@@ -43,7 +43,7 @@ fn a_flush_and_a_swap_serialise_nothing_for_a_running_snapshot() {
     fill(&mut session.store, 0, 300);
     fill(&mut session.store, 1, 200);
     let (digest, slot) = (session.store.digest(), session.store.first_slot());
-    session.store.snapshot_begin();
+    session.store.snapshot_begin(level::NEWEST);
     let head_bytes = session.store.snapshot_ahead_bytes();
     session.script("SWAPDB 0 1 -> +OK\nFLUSHDB -> +OK\nSET {t}k v -> +OK\nSWAPDB 0 9 -> +OK");
     assert_eq!((session.store.snapshot_ahead_bytes(), session.store.len()), (head_bytes, 201));
@@ -104,7 +104,7 @@ fn an_entry_of_an_older_level_copies_to_no_other_database() {
 fn growth_of_copy_is_measured_in_the_target_database() {
     let mut session = Session::of_tag();
     session.script(&format!("SELECT 2 -> +OK\nSET {{t}}a {} -> +OK", "v".repeat(1000)));
-    let growth = session.store.growth_max_in(2, Command::Copy, &[b"{t}a", b"{t}a", b"DB", b"1"]);
+    let growth = session.store.growth_max(2, Command::Copy, &[b"{t}a", b"{t}a", b"DB", b"1"]);
     assert!(session.store.logical_bytes() <= growth);
 }
 

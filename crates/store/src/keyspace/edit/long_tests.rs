@@ -106,7 +106,7 @@ fn a_record_stays_in_place_while_it_keeps_its_length() {
 fn a_running_snapshot_keeps_the_old_value() {
     let mut session = with_boxed_list();
     let (slot, digest, mut bytes) = (session.store.first_slot(), session.store.digest(), Vec::new());
-    session.store.snapshot_begin_at(3);
+    session.store.snapshot_begin(3);
     session.script("LSET {t} 0 x -> +OK");
     while !session.store.snapshot_next(usize::MAX, &mut bytes) {}
     let mut restorer = Store::restorer_at(slot, slot, 3);

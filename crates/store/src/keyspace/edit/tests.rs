@@ -406,7 +406,7 @@ impl Replica {
                 let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
                 let command = ringfort_resp::commands::lookup(words[0]).unwrap().command;
                 let mut out = Vec::new();
-                let (before, growth) = (store.logical_bytes(), store.growth_max(command, &words[1..]));
+                let (before, growth) = (store.logical_bytes(), store.growth_max(0, command, &words[1..]));
                 let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
                 let mut task = store.apply_begin(ctx, command, &words[1..], self.steps, reply);
                 while let Some(rest) = &mut task {
@@ -500,7 +500,7 @@ impl Replica {
     fn snapshot_next(&mut self, bytes: usize) -> Option<Store> {
         if self.snapshot.is_none() {
             self.snapshot = Some((Vec::new(), self.store.digest()));
-            self.store.snapshot_begin_at(3);
+            self.store.snapshot_begin(3);
         }
         let (written, _) = self.snapshot.as_mut().unwrap();
         if !core::mem::take(&mut self.is_written) && !self.store.snapshot_next(bytes, written) {
@@ -583,7 +583,7 @@ fn spop_picks_the_same_members_while_a_snapshot_is_written() {
     let [mut plain, mut writing] = [Session::new(), Session::new()];
     plain.run(&format!("SADD s{members}"));
     writing.run(&format!("SADD s{members}"));
-    writing.store.snapshot_begin_at(3);
+    writing.store.snapshot_begin(3);
     for command in ["SPOP s", "SPOP s 10", "SPOP s"] {
         assert_eq!(writing.run(command), plain.run(command));
     }
@@ -598,7 +598,7 @@ fn a_large_collection_is_written_and_freed_in_bounded_steps() {
     assert_eq!(session.store.edit(place, b"s", add), Ok(100_000));
     session.script("OBJECT ENCODING s -> $9|hashtable\nCOPY s t -> :1\nMSET a 1 {s}b 2 -> +OK");
     let digest = session.store.digest();
-    session.store.snapshot_begin_at(3);
+    session.store.snapshot_begin(3);
     // A write to the collection's slot must not serialise the collection.
     session.run("DEL {s}b");
     session.store.edit(place, b"s", |set: &mut SetMut| Ok(set.remove(Element::Integer(77)))).unwrap();

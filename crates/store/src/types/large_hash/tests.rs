@@ -15,7 +15,7 @@ type Model = BTreeMap<String, (u64, Option<u64>)>;
 
 fn restored(store: &mut Store) -> Store {
     let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(store.first_slot(), store.last_slot()));
-    store.snapshot_begin();
+    store.snapshot_begin(level::NEWEST);
     store.snapshot_next(usize::MAX, &mut bytes);
     restorer.push(&bytes).unwrap();
     restorer.finish().unwrap()
@@ -40,7 +40,7 @@ fn fill(key: &str, len: u64, ms: u64) -> String {
 fn run_both(session: &mut Session, replica: &mut Store, line: &str) -> String {
     let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
     let (command, args) = (lookup(words[0]).unwrap().command, &words[1..]);
-    let bytes_max = session.store.logical_bytes() + session.store.growth_max(command, args);
+    let bytes_max = session.store.logical_bytes() + session.store.growth_max(0, command, args);
     let (reply, mut out) = (session.run_args(command, args), Vec::new());
     assert!(session.store.logical_bytes() <= bytes_max, "{line}");
     let ctx = ApplyContext { log_time_ms: session.now_ms, seed: session.seed };
@@ -248,7 +248,7 @@ fn payloads_of_redis_and_valkey_are_restored_from_their_level_on() {
         session.store.set_level(level::SCRIPTS - 1);
         assert!(session.run_args(Command::Restore, &args).ends_with(b"no fields that expire yet\r\n"));
         session.store.set_level(level::SCRIPTS);
-        let bytes_max = session.store.growth_max(Command::Restore, &args);
+        let bytes_max = session.store.growth_max(0, Command::Restore, &args);
         assert_eq!(session.run_args(Command::Restore, &args), b"+OK\r\n");
         assert!(session.store.logical_bytes() <= bytes_max);
         let dumped =

@@ -58,7 +58,7 @@ fn store(count: PartitionCount, p: PartitionId, words: &str) -> StoredLog {
             _ => {
                 let (mut entry, body) = (EntryBuilder::default(), &encode(TAGS[usize::from(p.0)], word));
                 entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
-                let data = entry.finish_at(level::NEWEST, time_ms, 0);
+                let data = entry.finish(level::NEWEST, time_ms, 0);
                 index += 1;
                 machine.apply(index, &data, |_, _| {}).unwrap();
                 log.stage_entries(

@@ -120,7 +120,7 @@ impl StoredReplica<'_> {
             let ops = entry.ops().map_while(Result::ok).take(stop.position);
             ops.take_while(|op| op.kind != OpKind::Command || step_of(op.body).is_none())
                 .for_each(|op| builder.push(&op));
-            partial = Some(builder.finish_at(entry.feature_level, entry.log_time_ms, entry.seed));
+            partial = Some(builder.finish(entry.feature_level, entry.log_time_ms, entry.seed));
             Ok(())
         })?;
         Ok(partial)

@@ -119,7 +119,7 @@ impl Partition {
         self.index += 1;
         let mut builder = EntryBuilder::default();
         ops.iter().for_each(|op| builder.push(op));
-        builder.finish_at(level::NEWEST, self.now_ms, self.index)
+        builder.finish(level::NEWEST, self.now_ms, self.index)
     }
 
     /// Applies one entry, and returns the answers that its operations get at once.

@@ -250,7 +250,7 @@ impl Calls {
         reply: &mut ReplyWriter<'_>,
     ) -> CallStart {
         let (ScriptContext { level, may_roam, .. }, start) = (self.script_context, reply.len());
-        match (command, self.client.execute_under(tags, command, args, reply)) {
+        match (command, self.client.execute(tags, command, args, reply)) {
             (Command::Info | Command::PubSub, _) if may_roam => Ok(Some(roam())),
             // No replica knows the subscribers, so the count is true only if the script discards it.
             (Command::Publish | Command::SPublish, Ok(()))

@@ -118,7 +118,7 @@ impl FoundFunction<'_> {
         store: &Store,
     ) -> Result<(Box<Engine>, Flags), StartError> {
         let Self { body, function } = self;
-        let (library, mut engine) = (body.compiled_library()?, Pool::local(|pool| pool.take_at(level)));
+        let (library, mut engine) = (body.compiled_library()?, Pool::local(|pool| pool.take(level)));
         let started = engine.start_function(&library, name, input, limits);
         // Charge for the library's top-level code, which has just run without pausing.
         store.count_spent(body.start_steps() + engine.units_used() as usize);

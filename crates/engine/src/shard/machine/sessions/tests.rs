@@ -26,7 +26,7 @@ impl Queue {
         let (mut builder, mut answer) = (EntryBuilder::default(), String::new());
         builder.push(op);
         self.index += 1;
-        let entry = builder.finish_at(self.level, self.index, 0);
+        let entry = builder.finish(self.level, self.index, 0);
         let keep = |_, status: Status<'_>| {
             answer = match status {
                 Status::Done(error @ [b'-', ..]) => String::from_utf8_lossy(&error[..20]).into(),

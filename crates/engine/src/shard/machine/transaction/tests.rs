@@ -98,7 +98,7 @@ impl Partition {
         let mut builder = EntryBuilder::default();
         builder.push(&Op { kind, database, session: 0, seq: 0, acked: 0, body });
         self.index += 1;
-        self.machine.apply(self.index, &builder.finish_at(level, self.now_ms, 0), |_, _| {}).unwrap();
+        self.machine.apply(self.index, &builder.finish(level, self.now_ms, 0), |_, _| {}).unwrap();
     }
 }
 

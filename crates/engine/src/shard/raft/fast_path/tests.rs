@@ -63,7 +63,7 @@ fn appends_and_acknowledgements_have_the_bytes_of_the_crate() {
     slow_follower.step(append.to_message());
     let (ready, expected) = (follower.take_ready().unwrap(), slow_follower.take_ready().unwrap());
     assert_eq!((&ready.entries, ready.hard_state), (&expected.entries, expected.hard_state));
-    let acknowledgement = follower.acknowledge_persisted(ready.number).unwrap();
+    let acknowledgement = follower.persisted(ready.number).unwrap();
     assert_eq!([acknowledgement.to_message()], expected.persisted_messages[..]);
 }
 
@@ -118,7 +118,7 @@ fn only_durable_entries_are_acknowledged() {
     }
     assert_eq!(rounds[0].hard_state, Some(HardState { term: 1, vote: 1, commit: 3 }));
     assert!(rounds.iter().all(|round| round.messages.is_empty() && round.persisted_messages.is_empty()));
-    let acknowledged = rounds.iter().map(|round| follower.acknowledge_persisted(round.number).unwrap().index);
+    let acknowledged = rounds.iter().map(|round| follower.persisted(round.number).unwrap().index);
     assert_eq!(acknowledged.collect::<Vec<_>>(), [3, 4]);
 }
 

@@ -201,7 +201,7 @@ fn write_entries(core: &Core) {
         body: b"",
     };
     builder.push(&open);
-    let data: bytes::Bytes = builder.finish_at(1, 5, 0).into();
+    let data: bytes::Bytes = builder.finish(1, 5, 0).into();
     let entry = |index| crate::log::LogEntry { index, term: 1, kind: 0, data: data.clone() };
     let mut log = core.log.borrow_mut();
     log.stage_entries(GROUP.0, &[entry(1), entry(2)]).unwrap();

@@ -95,7 +95,7 @@ fn a_released_entry_stays_pending_until_any_consumer_claims_it() {
     let payload = bytes_of(RELEASED);
     assert_eq!(restore(&mut at_level(level::SCRIPTS), "0", &payload, ""), "-ERR Bad data format");
     let mut session = at_level(level::BOUNDS);
-    let growth = session.store.growth_max(Command::Restore, &[b"k", b"0", &payload]);
+    let growth = session.store.growth_max(0, Command::Restore, &[b"k", b"0", &payload]);
     assert_eq!(restore(&mut session, "0", &payload, ""), "+OK");
     assert!(session.store.logical_bytes() <= growth);
     assert_eq!(dumped(&mut session), payload);
@@ -286,7 +286,7 @@ fn listpack(code: u8, len: usize, period: usize) -> Vec<u8> {
 fn a_large_listpack_is_restored_in_parts() {
     let (hash, set) = (16, 20);
     let (mut session, payload) = (at_level(level::BOUNDS), listpack(hash, 1200, 1200));
-    let growth = session.store.growth_max(Command::Restore, &[b"k", b"0", &payload]);
+    let growth = session.store.growth_max(0, Command::Restore, &[b"k", b"0", &payload]);
     assert_eq!(restore(&mut session, "0", &payload, ""), "+OK");
     assert!(growth.abs_diff(session.store.logical_bytes()) < growth / 20, "{growth}");
     assert!(restore(&mut at_level(level::SCRIPTS), "0", &payload, "").ends_with("copy the value in parts"));

@@ -115,7 +115,7 @@ fn expected_growth_is_near_the_real_one_where_matches_are_not_counted() {
         let mut session = Session::of_tag();
         run(&mut session, &format!(r#"SET $ {{"items":[{}],"x":0}}"#, items.join(",")));
         let command = lookup(format!("JSON.{name}").as_bytes()).unwrap().command;
-        let expected = session.store.growth_max(command, &[b"{t}", path.as_bytes(), value.as_bytes()]);
+        let expected = session.store.growth_max(0, command, &[b"{t}", path.as_bytes(), value.as_bytes()]);
         let before = session.store.logical_bytes();
         assert_eq!(run(&mut session, &format!("{name} {path} {value}")), "+OK");
         let grown = session.store.logical_bytes() - before;

@@ -137,7 +137,7 @@ fn random_writes_agree_with_the_model() {
 
             let words: Vec<_> = ["{t}"].into_iter().chain(args.split(' ')).map(str::as_bytes).collect();
             let command = lookup(format!("JSON.{name}").as_bytes()).unwrap().command;
-            let bytes_max = session.store.logical_bytes() + session.store.growth_max(command, &words);
+            let bytes_max = session.store.logical_bytes() + session.store.growth_max(0, command, &words);
             let reply = run(&mut session, &format!("{name} {args}"));
             assert!(session.store.logical_bytes() <= bytes_max, "{case}");
 

@@ -144,7 +144,7 @@ impl History {
         for number in 0..transactions {
             self.now_ms += self.below(8);
             if self.snapshot.is_none() && self.below(2) == 0 {
-                self.replicas[1].snapshot_begin();
+                self.replicas[1].snapshot_begin(ringfort_resp::level::NEWEST);
                 self.snapshot = Some(RunningSnapshot { bytes: Vec::new(), digest: self.model.digest() });
             }
             // Several transactions share a log entry, and with it the numbering of their changes.

@@ -118,7 +118,7 @@ fn a_hold_of_level_7_takes_whole_slots_and_keeps_them() {
     p.leader = PartitionMachine::new(SLOTS.0, SLOTS.1);
     let mut builder = EntryBuilder::default();
     builder.push(&op(OpKind::Command, &hold_keys(1, "b {b}x")));
-    assert_eq!(p.apply(&builder.finish_at(7, p.now_ms, 0)), ["Granted"]);
+    assert_eq!(p.apply(&builder.finish(7, p.now_ms, 0)), ["Granted"]);
     assert_eq!(p.write("INCR {b}y"), WAITS);
 }
 

@@ -176,7 +176,7 @@ fn a_hold_of_an_older_level_has_no_moment() {
         let (mut builder, mut granted) = (EntryBuilder::default(), Vec::new());
         builder.push(&op(OpKind::Command, &command("SET f v PX 50")));
         builder.push(&op(OpKind::Command, &hold(1, "f")));
-        p.apply(&builder.finish_at(level, p.now_ms, p.index));
+        p.apply(&builder.finish(level, p.now_ms, p.index));
         p.leader.answer_grant(&mut granted);
         assert_eq!(grant_time(&granted), (level > level::BOUNDS).then_some(p.now_ms));
         assert_eq!(p.try_ahead(TryOptions::default(), &[], &queued(&["EXISTS f"])).replies, replies);

@@ -218,7 +218,7 @@ fn a_snapshot_with_a_member_from_beyond_its_index_is_refused() {
 fn a_step_is_malformed_below_its_level() {
     let (mut machine, mut builder) = (PartitionMachine::new(SLOTS.0, SLOTS.1), EntryBuilder::default());
     builder.push(&op(OpKind::Command, &hold(1, "b")));
-    let (entry, mut answered) = (builder.finish_at(level::BOUNDS - 1, 1, 1), Answered::default());
+    let (entry, mut answered) = (builder.finish(level::BOUNDS - 1, 1, 1), Answered::default());
     machine.apply_entry(&mut Turns::new(1), 1, &entry, &mut answered).unwrap();
     assert_eq!(answered.at_once, ["-ERR malformed command"]);
 }

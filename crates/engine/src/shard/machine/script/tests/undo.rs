@@ -86,7 +86,8 @@ impl Partition {
         let mut builder = EntryBuilder::default();
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
         self.index += 1;
-        let (entry, mut turns) = (builder.finish(self.now_ms, self.index), Turns::new(self.steps));
+        let (entry, mut turns) =
+            (builder.finish(ringfort_wire::FEATURE_LEVEL, self.now_ms, self.index), Turns::new(self.steps));
         let (digest, mut snapshot, mut is_written, mut out) =
             (self.machine.digest(), Vec::new(), false, None);
         self.machine.snapshot_begin();
@@ -336,7 +337,7 @@ fn entries_of_level_6_keep_their_rules() {
         let Status::Done(reply) = status else { panic!("{status:?}") };
         replies.push(shown(reply));
     };
-    machine.apply(1, &builder.finish_at(level::SCRIPTS, 1000, 1), answer).unwrap();
+    machine.apply(1, &builder.finish(level::SCRIPTS, 1000, 1), answer).unwrap();
     assert_eq!(
         replies,
         ["$1|0", "$1|0", "-ERR reply nested too deep", "$1|3", "$9|ERR xread", "$8|ERR This", ":0"]

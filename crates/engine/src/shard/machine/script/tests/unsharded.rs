@@ -101,7 +101,7 @@ fn earlier_levels_know_no_unsharded_database() {
             Status::Done(bytes) => reply = shown(bytes),
             other => panic!("{other:?}"),
         };
-        machine.apply(index, &builder.finish_at(level::BOUNDS - 1, 1000, 1), answer).unwrap();
+        machine.apply(index, &builder.finish(level::BOUNDS - 1, 1000, 1), answer).unwrap();
         reply
     };
     for body in [line(16, "SET k v"), line(16, "INCR k"), script(16, "return 1")] {

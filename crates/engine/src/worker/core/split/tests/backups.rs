@@ -73,7 +73,12 @@ fn a_parents_pin_outlives_its_files_beside_that_of_the_child_with_its_number() {
     let after = Probe::of_reply(&node.ask(child, Request::Probe)).unwrap();
     for (partition, cut) in [(child, after), (parent, before)] {
         let count = node.map().partitions_after(splits_of(partition.0)).unwrap();
-        let mut replay = Replay::new(count, partition, node.pin(partition, &cut));
+        let mut replay = Replay::new(
+            ringfort_ring::internal::ImpliedTags::NONE,
+            count,
+            partition,
+            node.pin(partition, &cut),
+        );
         let piece = node.ask(partition, Request::Read { backup: 1, offset: 0, bytes: 1 << 16 });
         replay.push(piece.as_bytes().unwrap()).unwrap();
         replay.finish(&cut).unwrap();
