@@ -17,7 +17,7 @@ impl Dialect {
     pub(crate) const VALKEY_VERSION: u16 = 80;
 
     /// Returns the dialect that uses an RDB version, or `None` if the version is not supported.
-    pub(crate) fn of_version(version: u16) -> Option<Self> {
+    pub fn of_version(version: u16) -> Option<Self> {
         match version {
             0..=Self::REDIS_VERSION_MAX => Some(Self::Redis),
             Self::VALKEY_VERSION => Some(Self::Valkey),

@@ -17,11 +17,10 @@
 mod crc;
 mod dialect;
 mod error;
+mod features;
 pub mod file;
 pub mod functions;
 mod input;
-#[doc(hidden)]
-pub mod internal;
 mod lzf;
 mod module;
 mod number;
@@ -35,8 +34,11 @@ pub mod write;
 
 pub use dialect::Dialect;
 pub use error::{PayloadError, ReadError};
+pub use features::Features;
 pub use file::{FileError, FileLimits, FileReader, KeyRecord, Record};
-pub use payload::{dump, restore};
+pub use module::{FieldReader, FieldWriter, ModuleKey, ModuleType};
+pub use packed::Backlen;
+pub use payload::{dump, dump_stream, restore};
 pub use stream::{Stream, StreamConsumer, StreamEntries, StreamGroup, StreamId, StreamPending};
 pub use texts::Texts;
 pub use value::{Hash, SortedSet, Value};

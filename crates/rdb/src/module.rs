@@ -173,8 +173,9 @@ impl FieldWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::payload::Foreign;
     use crate::write::file::{self, Format};
-    use crate::{FileLimits, FileReader, internal::take_module_key, payload::Foreign};
+    use crate::{FileLimits, FileReader};
 
     #[test]
     fn a_key_of_a_file_becomes_a_payload() {
@@ -190,7 +191,7 @@ mod tests {
             reader.push(&bytes);
             assert!(reader.next_record().is_err());
             assert_eq!(reader.foreign(), Some(&Foreign::Module(name.to_owned())));
-            let key = take_module_key(&mut reader).unwrap();
+            let key = reader.take_module_key().unwrap();
             assert_eq!((ModuleType::of(&key.payload), key.expires_ms), (Some(module), Some(7)));
             let mut fields = FieldReader::of(&Parts::extended(&key.payload, 0).unwrap()).unwrap();
             assert_eq!((fields.integer(), fields.double()), (Ok(u64::MAX), Ok(0.5)));

@@ -14,17 +14,12 @@ mod stream;
 pub use foreign::Foreign;
 pub use stream::StreamPieces;
 
-use crate::{
-    Dialect, PayloadError, ReadError, Value,
-    crc::crc64,
-    input::Input,
-    read::{
-        Counted,
-        packed::{Packed, PackedParts},
-        read_value,
-    },
-    write,
-};
+use crate::crc::crc64;
+use crate::input::Input;
+use crate::read::packed::{Packed, PackedParts};
+use crate::read::{Counted, read_value};
+use crate::write::file::Format;
+use crate::{Backlen, Dialect, PayloadError, ReadError, Stream, Value, write};
 
 /// Maximum size of a packed collection that [`Parts::new`] reads. With their usual settings, servers write at most 70 KiB.
 pub const PACKED_BYTES_MAX: usize = 2 << 20;
@@ -37,6 +32,18 @@ pub fn dump(value: &Value, dialect: Dialect) -> Vec<u8> {
     let mut out = vec![code];
     write::value(value, dialect, &mut out);
     write::seal(version, &mut out);
+    out
+}
+
+/// Encodes a stream as a DUMP payload for a server that reads files of `format`. Released entries need Redis 8.8.
+pub fn dump_stream(stream: &Stream, format: Format, width: Backlen) -> Vec<u8> {
+    let code = match stream.has_released() {
+        true => write::stream::CODE_WITH_RELEASED,
+        false => write::stream::code(format != Format::Common),
+    };
+    let mut out = vec![code];
+    write::stream::write_for(stream, format, width, &mut out);
+    write::seal(write::version_of(code), &mut out);
     out
 }
 
@@ -232,6 +239,11 @@ impl<'a> Parts<'a> {
                 }
             }
         }
+    }
+
+    /// Sets whether a payload may have [short](crate::Backlen::Short) backlens, as it may by default.
+    pub fn take_short_backlens(&mut self, takes: bool) {
+        self.takes_short_backlens = takes;
     }
 }
 

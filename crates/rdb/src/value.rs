@@ -21,6 +21,19 @@ pub enum Value {
     Stream(Box<Stream>),
 }
 
+impl Value {
+    /// The total length of a value's strings. Of a stream it counts only the entries.
+    pub fn text_bytes(&self) -> usize {
+        match self {
+            Self::String(string) => string.len(),
+            Self::List(texts) | Self::Set(texts) => texts.text_bytes(),
+            Self::Hash(hash) => hash.texts.text_bytes(),
+            Self::SortedSet(set) => set.members.text_bytes(),
+            Self::Stream(stream) => stream.entries.iter().flat_map(|(_, texts)| texts).map(<[u8]>::len).sum(),
+        }
+    }
+}
+
 /// A hash whose fields may expire. A decoded hash has no duplicate fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hash {

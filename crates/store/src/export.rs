@@ -4,8 +4,8 @@
 
 use std::io::{self, Write};
 
-use ringfort_rdb::internal::{Backlen, Features, ModuleType};
 use ringfort_rdb::write::{self, code, file};
+use ringfort_rdb::{Backlen, Features, ModuleType};
 
 use crate::{
     Store,

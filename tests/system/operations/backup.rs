@@ -9,13 +9,14 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::tool::{ringfort, stdout_of, subcommand};
 use crate::support::wait::{equals, eventually};
-use ringfort_rdb::{FileError, FileLimits, FileReader, Record, Value, internal::take_module_key};
+use ringfort_rdb::{FileError, FileLimits, FileReader, Record, Value};
 use ringfort_testing::redis::Redis;
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 
 const ACCOUNTS: u32 = 24;
 
@@ -37,7 +38,7 @@ impl Content {
                 Ok(Record::Key(key)) => (key.key, (key.value, key.expires_ms)),
                 // `Value` has no variant for a document or a filter, so its payload stands for it.
                 Err(FileError::Key { key, .. }) => {
-                    let module = take_module_key(&mut reader).expect("an intact value");
+                    let module = reader.take_module_key().expect("an intact value");
                     (key, (Value::String(module.payload), module.expires_ms))
                 }
                 Ok(Record::Function(code)) => {

@@ -1,10 +1,9 @@
 //! What the target of a feed can take. A replica reports no error to its primary, so the feed must know that beforehand.
 
-use ringfort_rdb::internal::{Backlen, Features, ModuleType, dump_stream};
 use ringfort_rdb::payload::restore_extended;
 use ringfort_rdb::write::file::Format;
 use ringfort_rdb::write::{code, stream};
-use ringfort_rdb::{self as rdb, Value};
+use ringfort_rdb::{self as rdb, Backlen, Features, ModuleType, Value, dump_stream};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_script::internal::OtherServer;
 

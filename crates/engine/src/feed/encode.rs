@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use ringfort_rdb::internal::{Features, ModuleType};
+use ringfort_rdb::{Features, ModuleType};
 use ringfort_resp::{Command, write_command};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionId, SLOTS};

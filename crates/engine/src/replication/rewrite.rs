@@ -294,7 +294,7 @@ fn declare_known_version(payload: &mut Vec<u8>) {
     const VALKEY: u16 = 80;
     let Some((value, &[low, high, ..])) = payload.split_last_chunk::<10>() else { return };
     let (len, version) = (value.len(), u16::from_le_bytes([low, high]));
-    if !ringfort_rdb::internal::is_known_version(version) {
+    if ringfort_rdb::Dialect::of_version(version).is_none() {
         payload.truncate(len);
         ringfort_rdb::write::seal(if version < VALKEY { REDIS } else { VALKEY }, payload);
     }

@@ -294,4 +294,9 @@ impl FileReader {
         self.record = None;
         Ok(Some(end))
     }
+
+    /// Takes the key of the latest [`FileError::Key`], if it was rejected only for its [`ModuleType`](crate::ModuleType).
+    pub fn take_module_key(&mut self) -> Option<ModuleKey> {
+        self.module_key.take()
+    }
 }

@@ -45,6 +45,11 @@ impl StreamPieces<'_> {
     pub fn is_at_released(&self) -> bool {
         self.cursor.is_at_released()
     }
+
+    /// Sets whether the groups of a stream from before Redis 7.0 get a count of read entries, as they do by default.
+    pub fn derive_entries_read(&mut self, derives: bool) {
+        self.cursor.derives_entries_read = derives;
+    }
 }
 
 impl Iterator for StreamPieces<'_> {

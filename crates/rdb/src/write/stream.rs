@@ -28,12 +28,8 @@ pub fn code(has_consumers: bool) -> u8 {
     if has_consumers { super::code::STREAM } else { super::code::STREAM_OF_7_0 }
 }
 
-/// Writes entries as blocks, and returns the number of blocks.
-pub fn blocks(entries: &StreamEntries, out: &mut Vec<u8>) -> u64 {
-    blocks_of_width(entries, Backlen::Padded, out)
-}
-
-pub(crate) fn blocks_of_width(entries: &StreamEntries, width: Backlen, out: &mut Vec<u8>) -> u64 {
+/// Writes entries as blocks with backlens of this width, and returns the number of blocks.
+pub fn blocks(entries: &StreamEntries, width: Backlen, out: &mut Vec<u8>) -> u64 {
     let blocks = split_into_blocks(entries);
     for (id, entries) in &blocks {
         text(&id.to_be_bytes(), out);
@@ -88,7 +84,7 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
 
 pub(crate) fn write_for(stream: &Stream, format: Format, width: Backlen, out: &mut Vec<u8>) {
     len(split_into_blocks(&stream.entries).len() as u64, out);
-    blocks_of_width(&stream.entries, width, out);
+    blocks(&stream.entries, width, out);
     let first_id = stream.entries.iter().next().map_or(StreamId::MIN, |(id, _)| id);
     counters(
         stream.entries.len() as u64,

@@ -1,7 +1,7 @@
 //! The built-in types that Redis has as modules. Clients look for them in MODULE LIST, HELLO and INFO.
 
 use crate::{Args, Host};
-use ringfort_rdb::internal::ModuleType;
+use ringfort_rdb::ModuleType;
 use ringfort_resp::{Command, ReplyWriter, level};
 
 /// The version of Redis's modules whose replies Ringfort gives, 8.8.0.

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_rdb::{Value, internal::ModuleType, payload::restore_extended};
+use ringfort_rdb::payload::restore_extended;
+use ringfort_rdb::{ModuleType, Value};
 use ringfort_resp::internal::{EffectRule, Effects};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands};
 use ringfort_testing::Rng;

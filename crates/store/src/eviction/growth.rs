@@ -1,7 +1,7 @@
 //! Bounds how much a command can grow the keyspace, so that the leader can evict enough keys before it proposes the
 //! command.
 
-use ringfort_rdb::{Value, internal::FieldReader};
+use ringfort_rdb::{FieldReader, Value};
 use ringfort_resp::{Command, level};
 
 use crate::{

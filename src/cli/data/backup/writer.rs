@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use ringfort_rdb::internal::{Backlen, Features, ModuleType};
 use ringfort_rdb::write::file::{self as records, Format};
+use ringfort_rdb::{Backlen, Features, ModuleType};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_script::internal::OtherServer;
 use ringfort_store::Exported;

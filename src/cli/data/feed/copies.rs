@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::{Condvar, Mutex};
 use ringfort_net::logging;
-use ringfort_rdb::internal::Features;
+use ringfort_rdb::Features;
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write::file as records;
 use ringfort_store::Exported;

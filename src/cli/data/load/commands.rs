@@ -96,7 +96,7 @@ impl Sink for Batch {
 /// Returns a value's number of elements, and the bytes of their texts. A stream's groups, consumers and pending entries
 /// count as elements.
 pub(super) fn extent(value: &Value) -> (usize, usize) {
-    let bytes = ringfort_rdb::internal::text_bytes(value);
+    let bytes = value.text_bytes();
     match value {
         Value::String(_) => (1, bytes),
         Value::List(texts) | Value::Set(texts) => (texts.len(), bytes),

@@ -130,7 +130,7 @@ pub(super) fn cut_off(len: u64) -> anyhow::Error {
 
 /// Says that a file's version is unknown, if it is.
 pub(super) fn unknown_version(version: u16) -> Option<String> {
-    (!ringfort_rdb::internal::is_known_version(version)).then(|| {
+    (ringfort_rdb::Dialect::of_version(version).is_none()).then(|| {
         format!("the file has RDB version {version}, which is newer than those of Redis 8.8 (14) and Valkey 9.1 (80)")
     })
 }

@@ -173,7 +173,7 @@ pub(in crate::cli) fn excess(key: &[u8], content: &Content) -> Option<String> {
         Value::String(string) => over("a string", string.len(), VALUE_BYTES_MAX),
         // No element can exceed a limit that the whole collection keeps.
         Value::List(_) | Value::Set(_) | Value::SortedSet(_) | Value::Hash(_)
-            if ringfort_rdb::internal::text_bytes(value) <= VALUE_BYTES_MAX.min(ENTRY_BYTES_MAX) =>
+            if value.text_bytes() <= VALUE_BYTES_MAX.min(ENTRY_BYTES_MAX) =>
         {
             None
         }

@@ -2,9 +2,8 @@
 
 use std::borrow::Cow;
 
-use ringfort_rdb::internal::ModuleType;
 use ringfort_rdb::payload::restore_extended;
-use ringfort_rdb::{Dialect, PayloadError, Value};
+use ringfort_rdb::{Dialect, ModuleType, PayloadError, Value};
 use ringfort_store::internal::restored_len;
 
 use super::{commands, records};

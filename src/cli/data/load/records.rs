@@ -2,8 +2,7 @@
 
 use std::io::{ErrorKind, Read as _, Seek as _};
 
-use ringfort_rdb::internal::{ModuleKey, take_module_key};
-use ringfort_rdb::{FileError, FileLimits, FileReader, ReadError, Record};
+use ringfort_rdb::{FileError, FileLimits, FileReader, ModuleKey, ReadError, Record};
 use ringfort_ring::slot_of;
 use ringfort_session::functions::named;
 
@@ -129,7 +128,7 @@ fn take_records(
             Err(FileError::Key { error: ReadError::Empty, .. }) => {}
             Err(error) => {
                 if let FileError::Key { key, .. } = &error
-                    && let Some(ModuleKey { payload, expires_ms }) = take_module_key(reader)
+                    && let Some(ModuleKey { payload, expires_ms }) = reader.take_module_key()
                 {
                     let value = Content::decode(&payload)?;
                     let record =

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_client::terminal::escape;
-use ringfort_rdb::internal::ModuleType;
-use ringfort_rdb::{FileReader, Value};
+use ringfort_rdb::{FileReader, ModuleType, Value};
 use ringfort_session::functions::{examine, named};
 use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library};
 use serde::Serialize;

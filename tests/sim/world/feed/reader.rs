@@ -2,7 +2,6 @@
 
 use ringfort_engine::feed::{BacklogReader, Extent};
 use ringfort_engine::log::MemDisk;
-use ringfort_rdb::internal::take_module_key;
 use ringfort_rdb::write::file::{self, Format};
 use ringfort_rdb::{Dialect, FileError, FileLimits, FileReader, Record, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands, reply};
@@ -164,7 +163,7 @@ pub(super) fn contents<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Conte
             Ok(Some(Record::Key(record))) => (record.key, record.expires_ms, Content::Plain(record.value)),
             Ok(_) => return all,
             Err(FileError::Key { key, .. }) => {
-                let module_key = take_module_key(&mut reader).expect("a document or a filter");
+                let module_key = reader.take_module_key().expect("a document or a filter");
                 (key, module_key.expires_ms, Content::Payload(module_key.payload))
             }
             Err(error) => panic!("an export cannot be read: {error}"),

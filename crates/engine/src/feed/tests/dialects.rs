@@ -1,7 +1,6 @@
 //! What each target gets, and what stops its feed.
 
-use ringfort_rdb::internal::{FieldWriter, ModuleType};
-use ringfort_rdb::{self as rdb, Hash, Stream, StreamId, Value};
+use ringfort_rdb::{self as rdb, FieldWriter, Hash, ModuleType, Stream, StreamId, Value};
 
 use super::*;
 

@@ -2,12 +2,10 @@
 
 pub(in crate::commands) mod modules;
 
-use ringfort_rdb::{
-    self as rdb, PayloadError, ReadError,
-    internal::{Backlen, FieldReader},
-    payload::{Checksum, Foreign, Parts, StreamPieces},
-    write::{self, code, file::Format},
-};
+use ringfort_rdb::payload::{Checksum, Foreign, Parts, StreamPieces};
+use ringfort_rdb::write::file::Format;
+use ringfort_rdb::write::{self, code};
+use ringfort_rdb::{self as rdb, Backlen, FieldReader, PayloadError, ReadError};
 use ringfort_resp::{ReplyWriter, level};
 
 use crate::{
@@ -299,7 +297,7 @@ pub(crate) fn open_stream(payload: &[u8], level: u16) -> Option<(Parts<'_>, Stre
 
 /// Makes a payload reject the backlens that older replicas of a partition at `level` reject.
 fn for_level(mut parts: Parts<'_>, level: u16) -> Parts<'_> {
-    rdb::internal::take_short_backlens(&mut parts, level >= level::internal::LISTPACK_WIDTHS);
+    parts.take_short_backlens(level >= level::internal::LISTPACK_WIDTHS);
     parts
 }
 

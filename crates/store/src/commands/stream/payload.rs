@@ -1,12 +1,10 @@
 //! Serialises streams for DUMP and rebuilds them for RESTORE, in pieces so that the work can pause.
 
-use ringfort_rdb::{
-    PayloadError, ReadError, StreamEntries, StreamPending, Texts,
-    internal::{derive_entries_read, stream_blocks},
-    payload::StreamPieces,
-    stream::Piece,
-    write::{self, file::Format, stream as form},
-};
+use ringfort_rdb::payload::StreamPieces;
+use ringfort_rdb::stream::Piece;
+use ringfort_rdb::write::file::Format;
+use ringfort_rdb::write::{self, stream as form};
+use ringfort_rdb::{PayloadError, ReadError, StreamEntries, StreamPending, Texts};
 use ringfort_resp::level;
 
 use super::StreamError;
@@ -56,7 +54,7 @@ pub(in crate::commands) async fn serialize(
             batch.push(entry.id, &texts);
             bytes += entry.sum().bytes;
         }
-        blocks += stream_blocks(&batch, encoding.backlen(), &mut out);
+        blocks += write::stream::blocks(&batch, encoding.backlen(), &mut out);
         spend(encoding, &out, batch.len() * SEARCH + bytes as usize / BYTES_PER_STEP, pace)?.await;
     }
     // The number of blocks is known only now, so the header is inserted in front of them.
@@ -213,7 +211,7 @@ struct Builder {
 
 impl Builder {
     async fn add_all(&mut self, mut pieces: StreamPieces<'_>, pace: &mut Pace) -> Done {
-        derive_entries_read(&mut pieces, self.level >= level::internal::OLD_STREAM_LAG);
+        pieces.derive_entries_read(self.level >= level::internal::OLD_STREAM_LAG);
         let (mut memory, mut left) = (Vec::new(), pieces.bytes_left());
         while let Some(piece) = pieces.next() {
             match piece? {

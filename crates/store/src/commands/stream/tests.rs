@@ -384,7 +384,7 @@ fn a_key_that_is_named_many_times_makes_no_long_step() {
 fn deleted_entries_of_a_payload_count_as_work() {
     let (mut entries, mut block) = (rdb::StreamEntries::default(), Vec::new());
     entries.push(id(1), ["f", "v".repeat(10_000).as_str()]);
-    rdb::write::stream::blocks(&entries, &mut block);
+    rdb::write::stream::blocks(&entries, rdb::Backlen::Padded, &mut block);
     // The counts of live and deleted entries precede the field name, and the first entry's flags follow it.
     let name = block.iter().position(|byte| *byte == b'f').unwrap();
     (block[name - 7], block[name - 5], block[name + 4]) = (0, 1, 3);

@@ -11,8 +11,8 @@
 use std::borrow::Cow;
 
 use ringfort_json::internal::{self as json, Budget, Builder, Document};
-use ringfort_rdb::internal::{FieldReader, FieldWriter, ModuleType};
-use ringfort_rdb::{PayloadError, ReadError, payload::Parts};
+use ringfort_rdb::payload::Parts;
+use ringfort_rdb::{FieldReader, FieldWriter, ModuleType, PayloadError, ReadError};
 use ringfort_resp::level;
 
 use super::PART_BYTES_MAX;

@@ -222,7 +222,8 @@ fn a_number_of_valkey_is_refused_instead_of_rounded() {
 
 #[test]
 fn the_estimate_covers_a_short_document_that_grows_much() {
-    use ringfort_rdb::{internal::FieldReader, payload::Parts};
+    use ringfort_rdb::FieldReader;
+    use ringfort_rdb::payload::Parts;
 
     use super::modules::{estimated_len, restored_len};
 
@@ -392,7 +393,7 @@ fn short_backlens_are_restored_only_from_their_level_on() {
     let (mut entries, mut stream) = (rdb::StreamEntries::default(), vec![19, 1]);
     let id = rdb::StreamId { ms: 1, seq: 1 };
     entries.push(id, &[&b"f"[..], &text].into_iter().collect::<rdb::Texts>());
-    rdb::internal::stream_blocks(&entries, rdb::internal::Backlen::Short, &mut stream);
+    write::stream::blocks(&entries, rdb::Backlen::Short, &mut stream);
     write::stream::counters(1, [id, id, rdb::StreamId::MIN], 1, &mut stream);
     write::len(0, &mut stream);
 
@@ -420,7 +421,7 @@ fn a_stream_from_before_redis_7_gets_the_lag_that_redis_derives() {
         [(2, ":0", ":4"), (4, ":1", ":3"), (8, "$-1", "$-1"), (10, ":3", ":1"), (12, "$-1", "$-1")]
     {
         let mut value = vec![15, 1];
-        write::stream::blocks(&entries, &mut value);
+        write::stream::blocks(&entries, rdb::Backlen::Padded, &mut value);
         // Three entries, the last ID 10-0, and one group without consumers.
         value.extend([3, 10, 0, 1, 1, b'g', delivered, 0, 0, 0]);
         let payload = sealed(9, &value);
