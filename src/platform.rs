@@ -8,8 +8,8 @@ use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 
-use ringfort_net::internal::sysctl;
-use ringfort_resp::internal::is_portable;
+use ringfort_net::sysctl;
+use ringfort_resp::is_portable;
 use rustix::fs::{AtFlags, CWD};
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 

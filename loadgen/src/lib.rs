@@ -10,9 +10,6 @@
 //! - [`report`] presents the results of [`load`] or [`compare`] as text, JSON or one HTML file.
 //! - [`cli`] is the command line, and [`terminal`] escapes what it prints of a server.
 //! - [`reply`], [`encode`], [`conn`] and [`routes`] are a minimal Redis client, and [`tls`] encrypts it.
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 pub mod check;
 pub mod cli;
@@ -32,11 +29,5 @@ pub mod routes;
 pub mod serial;
 mod server;
 
+pub use replay::{Options as ReplayOptions, ReplaySummary};
 pub use ringfort_client::{terminal, tls};
-
-/// Items for the other crates of Ringfort. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::cli::embedded::{ConfigTarget, Tool};
-    pub use crate::replay::{Options as ReplayOptions, ReplaySummary};
-}

@@ -4,7 +4,7 @@ use std::io;
 use std::process::Command;
 use std::time::Duration;
 
-use ringfort_resp::internal::is_portable;
+use ringfort_resp::is_portable;
 
 /// The finest timer that the system can poll together with sockets.
 pub(crate) enum Timer {

@@ -4,9 +4,9 @@ use std::io;
 use std::time::Duration;
 
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
-use ringfort_resp::internal::{parse_moved, parse_redirect};
 use ringfort_resp::reply::{self, Value};
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_resp::{parse_moved, parse_redirect};
+use ringfort_ring::ImpliedTags;
 use ringfort_ring::slot::{SLOTS, Slot};
 use tokio::time::Instant;
 

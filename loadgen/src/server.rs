@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use ringfort_resp::reply::Value;
 use tokio::time::Instant;
 

@@ -14,8 +14,7 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::Slots;
 use ringfort_session::hub::{Hub, InternalCommand};
 use ringfort_session::link::{Failure, LinkId};
-use ringfort_wire::distributed::step_of;
-use ringfort_wire::internal::HoldReport;
+use ringfort_wire::distributed::{HoldReport, step_of};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, FrameKind, Reply, Status, WireError, level};
@@ -54,7 +53,6 @@ impl Forwarder {
 
     /// Uses exactly the `open` links from now on: each is a node, one of its workers, and its number of workers. A link
     /// to a node that no map has named yet is ignored, so call this after [`Self::follow_map`] too.
-    #[doc(hidden)]
     pub fn set_links<'a>(&mut self, open: impl Iterator<Item = (&'a NodeId, u16, u16)>) {
         let open: BTreeMap<_, _> = open
             .filter_map(|(node, worker, workers)| Some((self.upstream.link_to(node, worker)?, workers)))
@@ -125,7 +123,6 @@ impl Forwarder {
     ///
     /// # Errors
     /// The frame is malformed. The caller should drop the link.
-    #[doc(hidden)]
     pub fn handle_frame(
         &mut self,
         (node, worker): (&NodeId, u16),

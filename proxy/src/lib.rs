@@ -19,9 +19,6 @@
 //! The reply comes back through `Proxy::link_reply`.
 //!
 //! A node uses the lanes, through a [`forwarder`], for the commands that its own hub sends to other nodes.
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 pub mod core;
 pub mod forwarder;

@@ -22,37 +22,30 @@ mod readiness;
 mod stop_check;
 mod worker;
 
+pub use builder::ProxyBuilder;
+pub use first_map::{MapSource, give_map};
+pub use handover::Handover;
+pub use identity::ExpectedCluster;
 pub use listen::listen_among;
+pub use stop_check::{StopCheck, UnconfirmedWrites};
 pub use worker::{NewWorker, ProxyWorker};
 
-/// Items for the other crates of Ringfort. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::builder::ProxyBuilder;
-    pub use super::first_map::{MapSource, give_map};
-    pub use super::handover::Handover;
-    pub use super::identity::ExpectedCluster;
-    pub use super::stop_check::{StopCheck, UnconfirmedWrites};
+/// How long after the signal a stopping proxy or node waits for blocking pops, whose elements only it can put back.
+pub const POPS_GRACE: Duration = Duration::from_secs(15);
 
-    /// How long after the signal a stopping proxy or node waits for blocking pops, whose elements only it can put back.
-    pub const POPS_GRACE: core::time::Duration = core::time::Duration::from_secs(15);
-}
-
-use builder::ProxyBuilder;
 use core::net::SocketAddr;
 use core::time::Duration;
 use listen::serve_each;
 use ringfort_net::access_lease::{LeaseKeeper, LeasedPort};
 use ringfort_net::directory::Directory;
 use ringfort_net::http::{self, Request, Response};
-use ringfort_net::internal::{LeaderContact, Registration, serve_cluster_queries};
 use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::system::{boot_us, random};
 use ringfort_net::tls::{self, Tls};
+use ringfort_net::{LeaderContact, Registration, serve_cluster_queries};
 use ringfort_session::advertised::Advertised;
-use ringfort_session::clients::{Clients, ConnectionPermit};
-use ringfort_session::internal::SentinelRole;
+use ringfort_session::clients::{Clients, ConnectionPermit, SentinelRole};
 use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::io;
@@ -157,7 +150,7 @@ struct Shared {
     clients: Arc<Clients>,
     /// See [`ProxyBuilder::started_with`].
     started_with: Option<String>,
-    map_source: first_map::MapSource,
+    map_source: MapSource,
     /// The newest cluster map.
     maps: control::Maps,
     /// Asks the map fetcher to try another node.
@@ -331,7 +324,7 @@ async fn accept_and_fetch(
 
 /// Answers the cluster queries of other processes, and keeps the access lease, until `work` ends.
 async fn stay_registered(shared: &Shared, work: impl Future<Output = ()>) {
-    let (is_in_node, now_us) = (matches!(shared.map_source, first_map::MapSource::Node), || shared.now_us());
+    let (is_in_node, now_us) = (matches!(shared.map_source, MapSource::Node), || shared.now_us());
     let registration = Registration { process: shared, address: shared.addr, is_in_node, now_us: &now_us };
     // The keeper notices if the map is refused.
     let take_map = |map| drop(control::take_map(map, &shared.maps));

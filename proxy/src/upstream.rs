@@ -368,7 +368,7 @@ impl Upstream {
 
     /// Adopts a map if it is newer, and of the same cluster or its successor. Returns whether it was adopted.
     pub(crate) fn update_map(&mut self, map: ClusterMap) -> bool {
-        if self.map.as_ref().is_some_and(|old| !ringfort_wire::internal::replaces(&map, old)) {
+        if self.map.as_ref().is_some_and(|old| !ringfort_wire::map::succession::replaces(&map, old)) {
             return false;
         }
         // Removed nodes keep their entries, because link ids and `Partition::leader` are indices into `nodes`.

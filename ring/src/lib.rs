@@ -18,12 +18,7 @@ pub use slot::{
     PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES, slot_in, slot_of,
     slot_of_pattern, unsharded_slot,
 };
-
-/// What Ringfort's other crates need. It is not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::tags::{ImpliedTags, ImpliedTagsError};
-}
+pub use tags::{ImpliedTags, ImpliedTagsError};
 
 /// A node's name from the config file. Names are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]

@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
-use ringfort_wire::internal::LeaseStep;
-use ringfort_wire::map::{DurabilityStep, MapGroup};
+use ringfort_wire::map::{DurabilityStep, LeaseStep, MapGroup};
 use ringfort_wire::{ClusterMap, MetaChange};
 
 use super::access::find::{Proposal, Target, address_of, connect, description, query_json};
@@ -22,10 +21,10 @@ use super::status::{Moves, NodeState, Status, durability_sentence, split_progres
 use super::terminal::confirm::{Consent, announcement};
 use super::terminal::output::{ColorChoice, Style, bar, bytes, counted, cut, out, out_in_place, width};
 use crate::cli::terminal::waiting::{Muted, name_wait};
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::Config;
 pub(super) use pace::Pace;
-use ringfort_cluster::internal::split_plan::listed;
+use ringfort_cluster::config::Config;
+use ringfort_cluster::meta::plan::split::listed;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use steps::PlanSteps;
 
 /// Part of the meta group's error reply to a plan that was made from an outdated map.

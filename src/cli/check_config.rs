@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 
 use ringfort_session::protected_mode;
 
-use crate::config::{Config, ConfigError, LogConfig, NodeConfig, Place};
+use ringfort_cluster::config::{Config, ConfigError, LogConfig, NodeConfig, Place};
 
 use super::access::config_path::ConfigPath;
 use super::access::find::{in_parallel, resolve};
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn summarizes_a_file() {
-        let local = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
+        let local = Config::parse(ringfort_cluster::config::LOCAL_TOML, "local.toml").unwrap();
         assert_eq!(summary(&local), "cluster \"demo\", 3 nodes, 16 partitions, replicas 3");
     }
 

@@ -6,7 +6,7 @@ use clap::CommandFactory as _;
 
 use super::Cli;
 use super::terminal::output::out;
-use crate::config::reason;
+use ringfort_cluster::config::reason;
 
 /// Write the manual pages, one for each subcommand, into a folder.
 #[derive(Debug, clap::Args)]

@@ -55,7 +55,6 @@ pub struct Cli {
 
 impl Cli {
     /// Parses the arguments of this process, which may be those of `redis-server`. Exits if they are wrong.
-    #[doc(hidden)]
     pub fn of_process() -> Self {
         let args = up::single::for_clap(std::env::args_os().collect());
         Self::try_parse_from(&args).unwrap_or_else(|mut error| {
@@ -170,7 +169,7 @@ const EXIT_WRONG_USAGE: u8 = 2;
 /// Runs the selected subcommand, prints its error if it fails, and returns the exit code.
 pub fn run(cli: Cli) -> ExitCode {
     #[cfg(debug_assertions)]
-    ringfort_engine::internal::hosts::install();
+    ringfort_engine::failpoint::hosts::install();
     cli.command.prepare_process();
     let done = |result: anyhow::Result<()>| result.map(|()| ExitCode::SUCCESS);
     let result = match cli.command {
@@ -214,7 +213,7 @@ pub fn run(cli: Cli) -> ExitCode {
                     output::err(&output::labelled("error: ", line, std::io::stderr()));
                 }
             }
-            if error.is::<crate::node::GivenUp>() || error.is::<ringfort_engine::internal::Diverged>() {
+            if error.is::<crate::node::GivenUp>() || error.is::<ringfort_engine::shard::Diverged>() {
                 ExitCode::from(EXIT_GIVEN_UP)
             } else if error.is::<up::single::WrongUsage>() {
                 ExitCode::from(EXIT_WRONG_USAGE)

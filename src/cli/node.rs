@@ -9,9 +9,8 @@ use std::sync::Arc;
 
 use ringfort_ring::NodeId;
 
-use crate::config::Config;
 use crate::node::{MustRestart, NodeOptions};
-use ringfort_cluster::internal::StartKeys;
+use ringfort_cluster::config::{Config, StartKeys};
 
 use super::{default_data_dir, page, process};
 
@@ -78,7 +77,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());
     let flags = format!("--config {} --data-dir {}", args.config.display(), data_dir.display());
     ringfort_script::before_abort(move || {
-        if let Some(advice) = ringfort_engine::internal::skip::advice(&flags) {
+        if let Some(advice) = ringfort_engine::shard::skip::advice(&flags) {
             // Bypass the logger: the process aborts before the logging thread could write the line.
             let _ = writeln!(std::io::stderr(), "error: {advice}");
         }

@@ -6,12 +6,12 @@
 
 mod report;
 
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::Config;
+use ringfort_cluster::config::Config;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::http::{Request, Response};
 use ringfort_net::page::{Page, Process};
 use ringfort_ring::NodeId;
-use ringfort_session::viewers::internal::{Refusal, Viewer, page_json};
+use ringfort_session::viewers::{Refusal, Viewer, page_json};
 use ringfort_wire::ClusterMap;
 use serde::Serialize;
 use std::net::{IpAddr, SocketAddr};

@@ -17,14 +17,16 @@ use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
 use super::terminal::output::{ColorChoice, Style, counted, out, width};
 use crate::cli::terminal::waiting::name_wait;
-use crate::config::{Config, ConfigError, Place};
-use crate::meta::plan::{ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change};
 use restarts::Restarts;
-use ringfort_cluster::internal::split_plan::plan_split;
+use ringfort_cluster::config::{Config, ConfigError, Place};
+use ringfort_cluster::meta::plan::split::plan_split;
+use ringfort_cluster::meta::plan::{
+    ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change,
+};
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::LeaderPreference;
-use ringfort_wire::level::internal::LEADERS;
+use ringfort_wire::level::LEADERS;
+use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::settings::MAXMEMORY;
 pub(super) use settings::{SettingsMode, SettingsPlan};
 

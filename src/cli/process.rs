@@ -14,8 +14,8 @@ use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_session::open_files;
 use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit};
 
-use crate::config::{Config, LogConfig};
 use crate::platform;
+use ringfort_cluster::config::{Config, LogConfig};
 
 /// Environment variable that sets the log levels.
 const LOG_VARIABLE: &str = "RINGFORT_LOG";

@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use ringfort_proxy::server::internal::{ExpectedCluster, MapSource, ProxyBuilder};
-use ringfort_proxy::server::{ProxyOptions, TlsOptions};
+use ringfort_proxy::server::{ExpectedCluster, MapSource, ProxyBuilder, ProxyOptions, TlsOptions};
 
-use crate::config::Config;
-use ringfort_cluster::internal::StartKeys;
+use ringfort_cluster::config::{Config, StartKeys};
 
 use super::{page, process};
 
@@ -73,8 +71,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let seeds = config.nodes.iter().map(|node| node.advertised_peer()).collect();
     let metrics = args.page.map_or(proxy.metrics, |address| TcpListener::bind(address).ok().map(|_| address));
     let options = ProxyOptions { tls, workers, metrics, secret, ..ProxyOptions::new(proxy.listen, seeds) };
-    crate::failpoint::watch().context("the control file of failpoints")?;
-    let deadline_ms = crate::failpoint::limit("request_deadline_ms", options.deadline.as_millis() as u64);
+    ringfort_engine::failpoint::watch().context("the control file of failpoints")?;
+    let deadline_ms =
+        ringfort_engine::failpoint::limit("request_deadline_ms", options.deadline.as_millis() as u64);
     let options = ProxyOptions { deadline: Duration::from_millis(deadline_ms), ..options };
     let page = page::new(&config, &args.config, None, args.parent_pipe);
     let nodes = config.nodes.iter().map(|node| (node.id.clone(), node.advertised_peer())).collect();

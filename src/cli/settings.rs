@@ -13,9 +13,9 @@ use super::access::client::{AccessDenied, Client};
 use super::access::find::{Target, connect, in_parallel, query_json, resolve};
 use super::process::pause;
 use super::status::{NodeState, Status, fetch_status};
-use crate::clock::{Clock as _, SystemClock};
-pub(super) use ringfort_cluster::internal::settings::SettingValues;
-use ringfort_cluster::internal::settings::storable;
+pub(super) use ringfort_cluster::config::settings::SettingValues;
+use ringfort_cluster::config::settings::storable;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// The auxiliary field of a backup that holds its settings, as a JSON object of strings.
 pub(super) const AUX_NAME: &str = "ringfort-settings";

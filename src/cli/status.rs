@@ -23,11 +23,11 @@ use std::time::Duration;
 
 use super::access::find::{self, Target, in_parallel, query_node, try_each_address};
 use super::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
-use crate::clock::{Clock as _, SystemClock};
 use health::Health;
 pub(super) use health::durability_sentence;
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
 use merge::{check_id, merge};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 pub(super) use split::split_progress;
 
 /// Time between two refreshes with `--watch`.

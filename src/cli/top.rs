@@ -122,7 +122,7 @@ impl Source<'_> {
     fn connect(&self) -> anyhow::Result<Client> {
         let map = self.target.map(|map: &ClusterMap| map.epoch)?;
         anyhow::ensure!(
-            map.feature_level >= level::internal::CLUSTER_QUERIES,
+            map.feature_level >= level::CLUSTER_QUERIES,
             "the cluster's feature level {} has no `top`: use the status page, or see `ringfort upgrade`",
             map.feature_level
         );

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 
 use ringfort_net::logging::{self, Format};
 
-use crate::config::{Config, Durability};
+use ringfort_cluster::config::{Config, Durability};
 
 use super::access::find;
 use super::access::port_offset::PortOffset;
@@ -130,7 +130,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
     find::look_up_listeners(&config);
-    let crate::config::ProxyConfig { listen, metrics, .. } = proxy.looked_up()?;
+    let ringfort_cluster::config::ProxyConfig { listen, metrics, .. } = proxy.looked_up()?;
     config.load_tls(&file)?;
     anyhow::ensure!(
         proxy.has_plain_listen() || config.needs_tls(),
@@ -258,7 +258,7 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     let banner = ready::Banner {
         can_gather: map
             .as_ref()
-            .is_none_or(|map| map.feature_level.max(level::NEWEST_FINAL) >= level::internal::LEADERS),
+            .is_none_or(|map| map.feature_level.max(level::NEWEST_FINAL) >= level::LEADERS),
         durability: map.map_or(plan.config.cluster.durability, |map| Durability::of(map.fsync)),
         config: &plan.config,
         file: &plan.file,
@@ -389,7 +389,7 @@ mod tests {
 
     #[test]
     fn children_get_each_option_as_a_separate_argument() {
-        let config = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
+        let config = Config::parse(ringfort_cluster::config::LOCAL_TOML, "local.toml").unwrap();
         let plan = Plan {
             running: config.clone(),
             config,

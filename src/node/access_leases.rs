@@ -1,8 +1,8 @@
 //! The node's part in [access leases](ringfort_session::access_lease): it keeps its own, grants others, and reports on them.
 
 use super::control::Control;
-use crate::clock::{Clock as _, SystemClock};
 use anyhow::Context as _;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::access_lease::{LeaseKeeper, LeasedPort, needs_lease};
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{AccessReport, Grant, Grants, LeaseRequest, RENEW_US};

@@ -2,10 +2,10 @@
 
 use super::control::Control;
 use super::presence::PeerAddress;
-use crate::config::NodeConfig;
-use crate::meta::form::NOT_JOINED;
+use ringfort_cluster::config::NodeConfig;
 use ringfort_cluster::folders::{FolderState, shares_an_address};
-use ringfort_cluster::internal::addresses::{is_from_member, next_write};
+use ringfort_cluster::meta::addresses::{is_from_member, next_write};
+use ringfort_cluster::meta::form::NOT_JOINED;
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{ClusterMap, MetaChange, level};

@@ -3,8 +3,7 @@
 //! A node must write a little to start, to vote and to compact its logs. So it allocates some blocks while there is room, and
 //! frees them when there is none. They lie beyond the end of the empty lock file, so a copy of the data folder does not grow.
 
-use crate::worker::core::DISK_FREE_MIN;
-use ringfort_engine::internal::RESERVE_END_DIVISOR;
+use ringfort_engine::worker::core::{DISK_FREE_MIN, RESERVE_END_DIVISOR};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -33,7 +32,7 @@ fn try_adjust(lock: &File) -> io::Result<()> {
             BALLAST_BYTES >> 20
         );
     } else if !is_allocated && free >= DISK_FREE_MIN + 2 * BALLAST_BYTES {
-        ringfort_engine::internal::preallocate(lock, 0, BALLAST_BYTES)?;
+        ringfort_engine::preallocate(lock, 0, BALLAST_BYTES)?;
     }
     Ok(())
 }

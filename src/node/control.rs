@@ -7,26 +7,23 @@ use super::folder::Folder;
 use super::presence::PeerAddress;
 use super::settle::{LOADING, Unsettled};
 use super::witness::Witness;
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::Config;
-use crate::failpoint::{self, Point};
-use crate::meta::form::{self, NOT_FORMED, NOT_JOINED, Own, Step};
-use crate::worker::WorkerMessage;
-use crate::worker::shared::{LINKS_MAX, Links, Shared};
-use crate::worker::shell::{Inbox, Input};
+use ringfort_cluster::config::Config;
 use ringfort_cluster::folders::FolderState;
-use ringfort_engine::internal::AcceptedLink;
-use ringfort_engine::internal::refusals::STARTING;
-use ringfort_net::internal::{ProxyRegistry, decode_events};
+use ringfort_cluster::meta::form::{self, NOT_FORMED, NOT_JOINED, Own, Step};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::failpoint::{self, Point};
+use ringfort_engine::worker::WorkerMessage;
+use ringfort_engine::worker::shared::{LINKS_MAX, Links, Shared};
+use ringfort_engine::worker::shell::refusals::STARTING;
+use ringfort_engine::worker::shell::{AcceptedLink, Inbox, Input};
 use ringfort_net::link::{self, Link, PlainLimits};
-use ringfort_net::{faults, meta, peer, system};
+use ringfort_net::{ProxyRegistry, decode_events, faults, meta, peer, system};
 use ringfort_ring::NodeId;
-use ringfort_session::internal::journal;
-use ringfort_session::open_files;
+use ringfort_session::{journal, open_files};
 use ringfort_wire::frame::clock::ClockRequest;
 use ringfort_wire::frame::{self, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
-use ringfort_wire::internal::SettingsReport;
+use ringfort_wire::settings::SettingsReport;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, MetaChange, PeerSecret, level};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -561,7 +558,7 @@ impl Control {
                 Step::Form(mut map) => {
                     if let Some(password) = self.config.load_password()? {
                         anyhow::ensure!(
-                            level >= level::internal::USERS,
+                            level >= level::USERS,
                             "password_file needs this version on every node"
                         );
                         map.set_first_password(password.as_bytes());

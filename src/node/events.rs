@@ -10,12 +10,12 @@ mod moves;
 mod peers;
 
 use super::control::Control;
-use crate::clock::{Clock as _, SystemClock};
 use file::EventFile;
 use leaders::LeaderChanges;
 use peers::Peers;
-use ringfort_net::internal::{EVENTS_PAUSE, EventPublisher, until_next_look};
-use ringfort_session::internal::{Episode, Event, EventKind, journal};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::{EVENTS_PAUSE, EventPublisher, until_next_look};
+use ringfort_session::{Episode, Event, EventKind, journal};
 use ringfort_wire::MetaChange;
 use ringfort_wire::hello::Hello;
 use std::cell::Cell;

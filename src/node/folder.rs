@@ -32,14 +32,14 @@ pub(super) use rebuild::set_aside;
 pub(crate) use stopped::StoppedFolder;
 
 use super::witness::SeenFolders;
-use crate::failpoint::{self, Point};
-use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions, SyncJob, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE, PEERS_FILE};
 use note::Note;
 use parking_lot::Mutex;
-use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions};
-use ringfort_engine::internal::names::{is_recordings, is_segment, parse_snapshot_name};
+use ringfort_engine::failpoint::{self, Point};
+use ringfort_engine::files::{self, PathContext as _, Readers, ReplaceOptions};
+use ringfort_engine::log::names::{is_recordings, is_segment, parse_snapshot_name};
+use ringfort_engine::log::{FsDisk, LastStop, Log, LogError, LogOptions, SyncJob, parse_stored_id};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use serde::{Deserialize, Serialize};
@@ -442,7 +442,8 @@ impl Folder {
                 .with_context(|| format!("in {}", from.display()))?;
             for group in groups {
                 let (id, _) = parse_stored_id(group.group);
-                let (target, to) = &mut targets[usize::from(crate::worker::worker_of(GroupId(id), workers))];
+                let (target, to) =
+                    &mut targets[usize::from(ringfort_engine::worker::worker_of(GroupId(id), workers))];
                 target.copy_group(&log, &group)?;
                 copy_snapshots(&from, to, group.group)?;
                 failpoint::hit(Point::RehomeCopied)?;

@@ -2,7 +2,7 @@
 //! they lead.
 
 use super::control::Control;
-use crate::worker::shared::NodeState;
+use ringfort_engine::worker::shared::NodeState;
 use ringfort_ring::NodeId;
 use ringfort_wire::leads::{self, Leads};
 use ringfort_wire::{ClusterMap, FrameKind, frame};

@@ -2,15 +2,15 @@
 //! to that worker.
 
 use super::{ACCEPT_PAUSE, bind};
-use crate::config::{Config, NodeConfig};
-use crate::failpoint::{self, Point};
-use crate::worker::shared::Shared;
-use crate::worker::shell::{Inbox, Input};
+use ringfort_cluster::config::{Config, NodeConfig};
+use ringfort_engine::failpoint::{self, Point};
+use ringfort_engine::worker::shared::Shared;
+use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::tls::{self, Tls};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::TCP_KEEPALIVE;
 use ringfort_wire::map::WorkerPorts;
+use ringfort_wire::settings::TCP_KEEPALIVE;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;

@@ -1,6 +1,6 @@
 //! Warns if a node's share of `maxmemory` does not fit its machine or container.
 
-use crate::worker::Shared;
+use ringfort_engine::worker::Shared;
 use std::sync::Arc;
 
 /// The memory of a lightly loaded node besides its data.

@@ -2,17 +2,17 @@
 
 use super::key_history::KeyHistory;
 use super::settle::{LOADING, Unsettled};
-use crate::clock::{Clock as _, SystemClock};
-use crate::shard::GroupStatus;
-use crate::worker::shared::{NodeState, Shared};
-use crate::worker::status::{Durations, WorkerStatus};
 use parking_lot::Mutex;
-use ringfort_engine::internal::SlowReason;
-use ringfort_engine::internal::feed_reports::FeedStatus;
-use ringfort_engine::internal::import_reports::ImportStatus;
-use ringfort_engine::internal::totals::Totals;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::GroupStatus;
+use ringfort_engine::worker::SlowReason;
+use ringfort_engine::worker::feed_reports::FeedStatus;
+use ringfort_engine::worker::import_reports::ImportStatus;
+use ringfort_engine::worker::shared::{NodeState, Shared};
+use ringfort_engine::worker::status::{Durations, WorkerStatus};
+use ringfort_engine::worker::totals::Totals;
+use ringfort_net::LeaderContact;
 use ringfort_net::http::{Response, health};
-use ringfort_net::internal::LeaderContact;
 use ringfort_net::tls::{self, Tls};
 use ringfort_session::clients::Clients;
 use ringfort_session::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};

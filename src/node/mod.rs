@@ -26,14 +26,13 @@ mod succession;
 mod waiting;
 mod witness;
 
-use crate::config::Config;
 use anyhow::Context as _;
 pub(crate) use folder::{StoppedFolder, delete_data, kept_map, owner, read_map};
 pub(crate) use lifecycle::MustRestart;
 pub(crate) use lifecycle::standalone::{
     FirstLoad, OwnPorts, OwnServer, Save, StandaloneOptions, run_standalone,
 };
-use ringfort_cluster::internal::StartKeys;
+use ringfort_cluster::config::{Config, StartKeys};
 use ringfort_net::page::Page;
 use ringfort_net::tls::Tls;
 use ringfort_ring::NodeId;

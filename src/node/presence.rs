@@ -1,6 +1,6 @@
 //! Asks the nodes of a cluster, all at once, whether they run and which data folder and map they have.
 
-use crate::config::Config;
+use ringfort_cluster::config::Config;
 use ringfort_net::link::{self, Link};
 use ringfort_net::{next_finished, peer, resolver};
 use ringfort_ring::NodeId;

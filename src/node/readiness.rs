@@ -1,8 +1,8 @@
 //! Checks whether the node reaches any leader, for its health checks and its Sentinel port.
 
 use super::control::Control;
-use crate::shard::GroupStatus;
-use crate::worker::shared::Shared;
+use ringfort_engine::shard::GroupStatus;
+use ringfort_engine::worker::shared::Shared;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::task::spawn_local;

@@ -1,8 +1,8 @@
 //! Notices the ports that refuse clients at their limit, for `ringfort status`.
 
 use super::metrics::Metrics;
-use crate::clock::{Clock as _, SystemClock};
-use ringfort_session::internal::journal;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_session::journal;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,15 +1,14 @@
 //! The node's part in the page: it serves the page on its metrics port, and reports to every process that does.
 
 use super::metrics::Metrics;
-use crate::clock::{Clock as _, SystemClock};
-use crate::worker::shared::View;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::worker::shared::View;
 use ringfort_net::directory::Directory;
+use ringfort_net::encode_events;
 use ringfort_net::http::{Request, Response};
-use ringfort_net::internal::encode_events;
 use ringfort_net::page::{Page, Process, end_of_interval};
 use ringfort_session::clients::Clients;
-use ringfort_session::internal::{Query, QueryFrame, journal};
-use ringfort_session::{Host as _, RingfortQuery};
+use ringfort_session::{Host as _, Query, QueryFrame, RingfortQuery, journal};
 use ringfort_wire::frame::{self, put_bytes};
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret};
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! leaders where their logs end. A voter that has applied that index one round later is in sync.
 
 use super::control::Control;
-use crate::shard::GroupStatus;
 use parking_lot::Mutex;
+use ringfort_engine::shard::GroupStatus;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, FrameKind, frame, level};
 use std::collections::{BTreeMap, BTreeSet};

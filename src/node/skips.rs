@@ -3,10 +3,10 @@
 
 use super::folder::checksum;
 use super::folder::layout::{NODE_FILE, SKIPS_FILE};
-use crate::meta::recover::INCARNATION_SHIFT;
 use anyhow::Context as _;
-use ringfort_engine::internal::files::{self, Readers, ReplaceOptions};
-use ringfort_engine::internal::skip::{LogPosition, Skip};
+use ringfort_cluster::meta::recover::INCARNATION_SHIFT;
+use ringfort_engine::files::{self, Readers, ReplaceOptions};
+use ringfort_engine::shard::skip::{LogPosition, Skip};
 use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
 use std::io;

@@ -1,4 +1,4 @@
-//! The node's part in the recovery of a whole cluster, which [`ringfort_cluster::internal::successor`] describes.
+//! The node's part in the recovery of a whole cluster, which [`ringfort_cluster::meta::successor`] describes.
 //!
 //! The founder gets the successor's first map from `ringfort recover`. Any other node of the old cluster looks for such
 //! a map when it starts, and whenever a peer turns it away. If the map lists its data folder, it is a survivor and takes
@@ -9,11 +9,11 @@
 
 use super::control::Control;
 use super::presence::{PeerAddress, Prober};
-use ringfort_cluster::internal::successor::JUMP;
+use ringfort_cluster::meta::successor::JUMP;
 use ringfort_net::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::{replaces, succeeds};
+use ringfort_wire::map::succession::{replaces, succeeds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //! partition. Otherwise it gets LOADING, as from a Redis that is loading its data.
 
 use super::listeners::{Listener, accept};
-use crate::clock::{Clock as _, SystemClock};
-use crate::worker::shared::{Shared, View};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::worker::shared::{Shared, View};
 use ringfort_net::stream::{self, ClientSocket, ClientStream};
 use ringfort_net::tls::Tls;
 use ringfort_resp::Scope;
@@ -113,7 +113,7 @@ pub(super) fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
     use ringfort_testing::slot_of;
     use ringfort_wire::leads::{LeaderTerm, Leads};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -10,7 +10,7 @@ use super::presence::PeerAddress;
 use ringfort_cluster::folders::{FolderState, Progress};
 use ringfort_net::next_finished;
 use ringfort_ring::NodeId;
-use ringfort_wire::level::internal::FOLDER_EVIDENCE;
+use ringfort_wire::level::FOLDER_EVIDENCE;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};

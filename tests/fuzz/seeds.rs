@@ -89,7 +89,7 @@ fn acl() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn json() -> Vec<(&'static str, Vec<u8>)> {
-    use ringfort_json::internal::{at_once, parse};
+    use ringfort_json::{at_once, parse};
     let text = br#"{"a":[1,-2.5e3,{"b":"x\n\ud83d\ude00","c":[true,null]}],"d":{},"d":18446744073709551615}"#;
     let stored = at_once(async |budget| parse(text, budget).await).unwrap();
     vec![

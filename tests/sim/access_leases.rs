@@ -3,7 +3,7 @@
 //! The leases run in the shells, beside the workers of the [world](crate::world). So their cores get a small world of their
 //! own, in which a change is an epoch that reaches each node by chance.
 
-use ringfort_cluster::internal::samples::{five_nodes, sample_map};
+use ringfort_cluster::samples::{five_nodes, sample_map};
 use ringfort_engine::shard::invariants::answered_change_holds;
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{

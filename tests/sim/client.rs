@@ -399,6 +399,6 @@ pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
 
 /// Returns the index of the node that a MOVED or ASK error points to.
 pub(crate) fn moved_to(error: &str) -> Option<usize> {
-    let port: usize = ringfort_resp::internal::parse_redirect(error)?.1.rsplit(':').next()?.parse().ok()?;
+    let port: usize = ringfort_resp::parse_redirect(error)?.1.rsplit(':').next()?.parse().ok()?;
     port.checked_sub(7001)
 }

@@ -114,7 +114,7 @@ impl Invariants {
     pub(crate) fn check(&mut self, node: usize, group: &Group, splits: u8) -> Result<bool, String> {
         let now = View::of(group);
         // A read or a heartbeat leaves the view as it was, so it must be checked before the early return.
-        laws::internal::no_false_divergence(group).map_err(|v| format!("n{}: {v}", node + 1))?;
+        laws::no_false_divergence(group).map_err(|v| format!("n{}: {v}", node + 1))?;
         let reads = laws::leader_reads(group);
         if reads > std::mem::replace(at(at(&mut self.leader_reads, node), usize::from(now.group.0)), reads)
             && let Some(known) = self.groups.get(&(now.group, now.incarnation))
@@ -138,7 +138,7 @@ impl Invariants {
             && now.is_leader
             && raft.is_own_term_applied()
         {
-            told(laws::internal::one_owner(attempt, group.seal().map(|seal| seal.number)))?;
+            told(laws::one_owner(attempt, group.seal().map(|seal| seal.number)))?;
         }
         if let Some(Seen { view: before, last_term, members, .. }) = &seen {
             told(laws::growing_state(before, &now))?;

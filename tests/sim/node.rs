@@ -3,12 +3,13 @@
 use crate::options::Options;
 use crate::world::{Appends, Step};
 use ringfort_engine::clock::{Clock, Now};
-use ringfort_engine::internal::MetaVote;
 use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::shard::raft::TICK_MS;
-use ringfort_engine::worker::{Core, Job, JobDone, Shared, WorkerMessage, WorkerOptions, worker_of};
+use ringfort_engine::worker::{
+    Core, Job, JobDone, MetaVote, Shared, WorkerMessage, WorkerOptions, worker_of,
+};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::Cell;

@@ -4,7 +4,7 @@ use crate::world::lost;
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::shard::raft::ELECTION_TICKS_MAX;
 use ringfort_proxy::limits::Limits as ProxyLimits;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 use ringfort_store::Policy;
 use ringfort_testing::Rng;
 use ringfort_wire::{FEATURE_LEVEL, level};
@@ -613,7 +613,7 @@ impl Options {
             false => FEATURE_LEVEL,
             // Derived with its own modulus, because other remainders of the seed select the workloads.
             true if self.seed % 5 < 2 => level::SCRIPTS,
-            true if self.seed % 5 == 2 => level::internal::SPLITS,
+            true if self.seed % 5 == 2 => level::SPLITS,
             true if self.seed % 5 == 3 => level::BOUNDS,
             true => level::FIRST,
         }
@@ -635,7 +635,7 @@ impl Options {
             "q3",
         ];
         let mut rng = Rng::new(self.seed ^ 0x696d_706c);
-        let has_any = self.first_level() >= level::internal::IMPLIED_TAGS && rng.one_in(2);
+        let has_any = self.first_level() >= level::IMPLIED_TAGS && rng.one_in(2);
         ImpliedTags::new(prefixes.into_iter().filter(|_| has_any && !rng.one_in(3))).unwrap()
     }
 

@@ -4,8 +4,6 @@
 //! - An [`Endpoint`] has its own login and TLS instead, for a tool whose servers may differ in them.
 //! - [`Transport`] is a blocking connection, with or without TLS.
 //! - [`terminal`] escapes what a tool prints of a server.
-//!
-//! This crate serves Ringfort's own crates. Other programs use the paths under which `ringfort_loadgen` exports its items.
 
 mod endpoint;
 mod login;

@@ -57,7 +57,6 @@ impl Flags {
     ///
     /// # Errors
     /// A file of the flags is unreadable or invalid.
-    #[doc(hidden)]
     pub fn install_for(&self, chain: Option<&Path>) -> Result<(), TlsError> {
         if INSTALLED.get().is_some() {
             return Ok(());

@@ -7,7 +7,7 @@
 //! ```
 
 mod hosts;
-pub(crate) mod implied_tags;
+pub mod implied_tags;
 pub(crate) mod leaders;
 mod lost_partitions;
 mod mistakes;
@@ -18,8 +18,8 @@ pub(crate) mod read;
 pub(crate) mod secret;
 mod secret_blanks;
 pub(crate) mod secret_file;
-pub(crate) mod settings;
-pub(crate) mod size;
+pub mod settings;
+pub mod size;
 pub(crate) mod start_keys;
 mod tls;
 pub(crate) mod user_secret;
@@ -29,8 +29,13 @@ pub(crate) mod worker_ports;
 mod write;
 
 pub use hosts::Hosts;
+pub use leaders::LEADERS_AUTO;
 pub use place::Place;
-pub use read::KEYS;
+pub use read::{DEFAULT_MAXMEMORY_BYTES, KEYS};
+pub use secret::read as read_peer_secret;
+pub use start_keys::StartKeys;
+pub use user_secret::UserSecret;
+pub use worker_ports::PortRoom;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -39,8 +44,7 @@ use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
 use ringfort_proxy::server::Front;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
+use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount};
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
 use settings::SettingValues;
@@ -130,7 +134,6 @@ pub enum Durability {
 
 impl Durability {
     /// Converts the flag `fsync` of a cluster map.
-    #[doc(hidden)]
     pub const fn of(fsync: bool) -> Self {
         if fsync { Self::Fsync } else { Self::Buffered }
     }
@@ -363,7 +366,6 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the message of an I/O error in lower case, without Rust's `(os error N)`.
-#[doc(hidden)]
 pub fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     let cut = text.find(" (os error").unwrap_or(text.len());

@@ -36,10 +36,9 @@
 //! keeps no list of points for a test to iterate over, and it reads its settings from the environment only at startup.
 
 #[cfg(debug_assertions)]
-pub(crate) mod hosts;
+pub mod hosts;
 
 /// Reads the environment variable `RINGFORT_name` in a debug build, where a test may have set it.
-#[doc(hidden)]
 pub fn test_variable(name: &str) -> Option<String> {
     cfg!(debug_assertions).then(|| std::env::var(format!("RINGFORT_{name}")).ok()).flatten()
 }

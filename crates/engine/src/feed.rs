@@ -5,7 +5,7 @@
 //! ```
 //!
 //! [`Feed`] joins the first three and does no I/O. [`Backlog`] writes through the `Disk` trait. The threads and sockets
-//! are in `src/cli/data/feed/`. This module serves Ringfort's own tests, and is not offered to other programs.
+//! are in `src/cli/data/feed/`.
 
 mod backlog;
 mod checkpoint;

@@ -4,19 +4,16 @@
 //! - [`worker`]: one thread that drives many groups.
 //! - [`replication`] and `feed`: the cores of `ringfort import` and `ringfort feed`.
 //! - [`clock`] and [`failpoint`]: the source of time, and the steps at which a test can inject a fault.
-//!
-//! Other programs use these modules through the crate `ringfort`, which re-exports those that are offered.
 
 pub mod clock;
 pub mod failpoint;
-#[doc(hidden)]
 pub mod feed;
-mod files;
-#[doc(hidden)]
-pub mod internal;
+pub mod files;
 pub mod log;
 mod platform;
 pub mod replication;
-mod segments;
+pub mod segments;
 pub mod shard;
 pub mod worker;
+
+pub use platform::{memory_file, preallocate};

@@ -15,7 +15,7 @@ pub(crate) use ringfort_net::system::time_since_boot;
 /// Has a socket accept only about `bytes` that it cannot send at once. Elsewhere, or if this fails, it accepts more.
 pub(crate) fn limit_unsent(socket: &tokio::net::TcpStream, bytes: u32) {
     #[cfg(target_os = "linux")]
-    if !ringfort_resp::internal::is_portable() {
+    if !ringfort_resp::is_portable() {
         let _ = socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes);
     }
 }
@@ -26,7 +26,7 @@ pub(crate) fn limit_unsent(socket: &tokio::net::TcpStream, bytes: u32) {
 /// The disk is full, or the system cannot do that.
 pub fn preallocate(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     #[cfg(target_os = "linux")]
-    if !ringfort_resp::internal::is_portable() {
+    if !ringfort_resp::is_portable() {
         return Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, offset, bytes)?);
     }
     // On macOS, rustix's `fallocate` also sets the size, which could cut off records of a log.
@@ -37,7 +37,7 @@ pub fn preallocate(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
 pub fn memory_file(name: &str) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt as _;
     #[cfg(target_os = "linux")]
-    if !ringfort_resp::internal::is_portable() {
+    if !ringfort_resp::is_portable() {
         return Ok(rustix::fs::memfd_create(name, rustix::fs::MemfdFlags::CLOEXEC)?.into());
     }
     let path = std::env::temp_dir().join(format!("ringfort-{:016x}-{name}", ringfort_net::system::random()));
@@ -49,7 +49,7 @@ pub fn memory_file(name: &str) -> io::Result<File> {
 /// system's journal and the device's cache, for which the syncs of other files would have to wait.
 pub(crate) fn write_back(file: &File) -> io::Result<()> {
     #[cfg(target_os = "linux")]
-    if !ringfort_resp::internal::is_portable() {
+    if !ringfort_resp::is_portable() {
         use std::os::fd::{AsFd as _, BorrowedFd};
         /// `SYNC_FILE_RANGE_WAIT_BEFORE`, `_WRITE` and `_WAIT_AFTER`.
         const WRITE_AND_WAIT: u32 = 1 | 2 | 4;

@@ -9,42 +9,24 @@
 //! - `AppendOnlyReader` takes the same commands from an append-only file.
 //! - `CutOver` and `Hold` decide when the cluster takes over, and whether it then has every write.
 
-#[doc(hidden)]
 mod append_only;
-#[doc(hidden)]
 mod batches;
-#[doc(hidden)]
-mod cut_over;
-#[doc(hidden)]
+pub mod cut_over;
 mod info;
-#[doc(hidden)]
 mod modules;
 mod moves;
-#[doc(hidden)]
 mod places;
-#[doc(hidden)]
 mod reader;
 mod rewrite;
 mod split;
 mod transfer;
 
-use internal::{Change, Checkpoint, Entry, Step, StreamCommand, StreamReader};
-pub use rewrite::{Action, Rewriter, StreamError, Write};
+pub use append_only::{AppendOnlyError, AppendOnlyReader};
+pub use batches::{Change, Entry, Halves, Task, batch_of, halve, plan, sets_by_batch};
+pub use info::{DELETIONS, Info};
+pub use modules::{Cause, Refusal, SourceModules};
+pub use moves::ListEnds;
+pub use places::{Place, Step, Steps};
+pub use reader::{Checkpoint, StreamCommand, StreamReader};
+pub use rewrite::{Action, FIELD_EXPIRY_MS_MAX, Rewriter, StreamError, Write};
 pub use transfer::{Piece, Transfer, TransferError};
-
-/// Items for the other crates of Ringfort. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::append_only::{AppendOnlyError, AppendOnlyReader};
-    pub use super::batches::{Change, Entry, Halves, Task, batch_of, halve, plan, sets_by_batch};
-    pub use super::info::{DELETIONS, Info};
-    pub use super::modules::{Cause, Refusal, SourceModules};
-    pub use super::moves::ListEnds;
-    pub use super::places::{Place, Step, Steps};
-    pub use super::reader::{Checkpoint, StreamCommand, StreamReader};
-    pub use super::rewrite::FIELD_EXPIRY_MS_MAX;
-
-    pub mod cut_over {
-        pub use super::super::cut_over::*;
-    }
-}

@@ -195,7 +195,7 @@ impl HalfFormat {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::{DEPTH_MAX, at_once, print};
+    use crate::{DEPTH_MAX, at_once, print};
 
     fn text(cbor: &[u8]) -> Result<String, Error> {
         at_once(async |budget| {

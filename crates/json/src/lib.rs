@@ -14,8 +14,6 @@
 //! # Invariants
 //! - Results and counts of work are the same on every machine, because they are replicated.
 //! - Every recursion is bounded by the depth of a document, a path or a pattern.
-//!
-//! All items serve Ringfort's own crates. They are not offered to other programs, and may change in any release.
 
 mod budget;
 mod builder;
@@ -34,29 +32,23 @@ mod parse;
 mod path;
 mod print;
 mod string;
+
+pub use budget::{Budget, Pace, at_once};
+pub use builder::{Builder, Document};
+pub use cbor::parse_cbor;
+pub use compare::{Numbers, is_equal};
+pub use difference::Difference;
+pub use digits::for_long_numbers;
+pub use edit::{Change, Edited, Edits};
+pub use error::{DEPTH_MAX, DOCUMENT_BYTES_MAX, Error, MATCHES_MAX};
+pub use integers::IntegerArrays;
+pub use node::{Child, Node, Nodes, Type, check, check_paced};
+pub use number::{Number, Operation};
+pub use parse::{parse, parse_elements, stored_len_max};
+pub use path::imported::{Meaning, PathOptions};
+pub use path::prefixes::check_prefixes;
+pub use path::select::Matcher;
+pub use path::{Path, Syntax};
+pub use print::{Format, Printer, print};
 #[cfg(test)]
 mod tests;
-
-/// What Ringfort's other crates need, and other programs are not offered.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::budget::{Budget, Pace, at_once};
-    pub use crate::builder::{Builder, Document};
-    pub use crate::cbor::parse_cbor;
-    pub use crate::compare::{Numbers, is_equal};
-    pub use crate::difference::Difference;
-    pub use crate::digits::for_long_numbers;
-    pub use crate::edit::{Change, Edited, Edits};
-    pub use crate::error::{DEPTH_MAX, DOCUMENT_BYTES_MAX, Error, MATCHES_MAX};
-    pub use crate::integers::IntegerArrays;
-    pub use crate::node::{Child, Node, Nodes, Type, check, check_paced};
-    pub use crate::number::{Number, Operation};
-    pub use crate::parse::{parse, parse_elements, stored_len_max};
-    pub use crate::path::{
-        Path, Syntax,
-        imported::{Meaning, PathOptions},
-        prefixes::check_prefixes,
-        select::Matcher,
-    };
-    pub use crate::print::{Format, Printer, print};
-}

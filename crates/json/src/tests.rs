@@ -1,6 +1,6 @@
 //! Texts, paths and differences. The store's tests of the commands cover the changes of documents.
 
-use crate::internal::*;
+use crate::*;
 
 fn parsed(text: &str) -> Result<Document, Error> {
     at_once(async |budget| parse(text.as_bytes(), budget).await)
@@ -177,7 +177,7 @@ fn a_number_is_long_unless_it_is_a_printed_integer_or_double() {
 }
 
 fn is_match(pattern: &str, text: &str) -> Result<bool, Error> {
-    let quoted = |raw: &str| String::from_utf8(crate::string::quoted(raw.as_bytes())).unwrap();
+    let quoted = |raw: &str| String::from_utf8(string::quoted(raw.as_bytes())).unwrap();
     selected(&format!("[{}]", quoted(text)), format!("$[?@=~{}]", quoted(pattern)).as_bytes())
         .map(|found| !found.is_empty())
 }

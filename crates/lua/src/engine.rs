@@ -301,7 +301,7 @@ impl Engine {
     /// Creates a Lua list of strings. From feature level 7 on, it gets the id `reserved`.
     fn string_list(&mut self, strings: &[&[u8]], reserved: TableId) -> Result<Value, Failure> {
         let heap = &mut self.machine.core.heap;
-        let table = if heap.level >= level::internal::LUA_COLLECTOR {
+        let table = if heap.level >= level::LUA_COLLECTOR {
             heap.reserve_input(reserved, strings.len())?;
             reserved
         } else {
@@ -340,9 +340,7 @@ impl Engine {
         let core = &self.machine.core;
         self.exceeded = match failure {
             _ if core.heap.strings.is_overrun() => Some(Exceeded::Operation),
-            Failure::Limit(Exceeded::String) if core.heap.level < level::internal::UNDO => {
-                Some(Exceeded::Memory)
-            }
+            Failure::Limit(Exceeded::String) if core.heap.level < level::UNDO => Some(Exceeded::Memory),
             Failure::Limit(limit) => Some(*limit),
             Failure::LibraryWrite(written) => {
                 self.exceeded = Some(Exceeded::LibraryWrite);

@@ -42,6 +42,7 @@ mod strings;
 mod table;
 mod value;
 
+pub use engine::other_servers::OtherServer;
 pub use engine::{Engine, Input, Limits, Script, Step};
 pub use error::Exceeded;
 pub use host::{Answered, Host, LogLevel};
@@ -50,9 +51,3 @@ pub use panic_guard::{abort_on_other_panics, before_abort};
 pub use pool::Pool;
 pub use sha::Sha;
 pub use shebang::{Flags, library_name};
-
-/// What Ringfort's other crates need, and other programs are not offered.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::engine::other_servers::OtherServer;
-}

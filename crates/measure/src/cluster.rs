@@ -166,7 +166,6 @@ impl Direct {
     }
 
     /// Makes every node record its writes, as for a feed.
-    #[doc(hidden)]
     pub fn start_recording(&mut self) {
         let keep = feed::Request::Keep { feed: 1, positions: Vec::new(), report: Vec::new() };
         let mut command = Vec::new();
@@ -277,7 +276,6 @@ impl Proxied {
     }
 
     /// Like [`Self::ask_together`], with the proxy inside the node, as on its proxy port.
-    #[doc(hidden)]
     pub fn ask_on_proxy_port(&mut self, pipelines: &[impl AsRef<[u8]>], reply_bytes: usize) {
         for (&client, pipeline) in self.clients.iter().zip(pipelines) {
             self.proxy.client_data(client, pipeline.as_ref());

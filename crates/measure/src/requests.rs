@@ -71,7 +71,6 @@ impl Pipelines {
 
     /// GETs of keys in `len` slots of one partition. Each pipeline starts with a SET in place of its first GET. The
     /// keys of the GETs do not exist.
-    #[doc(hidden)]
     #[expect(clippy::disallowed_methods, reason = "there are no implied tags here")]
     pub fn gets_behind_a_set(len: usize) -> Self {
         let is_in_first_partition = |tag: &String| ringfort_ring::slot_of(tag.as_bytes()).0 < 256;

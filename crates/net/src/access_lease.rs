@@ -183,5 +183,5 @@ impl LeaseKeeper {
 
 /// Whether the ports of a cluster with this map serve under leases.
 pub fn needs_lease(map: &ClusterMap) -> bool {
-    map.feature_level >= level::internal::ACCESS_LEASES
+    map.feature_level >= level::ACCESS_LEASES
 }

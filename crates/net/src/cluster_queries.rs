@@ -24,7 +24,7 @@ use core::future::poll_fn;
 use core::time::Duration;
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Clients, Drain};
-use ringfort_session::internal::{Answers, DRAINED, NodeFrame, Query, QueryBatch, QueryFrame};
+use ringfort_session::{Answers, DRAINED, NodeFrame, Query, QueryBatch, QueryFrame};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, frame, level};
 use std::io;
@@ -126,7 +126,7 @@ async fn drain(clients: &Clients, now_us: &dyn Fn() -> u64) -> String {
 }
 
 fn has_level(map: &ClusterMap) -> bool {
-    map.feature_level >= level::internal::CLUSTER_QUERIES
+    map.feature_level >= level::CLUSTER_QUERIES
 }
 
 async fn connect(process: &dyn Process, map: &ClusterMap, node: &NodeId) -> io::Result<Link> {

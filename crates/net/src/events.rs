@@ -8,7 +8,7 @@ use crate::system::wall_us;
 use core::convert::Infallible;
 use core::time::Duration;
 use ringfort_ring::NodeId;
-use ringfort_session::internal::{Event, EventKind, journal};
+use ringfort_session::{Event, EventKind, journal};
 use ringfort_wire::hello::Hello;
 use ringfort_wire::{ClusterMap, FrameKind, frame, level};
 use std::io;
@@ -29,13 +29,12 @@ pub fn until_next_look() -> Duration {
 }
 
 /// Logs a line at once, like [`event!`](crate::event), and records it as an event: `cluster_event!(WARN, Unfit, text, fields)`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! cluster_event {
     ($level:ident, $kind:ident, $text:expr $(, $($fields:tt)+)?) => {{
         let text = String::from($text);
         $crate::event!($level, $($($fields)+,)? "{text}");
-        $crate::internal::record_logged($crate::internal::tracing::Level::$level, $crate::internal::EventKind::$kind, text);
+        $crate::record_logged($crate::tracing::Level::$level, $crate::EventKind::$kind, text);
     }};
 }
 
@@ -130,7 +129,7 @@ impl EventPublisher {
     async fn send_to(&self, map: &ClusterMap, node: &NodeId, frame: &[u8]) -> io::Result<()> {
         let (directory, secret) = (self.process.directory(), self.process.secret());
         let (mut link, ack) = directory.connect_within(SEND_TIMEOUT, map, node, &self.hello, secret).await?;
-        if ack.feature_level < level::internal::EVENTS {
+        if ack.feature_level < level::EVENTS {
             return Err(invalid("the node runs an older version"));
         }
         link.write_all(frame).await?;

@@ -61,7 +61,6 @@ pub struct Request {
     /// Whether the connection comes from a loopback address.
     pub is_loopback: bool,
     /// The two ends of the connection, for ACL LOG.
-    #[doc(hidden)]
     pub address: Address,
     is_head: bool,
 }

@@ -6,7 +6,7 @@
 use crate::events::record_logged;
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
-use ringfort_session::internal::EventKind;
+use ringfort_session::EventKind;
 use ringfort_session::metrics::{Exposition, Kind};
 use tracing::Level;
 

@@ -21,9 +21,6 @@
 //!
 //! The process: [`logging`], [`process`] (its use of memory and CPU), [`system`] (clocks and seeds), and [`faults`], which
 //! injects failures for tests.
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 pub mod access_lease;
 mod cluster_queries;
@@ -48,30 +45,17 @@ pub mod system;
 pub mod tls;
 pub mod turns;
 
+pub use cluster_queries::registration::Registration;
+pub use cluster_queries::registry::ProxyRegistry;
+pub use cluster_queries::{ask_cluster, control_hello, serve_cluster_queries};
+pub use events::{
+    EVENTS_PAUSE, EventPublisher, decode_events, encode_events, host_name, record_logged, until_next_look,
+};
+pub use leader_contact::LeaderContact;
+pub use platform::tcp::SentSegments;
+pub use platform::{can_cut, limit_unacknowledged, sysctl};
 pub use ringfort_resolver::{
     LOOKUP_WAIT_MAX, LookupProblem, Resolver, SLOW_LOOKUP, next_finished, resolver, set_resolver,
 };
-
-/// Items for the other crates of Ringfort. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::cluster_queries::registration::Registration;
-    pub use crate::cluster_queries::registry::ProxyRegistry;
-    pub use crate::cluster_queries::{ask_cluster, control_hello, serve_cluster_queries};
-    pub use crate::events::{
-        EVENTS_PAUSE, EventPublisher, decode_events, encode_events, host_name, record_logged, until_next_look,
-    };
-    pub use crate::leader_contact::LeaderContact;
-    pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
-    pub use crate::logging::output::LogDeferral;
-    pub use crate::logging::target::LogTarget;
-    pub use crate::platform::tcp::SentSegments;
-    pub use crate::platform::{can_cut, limit_unacknowledged, sysctl};
-    pub use ringfort_session::internal::EventKind;
-    pub use tracing;
-
-    /// Sends the log to `file` instead of stderr. Call it before the log is started.
-    pub fn log_to_file(file: std::fs::File) {
-        crate::logging::set_file(file);
-    }
-}
+pub use ringfort_session::EventKind;
+pub use tracing;

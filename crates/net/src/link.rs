@@ -15,6 +15,7 @@ mod plain;
 mod tls;
 
 pub use handshake::{Incoming, accept, connect_within};
+pub use outgoing::{LinkHandler, OutgoingLink};
 pub use plain::PlainLimits;
 
 use crate::peer::read_frame;

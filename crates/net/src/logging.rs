@@ -8,6 +8,9 @@
 pub(crate) mod output;
 pub(crate) mod target;
 
+pub use output::LogDeferral;
+pub use target::LogTarget;
+
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::IsTerminal as _;
@@ -68,7 +71,7 @@ static LOG: OnceLock<Log> = OnceLock::new();
 static FILE: OnceLock<File> = OnceLock::new();
 
 /// Sends the log to `file` instead of stderr. Call it before [`start`].
-pub(crate) fn set_file(file: File) {
+pub fn set_file(file: File) {
     FILE.get_or_init(|| file);
 }
 

@@ -23,7 +23,6 @@ pub trait Process {
     /// The clients of the process's main port.
     fn clients(&self) -> &Clients;
     /// The clients of a node's proxy port, if it has one.
-    #[doc(hidden)]
     fn proxy_clients(&self) -> Option<&Clients> {
         None
     }
@@ -41,7 +40,6 @@ pub async fn record_history(clients: Arc<Clients>) -> Infallible {
 }
 
 /// Waits for the end of the history's current interval, and returns it in seconds since 1970.
-#[doc(hidden)]
 pub async fn end_of_interval() -> u64 {
     const INTERVAL_US: u64 = HISTORY_INTERVAL_S * 1_000_000;
     // The intervals of all processes end together, so that the page can add them up. The margin keeps a timer that

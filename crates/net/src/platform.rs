@@ -8,7 +8,7 @@ pub(crate) mod tcp;
 
 use core::net::SocketAddr;
 use core::time::Duration;
-use ringfort_resp::internal::is_portable;
+use ringfort_resp::is_portable;
 use ringfort_uring::Uring;
 use std::io::{self, ErrorKind};
 use std::process::Command;

@@ -4,7 +4,7 @@ use ringfort_session::Usage;
 
 /// Reads the process's memory and CPU use. A value that the system does not report is 0.
 pub fn usage() -> Usage {
-    ringfort_session::internal::process_usage()
+    ringfort_session::process_usage()
 }
 
 /// The bytes of memory that this process may use: the machine's total, or the lowest limit of its cgroups if that is

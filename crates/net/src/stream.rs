@@ -131,7 +131,6 @@ impl ClientStream {
     }
 
     /// Like [`ClientStream::new`], with the silence after which probes start; zero for none.
-    #[doc(hidden)]
     pub fn with_keepalive(socket: ClientSocket, time: Duration) -> io::Result<Self> {
         let tcp = TcpStream::from_std(socket.tcp)?;
         let options = socket2::SockRef::from(&tcp);

@@ -10,9 +10,6 @@
 //!
 //! It reads what Redis 2 to 8.8 and Valkey up to 9.1 write, in all their encodings. Module values and the arrays of
 //! Redis 8.8 are rejected, and [`payload::Foreign`] names them.
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 mod crc;
 mod dialect;

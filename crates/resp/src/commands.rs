@@ -244,9 +244,7 @@ pub enum Command {
     ScriptKill = 234,
     ScriptBudget = 235,
     ScriptTime = 236,
-    #[doc(hidden)]
     NextStamps = 237,
-    #[doc(hidden)]
     UseStamps = 238,
     ConfirmStamps = 239,
     FunctionKeep = 240,
@@ -263,16 +261,13 @@ pub enum Command {
     Resolve = 255,
     Forget = 256,
     KeepAlive = 257,
-    #[doc(hidden)]
     Renew = 286,
-    #[doc(hidden)]
     Announce = 287,
     // Internal: move keys between the partitions of a transaction; see `ringfort_wire::distributed::guests`.
     Export = 258,
     WithGuests = 259,
     Put = 260,
     // Internal: removes what a transaction has found expired at its moment.
-    #[doc(hidden)]
     ExpireDue = 283,
     LockAcquire = 261,
     LockRenew = 262,
@@ -282,21 +277,16 @@ pub enum Command {
     // Internal: sets the databases that follow an import; see `ringfort_wire::following`.
     Follow = 275,
     // Internal: reads or stores how far an import has applied its stream.
-    #[doc(hidden)]
     ImportPlace = 305,
-    // Internal: the parts of a SORT whose patterns name keys of other slots; see `internal::SortPattern`.
-    #[doc(hidden)]
+    // Internal: the parts of a SORT whose patterns name keys of other slots; see `SortPattern`.
     SortElements = 290,
-    #[doc(hidden)]
     SortStore = 291,
     XDelEx = 295,
     XAckDel = 296,
     XNack = 297,
     IncrEx = 298,
     // Internal: stop a partition for a split, and let it go on if the split is cancelled.
-    #[doc(hidden)]
     Seal = 299,
-    #[doc(hidden)]
     Unseal = 300,
     JsonArrAppend = 320,
     JsonArrIndex = 321,
@@ -442,21 +432,18 @@ impl Command {
     }
 
     /// Whether the command's name starts with `JSON.`.
-    #[doc(hidden)]
     #[inline]
     pub fn is_json(self) -> bool {
         (Self::JsonArrAppend..=Self::JsonType).contains(&self)
     }
 
     /// Whether the command's name starts with `BF.`.
-    #[doc(hidden)]
     #[inline]
     pub fn is_bloom(self) -> bool {
         (Self::BfAdd..=Self::BfScanDump).contains(&self)
     }
 
     /// Whether Redis has the command in a module.
-    #[doc(hidden)]
     #[inline]
     pub fn is_of_module(self) -> bool {
         self.is_json() || self.is_bloom()

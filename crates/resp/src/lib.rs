@@ -11,9 +11,6 @@
 //! - [`lock`] parses the arguments of the commands on locks.
 //! - [`commands`] has the name, arity, flags and key positions of every command.
 //! - [`level`] defines the feature levels of a cluster.
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 pub mod commands;
 mod decimal;
@@ -34,19 +31,14 @@ pub mod timeout;
 pub use commands::{Command, CommandSpec, Keys, Scope};
 pub use decimal::{I64_DIGITS_MAX, format_i64, parse_i64};
 pub use decode::{CommandDecoder, Limits, ProtocolError, Status};
+pub use effect::{Effect, EffectRule, Effects};
 pub use encode::{DoubleText, Protocol, ReplyWriter, write_command};
+pub use error_class::{
+    DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
+};
 pub use glob::{Glob, GlobProgress};
+pub use platform::is_portable;
+pub use read_only::{DATABASE_LOADING, loading_error, read_only_error};
 pub use reply::{FrameScanner, ReplyError, Value};
 pub use scan::{Cursor, ScanArgs, ScanError};
-
-/// What Ringfort's own crates share. It is not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::effect::{Effect, EffectRule, Effects};
-    pub use crate::error_class::{
-        DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
-    };
-    pub use crate::platform::is_portable;
-    pub use crate::read_only::{DATABASE_LOADING, loading_error, read_only_error};
-    pub use crate::sort::{SORT_IN_SCRIPT, SortOption, SortPattern, sort_leaves_slot, sort_options};
-}
+pub use sort::{SORT_IN_SCRIPT, SortOption, SortPattern, sort_leaves_slot, sort_options};

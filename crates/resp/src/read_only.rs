@@ -12,7 +12,7 @@ pub const DATABASE_LOADING: &str = "LOADING Ringfort is loading";
 /// Returns the error of a command in a loading database. A script can store it, so it depends on the feature level.
 #[cold]
 pub fn loading_error(feature_level: u16) -> &'static str {
-    if feature_level >= level::internal::RESTORE_CLAIMS {
+    if feature_level >= level::RESTORE_CLAIMS {
         "LOADING Ringfort is loading this database by a restore or an import; if that has died, run it again as `ringfort status` says"
     } else {
         "LOADING Ringfort is loading a new copy of this database from the source of its import"
@@ -22,9 +22,5 @@ pub fn loading_error(feature_level: u16) -> &'static str {
 /// Returns the error of a write, for the set of `following` databases. A script can store it, so it depends on the feature level.
 #[cold]
 pub fn read_only_error(following: u32, feature_level: u16) -> &'static str {
-    if following == u32::MAX && feature_level >= level::internal::FENCES {
-        READ_ONLY_CLUSTER
-    } else {
-        READ_ONLY_ERROR
-    }
+    if following == u32::MAX && feature_level >= level::FENCES { READ_ONLY_CLUSTER } else { READ_ONLY_ERROR }
 }

@@ -110,11 +110,7 @@ impl CursorFormat {
 
     /// Returns the format of a feature level.
     pub fn at_level(level: u16) -> Self {
-        if level < level::internal::SCAN_BOUNDS {
-            Self::FULL
-        } else {
-            Self { dropped: (1 << DROPPED_BITS) - 1 }
-        }
+        if level < level::SCAN_BOUNDS { Self::FULL } else { Self { dropped: (1 << DROPPED_BITS) - 1 } }
     }
 
     /// Returns the positions that this format cannot tell from `position`. A batch must not end inside that range.

@@ -79,7 +79,7 @@ impl AcceptedWrites {
     }
 
     pub(crate) fn follow(&self, map: &ClusterMap) {
-        let is_supported = map.feature_level >= level::internal::ACCEPTANCE;
+        let is_supported = map.feature_level >= level::ACCEPTANCE;
         self.is_supported.store(is_supported, Relaxed);
         self.is_default.store(is_supported && map.setting(settings::ACKNOWLEDGE) == "leader", Relaxed);
     }
@@ -172,7 +172,7 @@ impl Connection {
             None
         } else if !is("leader") {
             return Err("ERR syntax error".to_owned());
-        } else if host.map().is_some_and(|map| map.feature_level < level::internal::ACCEPTANCE) {
+        } else if host.map().is_some_and(|map| map.feature_level < level::ACCEPTANCE) {
             return Err("ERR at the feature level of the cluster only a majority acknowledges; run `ringfort upgrade`"
                 .to_owned());
         } else {

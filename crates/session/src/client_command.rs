@@ -2,9 +2,8 @@
 
 use core::ops::Range;
 use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
-use ringfort_ring::Slot;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_wire::internal::reports::Publishes;
+use ringfort_ring::{ImpliedTags, Slot};
+use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::{CommandBody, rights_at_end};
 
 /// A command's position among the replies of its session.
@@ -176,7 +175,6 @@ impl ClientCommand<'_> {
     }
 
     /// Whether the command is a script or an EXEC that [asks for a report](CommandBody::mark_for_report).
-    #[doc(hidden)]
     pub fn wants_report(&self) -> bool {
         self.args.wants_report
     }

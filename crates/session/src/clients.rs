@@ -34,8 +34,9 @@ use crate::stats::{Snapshot, Stats};
 use crate::transaction_stats::TransactionCounts;
 use crate::{open_files, protected_mode};
 use admissions::Admissions;
-use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use memory::{ClientMemory, SharedMemory};
+use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
+use memory::SharedMemory;
 use parking_lot::Mutex;
 use pause::Pause;
 use ringfort_wire::ClusterMap;
@@ -54,9 +55,11 @@ pub(crate) use blocking::{Blocking, Unblock};
 pub use drain::Drain;
 pub use history::HISTORY_INTERVAL_S;
 pub use lease::{LeaseState, NO_LEASE_NEEDED};
+pub use memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
 pub(crate) use pushes::{DisconnectReason, Pushes};
 pub use record::Address;
 pub(crate) use record::{Held, Kind, Record};
+pub use role::SentinelRole;
 pub(crate) use slow_log::SlowEntry;
 
 /// Time over which INFO's operations per second are averaged, at least, µs.
@@ -84,7 +87,7 @@ pub struct Clients {
     pub(crate) standalone: OnceLock<Standalone>,
     /// The memory that the process may use, bytes; 0 if it is unknown.
     pub(crate) machine_bytes: AtomicU64,
-    role: Mutex<role::SentinelRole>,
+    role: Mutex<SentinelRole>,
     /// The record of each connection, by CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
     /// What is added to the number of a connection to give its CLIENT ID.
@@ -219,13 +222,11 @@ impl Clients {
     }
 
     /// Lets the clients of this port stop the process. Call it before the first client connects.
-    #[doc(hidden)]
     pub fn set_standalone(&self, standalone: Standalone) {
         self.disable_commands(&self.standalone.get_or_init(|| standalone).disabled);
     }
 
     /// Sets `total_system_memory` of INFO.
-    #[doc(hidden)]
     pub fn set_machine_memory(&self, bytes: Option<u64>) {
         self.machine_bytes.store(bytes.unwrap_or(0), Relaxed);
     }
@@ -233,13 +234,11 @@ impl Clients {
     /// Lets this proxy count its CLIENT IDs from a `random` number, so that they differ from those of other proxies even
     /// before it has reached a node. They stay below 2^53, up to which JavaScript's numbers are exact, and above those of a
     /// cluster port. Call it before the first client connects.
-    #[doc(hidden)]
     pub fn start_ids_at(&self, random: u64) {
         self.id_offset.store((1 << 50) + random % (1 << 52), Relaxed);
     }
 
     /// The queries of these clients for the whole cluster.
-    #[doc(hidden)]
     pub fn cluster_queries(&self) -> &ClusterQueries {
         &self.cluster_queries
     }
@@ -254,7 +253,6 @@ impl Clients {
     }
 
     /// Creates the clients of another port of this process. The memory of both ports counts towards one limit.
-    #[doc(hidden)]
     pub fn of_other_port(&self, workers: usize) -> Arc<Self> {
         Self::counting_in(workers, Arc::clone(&self.held), self.held_max)
     }
@@ -337,8 +335,7 @@ impl Clients {
         slow_us.store(map.setting_integer(settings::SLOWLOG_LOG_SLOWER_THAN), Relaxed);
         slow_log.store(map.setting_integer(settings::SLOWLOG_MAX_LEN), Relaxed);
         idle_s.store(map.setting_integer(settings::TIMEOUT), Relaxed);
-        keepalive_s
-            .store(map.setting_integer(ringfort_wire::internal::TCP_KEEPALIVE).unsigned_abs(), Relaxed);
+        keepalive_s.store(map.setting_integer(settings::TCP_KEEPALIVE).unsigned_abs(), Relaxed);
         let is_set = map.settings.contains_key(settings::MAXCLIENTS);
         clients.store(if is_set { map.setting_integer(settings::MAXCLIENTS) } else { 0 }, Relaxed);
         let warning = protected_mode::warning(protected_mode::open_addresses(map));
@@ -378,7 +375,6 @@ impl Clients {
     }
 
     /// Counts a connection of the process to itself. It has all rights, and no client can see or close it.
-    #[doc(hidden)]
     pub fn accept_own(self: &Arc<Self>) -> ConnectionPermit {
         let mut permit = self.accept_below(u64::MAX).expect("the limit cannot be reached");
         permit.is_own = true;
@@ -406,7 +402,6 @@ impl Clients {
     }
 
     /// The connections that were refused since the process started.
-    #[doc(hidden)]
     pub fn rejected_connections(&self) -> u64 {
         self.turned_away.load(Relaxed)
     }
@@ -503,7 +498,6 @@ impl Clients {
     }
 
     /// Kills every connection.
-    #[doc(hidden)]
     pub fn kill_all(&self) {
         self.records().iter().for_each(|record| self.kill(record));
     }
@@ -549,7 +543,6 @@ impl Clients {
     }
 
     /// Makes every worker run a turn.
-    #[doc(hidden)]
     pub fn wake_workers(&self) {
         self.workers.iter().for_each(Worker::wake);
     }
@@ -657,7 +650,6 @@ pub struct ConnectionPermit {
 
 impl ConnectionPermit {
     /// The setting `tcp-keepalive` for this connection.
-    #[doc(hidden)]
     pub fn keepalive(&self) -> core::time::Duration {
         core::time::Duration::from_secs(self.clients.limits.keepalive_s.load(Relaxed))
     }
@@ -755,13 +747,11 @@ impl WorkerClients {
 
     /// Starts or ends a pause of this worker, in which sessions start no command that needs a partition, and the hub
     /// claims nothing for a blocked client. The host resumes the sessions as after CLIENT PAUSE.
-    #[doc(hidden)]
     pub fn pause_for_split(&self, is_paused: bool) {
         self.me().is_paused_for_split.store(is_paused, Relaxed);
     }
 
     /// See [`WorkerClients::pause_for_split`].
-    #[doc(hidden)]
     #[inline]
     pub fn is_paused_for_split(&self) -> bool {
         self.me().is_paused_for_split.load(Relaxed)

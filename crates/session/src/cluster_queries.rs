@@ -7,7 +7,7 @@ mod answers;
 
 use crate::clients::Clients;
 use crate::commands::client_list::{KillFilter, PauseRequest};
-use crate::viewers::internal::Viewer;
+use crate::viewers::Viewer;
 pub use answers::{Answers, DRAINED, NodeFrame, ProxyAnswer, ProxyIdentity};
 use core::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
@@ -158,7 +158,6 @@ fn for_viewer(query: &Query, joined: Arc<str>, viewer: Viewer, now_ms: u64) -> Q
     json.map(Arc::from).map_err(|error| format!("ERR a process has sent an invalid report: {error}"))
 }
 
-#[doc(hidden)]
 impl Clients {
     /// Lets this port's clients send cluster queries, and starts to sample their commands. `port_id` is a random number, and
     /// `now_ms` the time since 1970.

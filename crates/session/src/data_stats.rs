@@ -36,7 +36,6 @@ pub(crate) struct Shown {
 
 impl Clients {
     /// Counts misses that a proxy has answered for a silent partition.
-    #[doc(hidden)]
     pub fn count_own_misses(&self, misses: u64) {
         self.shown.own_misses.fetch_add(misses, Ordering::Relaxed);
     }

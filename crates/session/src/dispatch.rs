@@ -20,8 +20,7 @@ use distributed::can_distribute;
 use ringfort_resp::commands::unknown_command_error;
 use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{SLOTS, Slot, UNSHARDED_DATABASES, unsharded_slot};
+use ringfort_ring::{ImpliedTags, SLOTS, Slot, UNSHARDED_DATABASES, unsharded_slot};
 use ringfort_wire::{MetaChange, level};
 
 /// The error of a node's own port for keys in several slots, as in Redis Cluster.

@@ -26,18 +26,31 @@ pub fn journal() -> MutexGuard<'static, Journal> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
+    /// A node starts, stops, is lost or is back.
     Node,
+    /// A process is slow, has a bad disk or clock, reaches no leader or has diverged; or the end of that.
     Unfit,
+    /// Leaders have moved.
     Leaders,
+    /// Replicas move, partitions split, or a partition restarts after a loss.
     Move,
+    /// A backup has ended.
     Backup,
+    /// A restore or an import starts or ends, or cuts over.
     Import,
+    /// The start or the end of OOM.
     Memory,
+    /// Connections are refused, or clients are disconnected.
     Clients,
+    /// A script or a transaction meets a limit.
     Script,
+    /// FLUSHALL, FLUSHDB or SWAPDB.
     Flush,
+    /// Settings have changed.
     Settings,
+    /// Users have changed.
     Users,
+    /// Function libraries have changed.
     Functions,
     /// A kind of a later version.
     #[serde(other)]
@@ -54,11 +67,15 @@ impl EventKind {
 /// Something that has happened, perhaps repeatedly. It never has a password, a hash of one, or a stored value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// The first and the last time by the source's clock, ms since 1970.
+    /// The first time by the source's clock, ms since 1970.
     pub time_ms: u64,
+    /// The last time, by the same clock.
     pub last_ms: u64,
+    /// How often the event has occurred.
     pub count: u64,
+    /// What the event is about.
     pub kind: EventKind,
+    /// Whether the event reports a problem.
     pub is_trouble: bool,
     /// What has happened. It names no user and no client.
     pub text: String,
@@ -76,13 +93,16 @@ pub struct Event {
 pub struct Sender {
     /// Empty for a tool on the peer port, which has no users.
     pub user: String,
+    /// The client's address.
     pub address: String,
+    /// The client's name, as set by CLIENT SETNAME.
     pub name: String,
     /// The users, libraries or settings that the command names.
     pub arguments: String,
 }
 
 impl Event {
+    /// An event that has occurred once, and is no problem.
     pub fn new(kind: EventKind, text: impl Into<String>, time_ms: u64) -> Self {
         Self {
             time_ms,
@@ -97,6 +117,7 @@ impl Event {
         }
     }
 
+    /// An event that has occurred once, and reports a problem.
     pub fn trouble(kind: EventKind, text: impl Into<String>, time_ms: u64) -> Self {
         Self { is_trouble: true, ..Self::new(kind, text, time_ms) }
     }

@@ -33,8 +33,7 @@ use pubsub::{
 };
 use ringfort_ring::{NodeId, PartitionCount, Slot};
 use ringfort_wire::hub::{HubEvent, REFUSED};
-use ringfort_wire::internal::Sequence;
-use ringfort_wire::{ClusterMap, WireError};
+use ringfort_wire::{ClusterMap, Sequence, WireError};
 
 /// Interval between checks of deadlines and silent links, µs.
 const SWEEP_US: u64 = 100_000;

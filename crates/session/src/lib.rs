@@ -41,9 +41,6 @@
 //! - `events`: what an operator needs to know afterwards.
 //! - [`viewers`]: who may see the page, and its lists. `cluster_queries`: what clients ask of all processes.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 pub mod access_lease;
 pub mod acknowledge;
@@ -56,7 +53,6 @@ mod connection;
 pub mod data_stats;
 mod dispatch;
 mod divided;
-#[doc(hidden)]
 mod events;
 pub mod functions;
 pub mod hub;
@@ -79,36 +75,25 @@ pub mod transaction_stats;
 pub mod viewers;
 
 pub use client_command::{Args, ClientCommand, Slots, Ticket};
+pub use cluster_queries::{
+    Answers, ClusterQueries, DRAINED, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryBatch, QueryFrame,
+};
 pub use commands::auth::tool_login;
+pub use commands::client_list::{KillFilter, PauseRequest};
 pub use commands::cluster::map_json;
-pub use commands::info::{FollowerReads, Keyspace, ProcessInfo, Usage};
+pub use commands::info::{FollowerReads, Keyspace, ProcessInfo, REDIS_VERSION, Usage};
+pub use divided::layout::Layout;
+pub use events::{Episode, Event, EventKind, Journal, Sender, journal};
 pub use multi::{OwnedCommand, QueuedCommands};
+pub use platform::process_usage;
 pub use replies::Answer;
+pub use replies::room::{ReplyRoom, TOO_MANY_LARGE};
 pub use session::fast_path::{FastCommand, InFlight};
-pub use session::pending_reads::PendingReads;
+pub use session::pending_reads::{PendingReads, oldest_read};
 pub use session::{
     BULK_BYTES, Host, Mode, OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
 };
-
-/// Items for the other crates of Ringfort. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::clients::memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
-    pub use crate::clients::role::SentinelRole;
-    pub use crate::cluster_queries::{
-        Answers, ClusterQueries, DRAINED, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryBatch,
-        QueryFrame,
-    };
-    pub use crate::commands::client_list::{KillFilter, PauseRequest};
-    pub use crate::commands::info::REDIS_VERSION;
-    pub use crate::divided::layout::Layout;
-    pub use crate::events::{Episode, Event, EventKind, Journal, Sender, journal};
-    pub use crate::platform::process_usage;
-    pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
-    pub use crate::script_client::permissions::ScriptPermissions;
-    pub use crate::session::pending_reads::oldest_read;
-    pub use crate::standalone::{FinalSave, Persistence, SaveJob, Saves, Standalone, StopMode};
-}
+pub use standalone::{FinalSave, Persistence, SaveJob, Saves, Standalone, StopMode};
 
 #[cfg(test)]
 mod testing;

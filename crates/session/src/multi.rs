@@ -22,9 +22,10 @@ use crate::session::{Due, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
 use core::mem::take;
 use core::sync::atomic::Ordering::Relaxed;
-use ringfort_resp::internal::{DISCARDED, ErrorClass};
-use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
-use ringfort_wire::internal::reports::Publishes;
+use ringfort_resp::{
+    Command, CommandDecoder, CommandSpec, DISCARDED, ErrorClass, Limits, ReplyWriter, Scope, reply,
+};
+use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::ROAMS;
 use transaction::{Step, Transaction};
@@ -82,7 +83,6 @@ impl Session {
     }
 
     /// Whether the client watches a key.
-    #[doc(hidden)]
     pub fn is_watching(&self) -> bool {
         !self.watched.is_empty()
     }

@@ -1,9 +1,10 @@
 //! What this crate does differently on Linux, each beside its portable form (`docs/internals/platforms.md`).
 
 use crate::Usage;
-use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
 use core::time::Duration;
-use ringfort_resp::internal::is_portable;
+use ringfort_resp::is_portable;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Milliseconds per tick in `/proc/self/stat` (`USER_HZ` is 100 on every Linux).

@@ -13,9 +13,8 @@ pub(crate) use pipelining::ScriptUse;
 pub use reach::Reach;
 
 use pipelining::Pipelining;
-use ringfort_ring::{PartitionId, Slot};
+use ringfort_ring::Slot;
 use ringfort_script::Flags;
-use ringfort_wire::internal::WorkerReport;
 use std::collections::BTreeMap;
 
 /// Most entries of a worker's cache. A full cache is cleared; each entry costs one read to learn again.
@@ -30,10 +29,6 @@ const LOAD_COST_BYTES: usize = 256;
 /// keeps, a cache is cleared every [`CROWDED_US`].
 const CROWDED_BYTES: u64 = 4 << 20;
 const CROWDED_US: u64 = 1_000_000;
-
-/// Pseudo partition ids under which worker stats report the number and the bytes of the scripts in the worker's fullest
-/// partition.
-pub const IN_WORKER_STATS: [PartitionId; 2] = WorkerReport::SCRIPT_IDS;
 
 /// The properties of a script's text that decide how it is sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

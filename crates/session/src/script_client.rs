@@ -6,10 +6,13 @@
 pub(crate) mod permissions;
 mod reads;
 
-use ringfort_resp::internal::{NOTHING_CHANGED, SORT_IN_SCRIPT, SortOption, SortPattern, sort_options};
-use ringfort_resp::{Command, CommandSpec, ReplyWriter, commands, parse_i64};
-use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_ring::internal::ImpliedTags;
+pub use permissions::ScriptPermissions;
+
+use ringfort_resp::{
+    Command, CommandSpec, NOTHING_CHANGED, ReplyWriter, SORT_IN_SCRIPT, SortOption, SortPattern, commands,
+    parse_i64, sort_options,
+};
+use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
 use ringfort_script::{Exceeded, Limits, LogLevel};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::{WireError, carried, level};
@@ -108,7 +111,6 @@ impl ScriptClient {
     ///
     /// A script that walks through a whole database thus needs few calls, each of which may be a round trip while all
     /// clients wait. One that reads only some batches gets the usual size.
-    #[doc(hidden)]
     #[cold]
     pub fn read_ahead(&mut self, args: &[&[u8]]) -> Option<String> {
         // A script that gives a COUNT may rely on it to bound its work.
@@ -116,7 +118,7 @@ impl ScriptClient {
             return None;
         }
         self.scans = (self.scans + 1).min(SCAN_COUNT_MAX);
-        let is_raised = self.level >= level::internal::SCRIPT_SCANS
+        let is_raised = self.level >= level::SCRIPT_SCANS
             && ringfort_resp::ScanArgs::parse(args).is_ok_and(|scan| scan.count < self.scans.into());
         is_raised.then(|| self.scans.to_string())
     }
@@ -124,8 +126,7 @@ impl ScriptClient {
     /// Returns the arguments of a SORT or SORT_RO with the option [`SORT_IN_SCRIPT`], if that can change its reply.
     #[cold]
     pub fn mark_sort<'a>(&self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
-        let (key, options) =
-            args.split_first().filter(|_| self.level >= level::internal::RESULT_CORRECTIONS)?;
+        let (key, options) = args.split_first().filter(|_| self.level >= level::RESULT_CORRECTIONS)?;
         sort_options(options.iter().copied())
             .any(|option| option == SortOption::By(SortPattern::Nothing))
             .then(|| [&[*key, SORT_IN_SCRIPT], options].concat())
@@ -207,7 +208,7 @@ impl ScriptClient {
         }
         // The table has the flags of Redis 7.0, which lets no script send a blocking pop or WAIT.
         let is_wait = || {
-            self.level >= level::internal::SCRIPT_CORRECTIONS
+            self.level >= level::SCRIPT_CORRECTIONS
                 && matches!(spec.command, Command::Wait | Command::WaitAof)
         };
         if spec.is_noscript && !spec.is_blocking && !is_wait() {
@@ -254,7 +255,7 @@ impl ScriptClient {
                 reply.integer(0);
             }
             (Command::Wait | Command::WaitAof, [counts @ .., timeout])
-                if self.level >= level::internal::SCRIPT_CORRECTIONS =>
+                if self.level >= level::SCRIPT_CORRECTIONS =>
             {
                 answer_wait(counts, timeout, reply)?;
             }
@@ -267,7 +268,6 @@ impl ScriptClient {
     }
 
     /// Reports a command that the script is about to execute to its client's session, if it is a flush or a swap.
-    #[doc(hidden)]
     #[inline]
     pub fn report_flush(&mut self, command: Command) {
         if matches!(command, Command::FlushAll | Command::FlushDb | Command::SwapDb)
@@ -309,8 +309,7 @@ impl ScriptClient {
 /// The limits of a run, in the units of the engine, given the settings `script-units` and `script-bytes`.
 #[inline]
 pub fn limits(level: u16, units: u64, bytes: u64) -> Limits {
-    let units =
-        if level >= level::internal::SCRIPT_CHARGES { units.saturating_mul(STEPS_PER_UNIT) } else { units };
+    let units = if level >= level::SCRIPT_CHARGES { units.saturating_mul(STEPS_PER_UNIT) } else { units };
     Limits { units, bytes: bytes.clamp(64 << 10, 1 << 30) as usize }
 }
 

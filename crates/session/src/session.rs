@@ -279,7 +279,6 @@ impl Session {
     }
 
     /// Identifies the client for an operator, with the fields of CLIENT LIST.
-    #[doc(hidden)]
     pub fn describe_client(&self) -> String {
         let Address { peer, local, .. } = &self.connection.record.address;
         let name = self.connection.name();
@@ -292,7 +291,6 @@ impl Session {
     }
 
     /// The database of the next command. Inside MULTI, a queued SELECT has already changed it.
-    #[doc(hidden)]
     #[inline]
     pub fn database(&self) -> u8 {
         self.multi.as_ref().map_or(self.connection.database, |multi| multi.database)
@@ -316,7 +314,6 @@ impl Session {
     }
 
     /// The size of the input buffer's content, which may begin with commands that are decoded already.
-    #[doc(hidden)]
     pub fn input_bytes(&self) -> usize {
         self.input.len()
     }

@@ -1,15 +1,10 @@
 //! What INFO and the metrics show of transactions over several slots: a proxy counts what becomes of its clients'
 //! transactions, and a node what they do in the partitions that it leads.
 
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::Mutex;
-use ringfort_ring::PartitionId;
-use ringfort_wire::internal::WorkerReport;
 use std::collections::BTreeMap;
-
-/// Pseudo partition ids under which worker stats report the fields of [`PartitionStats::gauges`]. A proxy of 0.2.0 ignores
-/// ids that it does not know.
-pub const IN_WORKER_STATS: [PartitionId; 3] = WorkerReport::TRANSACTION_IDS;
 
 /// The transactions of some partitions, as their leaders see them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -4,28 +4,23 @@ mod rights;
 mod top;
 mod viewer;
 
+pub use viewer::{Refusal, Viewer};
+
 use crate::clients::Clients;
 pub(crate) use rights::restrict_largest;
 use ringfort_wire::ClusterMap;
 pub(crate) use top::drop_repeated_keys;
-use viewer::Viewer;
 
-/// Items for Ringfort's own crates. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::viewer::{Refusal, Viewer};
-
-    /// Returns the part of `report` that `viewer` may see, with its ranked lists as `top`. `now_ms` is the time since 1970.
-    ///
-    /// # Errors
-    /// A process has sent something that is not a report.
-    pub fn page_json(report: String, viewer: Viewer, now_ms: u64) -> serde_json::Result<String> {
-        let report = super::rights::restrict(report, viewer)?;
-        Ok(format!(r#"{{"top":{},{}"#, super::top::rank(&report, now_ms)?, &report[1..]))
-    }
+/// Returns the part of `report` that `viewer` may see, with its ranked lists as `top`. `now_ms` is the time since 1970.
+///
+/// # Errors
+/// A process has sent something that is not a report.
+pub fn page_json(report: String, viewer: Viewer, now_ms: u64) -> serde_json::Result<String> {
+    let report = rights::restrict(report, viewer)?;
+    Ok(format!(r#"{{"top":{},{}"#, top::rank(&report, now_ms)?, &report[1..]))
 }
 
-/// Like [`internal::page_json`], but returns only the ranked lists.
+/// Like [`page_json`], but returns only the ranked lists.
 pub(crate) fn top_json(report: &str, viewer: Viewer, now_ms: u64) -> serde_json::Result<String> {
     Ok(top::rank(&rights::restrict(report.to_owned(), viewer)?, now_ms)?.to_string())
 }
@@ -78,7 +73,7 @@ mod tests {
             ("~* +client|list", [false, false, true]),
         ] {
             let rights = ringfort_wire::acl::User::from_line(rules).unwrap().restrictions("u");
-            let seen = internal::page_json(report.clone(), Viewer::with_rights(rights), 0).unwrap();
+            let seen = page_json(report.clone(), Viewer::with_rights(rights), 0).unwrap();
             assert_eq!(
                 [r#""per_s":8"#, "foreign", "batch"].map(|part| seen.contains(part)),
                 expected,

@@ -84,7 +84,7 @@ impl Store {
     #[inline]
     pub fn set_level(&mut self, level: u16) {
         self.level = level;
-        self.changes.has_expiry_versions = ringfort_resp::level::internal::PUT_BACK_EXPIRY <= level;
+        self.changes.has_expiry_versions = ringfort_resp::level::PUT_BACK_EXPIRY <= level;
     }
 
     /// Executes a committed command deterministically, and to completion.

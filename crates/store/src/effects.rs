@@ -20,7 +20,7 @@ use core::ops::Range;
 use std::collections::BTreeMap;
 
 use ringfort_rdb::Texts;
-use ringfort_resp::{Command, internal::Effect};
+use ringfort_resp::{Command, Effect};
 
 use crate::{
     Event, Name, Store, Task,
@@ -115,21 +115,18 @@ impl EffectLog {
 
 impl Store {
     /// Records effects in `log` from now on. No operation may be unfinished.
-    #[doc(hidden)]
     #[inline]
     pub fn begin_effects(&mut self, log: Box<EffectLog>) {
         self.effects = Some(log);
     }
 
     /// The log in which effects are being recorded.
-    #[doc(hidden)]
     #[inline]
     pub fn effect_log(&mut self) -> Option<&mut EffectLog> {
         self.effects.as_deref_mut()
     }
 
     /// Stops recording, also in the middle of an operation, and returns the log without what is deferred.
-    #[doc(hidden)]
     #[inline]
     pub fn end_effects(&mut self) -> Option<Box<EffectLog>> {
         if self.effects.as_ref().is_some_and(|log| log.deferred_bytes != 0 || log.running.is_some()) {
@@ -139,7 +136,6 @@ impl Store {
     }
 
     /// Returns a task that writes the deferred effects in slices of `steps` steps. Nothing may be applied meanwhile.
-    #[doc(hidden)]
     pub fn complete_effects(&mut self, steps: usize) -> Task {
         Task::unlogged(steps, values::write_deferred)
     }

@@ -3,9 +3,10 @@
 use core::fmt;
 
 use ringfort_rdb::{PayloadError, ReadError};
-use ringfort_resp::{
-    ReplyWriter, ScanError, level::internal::LARGE_INPUTS, reply::LINE_BYTES_MAX, timeout::TimeoutError,
-};
+use ringfort_resp::level::LARGE_INPUTS;
+use ringfort_resp::reply::LINE_BYTES_MAX;
+use ringfort_resp::timeout::TimeoutError;
+use ringfort_resp::{ReplyWriter, ScanError};
 
 use crate::{
     commands::{BitError, GeoError, StringError, json::JsonError, stream::StreamError},

@@ -8,8 +8,7 @@ pub(crate) mod memory;
 
 use std::collections::{BTreeMap, HashSet};
 
-use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
 
 use crate::{
     Policy, Store,

@@ -38,8 +38,7 @@ pub(crate) use reader::Reader;
 use core::cell::Cell;
 
 use ringfort_resp::level;
-use ringfort_ring::SLOTS;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{ImpliedTags, SLOTS};
 
 use crate::{
     Limit, LockTokens, MemoryLimit,
@@ -170,7 +169,6 @@ impl Store {
     }
 
     /// The cluster's rule for the slots of keys.
-    #[doc(hidden)]
     #[inline]
     pub fn implied_tags(&self) -> &ImpliedTags {
         &self.tags
@@ -180,7 +178,6 @@ impl Store {
     ///
     /// # Panics
     /// If the store has keys.
-    #[doc(hidden)]
     pub fn set_implied_tags(&mut self, tags: &ImpliedTags) {
         assert!(self.is_empty(), "the slot of a stored key never changes");
         self.tags.clone_from(tags);
@@ -245,7 +242,6 @@ impl Store {
     }
 
     /// Number of keys in a database that a feed copies, which are all but the locks.
-    #[doc(hidden)]
     pub fn copied_len_in(&self, database: u8) -> usize {
         let totals = self.databases.totals(database);
         totals.keys - totals.locks

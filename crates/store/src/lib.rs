@@ -31,9 +31,6 @@
 //! | `guests` | commands whose keys lie in several stores |
 //! | `task` | commands that run over several turns, and the counting of work |
 //! | `number` | parsing and formatting of numbers exactly as in Redis |
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 mod apply;
 mod commands;
@@ -55,43 +52,37 @@ mod tree;
 mod types;
 
 pub use apply::{ApplyContext, ExpiredKey, ReadContext};
+pub use commands::restored_len;
 pub use commands::stream::parse_stream_id;
+pub use effects::EffectLog;
 pub use error::Limit;
+pub use eviction::clock::HandMove;
 pub use eviction::memory::{MemoryLimit, Policy};
 pub use eviction::{Evictor, Victim};
-pub use export::Exported;
+pub use export::{Export, Exported};
+pub use keyspace::changes::modules::MODULE_CLASS;
 pub use keyspace::changes::{Change, Event, EventClass};
 pub use keyspace::digest::PartialDigest;
 pub use keyspace::expiry::ExpiredBatch;
+pub use keyspace::flushes::AppliedFlush;
 pub use keyspace::largest::{LargestKeys, SizeCursor, SizedKey};
 pub use keyspace::lookups::Lookups;
+pub use keyspace::moment::{Moment, named_keys, remove_due};
 pub use keyspace::poppable::Poppable;
 pub use keyspace::undo::{Draft, DraftCursor};
+pub use keyspace::watch_versions::expiry::{has_expiry_changed, track_expiry};
 pub use keyspace::{KeyLocation, PrefetchStage, Store};
 pub use prefetch::prefetch;
 pub use record::{DATABASES, LargeValue, Name};
+pub use reply_size::returnable_bytes;
 pub use snapshot::restore::{RestoreError, Restorer};
 pub use snapshot::snapshot_bytes;
 pub use task::Task;
+pub use types::hyperloglog::dense_registers;
 pub use types::lock::LockTokens;
 pub use types::{Thresholds, bloom::BloomDefaults};
 
-/// What Ringfort's other crates need, and other programs are not offered.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::commands::restored_len;
-    pub use crate::effects::EffectLog;
-    pub use crate::eviction::clock::HandMove;
-    pub use crate::export::Export;
-    pub use crate::keyspace::changes::modules::MODULE_CLASS;
-    pub use crate::keyspace::flushes::AppliedFlush;
-    pub use crate::keyspace::moment::{Moment, named_keys, remove_due};
-    pub use crate::keyspace::watch_versions::expiry::{has_expiry_changed, track_expiry};
-    pub use crate::reply_size::returnable_bytes;
-    pub use crate::types::hyperloglog::dense_registers;
-    pub use crate::types::stream::claimable_len;
-}
-pub use types::stream::{GroupState, StreamId};
+pub use types::stream::{GroupState, StreamId, claimable_len};
 
 /// Maximum length of a key that a write accepts, in bytes. Hashing, matching and copying a key cannot pause. Reads of
 /// longer keys find nothing.

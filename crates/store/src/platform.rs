@@ -6,7 +6,7 @@ use rustix::mm::Advice;
 /// memory is short.
 pub(crate) fn unused_pages_advice() -> Advice {
     #[cfg(target_os = "linux")]
-    if !ringfort_resp::internal::is_portable() {
+    if !ringfort_resp::is_portable() {
         return Advice::LinuxDontNeed;
     }
     Advice::DontNeed

@@ -136,7 +136,7 @@ impl Kind {
     pub(crate) fn check(self, value: &[u8]) -> Result<(), Malformed> {
         match self {
             Self::String => Ok(()),
-            Self::Json => ringfort_json::internal::check(value).then_some(()).ok_or(Malformed),
+            Self::Json => ringfort_json::check(value).then_some(()).ok_or(Malformed),
             Self::List | Self::Set => Run::check(value, 1).map(drop),
             Self::Hash => Run::check(value, 2).map(drop),
             Self::SortedSet => SortedSet::check(value),

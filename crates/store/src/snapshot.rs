@@ -65,7 +65,7 @@ pub(crate) const IN_PARTS: u8 = 0x40;
 /// Flag in a record's first byte: a database number follows.
 pub(crate) const IN_DATABASE: u8 = 0x20;
 /// Flag in a record's first byte: the key's length has a third byte. Such keys exist from
-/// [`level::internal::LARGE_INPUTS`] on.
+/// [`level::LARGE_INPUTS`] on.
 pub(crate) const LONG_KEY: u8 = 0x10;
 /// A large collection with fewer bytes than this is serialised with its block, instead of part by part later.
 const LARGE_BYTES_MIN: u64 = 4096;
@@ -84,7 +84,7 @@ pub(crate) const VERSION_OF_RANGES: u8 = 3;
 pub(crate) fn version(level: u16) -> u8 {
     match level {
         ..level::COLLECTIONS => 1,
-        level::COLLECTIONS..level::internal::SNAPSHOT_RANGES => 2,
+        level::COLLECTIONS..level::SNAPSHOT_RANGES => 2,
         _ => VERSION_OF_RANGES,
     }
 }

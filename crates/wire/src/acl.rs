@@ -23,16 +23,9 @@ pub(crate) use change::CONFLICT;
 pub use change::{Change, Request, is_conflict};
 pub use denial::{Denial, Reason};
 pub use password::PasswordHash;
-pub use rights::Rights;
-pub use selector::Selector;
-pub use user::{RuleError, User, check_name};
-
-/// Items for Ringfort's own crates. They are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::rights::{may_read_key, may_read_prefix};
-    pub use super::selector::may_replicate;
-}
+pub use rights::{Rights, may_read_key, may_read_prefix};
+pub use selector::{Selector, may_replicate};
+pub use user::{RuleError, User, check_name, restrictions_without};
 
 /// The user of every connection that has not authenticated. It cannot be deleted.
 pub const DEFAULT_USER: &str = "default";

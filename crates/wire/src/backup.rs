@@ -1,6 +1,6 @@
 //! The requests that `ringfort backup` sends to nodes, as `RINGFORT BACKUP verb partition [number ...]`.
 //!
-//! The partition's number also names the [count of partitions](crate::internal::split::with_splits) to which it belongs.
+//! The partition's number also names the [count of partitions](crate::map::split::with_splits) to which it belongs.
 
 use crate::ClusterMap;
 use ringfort_ring::PartitionId;
@@ -12,7 +12,6 @@ pub const PIECE_BYTES_MAX: usize = 128 << 10;
 /// The name under which the map's settings hold the time of the last complete backup. CONFIG does not know the name.
 pub const LAST_BACKUP: &str = "last-backup";
 /// Likewise for a number that grows whenever `--replace` deletes keys. A feed's copy has it in a field of the same name.
-#[doc(hidden)]
 pub const LAST_RESTORE: &str = "last-restore";
 
 /// What a backup asks of one replica. `backup` is a random number that names the backup.
@@ -97,7 +96,6 @@ pub fn is_report(pairs: &BTreeMap<String, String>) -> bool {
 
 impl ClusterMap {
     /// See [`LAST_RESTORE`]; 0 if there has been none.
-    #[doc(hidden)]
     pub fn last_restore(&self) -> u64 {
         self.settings.get(LAST_RESTORE).and_then(|number| number.parse().ok()).unwrap_or(0)
     }

@@ -9,6 +9,7 @@ use crate::ClusterMap;
 use crate::map::MapGroup;
 use crate::settings::MAXMEMORY;
 use ringfort_ring::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest budget. It lets budgets and sizes be added and subtracted as `i64`.
 const BYTES_MAX: u64 = 1 << 60;
@@ -47,18 +48,12 @@ pub fn is_full(used_bytes: u64, budget_bytes: u64) -> bool {
     budget_bytes != 0 && budget_bytes - budget_bytes / FULL_RATIO <= used_bytes
 }
 
-#[doc(hidden)]
-pub mod internal {
-    use super::{ClusterMap, NodeId, holders, of_replicas};
-    use std::collections::{BTreeMap, BTreeSet};
-
-    /// The budget of each member that has one. Every worker needs these for every map, so the groups are read only once.
-    pub fn of_members(map: &ClusterMap) -> BTreeMap<NodeId, u64> {
-        let mut replicas: BTreeMap<_, _> = map.nodes.iter().map(|node| (&node.id, 0)).collect();
-        for holder in map.groups.iter().flat_map(|group| holders(group).collect::<BTreeSet<_>>()) {
-            replicas.entry(holder).and_modify(|count| *count += 1);
-        }
-        let budgets = replicas.into_iter().map(|(node, count)| (node.clone(), of_replicas(map, count)));
-        budgets.filter(|(_, bytes)| *bytes != 0).collect()
+/// The budget of each member that has one. Every worker needs these for every map, so the groups are read only once.
+pub fn of_members(map: &ClusterMap) -> BTreeMap<NodeId, u64> {
+    let mut replicas: BTreeMap<_, _> = map.nodes.iter().map(|node| (&node.id, 0)).collect();
+    for holder in map.groups.iter().flat_map(|group| holders(group).collect::<BTreeSet<_>>()) {
+        replicas.entry(holder).and_modify(|count| *count += 1);
     }
+    let budgets = replicas.into_iter().map(|(node, count)| (node.clone(), of_replicas(map, count)));
+    budgets.filter(|(_, bytes)| *bytes != 0).collect()
 }

@@ -13,7 +13,6 @@
 //! channel (1), the user (4 + n), and what was denied (4 + n).
 //! From feature level 9 on it may also have the entries of `carried/reports.rs`.
 
-#[doc(hidden)]
 pub mod reports;
 
 use crate::acl::{Denial, Reason};

@@ -27,12 +27,19 @@ mod try_options;
 mod writes;
 
 pub use answer::StepAnswer;
+pub use long_holds::{
+    Announcement, ExecutionState, HoldReport, SCRIPT_TIME_LIMIT, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX,
+};
+pub use moment::{
+    grant_time, moment_of, put_first_expiry, put_grant_time, put_removal, split_first_expiry, split_removals,
+    with_moment,
+};
+pub use names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
 pub use try_options::TryOptions;
 pub use writes::{Decision, WRITES_BYTES_MAX, Write, WriteSource, Writes};
 
 use crate::frame::{Reader, WireError, put_bytes};
 use crate::request::CommandBody;
-use names::HoldName;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::{PartitionId, Slot};
 
@@ -40,11 +47,9 @@ use ringfort_ring::{PartitionId, Slot};
 pub const ALL_HOLDS: u8 = u8::MAX;
 
 /// Stands for a partition's unsharded databases in a `Hold` that has all slots of that partition.
-#[doc(hidden)]
 pub const UNSHARDED_SLOT: Slot = Slot(ringfort_ring::SLOTS);
 
 /// Why a partition undoes an EXEC or a `Try` whose replies do not fit one frame.
-#[doc(hidden)]
 pub const REPLIES_TOO_LARGE: &[u8] =
     b"ERR the replies of the transaction are too large; ask for less at once";
 
@@ -164,19 +169,23 @@ pub enum Step<'a> {
         ids: Vec<AttemptId>,
     },
     /// Like `Hold`, but asks for single keys too. It needs feature level 8.
-    #[doc(hidden)]
     HoldKeys {
+        /// The attempt.
         id: AttemptId,
+        /// Counts the attempt's holds in this partition, so that a late `Release` cannot end a later hold.
         number: u8,
+        /// The partition that logs the attempt's decision.
         home: PartitionId,
+        /// Whether the hold may join a queue. Otherwise it is granted at once, or not at all.
         may_wait: bool,
+        /// The home's fence, as the proxy knew it when the attempt began. `u64::MAX` for any other partition.
         known_fence: u64,
+        /// The logical bytes that the attempt's writes may add to this partition.
         growth: u64,
         /// The encoded names, normalized.
         names: &'a [[u8; HoldName::BYTES]],
     },
     /// Restarts the time after which the granted holds of some attempts are stuck.
-    #[doc(hidden)]
     Renew {
         /// The attempts.
         ids: Vec<AttemptId>,

@@ -40,7 +40,7 @@ pub enum OpKind {
     /// [`crate::level::BOUNDS`] on, it does so only for the names in its body.
     Track = 7,
     /// Sets the log time back to the entry's time, after clocks that were ahead. Needs
-    /// [`MAJORITY_CLOCK`](level::internal::MAJORITY_CLOCK).
+    /// [`MAJORITY_CLOCK`](level::MAJORITY_CLOCK).
     TimeReturn = 8,
 }
 

@@ -9,7 +9,7 @@ mod unit;
 
 pub use history::{History, StateId};
 pub use reply::{Answer, Kept, Progress};
-pub use ringfort_resp::internal::{Effect, Effects};
+pub use ringfort_resp::{Effect, Effects};
 pub use unit::{RecordedEntry, Unit, UnitKind};
 
 use crate::ClusterMap;
@@ -97,7 +97,6 @@ pub enum Request {
 
 impl ClusterMap {
     /// Whether a feed has asked the nodes to record within the last [`KEEP_MS`].
-    #[doc(hidden)]
     pub fn has_feed(&self) -> bool {
         self.settings.get(HAS_FEED).is_some_and(|mark| mark == "yes")
     }

@@ -3,12 +3,14 @@
 //! The cluster map lists the running imports. Each partition gets the set of their databases through its log, by the
 //! internal command `Follow`, whose arguments are the version (8 bytes), and the set (4) with the
 //! [writers](Following::writers) (8). Two more sets (4 each) follow, as far as needed: the loading
-//! databases, and from [`level::internal::RESTORE_CLAIMS`] on those of restores. A set of databases has bit n for
+//! databases, and from [`level::RESTORE_CLAIMS`] on those of restores. A set of databases has bit n for
 //! database n.
 //!
 //! A [restore](Import::is_restore) is listed as an import whose databases are loading while it changes them.
 
 mod fence;
+
+pub use fence::{Fence, FenceStep};
 
 use crate::level;
 use crate::request::CommandBody;
@@ -35,9 +37,9 @@ pub struct Following {
     imports: Vec<Import>,
     /// The latest imports that have cut over, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    completed: Vec<internal::Completed>,
+    completed: Vec<Completed>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    fence: Option<internal::Fence>,
+    fence: Option<Fence>,
     /// See [`Following::recovered_ms`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovered_ms: Option<u64>,
@@ -46,28 +48,21 @@ pub struct Following {
     loading: u32,
 }
 
-/// Items for Ringfort's own tools, which are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::fence::{Fence, FenceStep};
-    use serde::{Deserialize, Serialize};
-
-    /// An import that has cut over.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-    pub struct Completed {
-        /// The import's id.
-        pub id: u32,
-        /// The databases that it has promoted.
-        pub databases: u32,
-        /// Seconds for which it keeps its source paused.
-        pub hold_s: u32,
-        /// If the source was lost, the Unix time before which all its writes were applied; 0 if that is unknown.
-        #[serde(default)]
-        pub complete_until_s: u32,
-        /// The checks that it has gone without, as bits that the tools define. `None` if it has not told.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub omissions: Option<u32>,
-    }
+/// An import that has cut over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Completed {
+    /// The import's id.
+    pub id: u32,
+    /// The databases that it has promoted.
+    pub databases: u32,
+    /// Seconds for which it keeps its source paused.
+    pub hold_s: u32,
+    /// If the source was lost, the Unix time before which all its writes were applied; 0 if that is unknown.
+    #[serde(default)]
+    pub complete_until_s: u32,
+    /// The checks that it has gone without, as bits that the tools define. `None` if it has not told.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omissions: Option<u32>,
 }
 
 /// One run of `ringfort import`.
@@ -82,23 +77,18 @@ pub struct Import {
     /// Whether another run has taken one of its databases, or this run has failed. It may then write none.
     pub is_replaced: bool,
     /// The number of the latest probe, by which a tool asks whether the run is alive.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub probes: u32,
     /// The number of the latest probe that the run has answered.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub answered_probes: u32,
     /// The number of the cause for which the run has refused the cut-over; 0 if it has not.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub refusal: u32,
     /// The number of the run's `--state` folder, by which a later run may take its place; 0 if none may.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub state: u32,
     /// Whether the requested cut-over must do without the source.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_source_lost: bool,
 }
@@ -126,38 +116,41 @@ pub enum Change {
     /// Ends that state too, and removes the import from the map.
     Forget(u32),
     /// Like `Begin`, but only if `version` has the low bits of [`Following::version`]. The set may be empty.
-    #[doc(hidden)]
-    Claim { id: u32, databases: u32, version: u32 },
+    Claim {
+        /// The import's id.
+        id: u32,
+        /// The set of databases, as bits.
+        databases: u32,
+        /// The version that the import has seen.
+        version: u32,
+    },
     /// Sends the import the probe with this number.
-    #[doc(hidden)]
     Probe(u32, u32),
     /// Answers the probes up to this number.
-    #[doc(hidden)]
     Answer(u32, u32),
     /// Records that the import has failed. Its databases stay read-only.
-    #[doc(hidden)]
     Abandon(u32),
     /// Like `Forget`, but records that the import has cut over.
-    #[doc(hidden)]
-    Complete(internal::Completed),
+    Complete(Completed),
     /// Refuses the request for a numbered cause, and all further ones until that is set to 0 again. So a request that was
     /// repeated just before the refusal starts no cut-over for which nobody waits.
-    #[doc(hidden)]
     Refuse(u32, u32),
     /// Like a `Claim` of the databases that the import with the same `state` has, which leaves the list.
-    #[doc(hidden)]
-    Resume { id: u32, state: u32, version: u32 },
+    Resume {
+        /// The new import's id.
+        id: u32,
+        /// The number of the `--state` folder that both runs have.
+        state: u32,
+        /// The version that the import has seen.
+        version: u32,
+    },
     /// Like `Request`, for a source that is lost.
-    #[doc(hidden)]
     RequestWithoutSource(u32),
     /// Records that a partition was recovered at this log time.
-    #[doc(hidden)]
     Recovered(u64),
     /// Changes the fence with this id.
-    #[doc(hidden)]
-    Fence(u32, internal::FenceStep),
+    Fence(u32, FenceStep),
     /// Sets which of the import's databases are loading.
-    #[doc(hidden)]
     Load(u32, u32),
 }
 
@@ -188,20 +181,17 @@ impl Following {
     }
 
     /// The record of this import's cut-over.
-    #[doc(hidden)]
-    pub fn completed(&self, id: u32) -> Option<internal::Completed> {
+    pub fn completed(&self, id: u32) -> Option<Completed> {
         self.completed.iter().copied().find(|completed| completed.id == id)
     }
 
     /// The import whose `--state` folder has this number.
-    #[doc(hidden)]
     pub fn import_with_state(&self, state: u32) -> Option<Import> {
         self.imports.iter().copied().find(|import| state != 0 && import.state == state)
     }
 
     /// The log time at which a partition was last recovered while an import with `--state` was listed. The partition may
     /// have lost writes that the import's place counts as applied.
-    #[doc(hidden)]
     pub fn recovered_ms(&self) -> Option<u64> {
         self.recovered_ms
     }
@@ -213,7 +203,6 @@ impl Following {
     }
 
     /// The set of the databases whose keys an import or a restore is replacing. They refuse reads, also if that run dies.
-    #[doc(hidden)]
     pub fn loading(&self) -> u32 {
         self.loading
     }
@@ -287,7 +276,7 @@ impl Following {
     /// Encodes the `Follow` command that gives a partition this state.
     pub fn encode_command(&self, feature_level: u16) -> Vec<u8> {
         let mut state = [&self.databases().to_le_bytes()[..], &self.writers().to_le_bytes()].concat();
-        let has_restores = self.restoring() != 0 && feature_level >= level::internal::RESTORE_CLAIMS;
+        let has_restores = self.restoring() != 0 && feature_level >= level::RESTORE_CLAIMS;
         if self.loading != 0 || has_restores {
             state.extend_from_slice(&self.loading.to_le_bytes());
         }
@@ -331,7 +320,7 @@ impl Following {
         self.completed.retain(|completed| completed.id != id);
     }
 
-    fn complete(&mut self, completed: internal::Completed) {
+    fn complete(&mut self, completed: Completed) {
         if self.import(completed.id).is_some_and(|import| !import.is_replaced) {
             self.imports.retain(|import| import.id != completed.id);
             if self.completed.len() >= IMPORTS_MAX {
@@ -375,28 +364,23 @@ impl Following {
 
 impl Change {
     /// The feature level from which the meta group knows this change.
-    #[doc(hidden)]
     pub fn level(self) -> u16 {
         match self {
-            Self::Complete(internal::Completed { omissions: Some(_), .. }) => {
-                level::internal::CUT_OVER_CHECKS
-            }
+            Self::Complete(Completed { omissions: Some(_), .. }) => level::CUT_OVER_CHECKS,
             Self::Begin(..)
             | Self::Request(_)
             | Self::Acknowledge(_)
             | Self::Promote(_)
-            | Self::Forget(_) => level::internal::IMPORTS,
+            | Self::Forget(_) => level::IMPORTS,
             Self::Claim { .. }
             | Self::Probe(..)
             | Self::Answer(..)
             | Self::Abandon(_)
             | Self::Refuse(..)
-            | Self::Complete(_) => level::internal::IMPORT_CLAIMS,
-            Self::Resume { .. } | Self::RequestWithoutSource(_) | Self::Recovered(_) => {
-                level::internal::IMPORT_PLACES
-            }
-            Self::Fence(..) => level::internal::FENCES,
-            Self::Load(..) => level::internal::LOADING_DATABASES,
+            | Self::Complete(_) => level::IMPORT_CLAIMS,
+            Self::Resume { .. } | Self::RequestWithoutSource(_) | Self::Recovered(_) => level::IMPORT_PLACES,
+            Self::Fence(..) => level::FENCES,
+            Self::Load(..) => level::LOADING_DATABASES,
         }
     }
 }
@@ -452,7 +436,7 @@ mod tests {
             claim(&mut following, 7, 0b11);
             following.apply(change);
             claim(&mut following, 9, 0b100);
-            following.apply(Change::Complete(internal::Completed {
+            following.apply(Change::Complete(Completed {
                 id: 7,
                 databases: 0b11,
                 hold_s: 0,
@@ -530,7 +514,7 @@ mod tests {
         claim(&mut following, 0, 1);
         for id in 1..100 {
             claim(&mut following, id, 0);
-            following.apply(Change::Complete(internal::Completed {
+            following.apply(Change::Complete(Completed {
                 id,
                 databases: 2,
                 hold_s: 0,

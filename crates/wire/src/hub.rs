@@ -17,6 +17,8 @@ mod codec;
 
 pub(crate) mod claim;
 
+pub use claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
+
 use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::leads::LeaderTerm;
 use codec::{Field, messages};

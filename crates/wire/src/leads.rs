@@ -10,7 +10,7 @@
 //! of a lost or late one. It is only a routing hint, and no guarantee depends on it.
 
 use crate::frame::{self, FrameKind, Reader, WireError};
-use crate::internal::split::{splits_of, with_splits, without_splits};
+use crate::map::split::{splits_of, with_splits, without_splits};
 use ringfort_ring::{NodeId, PartitionId};
 
 /// The feature level that a process must know to be sent this frame or [worker stats](crate::worker_stats).
@@ -54,7 +54,6 @@ impl Leads {
     }
 
     /// The number of splits that a frame's body names.
-    #[doc(hidden)]
     pub fn splits(body: &[u8]) -> u8 {
         body.first_chunk().map_or(0, |worker| splits_of(u16::from_le_bytes(*worker)))
     }

@@ -27,9 +27,6 @@
 //! - [`acl`]: users, their rules and their rights.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
-//!
-//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
-//! offered to other programs, and may change in any release.
 
 pub mod acl;
 pub mod backup;
@@ -37,7 +34,6 @@ pub mod budget;
 pub mod carried;
 pub mod distributed;
 pub mod entry;
-#[doc(hidden)]
 pub mod feed;
 mod flush;
 pub mod following;
@@ -61,41 +57,15 @@ pub mod transaction;
 pub mod worker_stats;
 pub mod working;
 
+pub use flush::{FLUSH_UNDO_SECONDS, FlushReach, FlushTime};
 pub use frame::{FRAME_BYTES_MAX, FrameKind, WireError};
 pub use map::ClusterMap;
 pub use meta::{Apply, Down, Member, MetaAnswer, MetaChange, QuarantineReport};
+pub use put_back::{EXPIRING, KeyExpiry, put_key_expiry, take_key_expiry};
 pub use request::{Reply, Request, RequestKind, Status};
 pub use ringfort_resp::level;
 pub use secret::PeerSecret;
-
-/// What Ringfort's own crates share. It is not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::carried::reports;
-    pub use crate::distributed::long_holds::{
-        Announcement, ExecutionState, HoldReport, SCRIPT_TIME_LIMIT, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX,
-    };
-    pub use crate::distributed::moment::{
-        grant_time, moment_of, put_first_expiry, put_grant_time, put_removal, split_first_expiry,
-        split_removals, with_moment,
-    };
-    pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
-    pub use crate::flush::{FLUSH_UNDO_SECONDS, FlushReach, FlushTime};
-    pub use crate::hub::claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
-    pub use crate::map::leaders::LeaderPreference;
-    pub use crate::map::leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
-    pub use crate::map::split;
-    pub use crate::map::succession::{
-        change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
-    };
-    pub use crate::put_back::{EXPIRING, KeyExpiry, put_key_expiry, take_key_expiry};
-    pub use crate::stamps::{NEXT_STAMPS, Sequence, Stamp};
-    pub use crate::worker_stats::report::WorkerReport;
-
-    pub use crate::acl::user::restrictions_without;
-    pub use crate::settings::options::{Meaning, TCP_KEEPALIVE, is_secret, meaning, nearest_value};
-    pub use crate::settings::report::{SettingsReport, is_read_by_replicas};
-}
+pub use stamps::{NEXT_STAMPS, Sequence, Stamp};
 
 /// Number of a Raft group: 0 is the meta group, partition p is group p + 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -10,14 +10,15 @@ mod durability;
 mod functions;
 pub(crate) mod leaders;
 pub(crate) mod leases;
-#[doc(hidden)]
 pub mod split;
-pub(crate) mod succession;
+pub mod succession;
 mod users;
 mod worker_ports;
 
 pub use access::ACCESS_SETTINGS;
 pub use durability::{DurabilityChange, DurabilityStep};
+pub use leaders::LeaderPreference;
+pub use leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
 pub use worker_ports::WorkerPorts;
 
 use crate::following::{self, Following};

@@ -391,7 +391,6 @@ impl<'a> CommandBody<'a> {
 
     /// Marks an encoded script so that it reports the undeclared keys that it reads, or an encoded EXEC so that it gets a
     /// stamp for the PUBLISH commands that its session keeps. Needs feature level 9.
-    #[doc(hidden)]
     pub fn mark_for_report(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= WANTS_REPORT.to_le_bytes()[3];
@@ -399,7 +398,6 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Whether the command has the [mark](Self::mark_for_report) that asks for a report.
-    #[doc(hidden)]
     #[inline]
     pub fn wants_report(&self) -> bool {
         self.argc & WANTS_REPORT != 0 && can_report(self.command)
@@ -493,7 +491,6 @@ impl<'a> CommandBody<'a> {
     }
 
     /// The arguments, decoded one by one. A malformed one ends them.
-    #[doc(hidden)]
     #[inline]
     pub fn each_arg(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut r = Reader::new(self.args, "command arguments");

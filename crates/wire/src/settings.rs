@@ -12,8 +12,9 @@ mod table;
 
 use crate::ClusterMap;
 pub use events::EventLetters;
-use options::Meaning;
+pub use options::{Meaning, TCP_KEEPALIVE, is_secret, meaning, nearest_value};
 pub use output_limit::OutputLimit;
+pub use report::{SettingsReport, is_read_by_replicas};
 use std::collections::BTreeMap;
 pub use table::ALL;
 
@@ -144,7 +145,7 @@ impl Setting {
             return Err(format!("argument must be at most {VALUE_BYTES_MAX} bytes"));
         }
         let text = core::str::from_utf8(value).map_err(|_| "argument must be UTF-8 text".to_owned())?;
-        if let Some(nearest) = options::nearest_value(self, text) {
+        if let Some(nearest) = nearest_value(self, text) {
             return Err(format!("'{text}' needs a newer Redis; the nearest value here is '{nearest}'"));
         }
         match self.kind {
@@ -237,7 +238,7 @@ pub fn parse_changes(
     }
     let mut found: Vec<(&Setting, &[u8])> = Vec::new();
     for [name, value] in pairs {
-        let Some(meaning) = options::meaning(name) else {
+        let Some(meaning) = meaning(name) else {
             return Err(format!(
                 "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
                 String::from_utf8_lossy(name)

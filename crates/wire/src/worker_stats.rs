@@ -6,6 +6,8 @@
 
 pub(crate) mod report;
 
+pub use report::WorkerReport;
+
 use crate::frame::{self, FrameKind, Reader, WireError};
 use report::EXPIRED_FIELDS;
 use ringfort_ring::PartitionId;

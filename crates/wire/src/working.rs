@@ -35,7 +35,6 @@ pub enum Working {
     /// The requests that were just answered took long.
     Timing(Timing),
     /// Like [`Working::Overdue`], for a script that cannot be killed.
-    #[doc(hidden)]
     Unkillable(PartitionId),
 }
 

@@ -6,8 +6,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
+use ringfort_resp::{ErrorClass, Rejection};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::bank_client::BankClient;

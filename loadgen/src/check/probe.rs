@@ -4,8 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use ringfort_client::Login;
-use ringfort_resp::internal::{ErrorClass, parse_redirect};
 use ringfort_resp::reply::Value;
+use ringfort_resp::{ErrorClass, parse_redirect};
 use tokio::time::{Instant, sleep};
 
 use super::appends::DATABASE_MAX;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use ringfort_client::{Endpoint, Login};
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 
 use crate::load::workload::{Commands, ELEMENTS, Span};
 use crate::load::ycsb::Form;

@@ -10,7 +10,7 @@ use crate::check::{self, Delivery, Findings, Locking, Options, Report, Transacti
 use crate::nemesis::{self, Kind, ProxyFault, Row, Slowdown};
 use crate::plural::counted;
 use crate::terminal::escape;
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Exit code of a run that was interrupted before it had a result. Shells use it for SIGINT.

@@ -9,7 +9,7 @@ mod load;
 mod manual;
 mod replay;
 
-pub use embedded::{Bench, Check};
+pub use embedded::{Bench, Check, ConfigTarget, Tool};
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};

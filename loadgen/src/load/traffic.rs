@@ -14,7 +14,7 @@
 use std::io;
 use std::sync::Arc;
 
-use ringfort_resp::internal::{ErrorClass, Rejection};
+use ringfort_resp::{ErrorClass, Rejection};
 
 use super::generator::Generator;
 use super::pipeline::{Answer, Op, Pipeline};

@@ -19,7 +19,7 @@ use std::io;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -6,9 +6,8 @@ use crate::gather::{Gather, Join};
 use crate::scan::{Scan, ScanStep};
 use crate::upstream::Origin;
 use bytes::Bytes;
-use ringfort_session::internal::ReplyRoom as _;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Host as _, Ticket};
+use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Host as _, ReplyRoom as _, Ticket};
 
 /// A split command that is waiting for the replies to its parts.
 #[derive(Debug)]

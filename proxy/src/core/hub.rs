@@ -4,10 +4,9 @@ use super::{Client, ClientId, Proxy};
 use crate::upstream::Origin;
 use core::mem::replace;
 use ringfort_session::hub::{HUB_CLIENT, Hub, HubClients};
-use ringfort_session::internal::FinalSave;
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, Session, Ticket};
+use ringfort_session::{Answer, FinalSave, Session, Ticket};
 use ringfort_wire::WireError;
 
 struct ProxyHubClients<'a> {

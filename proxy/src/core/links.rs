@@ -4,9 +4,10 @@ use super::Proxy;
 use crate::upstream::WantedLink;
 use ringfort_session::Answer;
 use ringfort_session::link::LinkId;
+use ringfort_wire::distributed::HoldReport;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{HoldReport, WorkerReport};
 use ringfort_wire::request::ReplyPart;
+use ringfort_wire::worker_stats::WorkerReport;
 use ringfort_wire::working::Working;
 use ringfort_wire::{FrameKind, Reply, WireError, frame};
 

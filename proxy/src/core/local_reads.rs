@@ -16,7 +16,7 @@ use crate::upstream::Upstream;
 use core::ops::Range;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::Slot;
-use ringfort_session::internal::ClientMemory;
+use ringfort_session::clients::ClientMemory;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Args, ClientCommand, FastCommand};
 
@@ -46,14 +46,12 @@ pub trait LocalReplicas {
 
     /// Adds an MGET or EXISTS to the open batch, as one read for each key; `slots` has their slots. Returns `false`, and
     /// adds nothing, if any key is better sent to its leader.
-    #[doc(hidden)]
     fn add_keys(&mut self, _read: &ClientCommand<'_>, _slots: &[Slot]) -> bool {
         false
     }
 
     /// Like [`Self::answer_read`], for a command that [`Self::add_keys`] has added from number `first` on. Its keys of
     /// one partition are read from one state.
-    #[doc(hidden)]
     fn answer_keys(
         &mut self,
         _first: usize,

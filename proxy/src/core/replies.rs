@@ -6,10 +6,10 @@ use crate::upstream::{BundledPart, Origin, Outcome, WithdrawnRead, is_of_bundle}
 use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::PartitionId;
+use ringfort_session::clients::ClientMemory;
 use ringfort_session::hub::HUB_CLIENT;
-use ringfort_session::internal::{ClientMemory, TOO_MANY_LARGE};
 use ringfort_session::link::{Failure, LinkId};
-use ringfort_session::{Answer, Ticket};
+use ringfort_session::{Answer, TOO_MANY_LARGE, Ticket};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Subject;
 use ringfort_wire::{Reply, Status, WireError};

@@ -7,7 +7,7 @@ use ringfort_resp::Command;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::link::LinkId;
 use ringfort_session::{Host as _, OwnedCommand, Ticket};
-use ringfort_wire::internal::HoldReport;
+use ringfort_wire::distributed::HoldReport;
 use ringfort_wire::request::CommandBody;
 
 impl Proxy {

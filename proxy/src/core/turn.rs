@@ -4,7 +4,7 @@ use super::{Client, Proxy, SWEEP_US};
 use crate::lane::LastWrites;
 use crate::scan::Scan;
 use crate::upstream::Upstream;
-use ringfort_session::internal::ClientMemory;
+use ringfort_session::clients::ClientMemory;
 use ringfort_session::{OwnedCommand, PendingReads, meta_requests};
 
 /// Interval between checks for idle clients and unused buffers, in µs.

@@ -9,11 +9,11 @@ use super::{
     serve_metrics, stay_registered,
 };
 use ringfort_net::directory::Directory;
-use ringfort_net::internal::{EventPublisher, LeaderContact, host_name};
 use ringfort_net::page::Page;
 use ringfort_net::system::{boot_us, random, runtime, wall_us};
+use ringfort_net::{EventPublisher, LeaderContact, host_name};
 use ringfort_session::clients::Clients;
-use ringfort_session::internal::journal;
+use ringfort_session::journal;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hello::Channel;
 use std::sync::Arc;

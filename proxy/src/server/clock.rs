@@ -11,7 +11,7 @@ use ringfort_net::system::wall_us;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest, corrected_ms, offset_ms};
-use ringfort_wire::level::internal::MAJORITY_CLOCK;
+use ringfort_wire::level::MAJORITY_CLOCK;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};

@@ -9,7 +9,7 @@ use ringfort_net::system::now;
 use ringfort_net::{peer, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
-use ringfort_wire::internal::{replaces, succeeds};
+use ringfort_wire::map::succession::{replaces, succeeds};
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::collections::BTreeMap;
 use std::io;

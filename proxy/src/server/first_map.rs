@@ -10,7 +10,7 @@ use ringfort_net::next_finished;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::clock::offset_ms;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::level::internal::MAJORITY_CLOCK;
+use ringfort_wire::level::MAJORITY_CLOCK;
 use std::io;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@
 
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::succeeds;
+use ringfort_wire::map::succession::succeeds;
 
 /// The cluster that a proxy's config file describes.
 #[derive(Debug, Clone)]

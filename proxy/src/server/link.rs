@@ -3,8 +3,8 @@
 use super::worker::Worker;
 use crate::{LinkId, WantedLink};
 use core::time::Duration;
-use ringfort_net::internal::{LinkHandler, OutgoingLink, limit_unacknowledged};
-use ringfort_net::link::{Link, PlainLimits, connect_within};
+use ringfort_net::limit_unacknowledged;
+use ringfort_net::link::{Link, LinkHandler, OutgoingLink, PlainLimits, connect_within};
 use ringfort_net::peer::{self, invalid};
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};

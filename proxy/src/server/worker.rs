@@ -1,8 +1,7 @@
 //! One worker: a core, its clients and its links. It has a thread of its own, or shares that of a node's worker.
 
-use super::internal::POPS_GRACE;
 use super::link::{self, NodeLink};
-use super::{Accepted, STOP_GRACE, Shared, control, random};
+use super::{Accepted, POPS_GRACE, STOP_GRACE, Shared, control, random};
 use crate::{Proxy, WantedLink};
 use core::cell::{Cell, RefCell, RefMut};
 use core::pin::Pin;

@@ -8,12 +8,11 @@ use super::attempt::{Attempt, End};
 use super::interactive::took_too_long;
 use super::plan::Plan;
 use super::{Coordinator, Output, StepOrigin, Transaction, error_reply};
-use ringfort_resp::Command;
-use ringfort_resp::internal::{ErrorClass, discard_cause};
+use ringfort_resp::{Command, ErrorClass, discard_cause};
 use ringfort_ring::PartitionId;
 use ringfort_script::Sha;
 use ringfort_session::{ClientCommand, QueuedCommands};
-use ringfort_wire::internal::{Announcement, ExecutionState, SCRIPT_TIME_LIMIT};
+use ringfort_wire::distributed::{Announcement, ExecutionState, SCRIPT_TIME_LIMIT};
 use ringfort_wire::working::Overdue;
 use ringfort_wire::{ClusterMap, level, settings};
 use std::collections::BTreeSet;
@@ -67,8 +66,7 @@ impl Announced {
 impl Coordinator {
     /// Sends the announcements that are due.
     pub(super) fn announce(&mut self) {
-        let Some(map) =
-            self.environment.map.as_ref().filter(|map| level::internal::LONG_HOLDS <= map.feature_level)
+        let Some(map) = self.environment.map.as_ref().filter(|map| level::LONG_HOLDS <= map.feature_level)
         else {
             return;
         };

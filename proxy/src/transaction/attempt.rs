@@ -21,12 +21,13 @@ use super::interactive::Execution;
 use super::plan::Plan;
 use super::{Environment, Output, error_reply};
 use moment::AttemptMoment;
-use ringfort_resp::internal::{ErrorClass, discard_cause};
+use ringfort_resp::{ErrorClass, discard_cause};
 use ringfort_ring::{PartitionId, Slot};
+use ringfort_wire::Sequence;
 use ringfort_wire::distributed::{
-    ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, TryOptions, UNSHARDED_SLOT, WRITES_BYTES_MAX, Writes,
+    ALL_HOLDS, AttemptId, Decision, HoldName, Step, StepAnswer, TryOptions, UNSHARDED_SLOT, WRITES_BYTES_MAX,
+    Writes,
 };
-use ringfort_wire::internal::{HoldName, Sequence};
 use std::collections::BTreeMap;
 
 /// Most bytes of the replies of one transaction.

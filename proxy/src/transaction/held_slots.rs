@@ -4,7 +4,7 @@
 
 use ringfort_ring::{PartitionId, Slot, UNSHARDED_DATABASES};
 use ringfort_session::{ClientCommand, Slots};
-use ringfort_wire::internal::HoldReport;
+use ringfort_wire::distributed::HoldReport;
 use std::collections::BTreeMap;
 
 /// How long a report counts, in µs. A leader repeats it every 100 ms.

@@ -3,8 +3,9 @@
 //! A transaction that must wait releases its slots and drops its replies. It starts again with a [`ReplyPermit`].
 
 use super::Coordinator;
-use ringfort_session::clients::WorkerClients;
-use ringfort_session::internal::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
+use ringfort_session::clients::{
+    ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES, WorkerClients,
+};
 
 /// Bytes from which the transactions of a process take turns, even if memory is not short.
 const LARGE_BYTES: usize = 64 << 20;

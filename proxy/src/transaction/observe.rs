@@ -1,10 +1,8 @@
 //! Tells operators what becomes of a worker's transactions: it counts their outcomes, and warns once of a slot that they
 //! keep waiting for.
 
-use ringfort_resp::Command;
-use ringfort_resp::internal::ErrorClass;
-use ringfort_ring::Slot;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_resp::{Command, ErrorClass};
+use ringfort_ring::{ImpliedTags, Slot};
 use ringfort_session::transaction_stats::{TransactionCounts, TransactionEvent};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::request::CommandBody;

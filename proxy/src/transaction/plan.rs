@@ -12,16 +12,15 @@ use super::interactive::Strategy;
 use crate::route;
 use batch::{Parts, Source};
 use keys::may_grow;
-use ringfort_resp::internal::{DISCARDED, ErrorClass, discard_cause};
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, DISCARDED, ErrorClass, Protocol, ReplyWriter, discard_cause};
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands};
-use ringfort_wire::distributed::{WriteSource, Writes};
+use ringfort_wire::carried::reports;
+use ringfort_wire::distributed::{HoldName, WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
-use ringfort_wire::internal::{HoldName, Sequence, reports};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, Sequence, level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -126,7 +125,7 @@ impl Plan {
             plan.require(Needs { all_databases: needs_all_databases(command), ..plan.needs });
             false
         } else {
-            plan.divide(command, map.feature_level >= level::internal::KEY_HOLDS)
+            plan.divide(command, map.feature_level >= level::KEY_HOLDS)
         };
         plan.adopt_met_slots();
         // The session sends the scripts of a single slot to their partition first, so these scripts have roamed.

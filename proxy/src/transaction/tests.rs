@@ -22,10 +22,9 @@ use ringfort_ring::{PartitionCount, Slot};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::{Host as _, Mode, Session};
 use ringfort_testing::slot_of;
-use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::distributed::{Write, WriteSource, Writes};
-use ringfort_wire::internal::{NEXT_STAMPS, Sequence, Stamp};
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::{FEATURE_LEVEL, NEXT_STAMPS, Sequence, Stamp};
 
 const PARTITIONS: u16 = 16;
 const DEADLINE_US: u64 = 5_000_000;

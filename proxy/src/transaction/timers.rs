@@ -104,7 +104,7 @@ impl Coordinator {
 
     /// Keeps the holds of slow attempts from getting stuck, unless they wait for a home that cannot decide.
     fn renew_holds(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
-        if self.environment.map.as_ref().is_none_or(|map| map.feature_level < level::internal::LONG_HOLDS) {
+        if self.environment.map.as_ref().is_none_or(|map| map.feature_level < level::LONG_HOLDS) {
             return;
         }
         let mut renewed = BTreeMap::<_, Vec<_>>::new();

@@ -7,9 +7,8 @@ use ringfort_session::hub::DatabaseCounts;
 use ringfort_session::link::LinkId;
 use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::WireError;
-use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
-use ringfort_wire::worker_stats::KeyEvents;
+use ringfort_wire::worker_stats::{KeyEvents, WorkerReport};
 use std::collections::BTreeMap;
 
 /// The keys and the expiring keys of each database that has any.

@@ -12,8 +12,8 @@ use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 use ringfort_session::ClientCommand;
 use ringfort_session::link::LinkId;
-use ringfort_wire::internal::split::without_splits;
 use ringfort_wire::many::{self, ReadMany};
+use ringfort_wire::map::split::without_splits;
 use ringfort_wire::{Reply, Status};
 
 /// Marks the request id of a bundle. No slab grows large enough for its keys to have this bit.

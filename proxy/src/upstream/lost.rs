@@ -2,7 +2,7 @@
 
 use super::{Origin, Upstream};
 use ringfort_session::link::Failure;
-use ringfort_wire::internal::split::INCARNATION_SHIFT;
+use ringfort_wire::map::split::INCARNATION_SHIFT;
 
 /// How long a partition must be silent before its reads miss, in µs. A transfer or an election takes less.
 const MISS_AFTER_US: u64 = 1_000_000;

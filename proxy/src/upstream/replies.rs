@@ -6,7 +6,7 @@ use crate::lane::{Call, What};
 use crate::large_reply::LargeReply;
 use bytes::Bytes;
 use ringfort_session::link::LinkId;
-use ringfort_wire::internal::split::NOT_EXECUTED;
+use ringfort_wire::map::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::script::ROAMS;
 use ringfort_wire::{FrameKind, Reply, Status, WireError, carried, frame};

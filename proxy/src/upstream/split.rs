@@ -13,7 +13,7 @@ use crate::lane::{Call, Lane, What};
 use crate::limits::Used;
 use core::ops::Range;
 use ringfort_resp::Command;
-use ringfort_wire::internal::split::{NOT_EXECUTED, with_splits};
+use ringfort_wire::map::split::{NOT_EXECUTED, with_splits};
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 
 /// An encoded command for one partition, with the recipient of its reply.

@@ -8,11 +8,9 @@ use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, p
 use ringfort_resp::Command;
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
-use ringfort_session::internal::oldest_read;
 use ringfort_session::slab::Slab;
-use ringfort_session::{ClientCommand, PendingReads, Slots};
-use ringfort_wire::request::CREDIT_REQUESTS;
-use ringfort_wire::request::CommandBody;
+use ringfort_session::{ClientCommand, PendingReads, Slots, oldest_read};
+use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody};
 
 /// The client whose command is submitted.
 struct Sender<'a> {

@@ -5,7 +5,7 @@
 use super::{Credit, Flight, Link, Origin, Upstream, flight_key};
 use crate::lane::What;
 use ringfort_session::link::LinkId;
-use ringfort_wire::internal::{HoldReport, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX};
+use ringfort_wire::distributed::{HoldReport, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX};
 use ringfort_wire::working::Working;
 
 /// How long a lane pauses its writes after a report of an overdue script, in µs. Reports come every 100 ms.

@@ -11,14 +11,13 @@ use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls::Connector;
 use ringfort_client::{Login, PASSWORD, Transport, USER};
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::{FrameScanner, Value, parse};
-use ringfort_resp::write_command;
+use ringfort_resp::{ErrorClass, Rejection, write_command};
 
 use super::find::resolve;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::reason;
+use ringfort_cluster::config::reason;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// How long one change may take. A process gives up on the meta group before that, and says why.
 pub(in crate::cli) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);

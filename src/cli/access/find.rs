@@ -20,7 +20,7 @@ use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
 use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;
 
-use crate::config::{Config, LOCAL_TOML};
+use ringfort_cluster::config::{Config, LOCAL_TOML};
 
 use super::client::{AccessDenied, Client, Limits};
 use super::config_path::ConfigPath;

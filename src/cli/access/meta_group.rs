@@ -14,8 +14,8 @@ use ringfort_wire::map::ACCESS_SETTINGS;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, PeerSecret, level};
 
 use super::find::{Answer, choose, in_parallel};
-use crate::config::Config;
 use crate::node::presence::{PeerAddress, Presence, Prober};
+use ringfort_cluster::config::Config;
 
 /// Timeout for one request, however many nodes have to be tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,7 +86,7 @@ impl MetaGroup {
 
     async fn map_at(&self, address: &str) -> anyhow::Result<ClusterMap> {
         // A cluster whose links may still be plain has no users.
-        let prober = self.prober(level::internal::ENCRYPTED_LINKS);
+        let prober = self.prober(level::ENCRYPTED_LINKS);
         let (mut link, _) = prober.connect(address).await?;
         prober.map(&mut link).await?.context("it has no map yet")
     }

@@ -6,12 +6,12 @@ use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use ringfort_engine::internal::files::{self, ReplaceOptions};
+use ringfort_engine::files::{self, ReplaceOptions};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
 use crate::cli::default_data_dir;
-use crate::config::{Config, reason};
+use ringfort_cluster::config::{Config, reason};
 
 /// Name of the file in the data folder that records the offset.
 const RECORD_FILE: &str = "up.json";
@@ -118,7 +118,7 @@ fn addresses(config: &mut Config) -> Vec<&mut SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::LOCAL_TOML;
+    use ringfort_cluster::config::LOCAL_TOML;
 
     fn moved(port: u16) -> anyhow::Result<Vec<u16>> {
         let config =

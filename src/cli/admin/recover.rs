@@ -15,8 +15,8 @@ use crate::cli::process::pause;
 use crate::cli::status::{PartitionStatus, Status, fetch_confirmed, fetch_status};
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::waiting::name_wait;
-use crate::clock::{Clock as _, SystemClock};
-use ringfort_engine::internal::skip::LogPosition;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::skip::LogPosition;
 
 /// How long a partition must be leaderless to count as lost. An election takes far less, so it is not mistaken for a
 /// loss.

@@ -13,7 +13,7 @@ use crate::cli::access::find::{Target, connect, in_parallel, query_json};
 use crate::cli::access::poller::Poller;
 use crate::cli::status::{NodeState, NodeStatus, Status, fetch_status};
 use crate::cli::terminal::output::{counted, out};
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Time between two lines that say what is being waited for.
 const REPORT_US: u64 = 5_000_000;

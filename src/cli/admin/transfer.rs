@@ -9,7 +9,7 @@ use crate::cli::process::pause;
 use crate::cli::status::{NodeState, NodeStatus, PartitionStatus, Status, fetch_status};
 use crate::cli::terminal::output::out;
 use crate::cli::terminal::waiting::name_wait;
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Timeout for the new leader to take over. A leader transfers its leadership only after it has led for 5 s.
 const WAIT_US: u64 = 10_000_000;

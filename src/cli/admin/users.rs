@@ -18,7 +18,7 @@ use crate::cli::access::client::{AccessDenied, CHANGE_TIMEOUT, Client};
 use crate::cli::access::find::{IS_IT_RUNNING, Process, Target};
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::{counted, err, out};
-use crate::config::{FILE_BYTES_MAX, reason};
+use ringfort_cluster::config::{FILE_BYTES_MAX, reason};
 
 /// The auxiliary field of a backup that holds its users, as the text of an ACL file.
 pub(in crate::cli) const AUX_NAME: &str = "ringfort-users";

@@ -3,7 +3,7 @@
 //! An error reply speaks only of its own request. Its "nothing was changed" is wrong for the plan once an earlier request
 //! has been accepted: by then the partitions may have split, or keys been evicted.
 
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use ringfort_wire::{ClusterMap, MetaChange};
 
 /// Sends one request. Returns a map that includes it, or the text of the error reply.
@@ -42,7 +42,7 @@ impl<'a> PlanSteps<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
 
     #[test]
     fn an_error_does_not_deny_the_earlier_requests() {

@@ -24,13 +24,13 @@ use crate::cli::access::find::Target;
 use crate::cli::admin::users;
 use crate::cli::settings::{self, SettingValues};
 use crate::cli::terminal::progress::{self, Progress, Stdout, Total};
-use crate::clock::{Clock as _, SystemClock};
-use crate::shard::machine::PartitionMachine;
 use cut::Cut;
 use file::RdbFile;
 pub(in crate::cli) use file::ServerSave;
 use nodes::RETRY;
 use pins::Pins;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::machine::PartitionMachine;
 use writer::{Head, Writer, Written};
 pub(in crate::cli) use writer::{SAVE_AUX_NAME, Server};
 
@@ -223,7 +223,7 @@ pub(super) fn libraries(cluster: &Cluster) -> anyhow::Result<Vec<Vec<u8>>> {
 
 /// Fetches the users as an ACL file. `None` if the cluster has none yet, or this user may not list them.
 fn acl_file(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<String>> {
-    if cluster.map.feature_level < level::internal::USERS {
+    if cluster.map.feature_level < level::USERS {
         return Ok(None);
     }
     match cluster.ask_any(&["ACL", "LIST"]) {

@@ -1,6 +1,6 @@
 //! `ringfort feed` serves the whole cluster as one Redis primary (`docs/internals/feed.md`).
 //!
-//! This is the shell of [`crate::feed`]. Threads in [`nodes`] read the nodes, those in [`stream`] start the stream and write
+//! This is the shell of [`ringfort_engine::feed`]. Threads in [`nodes`] read the nodes, those in [`stream`] start the stream and write
 //! its backlog, and one makes the [`copies`]. The main thread is the [`server`], with a task for each [`connection`].
 //!
 //! Nothing needs saving at the end, so the threads end with the process.
@@ -31,10 +31,9 @@ use super::backup::copies::Partitions;
 use super::fence::Fence;
 use crate::cli::access::find::{Target, resolve};
 use crate::cli::process::{self, LogArgs};
-use crate::config::{LogConfig, reason};
-use crate::feed::{Backlog, Dialect, Feed, QUEUED_BYTES_MAX, Server};
 use folder::Folder;
-use ringfort_cluster::internal::size;
+use ringfort_cluster::config::{LogConfig, reason, size};
+use ringfort_engine::feed::{Backlog, Dialect, Feed, QUEUED_BYTES_MAX, Server};
 use shared::{Setup, Shared};
 
 /// A smaller backlog would not even hold a reader's next batch under load.
@@ -122,7 +121,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
 
     let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
     anyhow::ensure!(
-        map.feature_level >= level::internal::FENCES,
+        map.feature_level >= level::FENCES,
         "a feed needs a higher feature level: upgrade all nodes, and run `ringfort upgrade --finish`"
     );
     let number = folder.claim(&map)?;

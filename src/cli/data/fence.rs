@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_wire::following::internal;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, following, level};
 
 use super::import::Registry;
 use crate::cli::access::find::Target;
@@ -25,7 +24,7 @@ impl Successor {
         Self((cluster_id % u128::from(u16::MAX)) as u16 + 1)
     }
 
-    fn of(fence: internal::Fence) -> Self {
+    fn of(fence: following::Fence) -> Self {
         Self((fence.id >> 16) as u16)
     }
 }
@@ -34,7 +33,7 @@ impl Successor {
 pub(in crate::cli) struct Fence {
     registry: Registry,
     /// The fence as it was last seen.
-    entry: internal::Fence,
+    entry: following::Fence,
     map: ClusterMap,
 }
 
@@ -51,7 +50,7 @@ impl Fence {
         let mut registry = Registry::find(target)?;
         let map = registry.map()?;
         anyhow::ensure!(
-            map.feature_level >= level::internal::FENCES,
+            map.feature_level >= level::FENCES,
             "a cut-over needs a higher feature level: run `ringfort upgrade --finish`"
         );
         if let Some(entry) = whole_fence(&map).filter(|entry| entry.is_final) {
@@ -103,13 +102,13 @@ impl Fence {
     fn change(&mut self, action: &str, numbers: &[u32]) -> anyhow::Result<bool> {
         let entry =
             whole_fence(&self.registry.change(action, numbers)?).filter(|entry| entry.id == self.entry.id);
-        self.entry = entry.unwrap_or(internal::Fence { is_final: false, ..self.entry });
+        self.entry = entry.unwrap_or(following::Fence { is_final: false, ..self.entry });
         Ok(entry.is_some())
     }
 }
 
 /// The map's fence, unless an import has opened some of its databases.
-fn whole_fence(map: &ClusterMap) -> Option<internal::Fence> {
+fn whole_fence(map: &ClusterMap) -> Option<following::Fence> {
     map.following().fence().filter(|fence| fence.databases == u32::MAX)
 }
 

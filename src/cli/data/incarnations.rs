@@ -2,7 +2,7 @@
 
 use ringfort_wire::ClusterMap;
 
-use crate::meta::partitions_named;
+use ringfort_cluster::meta::partitions_named;
 
 /// A recovery raises the incarnation of its partition. A split gives all children one more than the highest.
 pub(super) struct Incarnations {

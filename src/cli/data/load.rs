@@ -38,8 +38,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
+use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
 use ringfort_store::DATABASES;
 use ringfort_wire::following::FIRST_RESTORE_ID;
 use ringfort_wire::level;
@@ -54,7 +53,6 @@ use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::bytes;
 pub(in crate::cli) use crate::cli::terminal::output::counted;
 use crate::cli::terminal::progress::{Progress, Total, duration};
-use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
 pub(in crate::cli) use filter::{Expired, Filter, Mapping, Slots, excess};
 pub(in crate::cli) use functions::{Codes, codes_in, other_code};
@@ -62,6 +60,7 @@ pub(in crate::cli) use input::{no_room, spool_file};
 pub(in crate::cli) use key::{Content, KeyRecord};
 use leaders::{Connections, Leaders};
 use records::Item;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use setup::SetupChanges;
 pub(in crate::cli) use setup::{Setup, list_settings};
 pub(in crate::cli) use size::EVICTION_RATIO;
@@ -278,8 +277,7 @@ impl<'a> Loader<'a> {
         import_id: Option<u32>,
     ) -> anyhow::Result<Self> {
         let will_claim = import_id.is_none() && !options.is_missing_only && !options.has_no_clients;
-        let level_needed =
-            if will_claim { level::internal::LOADING_DATABASES } else { level::internal::RDB_LOADING };
+        let level_needed = if will_claim { level::LOADING_DATABASES } else { level::RDB_LOADING };
         let status = fetch_status(target)?;
         anyhow::ensure!(
             status.feature_level >= level_needed,
@@ -482,7 +480,7 @@ impl<'a> Loader<'a> {
     /// The values of `--database` contradict each other.
     pub(in crate::cli) fn filter(&self) -> anyhow::Result<Filter> {
         let mut filter = Filter::new(self.options, self.expired)?;
-        filter.takes_modules = self.feature_level >= level::internal::JSON_AND_BLOOM;
+        filter.takes_modules = self.feature_level >= level::JSON_AND_BLOOM;
         Ok(filter)
     }
 

@@ -17,8 +17,8 @@ use crate::cli::process::pause;
 use crate::cli::terminal::output::{err, out};
 use crate::cli::terminal::progress::duration;
 use crate::cli::terminal::waiting::name_wait;
-use crate::clock::{Clock as _, SystemClock};
 use request::{REPEAT_US, Request};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Time between two looks at the map. The source's writes are paused until the user has read the result.
 const POLL: Duration = Duration::from_millis(50);

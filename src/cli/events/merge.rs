@@ -1,7 +1,7 @@
 //! Merges the events of several nodes, for `ringfort events` and the page.
 
 use crate::cli::terminal::time;
-use ringfort_session::internal::{Event, EventKind, Sender};
+use ringfort_session::{Event, EventKind, Sender};
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

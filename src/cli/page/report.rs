@@ -3,13 +3,12 @@
 use super::Server;
 use crate::cli::events::merge::{Merged, merge};
 use crate::cli::status::{self, Section, Status};
-use crate::clock::{Clock as _, SystemClock};
 use anyhow::Context as _;
-use ringfort_net::internal::{ask_cluster, control_hello, decode_events};
-use ringfort_net::next_finished;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::page::Process;
+use ringfort_net::{ask_cluster, control_hello, decode_events, next_finished};
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
-use ringfort_session::internal::{Event, Query};
+use ringfort_session::{Event, Query};
 use ringfort_wire::frame::{self, Reader};
 use ringfort_wire::map::MapGroup;
 use ringfort_wire::{ClusterMap, FrameKind, level, settings};
@@ -127,10 +126,10 @@ pub(super) async fn gather(
 
 async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::Result<Answer> {
     let hello = control_hello(map);
-    let plain = |error: std::io::Error| anyhow::anyhow!(crate::config::reason(&error));
+    let plain = |error: std::io::Error| anyhow::anyhow!(ringfort_cluster::config::reason(&error));
     let link = process.directory().connect_within(TIMEOUT, map, node, &hello, process.secret());
     let (mut stream, ack) = link.await.map_err(plain)?;
-    anyhow::ensure!(ack.feature_level >= level::internal::PAGE_REPORTS, TooOld(node.clone()));
+    anyhow::ensure!(ack.feature_level >= level::PAGE_REPORTS, TooOld(node.clone()));
     let mut bytes = Vec::new();
     frame::put(&mut bytes, FrameKind::PageReport, |_| ());
     stream.write_all(&bytes).await.map_err(plain)?;

@@ -1,10 +1,10 @@
 //! What a plan says about the key `lost_partitions`.
 
-use crate::config::Place;
-use crate::meta::plan::{Difference, Plan, Refusal};
-use ringfort_cluster::internal::has_several_copies;
+use ringfort_cluster::config::Place;
+use ringfort_cluster::meta::has_several_copies;
+use ringfort_cluster::meta::plan::{Difference, Plan, Refusal};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::NodeLeases;
+use ringfort_wire::map::NodeLeases;
 
 const PRICE: &str = "with lost_partitions = \"empty\", acknowledged writes can be lost, LOCK.ACQUIRE is refused, and \
                      nothing serves without a majority of the meta group; a node starts empty after a reboot and in a \
@@ -54,7 +54,7 @@ pub(super) fn add_to(plan: &mut Plan, notes: &mut Vec<String>, map: &ClusterMap,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
 
     #[test]
     fn the_key_is_refused_until_the_other_copies_are_gone() {

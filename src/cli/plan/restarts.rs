@@ -6,8 +6,7 @@ use std::path::Path;
 use crate::cli::access::find::{Target, connect, proxy_address, query_json};
 use crate::cli::settings;
 use crate::cli::status::Status;
-use crate::config::Config;
-use ringfort_cluster::internal::StartKeys;
+use ringfort_cluster::config::{Config, StartKeys};
 
 const HOW_TO_RESTART: &str = "give these processes the file, and restart them: nodes by `ringfort restart-all --with \
                               COMMAND`, proxies one by one; under `ringfort up`, stop it and start it again";

@@ -10,8 +10,8 @@ use crate::cli::data::load::EVICTION_RATIO;
 use crate::cli::settings::{self, SettingChange, SettingValues, compare, shown, values_of};
 use crate::cli::status::Status;
 use crate::cli::terminal::output::bytes;
-use crate::config::{Config, Place};
-use crate::meta::plan::{Difference, NodeChange, Plan, Refusal};
+use ringfort_cluster::config::{Config, Place};
+use ringfort_cluster::meta::plan::{Difference, NodeChange, Plan, Refusal};
 
 /// What a plan does about a difference in `[settings]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,8 +126,8 @@ fn excess(plan: &Plan, map: &ClusterMap, is_evicting: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::plan::{Wanted, plan_change};
-    use ringfort_cluster::internal::samples::{observe, sample_map};
+    use ringfort_cluster::meta::plan::{Wanted, plan_change};
+    use ringfort_cluster::samples::{observe, sample_map};
 
     #[test]
     fn a_plan_warns_before_keys_are_evicted() {

@@ -4,7 +4,7 @@ use crate::cli::settings::shown;
 use crate::cli::terminal::output::{
     Cell, Column, Paint, Style, bytes, counted, cut, fitted_table, grouped, wrap,
 };
-use crate::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
+use ringfort_cluster::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::Moving;
 
@@ -226,8 +226,8 @@ fn duration(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::plan::{Wanted, plan_change};
-    use ringfort_cluster::internal::samples::{add, observe, sample_map};
+    use ringfort_cluster::meta::plan::{Wanted, plan_change};
+    use ringfort_cluster::samples::{add, observe, sample_map};
 
     fn text(change: impl FnOnce(&mut Wanted), style: Style, width: usize) -> String {
         let map = sample_map();

@@ -3,9 +3,9 @@
 use crate::cli::data::promote::databases_named;
 use crate::cli::terminal::output::{bytes, grouped};
 use ringfort_client::terminal::escape;
-use ringfort_engine::internal::feed_reports::FeedStatus;
+use ringfort_engine::worker::feed_reports::FeedStatus;
 use ringfort_wire::feed::KEEP_MS;
-use ringfort_wire::following::internal::Fence;
+use ringfort_wire::following::Fence;
 
 /// Keeps the latest of the nodes' reports of each feed.
 pub(super) fn latest<'a>(reports: impl Iterator<Item = &'a FeedStatus>) -> Vec<FeedStatus> {

@@ -5,9 +5,9 @@ use serde::Serialize;
 
 use super::merge::{NodeState, NodeStatus, PartitionStatus};
 use crate::cli::terminal::output::counted;
-use crate::meta::partitions_named;
-use crate::shard::scripts::LongScript;
-use ringfort_engine::internal::{ClockStatus, UNSYNCED_MS_MAX};
+use ringfort_cluster::meta::partitions_named;
+use ringfort_engine::shard::scripts::LongScript;
+use ringfort_engine::worker::{ClockStatus, UNSYNCED_MS_MAX};
 use ringfort_ring::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 

@@ -2,8 +2,7 @@
 
 use super::merge::PartitionStatus;
 use crate::cli::terminal::output::{bytes, counted};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{NodeId, PartitionCount, PartitionId};
+use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId};
 use serde::Serialize;
 
 /// A smaller partition is not worth a line, however empty the others are.

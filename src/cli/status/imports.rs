@@ -1,7 +1,7 @@
 //! Describes the lag of the live imports. Does no I/O.
 
 use crate::cli::terminal::progress::duration;
-use ringfort_engine::internal::import_reports::ImportStatus;
+use ringfort_engine::worker::import_reports::ImportStatus;
 
 /// Lag that counts as a problem, as in the alert `RingfortImportBehind`.
 const BEHIND_MS: u64 = 60_000;

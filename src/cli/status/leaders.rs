@@ -1,11 +1,11 @@
 //! Says who leads under the key `leaders`, who is next, and when one node is no longer enough. Does no I/O.
 
 use super::merge::{NodeState, NodeStatus};
-use crate::meta::partitions_named;
-use ringfort_cluster::internal::LEADERS_AUTO;
-use ringfort_cluster::internal::leaders::Succession;
+use ringfort_cluster::config::LEADERS_AUTO;
+use ringfort_cluster::meta::leaders::Succession;
+use ringfort_cluster::meta::partitions_named;
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::LeaderPreference;
+use ringfort_wire::map::LeaderPreference;
 use serde::Serialize;
 
 /// Share of a CPU, in percent, above which a worker has little room left for a burst or a snapshot.

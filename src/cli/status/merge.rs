@@ -4,10 +4,8 @@ mod leader;
 
 use anyhow::Context as _;
 use leader::{Leader, is_in_sync};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
-use ringfort_wire::following::Following;
-use ringfort_wire::following::internal::Fence;
+use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
+use ringfort_wire::following::{Fence, Following};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -21,17 +19,15 @@ use super::recovery::{self, Recovery, Waiting};
 use super::split::SplitStatus;
 use super::transactions::Transactions;
 use super::trouble::LastTrouble;
-use crate::config::Durability;
-use crate::meta::moves::{aim_of, received};
-use crate::shard::scripts::LongScript;
-use ringfort_cluster::internal::StartKeys;
-use ringfort_cluster::internal::leaders::Succession;
-use ringfort_cluster::internal::split_plan::{Demand, SplitRoom};
-use ringfort_engine::internal::feed_reports::FeedStatus;
-use ringfort_engine::internal::import_reports::ImportStatus;
-use ringfort_wire::internal::LeaderPreference;
-use ringfort_wire::internal::split::SplitState;
-use ringfort_wire::map::{DurabilityChange, MapChange, MapGroup, Moving};
+use ringfort_cluster::config::{Durability, StartKeys};
+use ringfort_cluster::meta::leaders::Succession;
+use ringfort_cluster::meta::moves::{aim_of, received};
+use ringfort_cluster::meta::plan::split::{Demand, SplitRoom};
+use ringfort_engine::shard::scripts::LongScript;
+use ringfort_engine::worker::feed_reports::FeedStatus;
+use ringfort_engine::worker::import_reports::ImportStatus;
+use ringfort_wire::map::split::SplitState;
+use ringfort_wire::map::{DurabilityChange, LeaderPreference, MapChange, MapGroup, Moving};
 use ringfort_wire::{budget, level};
 
 /// Reply of `RINGFORT MAP`.
@@ -153,7 +149,7 @@ pub(super) struct NodeAnswer {
     #[serde(default)]
     uptime_s: Option<u64>,
     #[serde(default)]
-    last_trouble: Option<ringfort_session::internal::Event>,
+    last_trouble: Option<ringfort_session::Event>,
     #[serde(default)]
     unsynced_ms: Option<u64>,
     /// The node's Ringfort version. 0.1.0 does not report it, hence the default.

@@ -5,8 +5,8 @@ use ringfort_wire::map::MapGroup;
 use serde::Serialize;
 
 use crate::cli::terminal::output::counted;
-use crate::meta::partitions_named;
-use crate::meta::recover::unreported;
+use ringfort_cluster::meta::partitions_named;
+use ringfort_cluster::meta::recover::unreported;
 
 /// How a partition was restarted after a loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -144,8 +144,8 @@ pub(super) fn ago(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::recover::{quarantine_report, record_quarantined};
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::meta::recover::{quarantine_report, record_quarantined};
+    use ringfort_cluster::samples::sample_map;
     use ringfort_wire::QuarantineReport;
 
     #[test]

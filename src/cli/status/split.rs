@@ -1,7 +1,7 @@
 //! Shows how far a split is, and says when the next is due. Does no I/O.
 
-use ringfort_cluster::internal::split_plan::{Shortage, listed};
-use ringfort_wire::internal::split::SplitState;
+use ringfort_cluster::meta::plan::split::{Shortage, listed};
+use ringfort_wire::map::split::SplitState;
 use serde::Serialize;
 
 /// What the status says of splits.

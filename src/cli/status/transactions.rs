@@ -1,8 +1,7 @@
 //! Sums up what the nodes report of transactions over several slots, and describes stuck slots. Does no I/O.
 
 use crate::cli::terminal::output::{counted, grouped};
-use crate::shard::StuckSlots;
-use ringfort_engine::internal::ProxyScript;
+use ringfort_engine::shard::{ProxyScript, StuckSlots};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

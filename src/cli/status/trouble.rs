@@ -2,7 +2,7 @@
 
 use super::recovery::ago;
 use crate::cli::terminal::time;
-use ringfort_session::internal::Event;
+use ringfort_session::Event;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Serialize)]

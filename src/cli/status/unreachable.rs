@@ -3,7 +3,7 @@
 use super::merge::{ClusterMap, NodeAnswer, NodeState, Status};
 use crate::cli::access::client::AccessDenied;
 use crate::cli::access::find::Target;
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 
 /// Returns why a node that may well be serving was not asked: it denies access, or has no port for a tool with TLS.
 pub(super) fn obstacle(

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::output::{self, bytes, grouped};
 use super::waiting::Muted;
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Number of steps of a full bar.
 const STEPS: u64 = 1000;

@@ -60,8 +60,8 @@ fn folders(map: &ClusterMap) -> BTreeMap<NodeId, u128> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::recover::{quarantine_report, record_quarantined};
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::meta::recover::{quarantine_report, record_quarantined};
+    use ringfort_cluster::samples::sample_map;
     use ringfort_wire::QuarantineReport;
 
     #[test]

@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::cli::EXIT_GIVEN_UP;
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::reason;
+use ringfort_cluster::config::reason;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 use super::relay::Relay;
 use super::{readable, report};

@@ -10,7 +10,7 @@ use ringfort_wire::map::MapNode;
 use std::net::SocketAddr;
 
 use crate::cli::plan::fewer_partitions;
-use crate::config::{ClusterConfig, Config, Hosts, NodeConfig, Place, TlsConfig};
+use ringfort_cluster::config::{ClusterConfig, Config, Hosts, NodeConfig, Place, TlsConfig};
 
 /// A config key whose new value is ignored, and the reason.
 pub(super) type Ignored = (Place, String);
@@ -223,8 +223,7 @@ pub(super) fn todo(file: &Config, running: &Config, map: &ClusterMap) -> Todo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
-    use ringfort_cluster::internal::samples::spread_toml;
+    use ringfort_cluster::samples::{sample_map, spread_toml};
 
     fn local() -> Config {
         Config::parse(&spread_toml(), "local.toml").unwrap()
@@ -330,7 +329,7 @@ mod tests {
         assert_eq!(ignored[0].1, "name is 'other', the cluster's is 'demo': it never changes");
         let mut expected = local();
         expected.nodes[0].weight = 2;
-        expected.cluster.durability = crate::config::Durability::Buffered;
+        expected.cluster.durability = ringfort_cluster::config::Durability::Buffered;
         expected.cluster.maxmemory_bytes = 2 << 30;
         assert_eq!(file, expected, "the rest counts");
         assert_eq!(keep(&file, file.clone()).1, []);

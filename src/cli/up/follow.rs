@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, level};
 use tokio::sync::watch;
@@ -33,10 +33,10 @@ use crate::cli::plan::{Planned, SettingsMode, SettingsPlan, fetch_from_all};
 use crate::cli::status::{NodeState, Status};
 use crate::cli::terminal::confirm::{Consent, announcement};
 use crate::cli::terminal::output::{ColorChoice, Style, width};
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::{Config, ConfigError, NodeConfig, Place};
-use crate::meta::plan::{Refusal, Wanted};
 use crate::node::{delete_data, kept_map};
+use ringfort_cluster::config::{Config, ConfigError, NodeConfig, Place};
+use ringfort_cluster::meta::plan::{Refusal, Wanted};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Time between two checks of the file.
 const POLL: Duration = Duration::from_millis(250);

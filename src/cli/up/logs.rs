@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
-use ringfort_engine::internal::files;
+use ringfort_engine::files;
 use ringfort_net::logging::Format;
 
 /// Size at which a log file is rotated to `NAME.log.1`, replacing the previous one.

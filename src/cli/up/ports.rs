@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringfort_proxy::server::listen_among;
 
 use crate::cli::access::port_offset::PortOffset;
-use crate::config::{Config, NodeConfig, reason};
+use ringfort_cluster::config::{Config, NodeConfig, reason};
 
 /// Offsets at which to search for free ports. They are round, so that the file's ports stay recognisable.
 const DISTANCES: [u16; 6] = [10_000, 20_000, 1_000, 2_000, 3_000, 4_000];
@@ -158,7 +158,7 @@ fn node_ports(node: &NodeConfig) -> impl Iterator<Item = Port> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::LOCAL_TOML;
+    use ringfort_cluster::config::LOCAL_TOML;
 
     #[test]
     fn a_taken_port_names_the_key_and_the_file() {

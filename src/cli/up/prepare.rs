@@ -9,10 +9,10 @@ use anyhow::Context as _;
 use super::follow::{Stamp, stamp};
 use crate::cli::terminal::output::bytes;
 use crate::cli::{built_in_path, config_path};
-use crate::config::{Config, LOCAL_TOML, reason};
 use crate::node::{owner, read_map};
-use crate::worker::core::DISK_FREE_MIN;
-use ringfort_engine::internal::files::{self, ReplaceOptions};
+use ringfort_cluster::config::{Config, LOCAL_TOML, reason};
+use ringfort_engine::files::{self, ReplaceOptions};
+use ringfort_engine::worker::core::DISK_FREE_MIN;
 use ringfort_wire::ClusterMap;
 
 /// Loads the named config, else `configs/local.toml`, else the built-in one, which is first written to the data folder

@@ -13,9 +13,9 @@ use crate::cli::access::find::{query_json, try_each_address};
 use crate::cli::status::ClusterMap;
 use crate::cli::terminal::output::{Paint, Style, counted, wrap};
 use crate::cli::terminal::program::word;
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::{Config, Durability, NodeConfig};
-use ringfort_cluster::internal::leaders::Succession;
+use ringfort_cluster::config::{Config, Durability, NodeConfig};
+use ringfort_cluster::meta::leaders::Succession;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Time between two readiness probes.
 const POLL: Duration = Duration::from_millis(50);
@@ -92,9 +92,7 @@ pub(super) fn probe(proxy: &Proxy) -> anyhow::Result<()> {
         // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
         Err(error) if error.is::<AccessDenied>() => Ok(()),
         // The restore or import that ends this state needs a running cluster.
-        Err(error) if error.root_cause().to_string().contains(ringfort_resp::internal::DATABASE_LOADING) => {
-            Ok(())
-        }
+        Err(error) if error.root_cause().to_string().contains(ringfort_resp::DATABASE_LOADING) => Ok(()),
         reply => reply?.as_integer().context("DBSIZE returned no number").map(drop),
     }
 }
@@ -244,7 +242,7 @@ mod tests {
 
     #[test]
     fn the_banner_says_where_and_what_next() {
-        let mut config = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
+        let mut config = Config::parse(ringfort_cluster::config::LOCAL_TOML, "local.toml").unwrap();
         config.cluster.durability = Durability::Buffered;
         let pids = [("n1".to_owned(), Some(11)), ("n2".to_owned(), Some(12)), ("n3".to_owned(), None)];
         let banner = Banner {

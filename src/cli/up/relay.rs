@@ -11,8 +11,8 @@ use super::child::Phase;
 use super::logs::{LogFile, LogFilter};
 use super::report;
 use crate::cli::terminal::output::{err, labelled, relay};
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::reason;
+use ringfort_cluster::config::reason;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Maximum length of a relayed line. A longer line is split.
 const LINE_BYTES_MAX: usize = 4096;

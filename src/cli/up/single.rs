@@ -32,7 +32,6 @@ use ringfort_ring::NodeId;
 
 use crate::cli::process;
 use crate::cli::terminal::output::{err, out};
-use crate::config::Config;
 use crate::node::{self, NodeOptions, OwnPorts, StandaloneOptions};
 pub(in crate::cli) use arguments::for_clap;
 use directives::Directive;
@@ -42,7 +41,8 @@ use notices::Notices;
 use options::{Defaults, Options};
 pub(in crate::cli) use record::is_half_loaded;
 use redis_files::RedisFiles;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_cluster::config::Config;
+use ringfort_engine::files::{self, PathContext as _};
 use save::Saver;
 use systemd::Systemd;
 
@@ -73,7 +73,7 @@ pub(in crate::cli) struct WrongUsage(String);
 pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> anyhow::Result<()> {
     if args.redis.first().is_some_and(|first| first == "-v" || first == "--version") {
         // Fixtures take the first number for the version of Redis.
-        let redis = ringfort_session::internal::REDIS_VERSION;
+        let redis = ringfort_session::REDIS_VERSION;
         out(&format!("Redis server v={redis} (Ringfort {})", env!("CARGO_PKG_VERSION")));
         return Ok(());
     }
@@ -116,7 +116,7 @@ pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> any
 fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyhow::Result<()> {
     let log_file = open_log(&options)?;
     if let Some(file) = &log_file {
-        ringfort_net::internal::log_to_file(file.try_clone()?);
+        ringfort_net::logging::set_file(file.try_clone()?);
     }
     let notices = Notices { log_file: log_file.map(Arc::new), is_daemon: options.is_daemon };
     // Take the folder first, so that a server which is refused leaves the pid file of the running one alone.
@@ -196,7 +196,7 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
 fn node_config(ports: &OwnPorts, log_level: &str) -> anyhow::Result<Config> {
     let client = ports.client.local_addr()?;
     let peer = ports.peer.local_addr()?;
-    let implied_tags = ringfort_cluster::internal::implied_tags::shipped_line();
+    let implied_tags = ringfort_cluster::config::implied_tags::shipped_line();
     // As in Redis, only `appendfsync always` makes writes wait for the disk. The start applies that option.
     let text = format!(
         "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\ndurability = \"buffered\"\n{implied_tags}\n\

@@ -1,9 +1,8 @@
 //! Records that this node's clock has left the cluster's time, and that it is right again.
 
-use crate::clock::{Clock as _, SystemClock};
-use crate::worker::Shared;
-use ringfort_engine::internal::ClockStatus;
-use ringfort_session::internal::{Event, EventKind};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::worker::{ClockStatus, Shared};
+use ringfort_session::{Event, EventKind};
 
 /// Records an event if the verdict on the clock is no longer `was_wrong`, and updates that.
 pub(super) fn record_change(shared: &Shared, was_wrong: &mut bool) {

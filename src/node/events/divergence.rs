@@ -2,7 +2,7 @@
 
 use super::{now_ms, partitions};
 use crate::node::control::Control;
-use ringfort_session::internal::{Event, EventKind};
+use ringfort_session::{Event, EventKind};
 use ringfort_wire::GroupId;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Sums up the changes of the partitions' leaders in one event, with their cause.
 
 use ringfort_ring::NodeId;
-use ringfort_session::internal::{Event, EventKind};
+use ringfort_session::{Event, EventKind};
 use ringfort_wire::ClusterMap;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,7 +104,7 @@ fn listed(names: BTreeSet<String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::{node, sample_map};
+    use ringfort_cluster::samples::{node, sample_map};
 
     #[test]
     fn a_failover_is_one_event_even_if_the_leaders_return_at_once() {

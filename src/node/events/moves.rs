@@ -1,6 +1,6 @@
 //! The events that two successive cluster maps show.
 
-use ringfort_session::internal::{Event, EventKind};
+use ringfort_session::{Event, EventKind};
 use ringfort_wire::ClusterMap;
 
 pub(super) fn changes(old: &ClusterMap, new: &ClusterMap, now_ms: u64) -> Vec<Event> {

@@ -7,7 +7,7 @@ use super::now_ms;
 use crate::node::control::Control;
 use ringfort_net::link::Link;
 use ringfort_ring::NodeId;
-use ringfort_session::internal::{Event, EventKind};
+use ringfort_session::{Event, EventKind};
 use ringfort_wire::hello::HelloAck;
 use ringfort_wire::{ClusterMap, FrameKind, frame, level};
 use std::cell::RefCell;
@@ -147,7 +147,7 @@ async fn receive(
     peer: &RefCell<Peer>,
 ) -> io::Result<Infallible> {
     let (mut request, mut report) = (Vec::new(), Vec::new());
-    let has_conditions = ack.feature_level >= level::internal::EVENTS;
+    let has_conditions = ack.feature_level >= level::EVENTS;
     match has_conditions {
         true => frame::put(&mut request, FrameKind::Condition, |_| ()),
         // An older node answers a long poll for a map that never comes with an empty body, like a fit node.
@@ -173,7 +173,7 @@ impl Control {
         loop {
             let mut report = Vec::new();
             frame::put(&mut report, FrameKind::Condition, |out| out.extend(self.condition().as_bytes()));
-            if known >= level::internal::FOLDER_EVIDENCE {
+            if known >= level::FOLDER_EVIDENCE {
                 self.put_progress(&mut report);
             }
             link.write_all(&report).await?;

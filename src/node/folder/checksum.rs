@@ -3,7 +3,7 @@
 //! It is the file's last line: the CRC-32C of all that precedes it, as 32 spaces and tabs. JSON ignores white space, so older
 //! versions and `jq` still read the file. A file without that line is taken as it is, because older versions write none.
 
-use ringfort_engine::internal::files;
+use ringfort_engine::files;
 use std::path::Path;
 
 /// The bytes of the checksum's line, with the line breaks around it.

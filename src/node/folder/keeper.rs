@@ -5,17 +5,17 @@
 
 use super::Folder;
 use super::kept::{Flushed, KeptFiles};
-use crate::clock::{Clock as _, SystemClock};
-use crate::worker::shared::Shared;
 use crossbeam::channel::{Receiver, Sender, bounded, never};
 use parking_lot::Mutex;
-use ringfort_engine::internal::FlushKeeper;
-use ringfort_store::internal::AppliedFlush;
-use ringfort_wire::internal::FLUSH_UNDO_SECONDS;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::worker::core::FlushKeeper;
+use ringfort_engine::worker::shared::Shared;
+use ringfort_store::AppliedFlush;
+use ringfort_wire::{ClusterMap, FLUSH_UNDO_SECONDS, level};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -251,7 +251,7 @@ fn bytes_by_group(parts: &[KeptFiles]) -> BTreeMap<u16, u64> {
 
 /// How long files are kept. Below the feature level, the node may go back to a version that would never delete them.
 fn period_ms(map: &ClusterMap) -> u64 {
-    let is_known = map.feature_level >= level::internal::FLUSH_TIMES;
+    let is_known = map.feature_level >= level::FLUSH_TIMES;
     if is_known { map.setting_integer(FLUSH_UNDO_SECONDS).cast_unsigned().saturating_mul(1000) } else { 0 }
 }
 

@@ -10,8 +10,8 @@
 
 use super::checksum;
 use super::layout::{self, MAP_FILE};
-use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions, parse_number};
-use ringfort_engine::internal::names::{is_segment, parse_snapshot_name};
+use ringfort_engine::files::{self, PathContext as _, Readers, ReplaceOptions, parse_number};
+use ringfort_engine::log::names::{is_segment, parse_snapshot_name};
 use ringfort_wire::ClusterMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -7,11 +7,10 @@
 //! - files are removed one by one, and a folder only when it is empty;
 //! - a removal never follows a symbolic link, which might lead to a backup or to the logs in use.
 
-use ringfort_engine::internal::files::{self, parse_number};
-use ringfort_engine::internal::names::is_log_file;
-use std::fs;
-use std::io;
+use ringfort_engine::files::{self, parse_number};
+use ringfort_engine::log::names::is_log_file;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 pub(in crate::node) const NODE_FILE: &str = "node.json";
 pub(super) const MAP_FILE: &str = "cluster.json";

@@ -11,7 +11,7 @@
 
 use crate::platform;
 use ringfort_cluster::folders::Progress;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::files::{self, PathContext as _};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};

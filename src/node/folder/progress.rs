@@ -9,12 +9,11 @@ use super::note::NoteFile;
 use super::{
     Folder, Identity, last_stop, lock, read_identity, rebuild, write_durably, writes_at_planned_stop,
 };
-use crate::clock::{Clock as _, SystemClock};
-use crate::log::{LastStop, LogError, Recovered};
-use crate::worker::Shared;
 use ringfort_cluster::folders::Progress;
-use ringfort_engine::internal::ReadOnlyDisk;
-use ringfort_engine::internal::files;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::files;
+use ringfort_engine::log::{LastStop, LogError, ReadOnlyDisk, Recovered};
+use ringfort_engine::worker::Shared;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use std::fs::{self, File};
@@ -243,7 +242,7 @@ fn read_number(folder: &Path, name: &str) -> io::Result<Option<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{FsDisk, Log, LogOptions};
+    use ringfort_engine::log::{FsDisk, Log, LogOptions};
     use ringfort_testing::TempFolder;
     use std::sync::Arc;
     use std::sync::atomic::Ordering;

@@ -14,17 +14,16 @@
 use super::kept::KeptFiles;
 use super::layout::{self, LOCK_FILE, MAP_FILE, NODE_FILE};
 use super::{Identity, checksum, lock, read_map};
-use crate::meta::replace::can_lose;
 use anyhow::Context as _;
-use ringfort_engine::internal::files::{self, PathContext as _};
-use ringfort_engine::internal::names::is_log_file;
+use ringfort_cluster::meta::replace::can_lose;
+use ringfort_engine::files::{self, PathContext as _};
+use ringfort_engine::log::names::is_log_file;
 use ringfort_ring::NodeId;
 use rustix::fs::Access;
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The name of `node.json` while the other files are moved.
 const MARKER_FILE: &str = "rebuilding.json";

@@ -3,11 +3,10 @@
 use super::kept::KeptFiles;
 use super::layout::{self, BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
 use super::{CLEAN, read_identity, read_map, writes_at_planned_stop};
-use crate::log::LastStop;
 use anyhow::Context as _;
-use ringfort_engine::internal::ReadOnlyDisk;
-use ringfort_engine::internal::files::{self, PathContext as _};
-use ringfort_engine::internal::skip::Skip;
+use ringfort_engine::files::{self, PathContext as _};
+use ringfort_engine::log::{LastStop, ReadOnlyDisk};
+use ringfort_engine::shard::skip::Skip;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use std::fs::{File, TryLockError};

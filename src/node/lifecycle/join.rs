@@ -3,12 +3,12 @@
 use super::stop::StopSignals;
 use super::workers::Workers;
 use super::{ClientPorts, Node, put_back, stale};
-use crate::failpoint::{self, Point};
-use crate::log::LastStop;
 use crate::node::{leaders, random, waiting};
 use ringfort_cluster::folders::FolderState;
-use ringfort_engine::internal::MetaVote;
-use ringfort_wire::level::internal::TLS_ONLY;
+use ringfort_engine::failpoint::{self, Point};
+use ringfort_engine::log::LastStop;
+use ringfort_engine::worker::MetaVote;
+use ringfort_wire::level::TLS_ONLY;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use tokio::task::spawn_local;

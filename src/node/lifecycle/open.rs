@@ -2,8 +2,6 @@
 
 use super::standalone::OwnPorts;
 use super::{ClientPorts, Node, put_back, stale};
-use crate::clock::{Clock as _, SystemClock};
-use crate::failpoint;
 use crate::node::access_leases::AccessLeases;
 use crate::node::control::Control;
 use crate::node::folder::progress::{Contents, FoundFolder};
@@ -13,12 +11,13 @@ use crate::node::witness::Witness;
 use crate::node::{
     CLIENTS_MAX, NodeOptions, addresses, ballast, bind, events, listeners, random, sentinel, settle, skips,
 };
-use crate::worker::shared::{Links, Shared};
 use anyhow::Context as _;
-use ringfort_engine::internal::check_diverged;
-use ringfort_net::http;
-use ringfort_net::internal::{LeaderContact, ProxyRegistry, serve_cluster_queries};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::failpoint;
+use ringfort_engine::worker::core::check_diverged;
+use ringfort_engine::worker::shared::{Links, Shared};
 use ringfort_net::page::Page;
+use ringfort_net::{LeaderContact, ProxyRegistry, http, serve_cluster_queries};
 use ringfort_wire::PeerSecret;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -64,7 +63,7 @@ pub(super) async fn open(
     failpoint::watch().context("the control file of failpoints")?;
 
     // The check of the folder may record the first event.
-    ringfort_session::internal::journal().set_source(id.0.clone());
+    ringfort_session::journal().set_source(id.0.clone());
     // Lock the data folder and bind all ports first, so that a conflict shows before this node joins a cluster.
     if rebuild {
         folder::set_aside(&data_dir, &id)?;

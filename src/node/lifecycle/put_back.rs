@@ -1,13 +1,13 @@
 //! Keeps a node whose data folder has gone back from voting or serving until the others can repair it
 //! (`docs/internals/folders.md`). [`ringfort_cluster::folders`] decides when that is; a cache has [its own rules](super::stale).
 
-use crate::meta::form::NOT_JOINED;
-use crate::meta::replace::can_lose;
 use crate::node::control::Control;
 use crate::node::folder::progress::{Contents, FolderAge, FoundFolder};
 use crate::node::witness::Answer;
 use ringfort_cluster::folders::{FolderState, RepairStep, Survey};
-use ringfort_engine::internal::check_diverged;
+use ringfort_cluster::meta::form::NOT_JOINED;
+use ringfort_cluster::meta::replace::can_lose;
+use ringfort_engine::worker::core::check_diverged;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaChange, level};
 use std::collections::BTreeMap;
@@ -79,7 +79,8 @@ pub(super) async fn check_with_peers(
         Node,
         "the data folder lacks writes that this node has acknowledged, as if it was put back from a copy"
     );
-    let last_term = |log: &crate::log::Recovered| log.terms.last().map_or(log.mark.term, |&(_, term)| term);
+    let last_term =
+        |log: &ringfort_engine::log::Recovered| log.terms.last().map_or(log.mark.term, |&(_, term)| term);
     let meta_end = found.meta.as_ref().map_or((0, 0), |log| (last_term(log), log.last_index));
     control.witness.state.set(FolderState::Behind { meta_end });
     let (map, is_whole) = wait_for_repair(control, stored).await?;
@@ -137,7 +138,7 @@ async fn wait_for_repair(control: &Control, mut stored: ClusterMap) -> anyhow::R
 
 /// Has the meta group commit an entry that changes nothing, and returns its map.
 async fn commit_without_this_node(control: &Control, map: &ClusterMap) -> Option<ClusterMap> {
-    let change = if map.feature_level >= level::internal::USERS {
+    let change = if map.feature_level >= level::USERS {
         MetaChange::Users(Default::default())
     } else {
         let tls = map.node(&control.node).and_then(|node| node.tls_client.as_deref()?.parse().ok());

@@ -1,13 +1,13 @@
 //! Keeps a node of a cache from serving a data folder that may lack acknowledged writes
 //! (`docs/internals/lost-partitions.md`).
 
-use crate::config::{Config, NodeConfig};
-use crate::meta::form::NOT_JOINED;
-use crate::meta::replace::can_lose;
 use crate::node::control::{Control, control_hello};
 use crate::node::folder::progress::{FolderAge, FoundFolder};
 use crate::node::presence::{PeerAddress, Presence, Prober};
-use ringfort_engine::internal::MetaVote;
+use ringfort_cluster::config::{Config, NodeConfig};
+use ringfort_cluster::meta::form::NOT_JOINED;
+use ringfort_cluster::meta::replace::can_lose;
+use ringfort_engine::worker::MetaVote;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::collections::BTreeMap;

@@ -2,11 +2,11 @@
 
 use super::serve::Services;
 use super::workers::{Workers, end_error};
-use crate::failpoint::{self, Point};
 use crate::node::control::Control;
-use crate::worker::shared::{NodeState, Shared};
-use crate::worker::shell::{Inbox, Input};
-use ringfort_proxy::server::internal::{POPS_GRACE, StopCheck, UnconfirmedWrites};
+use ringfort_engine::failpoint::{self, Point};
+use ringfort_engine::worker::shared::{NodeState, Shared};
+use ringfort_engine::worker::shell::{Inbox, Input};
+use ringfort_proxy::server::{POPS_GRACE, StopCheck, UnconfirmedWrites};
 use rustix::process::Signal;
 use std::sync::Arc;
 use std::time::Duration;

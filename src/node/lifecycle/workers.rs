@@ -1,12 +1,12 @@
 //! Starts the workers' threads, and reports how they end.
 
-use crate::failpoint;
-use crate::log::{LogError, LogOptions, SEGMENT_BYTES_DEFAULT};
 use crate::node::control::Control;
 use crate::node::random;
-use crate::worker::WorkerOptions;
-use crate::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN};
-use crate::worker::shell::{self, Inbox, ShellOptions};
+use ringfort_engine::failpoint;
+use ringfort_engine::log::{LogError, LogOptions, SEGMENT_BYTES_DEFAULT};
+use ringfort_engine::worker::WorkerOptions;
+use ringfort_engine::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN};
+use ringfort_engine::worker::shell::{self, Inbox, ShellOptions};
 use ringfort_wire::ClusterMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -54,7 +54,7 @@ impl Workers {
                     seed: random()? as u64,
                     compact_bytes_min: failpoint::limit("compact_bytes_min", bytes(COMPACT_BYTES_MIN)),
                     disk_free_min: DISK_FREE_MIN,
-                    limits: crate::shard::limits::Limits::default(),
+                    limits: ringfort_engine::shard::limits::Limits::default(),
                 },
                 folder: control.folder.worker_path(worker),
                 map: Arc::clone(&map),

@@ -4,8 +4,8 @@
 //! The table is JSON in one entry of the map's settings, which CONFIG does not show. A write replaces the whole table
 //! and may undo a concurrent one. Each node therefore watches its own row, and writes again if that is wrong.
 
-use crate::config::{Config, NodeConfig};
-use ringfort_cluster::internal::addresses::SENTINELS;
+use ringfort_cluster::config::{Config, NodeConfig};
+use ringfort_cluster::meta::addresses::SENTINELS;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaChange};
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ pub(super) fn next_write(map: &ClusterMap, own: &NodeId, config: &Config) -> Opt
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
 
     pub(in crate::node::sentinel) fn id(n: usize) -> NodeId {
         NodeId(format!("n{n}"))

@@ -9,9 +9,9 @@
 
 use super::addresses::{self, Addresses, Table};
 use ringfort_ring::{NodeId, PartitionId, slot_of};
-use ringfort_session::internal::SentinelRole;
+use ringfort_session::clients::SentinelRole;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::internal::{SENTINEL_COMMAS, SENTINEL_REPLICAS};
+use ringfort_wire::level::{SENTINEL_COMMAS, SENTINEL_REPLICAS};
 use ringfort_wire::settings::SENTINEL_NAMES;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 //!
 //! A partition without a leader is missing everywhere, and so counts against no node.
 
-use crate::worker::Shared;
+use ringfort_engine::worker::Shared;
 use ringfort_ring::NodeId;
 use std::collections::BTreeMap;
 

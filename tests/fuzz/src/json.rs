@@ -8,7 +8,7 @@
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use ringfort_json::internal::{Budget, Error, Matcher, Pace, Path, Syntax, check, parse, parse_cbor, print};
+use ringfort_json::{Budget, Error, Matcher, Pace, Path, Syntax, check, parse, parse_cbor, print};
 
 use super::input::Input;
 

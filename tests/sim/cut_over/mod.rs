@@ -6,9 +6,9 @@
 mod source;
 
 use anyhow::{Result, ensure};
-use ringfort_engine::replication::internal::Info;
-use ringfort_engine::replication::internal::cut_over::*;
-use ringfort_engine::shard::invariants::internal as laws;
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::*;
+use ringfort_engine::shard::invariants as laws;
 use ringfort_testing::Rng;
 use source::{ADDRESSES, ReplicaSet, Server};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! A primary and its replica, with their clients and the import's stream. An offset is a number of commands.
 
-use ringfort_engine::replication::internal::Info;
-use ringfort_engine::replication::internal::cut_over::{Deletion, StreamView, Writes};
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::{Deletion, StreamView, Writes};
 use ringfort_testing::Rng;
 use std::time::Duration;
 

@@ -6,16 +6,15 @@
 
 mod splits;
 
-use ringfort_engine::shard::backup::internal::StoredCut;
+use ringfort_engine::shard::backup::StoredCut;
 use ringfort_engine::shard::invariants::{self as laws, HoldView};
 use ringfort_engine::shard::machine::{PartitionMachine, Turns};
 use ringfort_resp::Command;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
+use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::split::{splits_of, without_splits};
+use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::{Request, Status};
 use ringfort_wire::{FrameKind, frame};
 use std::collections::{BTreeMap, BTreeSet};
@@ -233,7 +232,7 @@ impl Logs {
             partition.seal_index = index;
         }
         if let Some(attempt) = self.divided_by {
-            laws::internal::one_owner(attempt, partition.seal())?;
+            laws::one_owner(attempt, partition.seal())?;
         }
         let mut granted: Vec<_> = before.iter().filter(|hold| hold.granted_ms.is_some()).collect();
         self.counts.shared_slots += u64::from(partition.has_shared_slot());
@@ -245,8 +244,7 @@ impl Logs {
                 (Some(_), Some(answer)) => {
                     let step = Step::decode(op.body).unwrap();
                     if let Step::Renew { ids } = &step {
-                        ids.iter()
-                            .try_for_each(|id| laws::internal::renewed_holds_live(self.machine(p), *id))?;
+                        ids.iter().try_for_each(|id| laws::renewed_holds_live(self.machine(p), *id))?;
                     }
                     ids.extend(self.follow_step(p, &step, StepAnswer::decode(answer), &mut granted)?);
                 }
@@ -407,7 +405,7 @@ impl Partition {
             resting.push((hold, digest, slots));
         }
         let before = has_only_scripts(ops)
-            .then(|| (self.machine.store().digest(), laws::internal::waiting_writes(&self.machine)));
+            .then(|| (self.machine.store().digest(), laws::waiting_writes(&self.machine)));
         let (mut answers, mut turns) = (vec![None; ops.len()], Turns::new(usize::MAX));
         loop {
             let answer = |position: usize, status: Status<'_>| {
@@ -428,7 +426,7 @@ impl Partition {
         // An entry's time alone can dismiss a member behind a stuck hold. The writes that waited only for that member then
         // run in the entry too.
         if let Some((before, waiting_writes)) = before
-            && waiting_writes == laws::internal::waiting_writes(&self.machine)
+            && waiting_writes == laws::waiting_writes(&self.machine)
             && commands.all(|(_, answer)| answer.as_deref().is_some_and(has_roamed))
         {
             laws::unchanged_elsewhere(before, self.machine.store().digest())?;
@@ -468,10 +466,7 @@ impl Partition {
     }
 
     fn digest_of(&self, hold: &HoldView, slots: &[u16]) -> u64 {
-        slots
-            .iter()
-            .map(|slot| laws::internal::held_digest(&self.machine, hold, *slot))
-            .fold(0, u64::wrapping_add)
+        slots.iter().map(|slot| laws::held_digest(&self.machine, hold, *slot)).fold(0, u64::wrapping_add)
     }
 
     /// Whether one of `ops` deletes a key or field of `slot` that had expired at `granted_ms`.

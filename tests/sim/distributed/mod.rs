@@ -23,10 +23,8 @@ mod untagged;
 pub(crate) mod workload;
 
 use crate::options::{Options, PARTITIONS};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, PartitionId};
-use ringfort_testing::Rng;
-use ringfort_testing::slot_of;
+use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId};
+use ringfort_testing::{Rng, slot_of};
 
 /// Number of hash tags, and so of slots.
 const TAGS: usize = 6;

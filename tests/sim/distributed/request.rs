@@ -191,7 +191,7 @@ impl Request {
     pub(crate) fn needed_level(&self) -> u16 {
         let is_flush = |action: &Action| matches!(action, Action::Unchecked(command) if command == "FLUSHDB" || command.starts_with("SWAPDB"));
         match self.actions.iter().any(is_flush) {
-            true => level::internal::FLUSHES_IN_TRANSACTIONS,
+            true => level::FLUSHES_IN_TRANSACTIONS,
             false => level::BOUNDS,
         }
     }

@@ -2,7 +2,7 @@
 
 use ringfort_ring::SLOTS;
 use ringfort_testing::slot_of;
-use ringfort_wire::internal::HoldName;
+use ringfort_wire::distributed::HoldName;
 use std::sync::LazyLock;
 
 /// The kinds of keys that are replaced. Pools keep their tags, because KEYS shows their names.

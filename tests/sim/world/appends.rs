@@ -5,9 +5,8 @@
 use super::World;
 use crate::invariants::recover;
 use crate::options::SECOND;
-use ringfort_engine::internal::AppendThread;
-use ringfort_engine::log::stored_id;
-use ringfort_engine::shard::invariants::internal::written_before_acknowledged;
+use ringfort_engine::log::{AppendThread, stored_id};
+use ringfort_engine::shard::invariants::written_before_acknowledged;
 use ringfort_testing::Rng;
 use std::sync::{Arc, Mutex};
 

@@ -7,7 +7,8 @@
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
-use crate::distributed::{self, logs::Logs};
+use crate::distributed;
+use crate::distributed::logs::Logs;
 use crate::options::SECOND;
 use ringfort_engine::shard::backup::{Probe, Replay, is_cut};
 use ringfort_engine::shard::invariants as laws;
@@ -15,7 +16,7 @@ use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::Request;
-use ringfort_wire::internal::split::with_splits;
+use ringfort_wire::map::split::with_splits;
 use std::collections::BTreeMap;
 
 /// The lowest seed with backups. The default seeds of other tests are lower.

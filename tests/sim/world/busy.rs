@@ -1,7 +1,7 @@
 //! Checks the replies BUSY. A script passes `busy-reply-threshold` only in a few runs, when a fault holds it up.
 
 use super::World;
-use ringfort_engine::shard::invariants::internal::{busy_behind_a_script, has_overdue_script};
+use ringfort_engine::shard::invariants::{busy_behind_a_script, has_overdue_script};
 use ringfort_resp::Value;
 
 /// The BUSY replies that are not checked yet, as the times at which their requests were sent.

@@ -25,13 +25,12 @@ use losses::Losses;
 use reader::{Contents, DATABASE, Reader};
 use ringfort_engine::feed::{Backlog, Batch, Checkpoint, Dialect, Feed, QUEUED_BYTES_MAX, Server, WAIT_MS};
 use ringfort_engine::log::MemDisk;
-use ringfort_engine::shard::invariants::internal::known_history;
+use ringfort_engine::shard::invariants::known_history;
 use ringfort_resp::{Value, write_command};
 use ringfort_testing::Rng;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Cursor, HAS_FEED, Position, Request};
-use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::{Fence, FenceStep};
+use ringfort_wire::following::{Change, Fence, FenceStep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

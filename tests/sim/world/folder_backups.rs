@@ -4,7 +4,7 @@
 
 use super::World;
 use ringfort_engine::log::LastStop;
-use ringfort_engine::shard::backup::internal::{LogPlace, StoredLog, StoredPartitions, StoredReplica};
+use ringfort_engine::shard::backup::{LogPlace, StoredLog, StoredPartitions, StoredReplica};
 use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::GroupId;
 use std::collections::BTreeMap;

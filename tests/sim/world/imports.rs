@@ -13,8 +13,7 @@ use crate::options::{Options, has_memory_limit};
 use ringfort_engine::shard::invariants::{changed_by_import_alone, keeps_its_databases};
 use ringfort_resp::reply::Value;
 use ringfort_wire::MetaChange;
-use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::Completed;
+use ringfort_wire::following::{Change, Completed};
 
 /// The first seed that runs this workload, and the distance to the next. The default seeds of other tests are lower.
 pub(crate) const IMPORT_SEEDS: (u64, u64) = (1002, 23);

@@ -7,7 +7,7 @@ use super::{Event, World};
 use crate::node::Death;
 use crate::options::SECOND;
 use ringfort_engine::shard::Group;
-use ringfort_engine::shard::invariants::internal::{lowest_tier_leads, transfers_end};
+use ringfort_engine::shard::invariants::{lowest_tier_leads, transfers_end};
 use ringfort_wire::map::MapNode;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 

@@ -13,12 +13,10 @@ use crate::{distributed, settings, transaction, unsharded};
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::log::{LastStop, MemDisk};
 use ringfort_engine::shard::Machine;
-use ringfort_engine::shard::invariants::internal::{
-    no_old_value, one_incarnation_serves, tokens_outlast_a_loss,
-};
+use ringfort_engine::shard::invariants::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
 use ringfort_loadgen::linear::Op;
 use ringfort_testing::Rng;
-use ringfort_wire::internal::LeaseStep;
+use ringfort_wire::map::LeaseStep;
 use ringfort_wire::settings::ATOMIC_MULTIKEY;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 use std::collections::BTreeMap;

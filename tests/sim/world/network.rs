@@ -5,7 +5,7 @@ use crate::net::{Conn, Host, Packet, Use};
 use crate::options::SECOND;
 use ringfort_session::clients::Address;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::split::NOT_EXECUTED;
+use ringfort_wire::map::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{FrameKind, Reply, Status, frame};
 use std::cmp::Reverse;

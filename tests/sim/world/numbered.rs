@@ -8,9 +8,9 @@
 use super::World;
 use super::local_clients::LocalClient;
 use crate::options::SECOND;
-use ringfort_engine::shard::invariants::internal::{commit_order, no_unnoticed_loss};
+use ringfort_engine::shard::invariants::{commit_order, no_unnoticed_loss};
 use ringfort_resp::reply::Value;
-use ringfort_wire::level::internal::{MESSAGE_GAPS, MESSAGE_ORDER};
+use ringfort_wire::level::{MESSAGE_GAPS, MESSAGE_ORDER};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The counters. The first two share a slot.

@@ -6,7 +6,7 @@
 use super::{Event, World};
 use crate::node::Death;
 use crate::options::{Options, SECOND, SLOW_NODES_BIT};
-use ringfort_engine::shard::invariants::internal::{
+use ringfort_engine::shard::invariants::{
     few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing,
 };
 use ringfort_engine::shard::raft::Message;

@@ -8,10 +8,10 @@ use crate::invariants::recover;
 use crate::node::Node;
 use crate::options::{Fault, Options, SECOND};
 use ringfort_engine::log::{Disk as _, MemDisk, parse_stored_id, stored_id};
-use ringfort_engine::shard::invariants::internal::{durable_child, split_ends};
+use ringfort_engine::shard::invariants::{durable_child, split_ends};
 use ringfort_ring::PartitionCount;
 use ringfort_testing::Rng;
-use ringfort_wire::internal::split::{SplitStep, parent_of};
+use ringfort_wire::map::split::{SplitStep, parent_of};
 use ringfort_wire::{GroupId, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
 

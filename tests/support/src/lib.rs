@@ -30,5 +30,5 @@ pub fn short_or_long<T>(short: T, long: T) -> T {
 /// The slot of a key in a cluster without implied tags, such as those of most tests.
 #[inline]
 pub fn slot_of(key: &[u8]) -> ringfort_ring::Slot {
-    ringfort_ring::internal::ImpliedTags::NONE.slot_of(key)
+    ringfort_ring::ImpliedTags::NONE.slot_of(key)
 }

@@ -19,7 +19,7 @@ fn call_each(client: &mut Client, name: &str, keys: impl Iterator<Item = usize>,
 #[track_caller]
 fn wait_for_at_most(cluster: &mut Cluster, bytes: usize) {
     // The portable advice leaves pages resident until memory is short.
-    if ringfort_resp::internal::is_portable() {
+    if ringfort_resp::is_portable() {
         return;
     }
     eventually("less resident memory", START, || match cluster.node(0).anonymous_rss() {

@@ -291,7 +291,7 @@ fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
     up.wait_until_it_says("done in");
     assert_eq!(cluster.status()["durability"], "fsync");
     // A key above the cluster's level waits for that level.
-    if level::NEWEST_FINAL < level::internal::LEADERS {
+    if level::NEWEST_FINAL < level::LEADERS {
         up.wait_until_it_says("leaders = \"auto\" needs feature level");
         finish_upgrade(&cluster);
     }

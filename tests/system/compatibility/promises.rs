@@ -11,7 +11,7 @@ mod simulated;
 
 use clap::CommandFactory as _;
 use list::List;
-use ringfort::config::{Config, KEYS};
+use ringfort_cluster::config::{Config, KEYS};
 use ringfort_resp::commands;
 use ringfort_wire::settings::{self, Kind};
 

@@ -156,7 +156,7 @@ fn no_shipped_file_serves_other_machines_without_a_password() {
     let files = [entries(&top.join("configs")), entries(&top.join("packaging"))].concat();
     let mut checked = 0;
     for file in files.iter().filter(|file| file.extension().is_some_and(|it| it == "toml")) {
-        let config = ringfort::config::Config::load(file).unwrap();
+        let config = ringfort_cluster::config::Config::load(file).unwrap();
         let needs_no_password = config.remote_addresses().is_empty();
         assert!(
             config.is_protected() && (needs_no_password || config.cluster.password_file.is_some()),

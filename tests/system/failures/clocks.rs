@@ -7,7 +7,7 @@ use crate::support::client::{pipeline, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::{outcome, stdout_of};
 use crate::support::wait::{contains, equals, eventually};
-use ringfort::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 const A_DAY_AHEAD: &str = "limit.clock_ahead_ms=86400000\n";
 const OK: &str = "+OK\r\n";

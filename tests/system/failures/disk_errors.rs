@@ -8,7 +8,7 @@ use crate::support::checker::paced_rate;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::process::Process;
 use crate::support::wait::{contains, eventually};
-use ringfort::failpoint::Point;
+use ringfort_engine::failpoint::Point;
 use ringfort_loadgen::check;
 use std::fs;
 use std::os::unix::fs::FileExt as _;

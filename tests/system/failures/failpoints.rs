@@ -9,7 +9,7 @@ use crate::support::checker::paced_rate;
 use crate::support::client::call_at;
 use crate::support::cluster::{ACKNOWLEDGED_MIN, Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
-use ringfort::failpoint::Point;
+use ringfort_engine::failpoint::Point;
 use ringfort_loadgen::check;
 use ringfort_testing::short_or_long;
 use std::collections::BTreeSet;

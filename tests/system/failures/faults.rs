@@ -23,7 +23,7 @@ pub(crate) fn prepared(options: Options) -> Cluster {
 
 /// Whether the kernel lets the test's processes cut links. Reports a skip otherwise.
 pub(crate) fn require_cuts() -> bool {
-    ringfort_testing::require("the right to filter sockets", ringfort_net::internal::can_cut())
+    ringfort_testing::require("the right to filter sockets", ringfort_net::can_cut())
 }
 
 /// Cuts the links between two nodes in both directions, for longer than a test runs.

@@ -7,7 +7,7 @@
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
 use crate::support::wait::eventually;
-use ringfort::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::iter::Peekable;

@@ -5,7 +5,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::tool::outcome;
 use crate::support::wait::{contains, eventually, starts_with};
-use ringfort::failpoint::HOSTS;
+use ringfort_engine::failpoint::HOSTS;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Command;

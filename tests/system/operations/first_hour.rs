@@ -35,7 +35,7 @@ impl Home {
     }
 
     fn save(&self, more: &str) {
-        let text = ringfort::config::LOCAL_TOML.to_owned() + more;
+        let text = ringfort_cluster::config::LOCAL_TOML.to_owned() + more;
         let text = text.replace("127.0.0.1:", &format!("{}:2", self.host));
         fs::write(self.path(FILE), text).expect("the file is written");
     }

@@ -8,7 +8,7 @@ use super::process::Process;
 use super::timers::Timers;
 use super::tool::{stdout_of, subcommand};
 use super::wait::{eventually, starts_with};
-use ringfort::config::{Config, NodeConfig};
+use ringfort_cluster::config::{Config, NodeConfig};
 use ringfort_loadgen::check::{self, Report};
 use ringfort_testing::TempFolder;
 use rustix::process::Signal;

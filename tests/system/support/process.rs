@@ -37,7 +37,7 @@ impl Process {
     #[cfg(debug_assertions)]
     pub(crate) fn start_with_failpoints(args: &[&str], log: &Path, control: &Path) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ringfort"));
-        Self::spawn(command.args(args).env(ringfort::failpoint::CONTROL, control), log)
+        Self::spawn(command.args(args).env(ringfort_engine::failpoint::CONTROL, control), log)
     }
 
     /// Starts a node that follows `timers`. A release build ignores them.

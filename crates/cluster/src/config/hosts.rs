@@ -29,14 +29,12 @@ impl Hosts {
     }
 
     /// Whether the section listens at exactly the addresses that it has written.
-    #[doc(hidden)]
     pub fn is_literal(&self) -> bool {
         self.bind.is_none() && self.by_key.is_empty()
     }
 
     /// Parses the `HOST:PORT` of a key, remembers its host, and returns the listen address. The error text is meant to
     /// follow the key's name.
-    #[doc(hidden)]
     pub fn read(&mut self, key: &'static str, text: &str) -> Result<SocketAddr, String> {
         self.read_as(key, text, ADVERTISED.contains(&key))
     }
@@ -77,7 +75,6 @@ impl Hosts {
     }
 
     /// The key `host` of a node, with an IPv6 address in brackets.
-    #[doc(hidden)]
     pub fn host(&self) -> Option<&str> {
         self.host.as_deref()
     }
@@ -91,19 +88,16 @@ impl Hosts {
 
     /// Returns the `HOST:PORT` written for a key that listens at `address`, or `None` if the file gives that IP address
     /// itself.
-    #[doc(hidden)]
     pub fn named(&self, key: &str, address: SocketAddr) -> Option<String> {
         Some(format!("{}:{}", self.by_key.get(key)?, address.port()))
     }
 
     /// Returns the `HOST:PORT` written in the file for a key that listens at `address`.
-    #[doc(hidden)]
     pub fn written(&self, key: &str, address: SocketAddr) -> String {
         self.named(key, address).unwrap_or_else(|| address.to_string())
     }
 
     /// Returns the hosts that are written in the section.
-    #[doc(hidden)]
     pub fn written_hosts(&self) -> impl Iterator<Item = &str> {
         self.by_key.values().map(String::as_str)
     }
@@ -118,7 +112,6 @@ impl Hosts {
     }
 
     /// Returns the names, as `HOST:0`, that must be resolved to find the listen addresses.
-    #[doc(hidden)]
     pub fn names_to_bind(&self) -> impl Iterator<Item = String> {
         let is_bound = |key: &str| self.bind.is_none() && !key.ends_with("announce");
         let bound = self.by_key.iter().filter(move |(key, host)| is_bound(key) && !is_localhost(host));
@@ -164,7 +157,6 @@ impl Hosts {
 
 impl NodeConfig {
     /// Whether the node has a cluster port without TLS.
-    #[doc(hidden)]
     pub fn has_plain_client(&self) -> bool {
         self.tls_client != Some(self.client)
     }
@@ -185,7 +177,6 @@ impl NodeConfig {
     }
 
     /// Returns a copy with the host names resolved to this machine's current listen addresses.
-    #[doc(hidden)]
     pub fn looked_up(&self) -> anyhow::Result<Self> {
         let mut node = self.clone();
         let keys = node.addresses_mut();
@@ -200,7 +191,6 @@ impl NodeConfig {
 
 impl ProxyConfig {
     /// Returns a copy with the host names resolved to this machine's current listen addresses.
-    #[doc(hidden)]
     pub fn looked_up(&self) -> anyhow::Result<Self> {
         let mut proxy = self.clone();
         let keys = [

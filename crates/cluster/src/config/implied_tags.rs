@@ -1,7 +1,7 @@
 //! The keys `sharded` and `implied_tags`, which a cluster takes from its file only when it forms.
 
 use super::Config;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 use ringfort_wire::ClusterMap;
 
 impl Config {
@@ -14,7 +14,6 @@ impl Config {
     }
 
     /// The note for a file whose `sharded` differs from its cluster. A file without the key accepts either.
-    #[doc(hidden)]
     pub fn sharded_note(&self, map: &ClusterMap) -> Option<String> {
         let wanted = self.cluster.is_sharded.filter(|wanted| *wanted != map.implied_tags().is_sharded())?;
         let kept = if wanted { "unsharded" } else { "sharded" };
@@ -25,7 +24,6 @@ impl Config {
     }
 
     /// The note for a file that lists other prefixes than its cluster has. A file without the key accepts any list.
-    #[doc(hidden)]
     pub fn implied_tags_note(&self, map: &ClusterMap) -> Option<String> {
         let (listed, kept) = (self.cluster.implied_tags.as_ref()?, map.implied_tags());
         (listed != kept && kept.is_sharded()).then(|| {

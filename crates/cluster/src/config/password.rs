@@ -10,7 +10,6 @@ impl Config {
     ///
     /// # Errors
     /// The file is unreadable or accessible to all users, or does not hold one line of text.
-    #[doc(hidden)]
     pub fn load_password(&self) -> anyhow::Result<Option<String>> {
         let Some(path) = self.cluster.password_file.as_deref() else { return Ok(None) };
         let bytes = secret_file::read(path, "the password", "password_file", PASSWORD_BYTES_MAX)?;

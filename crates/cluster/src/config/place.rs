@@ -40,13 +40,11 @@ impl ConfigError {
 
 impl Config {
     /// Whether the file at `path`, which this config came from, states its number of partitions.
-    #[doc(hidden)]
     pub fn names_partitions(&self, path: &Path) -> bool {
         self.cluster.partitions.get() != DEFAULT_PARTITIONS || is_in_cluster(path, "partitions")
     }
 
     /// The number of partitions, unless the file at `path` leaves it to the default.
-    #[doc(hidden)]
     pub fn named_partitions(&self, path: &Path) -> Option<u16> {
         self.names_partitions(path).then_some(self.cluster.partitions.get())
     }

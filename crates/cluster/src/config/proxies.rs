@@ -7,20 +7,17 @@ use std::net::SocketAddr;
 
 impl ProxyConfig {
     /// Whether the proxy has a port without TLS.
-    #[doc(hidden)]
     pub fn has_plain_listen(&self) -> bool {
         self.tls_listen != Some(self.listen)
     }
 
     /// Returns the first `HOST:PORT` with or without TLS, if there is one.
-    #[doc(hidden)]
     pub fn address(&self, is_tls: bool) -> Option<String> {
         let wanted = if is_tls { "tls_listen" } else { "listen" };
         self.addresses().find(|(key, _)| *key == wanted).map(|(key, at)| self.hosts.written(key, at))
     }
 
     /// Returns every listen address of the proxy, with its key.
-    #[doc(hidden)]
     pub fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let plain = self
             .has_plain_listen()
@@ -33,7 +30,6 @@ impl ProxyConfig {
     }
 
     /// Returns the proxy's [`Front`]. It advertises the host names that it listens on, unless the file sets `announce`.
-    #[doc(hidden)]
     pub fn named_front(&self) -> Front {
         let mut front = self.front.clone();
         let Advertised { announce, tls_announce, .. } = &mut front.face;
@@ -47,7 +43,6 @@ impl ProxyConfig {
 
 impl Config {
     /// Returns the [`Front`] of a node's built-in proxy.
-    #[doc(hidden)]
     pub fn front_within(&self, node: &NodeConfig) -> Front {
         let face = Advertised {
             announce: node.proxy.and_then(|at| node.hosts.named("proxy", at)),
@@ -59,7 +54,6 @@ impl Config {
 
     /// Returns each process with the address that it advertises to cluster-aware TLS clients, as far as the file
     /// determines it.
-    #[doc(hidden)]
     pub fn advertised_tls_addresses(&self) -> Vec<(String, String)> {
         let of_proxy = |Front { face, .. }, at: SocketAddr| {
             let advertised = face.address(&at.to_string(), true);

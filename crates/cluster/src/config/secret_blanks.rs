@@ -7,7 +7,6 @@ use std::path::Path;
 
 impl Config {
     /// Returns a warning for each such file. One that cannot be read is left to the code that needs it.
-    #[doc(hidden)]
     pub fn secret_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         // A pipe can be read only once.

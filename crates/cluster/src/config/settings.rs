@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use ringfort_store::Policy;
-use ringfort_wire::internal::{Meaning, meaning};
 use ringfort_wire::settings::{
-    self, CLIENT_OUTPUT_BUFFER_LIMIT, Kind, MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE, REQUIREPASS, Setting,
+    self, CLIENT_OUTPUT_BUFFER_LIMIT, Kind, MAXMEMORY, MAXMEMORY_POLICY, Meaning, PROTECTED_MODE,
+    REQUIREPASS, Setting, meaning,
 };
 use toml::de::{DeTable, DeValue};
 
@@ -40,7 +40,6 @@ impl Config {
     }
 
     /// Whether protected mode is on, unless the cluster has that setting.
-    #[doc(hidden)]
     pub fn is_protected(&self) -> bool {
         self.settings.get(PROTECTED_MODE).map_or(self.cluster.protected_mode, |value| value == "yes")
     }
@@ -53,7 +52,6 @@ impl Config {
     }
 
     /// The settings that `file` states by a key of `[cluster]`, and that `[settings]` does not override.
-    #[doc(hidden)]
     pub fn settings_of_cluster_section(&self, file: &Path) -> SettingValues {
         let cluster = &self.cluster;
         let protected = if cluster.protected_mode { "yes" } else { "no" };

@@ -41,7 +41,6 @@ impl TlsConfig {
 
 impl Config {
     /// Whether the tools reach the nodes only by TLS.
-    #[doc(hidden)]
     pub fn needs_tls(&self) -> bool {
         self.nodes.iter().any(|node| !node.has_plain_client())
     }

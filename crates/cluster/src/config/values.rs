@@ -7,8 +7,7 @@ use std::path::PathBuf;
 use ringfort_net::logging::{Format, check_levels};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
-use ringfort_ring::PartitionCount;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{ImpliedTags, PartitionCount};
 use ringfort_store::Policy;
 use toml::de::DeValue;
 

@@ -24,7 +24,6 @@ impl NodeConfig {
     }
 
     /// Returns every listen address of the node, with its key.
-    #[doc(hidden)]
     pub fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> + use<> {
         let named = [
             ("client", self.has_plain_client().then_some(self.client)),
@@ -46,7 +45,6 @@ impl NodeConfig {
 impl Config {
     /// Counts the ports available to the workers of `node` before the next address in the file. Returns `None` without
     /// a `worker_port`.
-    #[doc(hidden)]
     pub fn port_room(&self, node: &NodeConfig) -> Option<PortRoom> {
         let mut rooms = Vec::new();
         for (key, first) in node.first_worker_addresses() {

@@ -11,18 +11,14 @@
 use super::plan::meta_seats;
 use super::replace::can_lose;
 use crate::config::{Config, Durability};
-use ringfort_ring::NodeId;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{NodeSpec, PlaceError, place};
+use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
-use ringfort_wire::level::internal::{IMPLIED_TAGS, LEADERS, UNSHARDED_CLUSTERS};
+use ringfort_wire::level::{IMPLIED_TAGS, LEADERS, UNSHARDED_CLUSTERS};
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
 
 /// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
-#[doc(hidden)]
 pub const NOT_FORMED: &str = "the cluster has not formed yet";
 /// The start of the error of `RINGFORT MAP` on an empty node that has found its cluster.
-#[doc(hidden)]
 pub const NOT_JOINED: &str = "this node has not joined the cluster yet";
 
 /// What an empty node does next.
@@ -111,7 +107,7 @@ pub fn step(
     if own.level < IMPLIED_TAGS {
         map.set_implied_tags(ImpliedTags::default());
     }
-    if own.level < ringfort_wire::internal::NodeLeases::LEVEL {
+    if own.level < ringfort_wire::map::NodeLeases::LEVEL {
         *map.node_leases_mut() = None;
     }
     Ok(Step::Form(Box::new(ClusterMap { feature_level: own.level, ..map })))

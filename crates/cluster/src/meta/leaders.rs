@@ -73,6 +73,7 @@ pub struct Tiers {
 }
 
 impl Tiers {
+    /// Computes the tiers of all members.
     pub fn of(map: &ClusterMap) -> Self {
         let preference = map.leader_preference();
         let spec =

@@ -9,8 +9,8 @@
 
 use super::{Change, moves, recover, successor};
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::{LeaseStep, NodeLeases, is_stopped, stop};
-use ringfort_wire::map::{MapChange, MapGroup};
+use ringfort_wire::map::succession::{is_stopped, stop};
+use ringfort_wire::map::{LeaseStep, MapChange, MapGroup, NodeLeases};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
 

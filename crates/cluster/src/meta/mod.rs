@@ -7,27 +7,26 @@
 //!   any other, so two operators, or a leader and its successor, never overwrite each other.
 //! - A `MetaChange` edits whichever map is current when it is applied. It is idempotent, so it can be resent safely.
 
-pub(crate) mod addresses;
+pub mod addresses;
 pub mod down;
 pub mod drain;
 pub mod form;
 pub(crate) mod functions;
-#[doc(hidden)]
-pub(crate) mod leaders;
+pub mod leaders;
 pub(crate) mod lost;
 pub mod moves;
 pub mod plan;
 pub mod recover;
 pub mod replace;
-pub(crate) mod split;
-#[doc(hidden)]
-pub(crate) mod successor;
+pub mod split;
+pub mod successor;
+
+pub use lost::{FORGOTTEN_EPOCHS, has_several_copies, reports_start_by_id, restart_all};
 
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
-use ringfort_wire::internal::NodeLeases;
-use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
+use ringfort_wire::map::{ACCESS_SETTINGS, NodeLeases, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::settings::REQUIREPASS;
@@ -72,7 +71,6 @@ pub struct MetaMachine {
 
 impl MetaMachine {
     /// Creates a state machine whose committed map is `map`.
-    #[doc(hidden)]
     pub fn of(map: ClusterMap) -> Self {
         Self { map: Some(map), pending_snapshot: None }
     }
@@ -159,11 +157,11 @@ impl MetaMachine {
             MetaChange::Lead(partition, node) => leaders::transfer(map?, PartitionId(partition), node),
             MetaChange::Leaders { name, planned_epoch } => {
                 // Below this level, reply exactly like an older version that cannot parse the operation.
-                let map = map.ok().filter(|map| map.feature_level >= level::internal::LEADERS);
+                let map = map.ok().filter(|map| map.feature_level >= level::LEADERS);
                 leaders::request(map.ok_or(MALFORMED)?, &name, planned_epoch)
             }
             MetaChange::Split(step) => {
-                let map = map.ok().filter(|map| map.feature_level >= level::internal::SPLITS);
+                let map = map.ok().filter(|map| map.feature_level >= level::SPLITS);
                 split::apply(map.ok_or(MALFORMED)?, &step)
             }
             MetaChange::Lease(step) => {
@@ -189,7 +187,7 @@ impl MetaMachine {
                 recover::recover(map?, group, incarnation, accept_loss, log_time_ms)
             }
             MetaChange::RecoverAmong { group, incarnation, running } => {
-                let map = map.ok().filter(|map| map.feature_level >= level::internal::RECOVERY_ELSEWHERE);
+                let map = map.ok().filter(|map| map.feature_level >= level::RECOVERY_ELSEWHERE);
                 recover::recover_among(map.ok_or(MALFORMED)?, group, incarnation, &running, log_time_ms)
             }
             // A replica that takes over would lack the library.
@@ -223,7 +221,7 @@ impl MetaMachine {
                 ACCESS_SETTINGS.iter().any(|name| settings.get(*name) != map.settings.get(*name));
             map.settings = settings;
             map.epoch += 1;
-            if changes_access && map.feature_level >= level::internal::ACCESS_CHANGES {
+            if changes_access && map.feature_level >= level::ACCESS_CHANGES {
                 map.record_access_change(log_time_ms);
             }
         }
@@ -303,7 +301,6 @@ impl MetaMachine {
 }
 
 /// Formats ascending partition numbers for messages: `partition 3`, `partitions 0-3, 7`.
-#[doc(hidden)]
 pub fn partitions_named(partitions: &[u16]) -> String {
     let mut runs: Vec<(u16, u16)> = Vec::new();
     for &number in partitions {

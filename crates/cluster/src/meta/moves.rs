@@ -31,7 +31,7 @@
 mod room;
 
 use ringfort_ring::{NodeId, Seats};
-use ringfort_wire::level::internal::CLUSTER_RECOVERY;
+use ringfort_wire::level::CLUSTER_RECOVERY;
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapSeat};
 use ringfort_wire::meta::{Apply, Down, Member};
 use ringfort_wire::{ClusterMap, GroupId};

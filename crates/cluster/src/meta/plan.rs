@@ -16,8 +16,7 @@
 mod check;
 mod cost;
 mod leaders;
-#[doc(hidden)]
-pub(crate) mod split;
+pub mod split;
 
 use super::down::usable_nodes;
 use super::leaders::Succession;
@@ -27,8 +26,7 @@ use ringfort_ring::{
     Move, NodeId, NodeSpec, PartitionCount, PartitionId, PlaceError, Placement, Seats, minimum_moves, place,
 };
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::LeaderPreference;
-use ringfort_wire::map::Moving;
+use ringfort_wire::map::{LeaderPreference, Moving};
 use ringfort_wire::meta::{self, Apply};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -274,7 +272,6 @@ impl Plan {
 ///
 /// # Errors
 /// The reasons why the change is not allowed, or not safe right now.
-#[doc(hidden)]
 pub fn plan_change(
     map: &ClusterMap,
     wanted: &Wanted,

@@ -19,7 +19,7 @@
 
 use super::{moves, successor};
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::is_stopped;
+use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport, level};
 use std::collections::BTreeSet;
@@ -33,11 +33,11 @@ pub const LOSS_ACCEPTED_MS: u64 = 15_000;
 /// No earlier incarnation reaches it. So a log index, and a session id derived from one, is never reused, even if the
 /// tail of the log was lost.
 pub const fn first_index(incarnation: u32) -> u64 {
-    ringfort_wire::internal::split::first_index(incarnation)
+    ringfort_wire::map::split::first_index(incarnation)
 }
 
 /// The bits of a log index from this one upwards count how often the group has been restarted.
-pub const INCARNATION_SHIFT: u32 = ringfort_wire::internal::split::INCARNATION_SHIFT;
+pub const INCARNATION_SHIFT: u32 = ringfort_wire::map::split::INCARNATION_SHIFT;
 
 /// Records quarantined replicas in the map, and restarts each group that has lost its majority once all its replicas
 /// have reported.
@@ -77,10 +77,8 @@ pub(super) fn restart_if_reported(
 /// Whether so many replicas are suspect or lost that the rest may not be a majority of the voters.
 ///
 /// During a membership change the voters may still be the old ones: two suspects of three stop a group that is to have five.
-#[doc(hidden)]
 pub fn lacks_majority(group: &MapGroup, feature_level: u16) -> bool {
-    group.lacks_majority()
-        || feature_level >= level::internal::FIVE_REPLICAS && old_voters_lack_majority(group)
+    group.lacks_majority() || feature_level >= level::FIVE_REPLICAS && old_voters_lack_majority(group)
 }
 
 fn old_voters_lack_majority(group: &MapGroup) -> bool {
@@ -131,7 +129,6 @@ pub fn has_majority_reported(group: &MapGroup) -> bool {
 
 /// Like [`has_majority_reported`], whichever of the group's new replicas vote already. Otherwise two new replicas and one old
 /// one could restart a group whose other two voters still commit writes.
-#[doc(hidden)]
 pub fn can_restart_without_the_rest(group: &MapGroup) -> bool {
     // In the worst case, exactly those new replicas vote that are not suspect.
     let voters =
@@ -169,7 +166,7 @@ pub fn recover(
         }
         return Ok(());
     }
-    if accept_loss && !group.asides.is_empty() && map.feature_level >= level::internal::CLUSTER_RECOVERY {
+    if accept_loss && !group.asides.is_empty() && map.feature_level >= level::CLUSTER_RECOVERY {
         restart_on_survivors(map, usize::from(partition.0), at_ms);
     } else {
         start_next_incarnation(group, &mut map.next_replica, at_ms);

@@ -22,7 +22,7 @@
 
 use super::recover;
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::is_stopped;
+use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId, level};
 use std::collections::BTreeSet;
@@ -84,7 +84,7 @@ pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
     let concerned = concerned.filter(|(id, g)| *id == GroupId::META || !super::lost::can_restart(map, g));
     let is_exempt = |group: &MapGroup| {
         begins_empty_on(group, node)
-            || map.feature_level >= level::internal::CLUSTER_RECOVERY && restarted_without(group, node)
+            || map.feature_level >= level::CLUSTER_RECOVERY && restarted_without(group, node)
     };
     concerned.filter(|(_, g)| !is_exempt(g)).all(|(_, g)| {
         let proven = || g.seats.iter().filter(|seat| !g.is_unproven(seat.replica)).map(|seat| &seat.node);
@@ -127,7 +127,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
         // A stopped group keeps all its logs until it restarts.
         let Some(group) = group.filter(|group| !is_stopped(group)) else { continue };
         // A report of arrival carries no epoch, so it may be older than the replica's removal. This report is final.
-        if level::internal::LATE_ARRIVALS <= map.feature_level {
+        if level::LATE_ARRIVALS <= map.feature_level {
             let is_proven = |id: &u64| replicas.contains(id) && !group.is_unproven(*id);
             let wrongly_proven: Vec<u64> =
                 group.seats.iter().map(|seat| seat.replica).filter(is_proven).collect();

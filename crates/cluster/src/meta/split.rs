@@ -12,7 +12,7 @@
 use super::partitions_named;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::split::{Parents, SplitAttempt, SplitStep, is_one_split, parent_of};
+use ringfort_wire::map::split::{Parents, SplitAttempt, SplitStep, is_one_split, parent_of};
 use ringfort_wire::map::{MapGroup, MapSeat};
 
 /// The highest first incarnation of children. A session id has room for 256, and the rest is left for recoveries.
@@ -95,7 +95,7 @@ pub(crate) fn obstacle(map: &ClusterMap) -> Option<String> {
 
 /// Whether a listed import could not go on after a split.
 fn obstructs(import: &ringfort_wire::following::Import, feature_level: u16) -> bool {
-    let is_restore = import.is_restore() && feature_level >= ringfort_wire::level::internal::RESTORE_CLAIMS;
+    let is_restore = import.is_restore() && feature_level >= ringfort_wire::level::RESTORE_CLAIMS;
     // An import that has died without a database stays listed, and no operator can end it.
     import.state == 0 && import.databases != 0 && !is_restore
 }

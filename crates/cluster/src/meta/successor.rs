@@ -15,8 +15,8 @@
 
 use super::{moves, recover, split};
 use ringfort_ring::{NodeId, Seats};
-use ringfort_wire::map::{MapGroup, MapRecovery, MapSeat};
-use ringfort_wire::{ClusterMap, internal as succession, level};
+use ringfort_wire::map::{MapGroup, MapRecovery, MapSeat, succession};
+use ringfort_wire::{ClusterMap, level};
 use std::collections::BTreeSet;
 
 /// How far the epoch and the replica ids jump. The lost nodes may have committed maps that no survivor has seen, and a
@@ -34,7 +34,7 @@ pub fn first_map(
     let founder = survivors.iter().find(|id| old.node(id).is_some())?;
     let mut map = old.clone();
     succession::change_cluster_id(&mut map, cluster_id);
-    map.feature_level = old.feature_level.max(level::internal::CLUSTER_RECOVERY);
+    map.feature_level = old.feature_level.max(level::CLUSTER_RECOVERY);
     map.next_replica += JUMP;
     for node in &mut map.nodes {
         // A drained survivor may be the only node that can lead.
@@ -109,6 +109,7 @@ pub enum Remains {
 }
 
 impl Remains {
+    /// Counts the replicas of `group` on the surviving nodes.
     pub fn of(group: &MapGroup, survivors: &BTreeSet<NodeId>) -> Self {
         let seats = || surviving_seats(group, survivors);
         let voters = || seats().filter(|seat| !group.joining.contains(&seat.replica));

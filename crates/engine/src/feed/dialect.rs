@@ -5,7 +5,7 @@ use ringfort_rdb::write::file::Format;
 use ringfort_rdb::write::{code, stream};
 use ringfort_rdb::{self as rdb, Backlen, Features, ModuleType, Value, dump_stream};
 use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_script::internal::OtherServer;
+use ringfort_script::OtherServer;
 
 const DATABASES: usize = UNSHARDED_DATABASES.end as usize;
 /// The default of Redis's and Valkey's setting `databases`.

@@ -4,8 +4,7 @@ use std::borrow::Cow;
 
 use ringfort_rdb::{Features, ModuleType};
 use ringfort_resp::{Command, write_command};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionId, SLOTS};
+use ringfort_ring::{ImpliedTags, PartitionId, SLOTS};
 use ringfort_wire::feed::{Effect, Effects};
 
 use super::merge::Block;

@@ -120,7 +120,7 @@ impl Feed {
 
     /// Until the level is raised, the previous release must be able to continue from the folder.
     fn keeps_proof(&self) -> bool {
-        self.map.feature_level >= level::internal::HISTORIES
+        self.map.feature_level >= level::HISTORIES
     }
 
     /// Forgets what the readers have got, so that all copy afresh.

@@ -112,7 +112,6 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// As for [`Self::sync`].
-    #[doc(hidden)]
     fn write_back(&self) -> io::Result<()> {
         self.sync()
     }

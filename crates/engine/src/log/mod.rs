@@ -87,8 +87,7 @@ mod disk;
 mod error;
 mod index;
 mod mem_disk;
-#[doc(hidden)]
-pub(crate) mod names;
+pub mod names;
 mod offline;
 mod pinned;
 pub(crate) mod read_only;
@@ -108,12 +107,13 @@ use std::sync::Arc;
 use crate::failpoint::{self, Point};
 use bytes::{Bytes, BytesMut};
 
+pub use append::AppendThread;
 pub use disk::{Disk, DiskFile, FsDisk};
 pub use error::LogError;
 pub use mem_disk::{CrashImage, MemDisk};
-#[doc(hidden)]
 pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
+pub use read_only::ReadOnlyDisk;
 pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
 pub(crate) use snapshot::WRITE_OUT;
 pub use snapshot::{

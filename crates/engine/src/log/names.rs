@@ -16,14 +16,12 @@ const IDS_PER_COUNT: u16 = 2048;
 
 /// The id of a group in the log and in snapshots, after `splits` splits. A parent and a child may have the same group
 /// id, and their files exist side by side. Group 0, the meta group, never splits.
-#[doc(hidden)]
 #[inline]
 pub const fn stored_id(group: u16, splits: u8) -> u16 {
     if group == 0 { 0 } else { group + IDS_PER_COUNT * splits as u16 }
 }
 
 /// The group id and the number of splits that [`stored_id`] was given; for the meta group, no splits.
-#[doc(hidden)]
 pub const fn parse_stored_id(id: u16) -> (u16, u8) {
     (id % IDS_PER_COUNT, (id / IDS_PER_COUNT) as u8)
 }
@@ -73,6 +71,7 @@ pub(crate) fn recordings_name(worker: u16) -> String {
     format!("recordings-{worker}")
 }
 
+/// Whether the file holds the recordings that a worker has saved for feeds.
 pub fn is_recordings(name: &str) -> bool {
     name.strip_prefix("recordings-").and_then(parse_number::<u16>).is_some()
 }

@@ -22,7 +22,7 @@ impl Alarm {
     /// Creates an unarmed alarm. Must be called within a runtime.
     pub(crate) fn new() -> io::Result<Self> {
         #[cfg(target_os = "linux")]
-        if !ringfort_resp::internal::is_portable() {
+        if !ringfort_resp::is_portable() {
             use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
             use tokio::io::{Interest, unix::AsyncFd};
             let timer =

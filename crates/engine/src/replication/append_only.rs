@@ -14,10 +14,13 @@ const ANNOTATION_BYTES_MAX: usize = 1024;
 /// Why a file cannot be read any further.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendOnlyError {
+    /// The bytes at this offset are no command.
     #[error("it is damaged at byte {0}; `redis-check-aof --fix` cuts it off there")]
     Damaged(u64),
+    /// A transaction is too large to be held in memory.
     #[error("it has a transaction of over 1 GiB")]
     TooLarge,
+    /// A command cannot be imported.
     #[error(transparent)]
     Stream(#[from] StreamError),
 }

@@ -18,6 +18,7 @@ use super::{Step, Write};
 /// for database n.
 #[derive(Debug)]
 pub enum Change {
+    /// Executes a command on keys.
     Write(Write),
     /// Empties a set of databases that [share a batch](sets_by_batch).
     Flush(u32),
@@ -32,9 +33,11 @@ pub enum Change {
 /// One change of a stream.
 #[derive(Debug)]
 pub struct Entry {
+    /// The position of the change in the stream.
     pub step: Step,
     /// See [`StreamCommand::transaction`](super::StreamCommand::transaction).
     pub transaction: u64,
+    /// What the cluster must do.
     pub change: Change,
 }
 
@@ -43,6 +46,7 @@ pub struct Entry {
 pub enum Task<'a> {
     /// Makes a set of databases refuse reads until the end of the plan.
     Hide(u32),
+    /// Executes changes as one transaction.
     Batch(Vec<&'a Entry>),
     /// Executes a change that no transaction can hold.
     Alone(&'a Entry),
@@ -51,6 +55,7 @@ pub enum Task<'a> {
 /// Two batches that replace one.
 #[derive(Debug)]
 pub struct Halves<'a> {
+    /// The entries before the cut, and those after it.
     pub batches: [&'a [&'a Entry]; 2],
     /// The databases to hide first, because the cut lies within a transaction of the source.
     pub hidden: u32,

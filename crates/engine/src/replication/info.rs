@@ -20,10 +20,12 @@ impl Info {
         Self(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
     }
 
+    /// The value of a field.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
+    /// The value of a field, if that is a number.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.get(name)?.parse().ok()
     }
@@ -33,6 +35,7 @@ impl Info {
         self.get("ringfort_feed").and_then(|_| self.get("ringfort_cluster_id"))
     }
 
+    /// Whether the server follows no other one.
     pub fn is_primary(&self) -> bool {
         self.get("master_host").is_none()
     }

@@ -24,6 +24,7 @@ const BLOOM_ERROR_MAX: f64 = 0.25;
 /// What the meaning of a source's module commands depends on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceModules {
+    /// Whether the source is Valkey.
     pub is_valkey: bool,
     /// Whether JSON.DEL is known to keep a root that it has emptied.
     keeps_empty_root: bool,
@@ -50,6 +51,7 @@ enum Maker {
 pub struct Refusal {
     /// The command and its key, fit for printing.
     pub write: String,
+    /// Why the write cannot be imported.
     pub cause: Cause,
 }
 
@@ -59,8 +61,10 @@ pub enum Cause {
     /// Only the write is in the way: a copy of its key would cross.
     #[error("may have had another result on its source")]
     OtherMeaning,
+    /// The write has a number that would lose digits.
     #[error("has a number with more digits than a 64-bit integer or a double keeps: store it as a string")]
     LongNumber,
+    /// The cluster's feature level is too low for the write.
     #[error("needs `ringfort upgrade --finish`")]
     FeatureLevel,
 }

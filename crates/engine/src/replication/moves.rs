@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringfort_resp::Command;
 use ringfort_resp::commands::is_option;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 
 use super::{Change, Entry, Write};
 

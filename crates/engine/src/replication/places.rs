@@ -20,7 +20,9 @@ pub struct Step {
 /// What a partition stores for an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
+    /// The number of the stream that the import reads.
     pub stream: u64,
+    /// The last step that the partition has executed.
     pub step: Step,
     /// `false` while a step that takes several commands is under way.
     pub is_done: bool,
@@ -29,6 +31,7 @@ pub struct Place {
 }
 
 impl Place {
+    /// Returns the bytes that the partition stores.
     pub fn encode(self) -> Vec<u8> {
         let mut bytes = [self.stream, self.step.offset, self.step.number, self.is_done.into()]
             .map(u64::to_le_bytes)
@@ -37,6 +40,7 @@ impl Place {
         bytes
     }
 
+    /// The inverse of [`Self::encode`]; `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (bytes, source) = bytes.split_at_checked(32)?;
         let words: [[u8; 8]; 4] = bytes.as_chunks::<8>().0.try_into().ok()?;
@@ -55,6 +59,7 @@ impl Place {
         bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
     }
 
+    /// The replication id, in hexadecimal.
     pub fn source_id(self) -> Option<String> {
         self.source.map(|id| id.map(|byte| format!("{byte:02x}")).concat())
     }
@@ -80,6 +85,7 @@ impl Steps {
         self.step = Step { offset, number: 0 };
     }
 
+    /// Returns the next step of the current command.
     pub fn next_step(&mut self) -> Step {
         self.step.number += 1;
         self.step

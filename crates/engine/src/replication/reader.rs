@@ -24,6 +24,7 @@ pub(super) const LIMITS: Limits = Limits {
 pub struct StreamCommand {
     /// The source's selected database.
     pub database: u64,
+    /// What the command amounts to.
     pub actions: Vec<Action>,
     /// The offset at which the command's transaction begins, or outside MULTI the command itself.
     pub transaction: u64,
@@ -34,6 +35,7 @@ pub struct StreamCommand {
 /// A position outside any transaction, from which a stream can be read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
+    /// The replication offset.
     pub offset: u64,
     /// The source's selected database.
     pub database: u64,

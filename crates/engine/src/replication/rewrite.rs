@@ -67,7 +67,7 @@ pub struct Write {
     pub args: Args,
     /// The index of the argument that names a second database, in MOVE and COPY.
     pub target_at: Option<usize>,
-    #[doc(hidden)]
+    /// The command's entry in the command table.
     pub spec: &'static CommandSpec,
 }
 
@@ -107,7 +107,6 @@ impl Write {
     }
 
     /// The second database of MOVE or COPY.
-    #[doc(hidden)]
     pub fn target(&self) -> Option<u64> {
         database(&self.args[self.target_at?]).ok()
     }

@@ -1,7 +1,7 @@
 //! Replaces a write whose request or reply may exceed the limits for clients by smaller ones with the same effect.
 
 use ringfort_resp::{Command, Limits, parse_i64};
-use ringfort_session::internal::Layout;
+use ringfort_session::Layout;
 
 use super::Write;
 
@@ -12,7 +12,6 @@ const ARG_BYTES: usize = 16;
 
 impl Write {
     /// Whether a proxy accepts the write as one request.
-    #[doc(hidden)]
     pub fn fits_a_request(&self) -> bool {
         let limits = Limits::default();
         self.args.len() <= limits.args_max
@@ -26,7 +25,6 @@ impl Write {
     }
 
     /// Returns the writes to execute instead of this one; `None` if it is small or cannot be divided.
-    #[doc(hidden)]
     pub fn split(&self) -> Option<Vec<Self>> {
         if let Some(removal) = self.without_reply() {
             return Some(vec![removal]);
@@ -55,7 +53,6 @@ impl Write {
     }
 
     /// Returns another command in the same database.
-    #[doc(hidden)]
     pub fn replaced(&self, command: Command, args: &[&[u8]]) -> Self {
         let spec = command.spec();
         let args = [spec.name.as_bytes()].iter().chain(args).map(|arg| arg.to_vec()).collect();

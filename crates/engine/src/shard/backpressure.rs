@@ -11,8 +11,7 @@
 use super::machine::{Turns, parse};
 use super::{Group, Origin, Ports};
 use ringfort_resp::Command;
-use ringfort_store::internal::returnable_bytes;
-use ringfort_store::{Name, REPLY_BYTES_MAX, Store};
+use ringfort_store::{Name, REPLY_BYTES_MAX, Store, returnable_bytes};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 

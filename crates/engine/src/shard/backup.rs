@@ -7,18 +7,12 @@
 mod cut;
 mod pause;
 mod replay;
-#[doc(hidden)]
 mod stored;
-
-/// What the command line and the simulator need, and other programs are not offered.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::stored::{LogPlace, LoggedFlush, StoredCut, StoredLog, StoredPartitions, StoredReplica};
-}
 
 pub use cut::{Probe, is_cut};
 pub(super) use pause::CommitPause;
 pub use replay::Replay;
+pub use stored::{LogPlace, LoggedFlush, StoredCut, StoredLog, StoredPartitions, StoredReplica};
 
 use ringfort_resp::Command;
 

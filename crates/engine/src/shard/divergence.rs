@@ -255,7 +255,7 @@ fn digest_of_map(map: &ClusterMap) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
     use ringfort_wire::acl::Request;
     use ringfort_wire::functions::Library;
 

@@ -6,7 +6,7 @@ use super::memory::Change;
 use super::raft::{Follower, Raft, TICK_MS};
 use super::{Access, Group, Origin, Ports};
 use core::cmp::Reverse;
-use ringfort_cluster::internal::leaders::Tier;
+use ringfort_cluster::meta::leaders::Tier;
 use ringfort_wire::request::Status;
 
 /// Longest that a former leader waits for its transferee to commit the entries that were in flight (2 s).

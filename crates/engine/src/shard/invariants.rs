@@ -79,53 +79,43 @@ pub(crate) mod succession;
 pub use acceptance::{Assurance, kept_acceptance};
 pub use access::answered_change_holds;
 pub use backups::{exact_backup, undivided_transactions};
+pub use bulk::{steady_terms, within_window};
+pub use clocks::{no_early_expiry, right_time, wrong_clock_leads_nothing};
 pub use commands::{
-    connection_order, current_functions, kept_scripts, needless_abort, unchanged_watch, undone_runs,
-    whole_transactions,
+    busy_behind_a_script, connection_order, current_functions, has_overdue_script, kept_scripts,
+    needless_abort, unchanged_watch, undone_runs, whole_transactions,
 };
 pub use consensus::{
     Committed, Promise, commit_quorum, election_safety, equal_states, exclusive_lease, kept_promise,
     leader_append_only, leader_completeness, legal_change, log_matching, state_machine_safety,
 };
 pub use distributed::{
-    HoldView, ascending_waits, held_slots_rest, nothing_left, nothing_returns, one_outcome, one_place,
-    run_as_tried, unchanged_elsewhere,
+    HoldView, ascending_waits, held_digest, held_slots_rest, nothing_left, nothing_returns, one_moment,
+    one_outcome, one_place, renewed_holds_live, run_as_tried, unchanged_elsewhere, waiting_writes,
 };
-pub use durability::synced_under_fsync;
-pub use following::{changed_by_import_alone, follows_as_mapped, keeps_its_databases};
+pub use durability::{synced_under_fsync, written_before_acknowledged};
+pub use fitness::{few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing};
+pub use folders::{no_forgotten_replica, own_folder};
+pub use following::{
+    changed_by_import_alone, complete_import, follows_as_mapped, keeps_its_databases, known_history,
+    one_side_writes, source_resumes, whole_batches, whole_restore,
+};
+pub use leaders::{lowest_tier_leads, transfers_end};
 pub use locks::{TokenUse, growing_token};
+pub use lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
 pub use map::{growing_map, minted_once};
+pub use messages::{commit_order, no_unnoticed_loss};
 pub use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,
 };
 pub use reads::current_read;
 pub use replica::{
-    expired_keys_removed, growing_log_time, growing_state, known_level, one_vote, ordered_indices,
-    replay_before_leading, whole_entries, within_budget,
+    expired_keys_removed, growing_log_time, growing_state, known_level, no_false_divergence, one_vote,
+    ordered_indices, replay_before_leading, whole_entries, within_budget,
 };
 pub use sessions::{answered_request, bounded_replies, growing_session, stable_reply};
-
-/// Invariants for the simulator that are not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::bulk::{steady_terms, within_window};
-    pub use super::clocks::{no_early_expiry, right_time, wrong_clock_leads_nothing};
-    pub use super::commands::{busy_behind_a_script, has_overdue_script};
-    pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
-    pub use super::durability::written_before_acknowledged;
-    pub use super::fitness::{
-        few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing,
-    };
-    pub use super::folders::{no_forgotten_replica, own_folder};
-    pub use super::following::{
-        complete_import, known_history, one_side_writes, source_resumes, whole_batches, whole_restore,
-    };
-    pub use super::leaders::{lowest_tier_leads, transfers_end};
-    pub use super::lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
-    pub use super::messages::{commit_order, no_unnoticed_loss};
-    pub use super::replica::no_false_divergence;
-    pub use super::splits::{durable_child, one_owner, split_ends, whole_children};
-}
+pub use splits::{durable_child, one_owner, split_ends, whole_children};
+pub use succession::separate_successor;
 
 use super::{Group, Machine};
 use ringfort_wire::GroupId;

@@ -43,7 +43,7 @@ use bytes::Bytes;
 use distributed::{Decisions, LongClaim, OpId, Queues};
 use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 use ringfort_store::{ApplyContext, KeyLocation, Name, Store, Task};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Entry, Op, OpKind};
@@ -115,7 +115,7 @@ pub struct PartitionMachine {
     /// needs to hold this.
     full_node: String,
     /// The size up to which the leader has reserved room for scripts and transactions, in logical bytes. 0 if they may
-    /// use the whole quota and the overdraft, and always below [`level::internal::BUDGETS`].
+    /// use the whole quota and the overdraft, and always below [`level::BUDGETS`].
     reserved_bytes: u64,
     /// The partition's logical bytes when the store's undo log was last opened.
     bytes_before_run: u64,
@@ -123,7 +123,7 @@ pub struct PartitionMachine {
     following_version: u64,
     /// The [imports that may write](ringfort_wire::following::Following::writers) those databases.
     import_writers: u64,
-    /// Of the entries from [`level::internal::HISTORIES`] on.
+    /// Of the entries from [`level::HISTORIES`] on.
     history: History,
     /// Set while a feed wants what this replica applies. Not replicated.
     recorder: Option<Box<units::Recorder>>,
@@ -250,7 +250,6 @@ impl PartitionMachine {
     }
 
     /// Gives an empty state its cluster's rule for the slots of keys, in place of the rule of Redis.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_implied_tags(mut self, tags: &ImpliedTags) -> Self {
         self.store.set_implied_tags(tags);
@@ -342,7 +341,7 @@ impl PartitionMachine {
         self.full_node.clear();
         self.store.set_index(index);
         self.store.set_level(self.level);
-        if self.level >= level::internal::HISTORIES {
+        if self.level >= level::HISTORIES {
             self.history.push(index, entry.seed);
         }
         let passed_ms = entry.log_time_ms.saturating_sub(self.log_time_ms);
@@ -420,7 +419,7 @@ impl PartitionMachine {
             if op.kind == OpKind::Limit && decode_limit(&op, entry.feature_level).is_none() {
                 return Err(WireError::Malformed("memory limit"));
             }
-            if op.kind == OpKind::TimeReturn && entry.feature_level < level::internal::MAJORITY_CLOCK {
+            if op.kind == OpKind::TimeReturn && entry.feature_level < level::MAJORITY_CLOCK {
                 return Err(WireError::Malformed("log operation"));
             }
         }
@@ -472,7 +471,7 @@ impl PartitionMachine {
                     // The position in the log is unique, and the same on every replica.
                     let id = index << 16 | position as u64;
                     // Snapshots of older levels cannot store a session's bound.
-                    let bound = if level::internal::REPLY_BOUNDS <= self.level { op.body } else { &[] };
+                    let bound = if level::REPLY_BOUNDS <= self.level { op.body } else { &[] };
                     self.sessions.open(id, bound, self.idle_clock_ms());
                     answers.answer(position, Status::Opened(id));
                 }
@@ -484,7 +483,7 @@ impl PartitionMachine {
                         let mut at_ms =
                             u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX));
                         // A read may have queued the deletion before the time returned.
-                        if self.level >= level::internal::MAJORITY_CLOCK {
+                        if self.level >= level::MAJORITY_CLOCK {
                             at_ms = at_ms.min(self.log_time_ms);
                         }
                         self.store.expire(name, at_ms);
@@ -497,7 +496,7 @@ impl PartitionMachine {
                     if let Some((limit, node)) = decode_limit(&op, entry.feature_level) {
                         self.store.set_limit(limit);
                         self.reserved_bytes =
-                            if level::internal::BUDGETS <= entry.feature_level { op.acked } else { 0 };
+                            if level::BUDGETS <= entry.feature_level { op.acked } else { 0 };
                         node.clone_into(&mut self.full_node);
                     }
                 }
@@ -550,7 +549,7 @@ impl PartitionMachine {
         Ok(())
     }
 
-    /// The database of an `Expire` or `Evict`. Below [`level::internal::UNSHARDED`] its fifth bit means nothing.
+    /// The database of an `Expire` or `Evict`. Below [`level::UNSHARDED`] its fifth bit means nothing.
     fn database_of(&self, op: &Op<'_>) -> u8 {
         op.database % level::databases(self.level)
     }
@@ -584,9 +583,7 @@ impl PartitionMachine {
             Some(Seq::Gap { last }) => return Outcome::Refused(Status::Gap(last)),
             // The proxy distinguishes this from a real gap by its seq being `last + 1`. A skip adds no bytes, so it
             // always passes.
-            Some(Seq::Full { last })
-                if level::internal::REPLY_BOUNDS <= self.level && op.kind != OpKind::Skip =>
-            {
+            Some(Seq::Full { last }) if level::REPLY_BOUNDS <= self.level && op.kind != OpKind::Skip => {
                 return Outcome::Refused(Status::Gap(last));
             }
             Some(Seq::Repeated(Some(kept))) => {
@@ -595,7 +592,7 @@ impl PartitionMachine {
                 return Outcome::Replied;
             }
             // A proxy may acknowledge the seq of a write that still waits for a slot.
-            Some(Seq::Repeated(None)) if level::internal::LONG_HOLDS <= self.level => {
+            Some(Seq::Repeated(None)) if level::LONG_HOLDS <= self.level => {
                 return self.repeat_waiting(op, reply);
             }
             Some(Seq::Repeated(None)) => {
@@ -746,7 +743,7 @@ impl PartitionMachine {
                 }
             }
             // A step has fields in place of arguments.
-            _ if level::internal::DISTRIBUTED <= self.level && step_of(op.body).is_some() => {
+            _ if level::DISTRIBUTED <= self.level && step_of(op.body).is_some() => {
                 return self.apply_step(op, op_context, reply);
             }
             _ => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
@@ -765,7 +762,6 @@ impl PartitionMachine {
     }
 
     /// The first and the last slot of the partition.
-    #[doc(hidden)]
     pub fn slots(&self) -> (u16, u16) {
         self.slots
     }

@@ -43,11 +43,9 @@ pub(crate) mod recording;
 mod replay;
 mod rounds;
 pub mod scripts;
-#[doc(hidden)]
-pub(crate) mod skip;
+pub mod skip;
 mod snapshot_size;
 mod snapshots;
-#[doc(hidden)]
 pub mod split;
 mod status;
 #[cfg(test)]
@@ -60,6 +58,7 @@ mod writes;
 
 use crate::clock::{ClusterTime, Now, Trust};
 use crate::log::LogEntry;
+pub use divergence::Diverged;
 use fitness::Fitness;
 use lease::Lease;
 use limits::Limits;
@@ -68,8 +67,8 @@ use membership::{Step, Wanted};
 use memory::Memory;
 use raft::{EntryReader, FastMessage, Message, Raft, Start};
 use reads::Reads;
-use ringfort_cluster::internal::leaders::Tier;
 use ringfort_cluster::meta::MetaMachine;
+use ringfort_cluster::meta::leaders::Tier;
 use ringfort_ring::{NodeId, Slot};
 use ringfort_session::Ticket;
 use ringfort_store::{LargeValue, Store};
@@ -81,6 +80,7 @@ use rounds::{Taken, Unpersisted};
 pub use status::{Activity, FollowerStatus, GroupStatus};
 use std::collections::VecDeque;
 use std::rc::Rc;
+pub use transactions::announced::ProxyScript;
 pub use transactions::stats::StuckSlots;
 use write_queue::WriteQueue;
 use writes::Inflight;
@@ -163,14 +163,12 @@ pub trait Ports {
         origin
     }
     /// Answers a request that was not executed, because `group` is sealed for a split.
-    #[doc(hidden)]
     fn refuse_sealed(&mut self, _group: GroupId, origin: Origin, _access: Access, _body: &[u8]) {
         self.reply(origin, Status::Busy);
     }
     /// Size in bytes of the largest reply that `origin` can take now. A read with a larger reply is parked.
     fn room(&self, origin: Origin) -> usize;
     /// Whether `origin` can take the reply to a long read, whose size is not known in advance.
-    #[doc(hidden)]
     fn has_room_for_long_read(&self, origin: Origin) -> bool {
         self.room(origin) == usize::MAX
     }
@@ -183,7 +181,6 @@ pub trait Ports {
         false
     }
     /// Whether `origin` has no room for the answer to a transaction's `Try`.
-    #[doc(hidden)]
     fn delays_tries(&self, origin: Origin) -> bool {
         self.is_congested(origin)
     }
@@ -201,7 +198,6 @@ pub trait Ports {
     /// of the connection must not overtake it.
     fn delay_later_reads(&mut self, _group: GroupId, _origin: Origin) {}
     /// Undoes [`Ports::delay_later_reads`] for a read that must be executed again.
-    #[doc(hidden)]
     fn cancel_delay(&mut self, _origin: Origin) {}
     /// Whether another read of the same connection and group is parked, or has a delayed reply that is still unsent.
     fn has_delayed_read(&self, _group: GroupId, _origin: Origin) -> bool {
@@ -582,7 +578,6 @@ impl Group {
     }
 
     /// Whether this replica leads, and its node's lease would let it serve at `now`.
-    #[doc(hidden)]
     pub fn may_serve(&self, now: Now) -> bool {
         self.raft.is_leader() && self.lease.covers_node(now.boot_us)
     }

@@ -1,7 +1,7 @@
 //! The order in which the voters of a group campaign.
 
 use super::Group;
-use ringfort_cluster::internal::leaders::Tier;
+use ringfort_cluster::meta::leaders::Tier;
 use ringfort_wire::GroupId;
 
 impl Group {

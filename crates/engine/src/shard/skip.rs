@@ -17,6 +17,7 @@ use std::borrow::Cow;
 /// An entry of a log, or one of its operations: `INDEX` or `INDEX:POSITION`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
+    /// The index of the entry.
     pub index: u64,
     pub(crate) position: Option<usize>,
 }
@@ -25,7 +26,9 @@ pub struct LogPosition {
 /// replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skip {
+    /// The replica's id.
     pub replica: u64,
+    /// The entry or operation.
     pub place: LogPosition,
 }
 

@@ -13,13 +13,12 @@ use super::write_queue::Batch;
 use super::{Access, Group, Machine, Origin, Ports, Submission};
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_wire::entry::{Entry, Op, OpKind};
-use ringfort_wire::internal::split::FACTOR_MAX;
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::level;
+use ringfort_wire::map::split::FACTOR_MAX;
 use ringfort_wire::request::Status;
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_wire::{ClusterMap, GroupId, level};
 
-pub use ringfort_wire::internal::split::CHILD_TERM;
+pub use ringfort_wire::map::split::CHILD_TERM;
 
 /// The seal of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +77,6 @@ pub(super) struct Sealing {
 impl Group {
     /// Makes a leader log the seal of an attempt, as soon as no slot has a queue. Level-triggered: call it periodically.
     /// Returns whether the group has work to do.
-    #[doc(hidden)]
     pub fn request_seal(&mut self, number: u64) -> bool {
         let Some(term) = self.leader_term() else { return false };
         let wanted = Some(SealStep::Seal(Seal { number, term }));
@@ -90,7 +88,6 @@ impl Group {
     }
 
     /// Like [`Group::request_seal`], once all attempts up to `number` are cancelled: lifts a seal of any of them.
-    #[doc(hidden)]
     pub fn request_unseal(&mut self, number: u64) -> bool {
         // The seal of a later attempt replaces an earlier one.
         if !matches!(self.sealing.wanted, Some(SealStep::Seal(seal)) if seal.number > number) {
@@ -100,41 +97,35 @@ impl Group {
     }
 
     /// The seal that this replica has applied.
-    #[doc(hidden)]
     #[inline]
     pub fn seal(&self) -> Option<Seal> {
         self.partition()?.seal()
     }
 
     /// Whether this replica has applied a seal.
-    #[doc(hidden)]
     #[inline]
     pub fn is_sealed(&self) -> bool {
         self.seal().is_some()
     }
 
     /// Whether this replica is sealed, or leads and has a seal in flight.
-    #[doc(hidden)]
     #[inline]
     pub fn is_sealing(&self) -> bool {
         self.sealing.proposed_index != 0 || self.is_sealed()
     }
 
     /// The largest factor by which the state can be divided in memory.
-    #[doc(hidden)]
     pub fn stripes(&self) -> u16 {
         self.store().map_or(FACTOR_MAX, |store| store.stripes())
     }
 
     /// See [`PartitionMachine::can_divide`].
-    #[doc(hidden)]
     pub fn can_divide(&self, division: &Division) -> bool {
         self.partition().is_some_and(|machine| machine.can_divide(division))
     }
 
     /// Ends a replica that has given up its requests. Returns its [children](PartitionMachine::divide), and what should be
     /// freed on another thread.
-    #[doc(hidden)]
     pub fn divide(
         mut self,
         division: &Division,
@@ -149,7 +140,6 @@ impl Group {
     }
 
     /// See [`PartitionMachine::answer_from_remains`].
-    #[doc(hidden)]
     pub fn answer_late(&self, splits: u8, request: LateRequest, s: &Submission<'_>, ports: &mut impl Ports) {
         // A new replica has no remains until it has received the state.
         let has_state = self.raft.applied_index() >= first_index(self.incarnation);
@@ -252,7 +242,7 @@ impl Group {
             && self.raft.is_own_term_applied()
             && !self.raft.is_transferring()
             && self.sealing.proposed_index == 0
-            && self.seats.level.max(machine.level()) >= level::internal::SPLITS;
+            && self.seats.level.max(machine.level()) >= level::SPLITS;
         (is_next && can_propose && machine.is_effective(step)).then_some(step)
     }
 

@@ -108,7 +108,7 @@ impl Group {
     #[inline]
     pub(super) fn is_time_ahead(&self, now: Now) -> bool {
         self.time_ms(now) > self.cluster_time.ms(now) + AHEAD_MS_MAX
-            && self.seats.level >= level::internal::MAJORITY_CLOCK
+            && self.seats.level >= level::MAJORITY_CLOCK
             && matches!(self.machine, Machine::Partition(_))
             && (self.cluster_time.trust == Trust::Agreed || !self.raft.is_own_term_applied())
     }

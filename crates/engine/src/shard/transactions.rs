@@ -1,7 +1,6 @@
 //! What a replica does for distributed transactions outside the log: it answers the writes that have waited for a slot,
 //! executes `Try` ([`tries`]), and ends what a dead proxy has begun ([`finisher`]). None of this is replicated.
 
-#[doc(hidden)]
 pub(crate) mod announced;
 mod exhausted;
 pub(crate) mod finisher;

@@ -97,12 +97,17 @@ mod transactions;
 mod turn_budget;
 
 pub use backups::{BackupPiece, BackupRead};
+pub use bulk::largest_window;
+pub use disk_space::RESERVE_END_DIVISOR;
+pub use flushes::FlushKeeper;
 use groups::Groups;
 pub use jobs::{Job, JobDone};
 use lifecycle::Lifecycle;
 use log_writer::LogWriter;
 use partitions::Partitions;
+pub use quarantine::check_diverged;
 use reads::ReadBatch;
+pub use replay::ReplayFailed;
 use ringfort_wire::FrameKind;
 use run_queue::RunQueue;
 use snapshots::Snapshots;

@@ -4,7 +4,7 @@
 
 use crate::shard::{Access, Origin};
 use ringfort_wire::GroupId;
-use ringfort_wire::internal::split::{splits_of, with_splits, without_splits};
+use ringfort_wire::map::split::{splits_of, with_splits, without_splits};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Longest wait of a command, µs. The same as a proxy's default deadline.

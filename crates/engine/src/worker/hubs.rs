@@ -242,7 +242,7 @@ impl HubService {
     /// Adopts the feature level of this node's cluster map, and its setting for keyspace events if that is newer.
     pub(super) fn follow_map(&mut self, ports: &mut PortTable) {
         let Some(map) = &ports.map else { return };
-        self.has_one_publish_partition |= level::internal::PUBLISH_PARTITION <= map.feature_level;
+        self.has_one_publish_partition |= level::PUBLISH_PARTITION <= map.feature_level;
         if self.events.is_older_than(map.epoch) {
             self.follow_letters(map.epoch, EventLetters::of(map), ports);
         }

@@ -12,6 +12,7 @@ const AWAY_MS: u64 = 15_000;
 #[derive(Debug, Default)]
 pub struct ImportReports(Vec<ImportStatus>);
 
+/// What a node knows of one running import.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ImportStatus {
@@ -27,6 +28,7 @@ pub struct ImportStatus {
 }
 
 impl ImportReports {
+    /// The imports whose silence would be a problem.
     pub fn all(&self) -> Vec<ImportStatus> {
         // Without a folder, an import of 0.4.0 never reports, so silence counts only after a first report.
         self.0
@@ -71,6 +73,7 @@ impl ImportStatus {
         self.id.unwrap_or(self.state)
     }
 
+    /// Whether the import has not reported for too long.
     pub fn is_away(&self) -> bool {
         self.age_ms >= AWAY_MS
     }

@@ -239,7 +239,7 @@ impl Leaders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
 
     const P: PartitionId = PartitionId(1);
 

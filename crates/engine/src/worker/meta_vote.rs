@@ -4,7 +4,7 @@
 //! Such a voter and one that lags can be a majority that has forgotten the restart of a partition. So the voter first
 //! lets the others try without it. If they cannot, it votes, but counts for no lease until all partitions have restarted.
 
-use ringfort_cluster::internal::FORGOTTEN_EPOCHS;
+use ringfort_cluster::meta::FORGOTTEN_EPOCHS;
 
 /// How long the other voters have to elect a leader by themselves. It covers several elections.
 const WITHHELD_US: u64 = 5_000_000;

@@ -7,11 +7,9 @@ pub(crate) mod cluster_clock;
 pub mod core;
 mod deferred;
 mod exchange;
-#[doc(hidden)]
-pub(crate) mod feed_reports;
+pub mod feed_reports;
 mod hubs;
-#[doc(hidden)]
-pub(crate) mod import_reports;
+pub mod import_reports;
 mod largest_keys;
 pub(crate) mod leaders;
 pub(crate) mod meta_vote;
@@ -25,11 +23,16 @@ pub mod shared;
 pub mod shell;
 mod splits;
 pub mod status;
-#[doc(hidden)]
-pub(crate) mod totals;
+pub mod totals;
 pub(crate) mod unreached;
 
+pub use cluster_clock::ClockStatus;
 pub use core::{Core, Job, JobDone, SnapshotReceive, SnapshotSend, WorkerOptions};
 pub use exchange::Batch;
+pub use leaders::Leaders;
+pub use meta_vote::MetaVote;
+pub use node_health::{NodeHealth, SlowReason, UNSYNCED_MS_MAX, WorkerHealth};
 pub use ports::{PEER_BYTES_MAX, WorkerMessage, worker_of};
+pub use recording::SharedFeeds;
 pub use shared::{Shared, View};
+pub use unreached::UnreachedPeers;

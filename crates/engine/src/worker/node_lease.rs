@@ -6,7 +6,7 @@
 use parking_lot::Mutex;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::{LeaseRequest, LeaseStep};
+use ringfort_wire::map::{LeaseRequest, LeaseStep};
 use std::collections::BTreeMap;
 
 /// The length of a lease. It outlasts several elections of the meta group, which take under a second each.
@@ -186,8 +186,8 @@ impl LeaseRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
-    use ringfort_wire::internal::NodeLeases;
+    use ringfort_cluster::samples::sample_map;
+    use ringfort_wire::map::NodeLeases;
 
     const REQUEST: LeaseRequest = LeaseRequest { run: 7, sent_us: 100, epoch_min: 1 };
 

@@ -8,7 +8,6 @@ use ringfort_wire::settings::MAXMEMORY_POLICY;
 impl Shared {
     /// Whether the node is full and cannot evict, so that writes get OOM or are about to. A cache that evicts is meant to
     /// be full.
-    #[doc(hidden)]
     pub fn is_out_of_memory(&self) -> bool {
         let Some(policy) = self.map().and_then(|map| Policy::parse(map.setting(MAXMEMORY_POLICY))) else {
             return false;

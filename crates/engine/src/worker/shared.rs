@@ -12,14 +12,13 @@ use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
 use super::unreached::UnreachedPeers;
 use super::worker_of;
-use crate::shard::GroupStatus;
-use crate::shard::StuckSlots;
 use crate::shard::memory::budget::NodeMemory;
 use crate::shard::scripts::ScriptStatus;
 use crate::shard::transactions::announced::ProxyScript;
+use crate::shard::{GroupStatus, StuckSlots};
 use parking_lot::{Mutex, RwLock};
-use ringfort_cluster::internal::split_plan::SplitRoom;
 use ringfort_cluster::meta::form::NOT_FORMED;
+use ringfort_cluster::meta::plan::split::SplitRoom;
 use ringfort_net::directory::Directory;
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_session::clients::Clients;
@@ -103,22 +102,16 @@ pub struct Shared {
     pub clients_max: u64,
     worker_ports: Option<WorkerPorts>,
     /// Where to look for nodes, in addition to their addresses in the map.
-    #[doc(hidden)]
     pub directory: Directory,
     /// The entries to skip that `ringfort recover --skip` had recorded when the node started.
-    #[doc(hidden)]
     pub skips: Vec<crate::shard::skip::Skip>,
     /// `false` for a single server that keeps nothing, and has no data folder.
-    #[doc(hidden)]
     pub has_disk: bool,
     /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered or unrelated cluster do.
-    #[doc(hidden)]
     pub turned_away: Notify,
     /// The replicas that have diverged from their majority and must not run, by group id. The node stores this list.
-    #[doc(hidden)]
     pub diverged: Mutex<BTreeMap<u16, u64>>,
     /// The JSON by which `ringfort plan` compares a config file with the one that this node has read.
-    #[doc(hidden)]
     pub started_with: OnceLock<serde_json::Value>,
     state: AtomicU8,
     map: RwLock<Option<Arc<ClusterMap>>>,
@@ -134,22 +127,19 @@ pub struct Shared {
     /// For each worker, the disk space that compacting its log would take, in bytes.
     compaction_needs: Vec<AtomicU64>,
     /// Why the node has no map yet, once it has asked the other nodes.
-    #[doc(hidden)]
     pub join_obstacle: Mutex<Option<String>>,
     /// The names of this node's ports, and of the separate proxies, that refuse clients at their limit.
-    #[doc(hidden)]
     pub refusing_ports: Mutex<Vec<String>>,
-    #[doc(hidden)]
+    /// Who leads each partition, as far as this node knows.
     pub leaders: Arc<Leaders>,
     pub(super) memory: Arc<NodeMemory>,
     pub(super) splits: NodeSplits,
     pub(super) lease: SharedLease,
-    #[doc(hidden)]
+    /// Whether this node may vote in the meta group.
     pub meta_vote: Mutex<MetaVote>,
     /// For each worker, a word outside the data folder in which it notes the number of its log's last write.
-    #[doc(hidden)]
     pub noted_writes: OnceLock<Vec<&'static AtomicU64>>,
-    #[doc(hidden)]
+    /// The peers that the workers cannot reach.
     pub unreached: UnreachedPeers,
     totals: Vec<Mutex<Totals>>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
@@ -167,19 +157,18 @@ pub struct Shared {
     /// For each worker and replica: the group, its applied index, and the digest at that index.
     digests: Vec<Mutex<Vec<(GroupId, u64, u64)>>>,
     pub(super) largest_keys: Searches,
-    #[doc(hidden)]
+    /// The state of feeds that all of the node's workers share.
     pub feeds: super::recording::SharedFeeds,
     /// Commands executed in the last second.
     pub commands_per_s: AtomicU64,
     /// For each worker, the share of a CPU that it used in the last minute.
     pub(super) busy_percents: Vec<AtomicU8>,
-    #[doc(hidden)]
+    /// How fit the node is to lead.
     pub health: NodeHealth,
     /// What the first worker has last concluded from the nodes' clocks; `None` while it has not compared them.
     pub clock: Mutex<Option<ClockStatus>>,
     /// The newest event that was trouble, as the main thread has published it.
-    #[doc(hidden)]
-    pub last_trouble: Mutex<Option<ringfort_session::internal::Event>>,
+    pub last_trouble: Mutex<Option<ringfort_session::Event>>,
     /// Seconds since the node started.
     pub uptime_s: AtomicU64,
     /// The process's resource usage.
@@ -189,8 +178,7 @@ pub struct Shared {
     /// The bytes that the disk can take before writes are refused; `None` until a worker has measured them.
     pub(super) spare_disk_bytes: Mutex<Option<u64>>,
     /// Unset if no files are kept from before a flush.
-    #[doc(hidden)]
-    pub flush_keeper: OnceLock<Arc<dyn crate::internal::FlushKeeper>>,
+    pub flush_keeper: OnceLock<Arc<dyn crate::worker::core::FlushKeeper>>,
     /// Rate limiter for the snapshots that the node sends.
     pub sending: Pace,
     /// Rate limiter for the snapshots that the node receives.
@@ -344,9 +332,8 @@ impl Shared {
     }
 
     /// Like [`Self::set_map`], but also takes the map of a recovered cluster. The node must have stored it.
-    #[doc(hidden)]
     pub fn set_successor(&self, map: &ClusterMap) {
-        self.set_map_if(map, |known| ringfort_wire::internal::replaces(map, known));
+        self.set_map_if(map, |known| ringfort_wire::map::succession::replaces(map, known));
     }
 
     fn set_map_if(&self, map: &ClusterMap, replaces: impl FnOnce(&ClusterMap) -> bool) -> bool {
@@ -377,7 +364,6 @@ impl Shared {
     }
 
     /// Reports why a link to a peer could not be opened.
-    #[doc(hidden)]
     pub fn link_failed(&self, error: &std::io::Error) {
         if ringfort_net::peer::is_refusal(error) || error.kind() == std::io::ErrorKind::InvalidData {
             self.turned_away.notify_one();
@@ -496,7 +482,6 @@ impl Shared {
     }
 
     /// Publishes the long scripts in proxies whose homes a worker leads.
-    #[doc(hidden)]
     pub fn publish_proxy_scripts(&self, worker: u16, scripts: Vec<ProxyScript>) {
         if let Some(place) = self.proxy_scripts.get(usize::from(worker)) {
             *place.lock() = scripts;
@@ -511,7 +496,6 @@ impl Shared {
     }
 
     /// The counters of one worker's replicas, or of all workers' if `worker` is `None`.
-    #[doc(hidden)]
     pub fn totals(&self, worker: Option<u16>) -> Totals {
         let mut sum = Totals::default();
         for (_, totals) in (0..).zip(&self.totals).filter(|(n, _)| worker.is_none_or(|worker| worker == *n)) {

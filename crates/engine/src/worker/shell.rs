@@ -8,17 +8,17 @@ mod bulk;
 mod clients;
 mod hub;
 mod inbox;
-#[doc(hidden)]
 pub(crate) mod links;
 mod load;
 mod packet_loss;
 mod peers;
 mod proxy;
-pub(crate) mod refusals;
+pub mod refusals;
 mod snapshots;
 mod threads;
 
 pub use inbox::{Inbox, Input};
+pub use links::AcceptedLink;
 
 use super::core::{Core, Job, JobDone, WorkerOptions};
 use super::shared::Shared;
@@ -27,7 +27,8 @@ use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError};
 use crate::platform::Alarm;
 use links::Connection;
-use ringfort_net::internal::{LogDeferral, OutgoingLink};
+use ringfort_net::link::OutgoingLink;
+use ringfort_net::logging::LogDeferral;
 use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
 use ringfort_ring::NodeId;

@@ -3,7 +3,7 @@
 use crate::shard::machine::PartitionMachine;
 use parking_lot::Mutex;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::split::FACTOR_MAX;
+use ringfort_wire::map::split::FACTOR_MAX;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 

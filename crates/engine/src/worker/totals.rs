@@ -8,14 +8,21 @@ use ringfort_wire::worker_stats::KeyEvents;
 /// Sums of the counters of [`Activity`](crate::shard::Activity) and of key events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
+    /// Hits, misses, expiries and evictions.
     pub events: KeyEvents,
     /// The misses of keys that were evicted recently.
     pub evicted_misses: u64,
+    /// Times that a replica became the leader.
     pub elections_won: u64,
+    /// Times that a replica saw the leader change.
     pub leader_changes: u64,
+    /// Reads answered under a lease.
     pub lease_reads: u64,
+    /// Reads answered after a round to a quorum.
     pub round_reads: u64,
+    /// Rounds issued on behalf of reads.
     pub read_rounds: u64,
+    /// Reads that followers answered.
     pub follower_reads: u64,
     pub(crate) follower_age_us_max: u64,
     /// The most logical bytes that the worker has led at a time.

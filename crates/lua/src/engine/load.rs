@@ -47,7 +47,7 @@ impl Engine {
         debug_assert!(installed.is_ok(), "the libraries fit");
         let core = &mut engine.machine.core;
         core.heap.strings.reset_limit(0);
-        if level >= level::internal::LUA_COLLECTOR {
+        if level >= level::LUA_COLLECTOR {
             core.heap.strings.enable_collector();
             core.collector.permanent_tables = engine.baseline.tables();
         }
@@ -104,7 +104,7 @@ impl Engine {
         for (name, table) in inputs(self.baseline) {
             heap.set(globals, Value::short(name), Value::Table(table))?;
         }
-        if heap.level >= level::internal::SCRIPT_CORRECTIONS {
+        if heap.level >= level::SCRIPT_CORRECTIONS {
             self.install_level_7(json, mark_arrays, array_field)?;
         }
         self.machine.core.unwraps_errors = !self.is_standalone;
@@ -268,7 +268,7 @@ impl Machine {
     /// Compiles a chunk for `load` or `loadstring`. Leaves the function in `results`, or nil and the syntax error.
     pub(crate) fn load(&mut self, text: &[u8], name: &[u8]) -> Result<(), Failure> {
         let heap = &self.core.heap;
-        if text.len() > parser::SOURCE_BYTES_MAX && heap.level >= level::internal::UNDO {
+        if text.len() > parser::SOURCE_BYTES_MAX && heap.level >= level::UNDO {
             return Err(Failure::Limit(Exceeded::Source));
         }
         heap.strings.charge_upfront(64 + 2 * text.len() + name.len() / 16)?;

@@ -38,13 +38,11 @@ impl Engine {
     }
 
     /// Makes all further runs collect garbage at every chance and free of charge, to test the collector.
-    #[doc(hidden)]
     pub fn collect_always(&mut self) {
         self.machine.core.collector.is_eager = true;
     }
 
     /// Runs a program to its end in slices of `slice` units. Returns what it printed, and its error if it failed.
-    #[doc(hidden)]
     pub fn run_open(&mut self, source: &[u8], name: &str, slice: u32) -> (Vec<u8>, Result<(), Vec<u8>>) {
         let source = [PRELUDE.as_bytes(), source].concat();
         let done =

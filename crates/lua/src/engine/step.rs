@@ -53,9 +53,7 @@ impl Engine {
                 Phase::Running => self.run(),
                 // A command that takes the run over its budget ends the run before the reply has any effect, because
                 // another replica may have stopped inside that command.
-                Phase::Reading if self.balance() < 0 && self.level() >= level::internal::SCRIPT_CHARGES => {
-                    Ok(())
-                }
+                Phase::Reading if self.balance() < 0 && self.level() >= level::SCRIPT_CHARGES => Ok(()),
                 Phase::Reading => self.read(),
                 Phase::Writing => {
                     self.write();
@@ -140,7 +138,7 @@ impl Engine {
         };
         if let Some((_, Request::Permission)) = core.waiting {
             let has_wrong_arity = || match command {
-                [name, arguments @ ..] if core.heap.level >= level::internal::SCRIPT_CORRECTIONS => {
+                [name, arguments @ ..] if core.heap.level >= level::SCRIPT_CORRECTIONS => {
                     commands::lookup(name)
                         .is_some_and(|spec| spec.validate(arguments.iter().copied()).is_err())
                 }

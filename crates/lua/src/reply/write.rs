@@ -43,7 +43,7 @@ pub(crate) fn until_zero(text: &[u8]) -> &[u8] {
 /// Fits an error message into a line. From feature level 7 on, a message that is truncated says so.
 pub(crate) fn error_line(text: &[u8], level: u16) -> Cow<'_, [u8]> {
     match line(text) {
-        text if text.len() > ERROR_BYTES_MAX && level >= level::internal::SCRIPT_CORRECTIONS => {
+        text if text.len() > ERROR_BYTES_MAX && level >= level::SCRIPT_CORRECTIONS => {
             [&text[..ERROR_BYTES_MAX], b" (truncated)"].concat().into()
         }
         text => text.into(),
@@ -128,7 +128,7 @@ fn scalar(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> Result<bool
         out.error_bytes(without_line_ends(&error));
     } else if let Some(status) = text(table, "ok") {
         let status = strings.bytes(&status);
-        if heap.level >= level::internal::SCRIPT_CORRECTIONS && status.len() > reply::LINE_BYTES_MAX {
+        if heap.level >= level::SCRIPT_CORRECTIONS && status.len() > reply::LINE_BYTES_MAX {
             return Err("ERR status reply of the script is longer than 64 KiB");
         }
         out.simple_bytes(line(status));

@@ -1,6 +1,6 @@
 //! A function may read the variables of its library, but not change them.
 
-use ringfort_resp::level::internal::LIBRARY_VARIABLES;
+use ringfort_resp::level::LIBRARY_VARIABLES;
 use ringfort_script::{Engine, Exceeded};
 
 use crate::{INPUT, LIMITS, finish, map::Map, newest, text};

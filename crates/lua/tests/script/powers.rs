@@ -1,6 +1,6 @@
 //! Powers and logarithms at the feature levels that round them differently. `ringfort-math` tests the last bits.
 
-use ringfort_resp::level::internal::ROUNDED_POWERS;
+use ringfort_resp::level::ROUNDED_POWERS;
 use ringfort_script::{Engine, Pool, Sha};
 
 use crate::{INPUT, LIMITS, finish, map::Map, text};

@@ -11,7 +11,7 @@ use core::net::{IpAddr, SocketAddr};
 use core::pin::pin;
 use core::time::Duration;
 use ringfort_ring::NodeId;
-use ringfort_session::internal::{ProxyAnswer, ProxyIdentity, Query, QueryFrame};
+use ringfort_session::{ProxyAnswer, ProxyIdentity, Query, QueryFrame};
 use ringfort_wire::{ClusterMap, FrameKind};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;

@@ -5,7 +5,7 @@ use crate::link::Link;
 use crate::system::wall_us;
 use core::cell::{Cell, RefCell};
 use core::time::Duration;
-use ringfort_session::internal::{NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryFrame};
+use ringfort_session::{NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryFrame};
 use ringfort_wire::FrameKind;
 use std::io;
 use std::rc::Rc;

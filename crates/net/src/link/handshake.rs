@@ -18,7 +18,7 @@ use std::io::{self, ErrorKind};
 use tokio::net::TcpStream;
 
 /// The feature level from which every process can encrypt its links.
-const TLS_LEVEL: u16 = level::internal::ENCRYPTED_LINKS;
+const TLS_LEVEL: u16 = level::ENCRYPTED_LINKS;
 
 const NO_TLS: &str =
     "the node closed the link instead of answering TLS: it is stopping, or runs a version before 0.3.0";

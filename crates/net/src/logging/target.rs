@@ -1,14 +1,14 @@
-//! Log lines of the crates whose modules `ringfort` re-exports.
+//! Log lines of the crates `ringfort-engine` and `ringfort-cluster`, whose targets begin with `ringfort`.
 //!
 //! Users filter by `ringfort::shard`, but the macros of `tracing` would name that module `ringfort_engine::shard`. So those
 //! crates do not depend on `tracing`, and log through the macro here.
 
 /// Logs like `tracing::event!`, with the module's path below `ringfort` as the target: `event!(WARN, %error, "text")`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! event {
     ($level:ident, $($fields:tt)+) => {{
-        use $crate::internal::{LogTarget, tracing};
+        use $crate::logging::LogTarget;
+        use $crate::tracing;
         const TARGET: &str = LogTarget::<{ module_path!().len() }>::of(module_path!()).as_str();
         tracing::event!(target: TARGET, tracing::Level::$level, $($fields)+)
     }};

@@ -39,6 +39,6 @@ pub async fn wait_until_everywhere(
             false => (WAIT_MAX, Err(NOT_EVERYWHERE)),
         }
     };
-    let (kind, level) = (FrameKind::AccessReport, level::internal::ACCESS_LEASES);
+    let (kind, level) = (FrameKind::AccessReport, level::ACCESS_LEASES);
     Poll { map, hello, secret, kind, level, epoch, report_timeout: REPORT_TIMEOUT }.run(judge).await
 }

@@ -7,7 +7,7 @@
 use super::reports::{NodeProgress, Poll, Verdict};
 use core::time::Duration;
 use ringfort_wire::hello::Hello;
-use ringfort_wire::internal::SettingsReport;
+use ringfort_wire::settings::SettingsReport;
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, level};
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ pub(super) async fn wait_until_followed(
     secret: Option<&PeerSecret>,
 ) -> Result<(), String> {
     let first_slots = map.partitions.iter().map(|partition| map.partitions.slots(partition).0.0).collect();
-    let (kind, level) = (FrameKind::SettingsReport, level::internal::SETTINGS_REPORTS);
+    let (kind, level) = (FrameKind::SettingsReport, level::SETTINGS_REPORTS);
     let poll = Poll { map, hello, secret, kind, level, epoch: map.epoch, report_timeout: LEADER_WAIT };
     poll.run(|nodes| judge(nodes, &first_slots, map.feature_level)).await
 }
@@ -50,7 +50,7 @@ fn judge(nodes: &[NodeProgress<SettingsReport>], first_slots: &BTreeSet<u16>, fe
     let lacks_leader = !first_slots.is_subset(&sum.led_slots.into_iter().collect());
     // A leader that is not reached may serve other clients by the old settings, or return with an old map. During an
     // upgrade that is no error, because an older leader never reports.
-    let can_leader_report = is_any_asked || feature_level >= level::internal::SETTINGS_REPORTS;
+    let can_leader_report = is_any_asked || feature_level >= level::SETTINGS_REPORTS;
     if sum.is_leader_behind || lacks_leader && can_leader_report {
         (LEADER_WAIT, Err(NOT_FOLLOWED))
     } else if lacks_leader || sum.is_follower_behind || is_any_asked {
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_does_not_confirm_is_an_error_and_a_follower_that_is_down_is_none() {
-        let needed = level::internal::SETTINGS_REPORTS;
+        let needed = level::SETTINGS_REPORTS;
         let leads = |slots: &[u16]| SettingsReport { led_slots: slots.to_vec(), ..SettingsReport::default() };
         let slow_leader = SettingsReport { is_leader_behind: true, ..leads(&[]) };
         let slow_follower = SettingsReport { is_follower_behind: true, ..leads(&[]) };

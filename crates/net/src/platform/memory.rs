@@ -1,6 +1,6 @@
 //! Finds out how much memory this process may use.
 
-use ringfort_resp::internal::is_portable;
+use ringfort_resp::is_portable;
 use std::path::Path;
 
 /// The machine's memory in bytes, or the lowest limit of this process's cgroups; `None` if it is unknown.

@@ -3,7 +3,7 @@
 #![cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "the portable forms do nothing"))]
 
 #[cfg(target_os = "linux")]
-use ringfort_resp::internal::is_portable;
+use ringfort_resp::is_portable;
 #[cfg(target_os = "linux")]
 use std::os::fd::AsRawFd as _;
 use tokio::net::TcpStream;

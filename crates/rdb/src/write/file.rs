@@ -19,7 +19,6 @@ pub enum Format {
     /// Version 80, for Valkey since 9.0.
     Valkey,
     /// Version 14, for Redis since 8.8. A pending entry of a stream needs no consumer.
-    #[doc(hidden)]
     RedisFrom8_8,
 }
 

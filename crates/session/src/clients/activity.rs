@@ -22,7 +22,7 @@ impl Clients {
     /// every viewer of its page, whatever the viewer's rights.
     pub fn activity_json(&self, map: Option<&ClusterMap>, now_ms: u64) -> String {
         let mut lists;
-        if let Some(map) = map.filter(|map| map.feature_level >= level::internal::CLUSTER_QUERIES) {
+        if let Some(map) = map.filter(|map| map.feature_level >= level::CLUSTER_QUERIES) {
             lists = self.watch_load(now_ms).json(now_ms, SHOWN, map.partitions);
             lists["connections"] = self.connections_json();
         } else {

@@ -19,8 +19,7 @@ use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use parking_lot::{Mutex, MutexGuard};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, PasswordHash, Rights, User};
-use ringfort_wire::internal::restrictions_without;
+use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, PasswordHash, Rights, User, restrictions_without};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 

@@ -17,10 +17,10 @@ use crate::connection::Connection;
 use crate::random::Random;
 use crate::replies::recent_args::ARG_BYTES_MAX;
 use crate::stats::Traffic;
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicBool, AtomicU64};
 use parking_lot::Mutex;
-use ringfort_ring::Slot;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{ImpliedTags, Slot};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -27,7 +27,7 @@ pub(crate) fn classify(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
         _ => return Dispatch::Connection(spec),
     };
     match request {
-        _ if host.map().is_none_or(|map| map.feature_level < level::internal::USERS) => {
+        _ if host.map().is_none_or(|map| map.feature_level < level::USERS) => {
             Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned())
         }
         Ok(request) => Dispatch::MetaRequest(spec, MetaChange::UserRequest(request)),

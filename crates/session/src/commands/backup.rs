@@ -8,7 +8,7 @@ use ringfort_resp::CommandSpec;
 use ringfort_ring::PartitionId;
 use ringfort_wire::MetaChange;
 use ringfort_wire::backup::{LAST_BACKUP, LAST_RESTORE, Request};
-use ringfort_wire::internal::split::{splits_of, without_splits};
+use ringfort_wire::map::split::{splits_of, without_splits};
 
 /// Sends a [`Request`] to the worker of its partition, and `RINGFORT BACKUP DONE seconds` or `RESTORED ms` to the meta group.
 #[cold]

@@ -14,8 +14,7 @@ use ringfort_resp::lock::AcquireArgs;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::acl::{Denial, Rights};
-use ringfort_wire::hub::{FREE_LOCK, LEVEL, WaitKind};
-use ringfort_wire::internal::{SYNCED_LOG, encode_group_wait};
+use ringfort_wire::hub::{FREE_LOCK, LEVEL, SYNCED_LOG, WaitKind, encode_group_wait};
 use ringfort_wire::request::CommandBody;
 use std::borrow::Cow;
 

@@ -33,7 +33,7 @@ enum ReplyForm {
 }
 
 fn has_level(host: &dyn Host) -> bool {
-    host.map().is_some_and(|map| map.feature_level >= level::internal::CLUSTER_QUERIES)
+    host.map().is_some_and(|map| map.feature_level >= level::CLUSTER_QUERIES)
 }
 
 /// The error of a RINGFORT TOP or DISCONNECT that has sent no query.
@@ -57,7 +57,7 @@ impl Connection {
             && mode == Mode::Proxy
             && clients.standalone.get().is_none()
             && clients.cluster_queries().port_id().is_some()
-            && host.map().is_some_and(|map| map.feature_level >= level::internal::CLUSTER_CLIENTS)
+            && host.map().is_some_and(|map| map.feature_level >= level::CLUSTER_CLIENTS)
     }
 }
 

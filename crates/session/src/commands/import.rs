@@ -4,10 +4,8 @@
 use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Session, Slots};
-use ringfort_resp::internal::{loading_error, read_only_error};
-use ringfort_resp::{Command, CommandSpec, parse_i64};
-use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::{Completed, FenceStep};
+use ringfort_resp::{Command, CommandSpec, loading_error, parse_i64, read_only_error};
+use ringfort_wire::following::{Change, Completed, FenceStep};
 use ringfort_wire::{MetaChange, level};
 
 const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
@@ -23,12 +21,12 @@ const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringf
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
     let Some(map) = host.map() else { return refuse(NO_MAP) };
-    if map.feature_level < level::internal::IMPORTS {
+    if map.feature_level < level::IMPORTS {
         return refuse(LEVEL_TOO_LOW);
     }
     if args.get(2).eq_ignore_ascii_case(b"place")
         && args.len() > 3
-        && map.feature_level >= level::internal::IMPORT_PLACES
+        && map.feature_level >= level::IMPORT_PLACES
     {
         let spec = Command::ImportPlace.spec();
         return Dispatch::Host(spec, slots_of(spec, args, map.implied_tags()));

@@ -16,7 +16,7 @@ const BLOOM: &str = "bf";
 
 /// The names of the modules that the cluster's feature level has.
 pub(super) fn names(host: &dyn Host) -> &'static [&'static str] {
-    let has_modules = host.map().is_some_and(|map| map.feature_level >= level::internal::JSON_AND_BLOOM);
+    let has_modules = host.map().is_some_and(|map| map.feature_level >= level::JSON_AND_BLOOM);
     if has_modules { &[JSON, BLOOM] } else { &[] }
 }
 
@@ -27,7 +27,7 @@ pub(super) fn names(host: &dyn Host) -> &'static [&'static str] {
 /// records, which older replicas cannot read.
 #[inline]
 pub(crate) fn is_unavailable(command: Command, args: Args<'_>, host: &dyn Host) -> bool {
-    let is_too_early = || host.map().is_some_and(|map| map.feature_level < level::internal::JSON_AND_BLOOM);
+    let is_too_early = || host.map().is_some_and(|map| map.feature_level < level::JSON_AND_BLOOM);
     match command {
         Command::Restore => is_too_early() && args.rest().nth(2).and_then(ModuleType::of).is_some(),
         _ => command.is_of_module() && is_too_early(),

@@ -3,7 +3,7 @@
 use crate::Args;
 use crate::replies::recent_args::REDACTED;
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_wire::internal::is_secret;
+use ringfort_wire::settings::is_secret;
 
 /// Whether MONITOR shows a command. Administrative commands are hidden, and so is RINGFORT, with which Ringfort's own
 /// tools poll the cluster.

@@ -28,7 +28,6 @@ pub(crate) struct Selection {
 
 impl Session {
     /// Whether RINGFORT SELECT is in force.
-    #[doc(hidden)]
     #[inline]
     pub fn has_selected_partition(&self) -> bool {
         self.connection.partition.is_some()
@@ -38,7 +37,7 @@ impl Session {
 /// Parses the database and the partition. The error is the text of the error reply.
 pub(crate) fn parse(args: Args<'_>, host: &dyn Host) -> Result<(u8, Selection), String> {
     let map = host.map().ok_or(NO_MAP)?;
-    if map.feature_level < level::internal::PARTITION_SELECT {
+    if map.feature_level < level::PARTITION_SELECT {
         return Err(
             "ERR the feature level of the cluster has no RINGFORT SELECT; run `ringfort upgrade`".to_owned()
         );

@@ -6,7 +6,7 @@ use crate::session::NO_MAP;
 use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Protocol};
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX, Topic};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

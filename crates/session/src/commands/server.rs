@@ -84,7 +84,7 @@ pub(crate) fn wait_aof(args: Args<'_>, host: &dyn Host, clients: &Clients) -> Re
 pub(crate) fn can_wait_for_sync(host: &dyn Host, clients: &Clients) -> bool {
     // A single server's leaders have its own version, whatever the level of its folder is.
     let has_reports = clients.standalone.get().is_some()
-        || host.map().is_some_and(|map| map.feature_level >= level::internal::SYNC_REPORTS);
+        || host.map().is_some_and(|map| map.feature_level >= level::SYNC_REPORTS);
     // A cluster port could not ask the new leader of a partition that its client has written to.
     clients.keeps_data() && has_reports && host.my_node().is_none()
 }

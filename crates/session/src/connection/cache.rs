@@ -155,7 +155,7 @@ impl Connection {
             read_ends.fill(ticket + 1);
         } else if is_wanted
             && spec.command.is_script()
-            && host.map().is_some_and(|map| map.feature_level >= level::internal::SCRIPT_READS)
+            && host.map().is_some_and(|map| map.feature_level >= level::SCRIPT_READS)
         {
             *scripts_end = ticket + 1;
         }
@@ -172,7 +172,6 @@ impl Connection {
 
 impl Session {
     /// Whether the client has CLIENT TRACKING on.
-    #[doc(hidden)]
     pub fn is_tracking(&self) -> bool {
         self.connection.is_tracking()
     }

@@ -122,7 +122,7 @@ impl Connection {
             None
         } else if !is("connection") {
             return Err("ERR syntax error".to_owned());
-        } else if host.map().is_some_and(|map| map.feature_level < level::internal::CONNECTION_ORDER) {
+        } else if host.map().is_some_and(|map| map.feature_level < level::CONNECTION_ORDER) {
             // Below this level, the messages of different channels go through different partitions.
             return Err(
                 "ERR the feature level of the cluster has only the order `key`; run `ringfort upgrade`"
@@ -139,7 +139,6 @@ impl Connection {
 impl Session {
     /// Starts no further command until the unanswered ones are answered. After a split those take a detour to their
     /// partition, on which a later command could overtake them.
-    #[doc(hidden)]
     pub fn await_unanswered(&mut self) {
         if self.replies.unanswered() != 0 {
             self.connection.order.run = Some(Run::BeforeSplit);

@@ -5,7 +5,7 @@
 
 use crate::Args;
 use ringfort_resp::CommandSpec;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 
 /// Most bytes of a key that an error shows.
 const SHOWN_KEY_BYTES: usize = 100;

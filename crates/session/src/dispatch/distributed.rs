@@ -5,18 +5,17 @@
 
 use crate::dispatch::Dispatch;
 use crate::{Args, ClientCommand, Host, Mode, Session, Slots};
-use ringfort_resp::internal::sort_leaves_slot;
-use ringfort_resp::{Command, CommandSpec};
+use ringfort_resp::{Command, CommandSpec, sort_leaves_slot};
 use ringfort_wire::level;
 
 /// Whether the host can execute a transaction over several slots.
 pub(crate) fn can_distribute(host: &dyn Host) -> bool {
-    is_proxy_at(host, level::internal::DISTRIBUTED)
+    is_proxy_at(host, level::DISTRIBUTED)
 }
 
 /// Whether the host can execute FLUSHDB, FLUSHALL and SWAPDB inside a transaction.
 pub(crate) fn can_distribute_flushes(host: &dyn Host) -> bool {
-    is_proxy_at(host, level::internal::FLUSHES_IN_TRANSACTIONS)
+    is_proxy_at(host, level::FLUSHES_IN_TRANSACTIONS)
 }
 
 /// Whether a command without keys is a flush or a swap that must take effect in all partitions at once. That stops all
@@ -36,7 +35,7 @@ pub(crate) fn flushes_at_once(spec: &CommandSpec, host: &dyn Host) -> bool {
 pub(crate) fn sorts_over_slots(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> bool {
     sort_leaves_slot(spec.command, args.rest(), |key| super::implied_tags(host).slot_of(key))
         && super::implied_tags(host).only_slot(args.database).is_none()
-        && is_proxy_at(host, level::internal::SORT_PATTERNS)
+        && is_proxy_at(host, level::SORT_PATTERNS)
 }
 
 fn is_proxy_at(host: &dyn Host, level: u16) -> bool {

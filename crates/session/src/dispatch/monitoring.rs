@@ -20,7 +20,7 @@ const SCRIPT_ADDRESS: &str = "lua";
 
 /// Marks a script for which a line is held, so that its reply lists its commands.
 pub(crate) fn mark<'a>(spec: &CommandSpec, args: Args<'a>, host: &dyn Host) -> Args<'a> {
-    let has_lists = host.map().is_some_and(|map| map.feature_level >= level::internal::MONITORED_SCRIPTS);
+    let has_lists = host.map().is_some_and(|map| map.feature_level >= level::MONITORED_SCRIPTS);
     Args { is_monitored: has_lists && spec.command.is_script(), ..args }
 }
 

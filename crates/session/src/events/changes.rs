@@ -4,11 +4,10 @@ use super::{Event, EventKind, Sender, shortened};
 use ringfort_wire::MetaChange;
 use ringfort_wire::acl::Request;
 use ringfort_wire::backup::{LAST_BACKUP, LAST_RESTORE};
-use ringfort_wire::following::internal::FenceStep;
-use ringfort_wire::following::{self, databases_in, is_restore};
+use ringfort_wire::following::{self, FenceStep, databases_in, is_restore};
 use ringfort_wire::functions::{self, Action};
-use ringfort_wire::internal::{LeaseStep, is_secret};
-use ringfort_wire::map::DurabilityStep;
+use ringfort_wire::map::{DurabilityStep, LeaseStep};
+use ringfort_wire::settings::is_secret;
 
 impl Event {
     /// The event for a change; `None` for a step that would tell an operator nothing.

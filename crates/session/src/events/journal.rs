@@ -23,8 +23,11 @@ const STILL_REFUSING_MS: u64 = 30_000;
 /// A series of refusals, of which only the start and the end are events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Episode {
+    /// Writes are refused with OOM.
     OutOfMemory,
+    /// Connections are refused at their limit.
     TooManyClients,
+    /// Connections are refused by protected mode.
     ProtectedMode,
 }
 
@@ -49,6 +52,7 @@ impl Episode {
     }
 }
 
+/// The events that one process keeps.
 #[derive(Debug)]
 pub struct Journal {
     source: String,
@@ -164,6 +168,7 @@ impl Journal {
         due.into_values().collect()
     }
 
+    /// A number that grows with each change of the journal.
     pub fn version(&self) -> u64 {
         self.version
     }

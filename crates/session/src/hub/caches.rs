@@ -20,8 +20,8 @@ use crate::commands::tracking::TrackingOptions;
 use crate::link::LinkId;
 use cached_keys::{CachedKey, CachedKeys, KeyId};
 use core::mem::{replace, take};
+use ringfort_wire::carried::reports;
 use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
-use ringfort_wire::internal::reports;
 use ringfort_wire::leads::LeaderTerm;
 use std::collections::{BTreeMap, BTreeSet};
 

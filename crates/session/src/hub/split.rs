@@ -19,7 +19,7 @@ use core::ops::Range;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::HubEvent;
-use ringfort_wire::internal::split::{first_index, splits_of, without_splits};
+use ringfort_wire::map::split::{first_index, splits_of, without_splits};
 use std::collections::BTreeMap;
 
 /// Longest wait for the seals, µs. They were sent before the split was decided, so only a failure delays them this long.
@@ -78,7 +78,6 @@ fn held_bytes(body: &[u8]) -> usize {
 impl Hub {
     /// Whether an announced split can go on without disturbing this hub's clients: the children's workers have confirmed
     /// the subscriptions, and no claim is in flight.
-    #[doc(hidden)]
     pub fn is_quiet(&self) -> bool {
         self.links.are_places_confirmed() && !self.has_claims()
     }

@@ -17,8 +17,8 @@ use crate::link::{LANE_SILENCE_US, LinkId};
 use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::HubEvent;
-use ringfort_wire::internal::split::CHILD_TERM;
 use ringfort_wire::leads::LeaderTerm;
+use ringfort_wire::map::split::CHILD_TERM;
 
 /// Time without anything from a leader after which a partition's subscribers are disconnected, µs.
 const LAPSE_US: u64 = 5_000_000;

@@ -5,8 +5,8 @@ use crate::dispatch::slots_of;
 use crate::{Args, ClientCommand, Ticket};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_wire::internal::reports::Publishes;
+use ringfort_ring::ImpliedTags;
+use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 
@@ -90,7 +90,6 @@ impl OwnedCommand {
     }
 
     /// Like [`OwnedCommand::decode`], for a command whose ticket is never used.
-    #[doc(hidden)]
     pub fn decode_without_ticket(tags: &ImpliedTags, bytes: Vec<u8>) -> Option<Self> {
         Self::decode(tags, bytes, Ticket(0))
     }
@@ -109,7 +108,6 @@ impl OwnedCommand {
     }
 
     /// Returns the encoding.
-    #[doc(hidden)]
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }

@@ -9,9 +9,8 @@ use crate::replies::is_set_with_get;
 use crate::{Args, Host, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, Slot, unsharded_slot};
-use ringfort_wire::internal::reports::Publishes;
+use ringfort_ring::{ImpliedTags, PartitionCount, Slot, unsharded_slot};
+use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::transaction::{Commands, put_command};
 use std::sync::LazyLock;
 

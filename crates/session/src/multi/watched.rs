@@ -2,8 +2,7 @@
 //! client: EXEC carries the versions back to the partition.
 
 use crate::Args;
-use ringfort_resp::internal::ErrorClass;
-use ringfort_resp::reply;
+use ringfort_resp::{ErrorClass, reply};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 use std::collections::BTreeMap;
 

@@ -5,9 +5,9 @@
 
 use super::ScriptClient;
 use ringfort_resp::CommandSpec;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
+use ringfort_wire::carried::reports;
 use ringfort_wire::hub::NAME_BYTES_MAX;
-use ringfort_wire::internal::reports;
 use ringfort_wire::level;
 use std::collections::BTreeSet;
 
@@ -24,7 +24,6 @@ pub(super) struct ReportedReads {
 
 impl ScriptClient {
     /// Lets the run list the keys that it reads besides the `declared` ones.
-    #[doc(hidden)]
     #[cold]
     pub fn report_reads(&mut self, declared: &[&[u8]]) {
         let known = declared.iter().copied().map(Box::from).collect();
@@ -32,7 +31,6 @@ impl ScriptClient {
     }
 
     /// Lists the keys of an accepted command. As in Redis, a command that may write tracks none.
-    #[doc(hidden)]
     #[inline]
     pub fn record_reads(&mut self, tags: &ImpliedTags, spec: &CommandSpec, words: &[&[u8]]) {
         if self.reads.is_some() && !spec.is_write {
@@ -44,7 +42,7 @@ impl ScriptClient {
     fn list_keys(&mut self, tags: &ImpliedTags, spec: &CommandSpec, words: &[&[u8]]) {
         let Some(reads) = &mut self.reads else { return };
         for key in spec.keys_among(words.len(), |i| words[i]).map(|i| words[i]) {
-            let cannot_exist = key.len() > NAME_BYTES_MAX && self.level < level::internal::LARGE_INPUTS;
+            let cannot_exist = key.len() > NAME_BYTES_MAX && self.level < level::LARGE_INPUTS;
             if cannot_exist || !reads.known.insert(key.into()) {
                 continue;
             }

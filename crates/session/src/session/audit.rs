@@ -8,10 +8,9 @@ use crate::connection::Connection;
 use crate::events::{Event, EventKind, shortened};
 use crate::multi::transaction::Transaction;
 use crate::{Answer, Args, Ticket};
-use ringfort_resp::internal::{DATABASE_LOADING, ErrorClass, NOTHING_CHANGED};
-use ringfort_resp::{Command, parse_i64};
+use ringfort_resp::{Command, DATABASE_LOADING, ErrorClass, NOTHING_CHANGED, parse_i64};
 use ringfort_script::Sha;
-use ringfort_wire::internal::FlushTime;
+use ringfort_wire::FlushTime;
 use ringfort_wire::request::CommandBody;
 
 /// The limits that an event names. It never quotes an error, which a script can make up from stored values.

@@ -10,8 +10,8 @@ use crate::standalone::ServerCommand;
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};
-use ringfort_wire::internal::{FlushTime, is_read_by_replicas};
-use ringfort_wire::{MetaChange, level};
+use ringfort_wire::settings::is_read_by_replicas;
+use ringfort_wire::{FlushTime, MetaChange, level};
 
 impl Session {
     /// Returns the next command for the host, after answering any earlier ones that the session handles itself.

@@ -172,7 +172,6 @@ impl Session {
 
     /// Like [`Session::look_ahead`], but also finds an MGET or EXISTS of several keys, and stops once it has found
     /// `keys_max` keys. Appends the slot of each key to `key_slots`, and passes `found` their indices.
-    #[doc(hidden)]
     #[inline]
     pub fn look_ahead_with_slots(
         &mut self,

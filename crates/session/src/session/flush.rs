@@ -3,9 +3,8 @@
 use crate::dispatch::slots_of;
 use crate::{Args, Host, Mode, Session, Slots};
 use ringfort_resp::CommandSpec;
-use ringfort_wire::internal::{FlushReach, FlushTime};
-use ringfort_wire::level;
 use ringfort_wire::request::{put_rights, rights_at_end};
+use ringfort_wire::{FlushReach, FlushTime, level};
 
 /// A longer flush has invalid arguments, and is not copied.
 const FLUSH_BYTES_MAX: usize = 1024;
@@ -36,7 +35,7 @@ impl Session {
         let args = Args::new(&self.decoder, &self.input[start..self.start], self.database());
         let mut bytes = Vec::new();
         if args.buf.len() <= FLUSH_BYTES_MAX
-            && host.map().is_some_and(|map| map.feature_level >= level::internal::FLUSH_TIMES)
+            && host.map().is_some_and(|map| map.feature_level >= level::FLUSH_TIMES)
         {
             let reach = match slots_of(spec, args, &self.connection.tags) {
                 Slots::One(_) => FlushReach::One,

@@ -28,7 +28,6 @@ pub trait Host {
         self.map().is_some_and(|map| map.setting_is_on(settings::ATOMIC_MULTIKEY))
     }
     /// Whether the host executes a client's distributed transactions in their order, so that several may be unanswered.
-    #[doc(hidden)]
     fn orders_transactions(&self) -> bool {
         false
     }
@@ -48,7 +47,6 @@ pub trait Host {
         Vec::new()
     }
     /// Returns how many of the misses behind this process's port were of recently evicted keys.
-    #[doc(hidden)]
     fn evicted_misses(&self) -> u64 {
         0
     }

@@ -7,10 +7,8 @@
 
 use super::{Mode, Session};
 use crate::{Args, Ticket};
-use ringfort_resp::internal::parse_moved;
-use ringfort_resp::{Command, CommandSpec, Scope};
-use ringfort_ring::Slot;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_resp::{Command, CommandSpec, Scope, parse_moved};
+use ringfort_ring::{ImpliedTags, Slot};
 
 impl Session {
     /// The slot that a client of a node's own port has computed for `key`, if the key has an implied tag.

@@ -5,8 +5,7 @@ use crate::clients::{Address, Clients, Record, parse_printable};
 use crate::protected_mode::{is_protected, open_addresses};
 use ringfort_resp::Command;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::acl::internal::{may_read_key, may_read_prefix};
-use ringfort_wire::acl::{DEFAULT_USER, Denial, PasswordHash, Reason, Rights};
+use ringfort_wire::acl::{DEFAULT_USER, Denial, PasswordHash, Reason, Rights, may_read_key, may_read_prefix};
 
 /// The slow log, the hot keys and the largest keys keep this many bytes of a name.
 const KEPT_NAME_BYTES: usize = 128;

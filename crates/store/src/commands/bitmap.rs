@@ -50,13 +50,13 @@ pub(crate) enum BitError {
 enum Offsets {
     /// The offsets that Redis accepts. A write beyond the largest value is refused for the length that it would need.
     OfRedis,
-    /// Only offsets within the largest value, as below [`level::internal::COMMAND_CORRECTIONS`].
+    /// Only offsets within the largest value, as below [`level::COMMAND_CORRECTIONS`].
     OfLargestValue,
 }
 
 impl Offsets {
     fn of_write(store: &Store) -> Self {
-        if store.level >= level::internal::COMMAND_CORRECTIONS { Self::OfRedis } else { Self::OfLargestValue }
+        if store.level >= level::COMMAND_CORRECTIONS { Self::OfRedis } else { Self::OfLargestValue }
     }
 
     fn of_read(reader: &Reader<'_>) -> Self {
@@ -212,7 +212,7 @@ impl Operation {
             name if is_option(name, "xor") => Ok(Self::Xor),
             name if is_option(name, "not") && keys_len == 1 => Ok(Self::Not),
             name if is_option(name, "not") => Err(BitError::SeveralNegated.into()),
-            _ if level < level::internal::REDIS_8_COMMANDS => Err(CommandError::Syntax),
+            _ if level < level::REDIS_8_COMMANDS => Err(CommandError::Syntax),
             name if is_option(name, "diff") => of_several(Self::Diff, "DIFF"),
             name if is_option(name, "diff1") => of_several(Self::Diff1, "DIFF1"),
             name if is_option(name, "andor") => of_several(Self::AndOr, "ANDOR"),

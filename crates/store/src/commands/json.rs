@@ -11,9 +11,7 @@ mod set;
 mod tests;
 mod update;
 
-use ringfort_json::internal::{
-    self as json, Budget, Difference, Edited, Format, Node, Number, Path, Printer, Syntax,
-};
+use ringfort_json::{self as json, Budget, Difference, Edited, Format, Node, Number, Path, Printer, Syntax};
 use ringfort_resp::{Command, ReplyWriter, level};
 
 use super::{Done, is_option};
@@ -69,7 +67,7 @@ pub(crate) fn write(
         (Command::JsonMSet, _) => &args.iter().step_by(3).copied().collect::<Vec<_>>(),
         _ => &args[..1],
     };
-    let is_corrected = store.level >= level::internal::RESULT_CORRECTIONS;
+    let is_corrected = store.level >= level::RESULT_CORRECTIONS;
     // An older Redis ignores further paths, and passes them on to an import.
     if command == Command::JsonClear && args.len() > 2 && is_corrected && !store.is_importing() {
         return Err(arity(command));
@@ -211,7 +209,7 @@ impl<'a> Context<'a> {
 }
 
 fn syntax_at(feature_level: u16) -> Syntax {
-    if feature_level >= level::internal::JSON_OPERATORS { Syntax::Extended } else { Syntax::Basic }
+    if feature_level >= level::JSON_OPERATORS { Syntax::Extended } else { Syntax::Basic }
 }
 
 async fn parse_path(text: &[u8], syntax: Syntax, budget: &mut Budget<'_>) -> Result<Path, json::Error> {

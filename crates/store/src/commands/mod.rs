@@ -67,15 +67,15 @@ pub(crate) fn is_use(command: Command) -> bool {
     )
 }
 
-/// Whether a read is answered as from [`level::internal::COMMAND_CORRECTIONS`] on. A read outside the log always is: its reply is not replicated,
+/// Whether a read is answered as from [`level::COMMAND_CORRECTIONS`] on. A read outside the log always is: its reply is not replicated,
 /// and a partition learns the cluster's level only with its next entry.
 fn has_corrections(reader: &Reader<'_>) -> bool {
-    !reader.is_logged() || reader.store().level >= level::internal::COMMAND_CORRECTIONS
+    !reader.is_logged() || reader.store().level >= level::COMMAND_CORRECTIONS
 }
 
 /// Whether a read accepts the options of Redis 8. A read outside the log always does, as in [`has_corrections`].
 fn has_redis_8_options(reader: &Reader<'_>) -> bool {
-    !reader.is_logged() || reader.store().level >= level::internal::REDIS_8_COMMANDS
+    !reader.is_logged() || reader.store().level >= level::REDIS_8_COMMANDS
 }
 
 /// Executes a command that may change the keyspace.

@@ -1,6 +1,6 @@
 //! Turns a finished write into effects, by the [rule](EffectRule) of its command.
 
-use ringfort_resp::{Command, internal::EffectRule, parse_i64};
+use ringfort_resp::{Command, EffectRule, parse_i64};
 
 use super::{EffectLog, decimal, values::Wanted};
 use crate::{Event, Name, Store, commands, record::Record};

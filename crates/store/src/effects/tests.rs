@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_rdb::payload::restore_extended;
 use ringfort_rdb::{ModuleType, Value};
-use ringfort_resp::internal::{EffectRule, Effects};
-use ringfort_resp::{Command, Protocol, ReplyWriter, commands};
+use ringfort_resp::{Command, EffectRule, Effects, Protocol, ReplyWriter, commands};
 use ringfort_testing::Rng;
 
 use super::EffectLog;

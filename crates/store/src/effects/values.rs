@@ -5,7 +5,7 @@
 
 use core::cell::RefCell;
 
-use ringfort_json::internal::{self as json, Budget};
+use ringfort_json::{self as json, Budget};
 use ringfort_rdb::Texts;
 use ringfort_resp::{Command, DoubleText};
 

@@ -58,7 +58,6 @@ impl Passed {
 impl Store {
     /// The mean size of the keys that the policy may evict. Under a volatile policy it is that of the keys which the
     /// hand has passed, because an exact sum would slow down every write. `None` without any such key.
-    #[doc(hidden)]
     pub fn mean_evictable_bytes(&self, evictor: &Evictor) -> Option<u64> {
         match self.limit().policy.is_volatile() {
             true => evictor.passed.bytes.checked_div(evictor.passed.keys),
@@ -68,7 +67,6 @@ impl Store {
 
     /// Continues a move until it ends or has `max` victims, each of which must be passed to [`Evictor::forget`]. A
     /// policy that does not go by use chooses as many keys as the move would examine.
-    #[doc(hidden)]
     pub fn move_hand(&self, evictor: &mut Evictor, due: &mut HandMove, max: usize) -> Vec<Victim> {
         if !self.limit().policy.goes_by_use() {
             let keys = due.keys.min(max);

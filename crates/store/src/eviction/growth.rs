@@ -405,7 +405,7 @@ fn share(bytes: u64, count: usize, len: usize) -> u64 {
 /// the first entries.
 fn restored_bytes(payload: &[u8], level: u16) -> u64 {
     let Ok(mut parts) = open_payload(payload, level) else { return 0 };
-    if let Some(fields) = FieldReader::of(&parts).filter(|_| level >= level::internal::JSON_AND_BLOOM) {
+    if let Some(fields) = FieldReader::of(&parts).filter(|_| level >= level::JSON_AND_BLOOM) {
         return LOGICAL_EXPIRY_BYTES + crate::commands::estimated_len(fields) as u64;
     }
     let cost = |text: &[u8]| Element::new(text).encoded_len();

@@ -358,7 +358,7 @@ impl crate::Store {
     /// all of them.
     pub fn is_full(&self) -> bool {
         let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
-        let has_no_room = || quota_bytes == MemoryLimit::NO_ROOM && level::internal::BUDGETS <= self.level;
+        let has_no_room = || quota_bytes == MemoryLimit::NO_ROOM && level::BUDGETS <= self.level;
         let is_over = quota_bytes != 0 && (quota_bytes < self.logical_bytes() || has_no_room());
         is_over && (!policy.evicts() || policy.is_volatile() && self.expires_len() == 0 || has_no_room())
     }

@@ -4,7 +4,7 @@
 //! Unlike the payload of DUMP, it keeps the encoding, the expiry and the version, and does not depend on the thresholds
 //! of the store that reads it.
 
-use ringfort_json::internal::{Budget, check_paced};
+use ringfort_json::{Budget, check_paced};
 
 use super::too_large;
 use crate::{

@@ -174,7 +174,7 @@ fn a_large_scratch_store_is_freed_incrementally() {
 
 #[test]
 fn emptying_a_guest_does_not_change_its_expiry_but_replacing_it_does() {
-    use crate::internal::{has_expiry_changed, track_expiry};
+    use crate::{has_expiry_changed, track_expiry};
     for (line, is_changed) in
         [("LMOVE A:l C:to LEFT LEFT", false), ("RENAME A:l C:to", true), ("ZUNIONSTORE A:l 1 C:none", true)]
     {

@@ -27,7 +27,6 @@ impl Store {
     }
 
     /// Like [`Store::digest_slot`], for the keys that `is_included` accepts.
-    #[doc(hidden)]
     pub fn digest_keys(&self, slot: u16, is_included: impl Fn(&[u8]) -> bool + Copy) -> u64 {
         self.digest_of(slot..=slot, is_included)
     }

@@ -6,7 +6,6 @@ use super::{Store, databases::Totals};
 impl Store {
     /// The largest factor by which the store can be [divided](Store::divide). A new or restored store has four stripes,
     /// unless its parts would be smaller than any partition.
-    #[doc(hidden)]
     pub fn stripes(&self) -> u16 {
         self.databases.stripes_len() as u16
     }
@@ -18,7 +17,6 @@ impl Store {
     ///
     /// # Panics
     /// If `factor` does not divide [`Store::stripes`], or the undo log is open.
-    #[doc(hidden)]
     pub fn divide(mut self, factor: u16) -> Vec<Self> {
         assert!(self.stripes().is_multiple_of(factor), "each part gets whole stripes");
         assert!(!self.is_undo_open(), "the parts have no changes that may still be undone");

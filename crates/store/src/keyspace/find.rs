@@ -68,7 +68,7 @@ impl Store {
 
     /// The length of the longest key that a write may create at the store's feature level.
     pub(crate) fn key_bytes_max(&self) -> usize {
-        if self.level >= level::internal::LARGE_INPUTS { KEY_BYTES_MAX } else { SHORT_KEY_BYTES_MAX }
+        if self.level >= level::LARGE_INPUTS { KEY_BYTES_MAX } else { SHORT_KEY_BYTES_MAX }
     }
 
     /// Looks up the record of a key, even if it has expired.

@@ -16,7 +16,6 @@ pub struct AppliedFlush {
 
 impl Store {
     /// The largest flush since the caller last emptied this cell.
-    #[doc(hidden)]
     pub fn largest_flush(&self) -> &Cell<Option<AppliedFlush>> {
         &self.largest_flush
     }

@@ -8,8 +8,7 @@
 //! - The import changes no other database.
 //! - Nothing but an import reads a database that is *loading*, in which a key may only be missing for now.
 
-use ringfort_resp::internal::{loading_error, read_only_error};
-use ringfort_resp::{Command, ReplyWriter, parse_i64};
+use ringfort_resp::{Command, ReplyWriter, loading_error, parse_i64, read_only_error};
 
 use super::Reader;
 use crate::{ReadContext, Store, Task, commands::CopyOptions, error::CommandError};
@@ -33,14 +32,12 @@ impl Store {
     }
 
     /// The set of loading databases.
-    #[doc(hidden)]
     #[inline]
     pub fn loading(&self) -> u32 {
         self.databases.loading
     }
 
     /// Sets the loading databases, which the caller must persist too.
-    #[doc(hidden)]
     pub fn set_loading(&mut self, databases: u32) {
         self.databases.loading = databases;
     }
@@ -77,7 +74,6 @@ impl Store {
     }
 
     /// Like [`Store::read_begin_in`], for an import's read of a following database, which may be loading.
-    #[doc(hidden)]
     #[cold]
     pub fn read_for_import(
         &self,

@@ -38,17 +38,14 @@ impl ImportPlaces {
 
 impl Store {
     /// The reply of the command that has stored a place.
-    #[doc(hidden)]
     pub const PLACED: &[u8] = b"+PLACED\r\n";
 
     /// The places of imports, by database. They are not part of the digest or of a snapshot, so the caller must persist them.
-    #[doc(hidden)]
     pub fn import_places(&self) -> &Places {
         &self.import_places.present
     }
 
     /// Gives a restored store its [places](Store::import_places).
-    #[doc(hidden)]
     pub fn set_import_places(&mut self, places: Places) {
         self.import_places.present = places;
     }

@@ -14,7 +14,6 @@ pub struct SizedKey {
     /// The first 128 bytes of the key's name.
     pub name: Vec<u8>,
     /// Number of bytes of the key's name that follow those in `name`.
-    #[doc(hidden)]
     pub omitted_name_bytes: usize,
     /// The number of the key's database.
     pub database: u8,

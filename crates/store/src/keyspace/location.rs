@@ -98,7 +98,6 @@ impl Store {
     }
 
     /// Prefetches what a key's lookup shares with the others in its stripe.
-    #[doc(hidden)]
     #[inline]
     pub fn prefetch_stripe(&self, KeyLocation(place): KeyLocation) {
         if let Some(tables) = self.tables(place) {

@@ -1,7 +1,7 @@
 //! Builds a store from the bytes of a snapshot, and validates them. The format is described in `snapshot.rs`.
 
 use ringfort_resp::level;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 
 use crate::{
     MemoryLimit, Name, Store,
@@ -121,7 +121,6 @@ impl Store {
 
 impl Restorer {
     /// Sets the rule of the cluster that wrote the snapshot. Call it before the first piece.
-    #[doc(hidden)]
     pub fn set_implied_tags(&mut self, tags: &ImpliedTags) {
         self.store.set_implied_tags(tags);
     }
@@ -243,10 +242,8 @@ impl Restorer {
         else {
             return Ok(None);
         };
-        let level =
-            if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::internal::SNAPSHOT_RANGES };
-        let is_invalid_lock =
-            kind == Kind::Lock && (level < level::internal::LOCKS || expires_at_ms.is_none());
+        let level = if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::SNAPSHOT_RANGES };
+        let is_invalid_lock = kind == Kind::Lock && (level < level::LOCKS || expires_at_ms.is_none());
         if name.database >= level::databases(level) || is_invalid_lock {
             return Err(invalid);
         }

@@ -27,7 +27,7 @@ fn the_longest_keys_are_restored() {
         session.run_args(Command::XAdd, &[&vec![b'x'; len], b"1-1", b"field", b"v"]);
     }
     let mut bytes = Vec::new();
-    session.store.snapshot_begin_at(3);
+    session.store.snapshot_begin(3);
     assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
     let store = restore(&bytes);
     assert_eq!((store.len(), store.digest()), (6, session.store.digest()));

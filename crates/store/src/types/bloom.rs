@@ -202,7 +202,7 @@ impl LastLayer {
         }
         let capacity = self.layer.capacity.saturating_mul(self.header.expansion);
         let error = self.layer.error / 2.0;
-        let layer = match level >= level::internal::LARGE_INPUTS {
+        let layer = match level >= level::LARGE_INPUTS {
             true => Layer::fitting(capacity, error, self.end()),
             false => Layer::new(capacity, error),
         };

@@ -98,13 +98,11 @@ impl LockTokens {
     }
 
     /// The log time that would have caused the last token.
-    #[doc(hidden)]
     pub fn last_ms(&self) -> u64 {
         self.last / TOKENS_PER_MS
     }
 
     /// Leaves out the tokens up to the log time `time_ms`, which a lost state of the partition may have issued.
-    #[doc(hidden)]
     pub fn skip_to(&mut self, time_ms: u64) {
         let is_unused = self.last == 0;
         self.issue(time_ms);
@@ -114,7 +112,6 @@ impl LockTokens {
     }
 
     /// Whether a token was issued, other than those that were skipped or are revoked everywhere.
-    #[doc(hidden)]
     pub fn is_in_use(&self) -> bool {
         self.revoked.iter().any(|revoked| *revoked < self.last)
     }

@@ -77,13 +77,13 @@ impl<'a> CommandRule<'a> {
     /// Whether every process of a cluster at this feature level knows the name in `rule`, the text of this rule.
     pub(super) fn is_known_at(&self, rule: &str, level: u16) -> bool {
         let needed = match self {
-            _ if rule.get(1..).is_some_and(newer::contains) => level::internal::NEWER_ACL_NAMES,
+            _ if rule.get(1..).is_some_and(newer::contains) => level::NEWER_ACL_NAMES,
             Self::Category(_) | Self::Unsupported => level::FIRST,
             Self::Row(spec) => spec.feature_level,
             Self::FirstArgument(command, _) => command.spec().feature_level,
-            Self::Newer => level::internal::NEWER_ACL_NAMES,
+            Self::Newer => level::NEWER_ACL_NAMES,
         };
-        needed <= level.max(level::internal::USERS)
+        needed <= level.max(level::USERS)
     }
 }
 

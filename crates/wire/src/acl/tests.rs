@@ -194,7 +194,7 @@ fn names_of_newer_servers_are_kept_and_grant_nothing() {
 
 #[test]
 fn a_replica_needs_its_command_and_all_keys_in_one_selector() {
-    let may = |line| internal::may_replicate(&User::from_line(line).unwrap());
+    let may = |line| may_replicate(&User::from_line(line).unwrap());
     for line in ["~* +@all", "%R~* +psync", "~* +sync", "~* +@all -@admin +psync", "(%R~* +@admin)"] {
         assert!(may(line), "{line}");
     }

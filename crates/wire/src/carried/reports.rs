@@ -12,7 +12,7 @@ use crate::frame::put_bytes;
 use crate::hub::channel_class;
 use crate::stamps::Sequence;
 use ringfort_resp::Command;
-use ringfort_resp::level::internal::{MESSAGE_GAPS, MESSAGE_ORDER};
+use ringfort_resp::level::{MESSAGE_GAPS, MESSAGE_ORDER};
 use ringfort_ring::Slot;
 
 const SEQUENCE: u8 = 5;

@@ -17,7 +17,6 @@ pub const GUESTS_BYTES_MAX: usize = 32 << 20;
 
 /// A change with the events of `change` that stores an empty string; `None` if `change` deletes its key or is malformed.
 /// It can take the place of a change whose value nothing reads.
-#[doc(hidden)]
 pub fn without_value(change: &[u8]) -> Option<Vec<u8>> {
     /// The kind (1), the length of the key (2) and the length of the value (4).
     const EMPTY_STRING: [u8; 7] = [0; 7];

@@ -29,10 +29,8 @@ pub struct TryOptions {
     pub is_admitted: bool,
     /// Whether the commands are one half of a move between holds that are on the same nodes. No node grows or shrinks by
     /// such a move, so neither half counts as growth.
-    #[doc(hidden)]
     pub moves_within_nodes: bool,
     /// Whether the commands are one half of any other move. A full node takes the data as an overdraft.
-    #[doc(hidden)]
     pub moves_between_nodes: bool,
     /// The time of the attempt's latest grant, in milliseconds since 1970.
     pub(super) moment_ms: Option<u64>,

@@ -51,13 +51,11 @@ pub enum FenceStep {
 
 impl Following {
     /// The fence of a cut-over.
-    #[doc(hidden)]
     pub fn fence(&self) -> Option<Fence> {
         self.fence
     }
 
     /// Whether the function libraries must not change. An import installs its own before it claims a database.
-    #[doc(hidden)]
     pub fn are_functions_fenced(&self) -> bool {
         self.fence
             .is_some_and(|fence| !fence.is_final || fence.databases == u32::MAX && self.imports.is_empty())

@@ -1,4 +1,4 @@
-//! The private part of the cluster map. The released [`ClusterMap`] cannot get new fields, so they are added here.
+//! The private part of the [`ClusterMap`].
 
 use super::access::AccessChange;
 use super::leaders::LeaderPreference;
@@ -10,7 +10,7 @@ use super::worker_ports::NodePorts;
 use super::{ClusterMap, DurabilityChange};
 use crate::following::Following;
 use crate::functions::Functions;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 use serde::{Deserialize, Serialize};
 
 /// State of the whole cluster, which the map's JSON has among the fields of the meta group.
@@ -55,14 +55,12 @@ pub(super) struct ClusterState {
 
 impl ClusterMap {
     /// The cluster's rule for the slots of keys, which never changes.
-    #[doc(hidden)]
     #[inline]
     pub fn implied_tags(&self) -> &ImpliedTags {
         &self.meta.cluster.implied_tags
     }
 
     /// Sets the rule in the first map of a cluster. In a later map, that would put stored keys out of reach.
-    #[doc(hidden)]
     pub fn set_implied_tags(&mut self, tags: ImpliedTags) {
         self.state_mut().implied_tags = tags;
     }

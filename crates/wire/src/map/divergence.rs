@@ -4,7 +4,6 @@ use super::ClusterMap;
 
 impl ClusterMap {
     /// The map that replaces both this one of the meta group and the `diverged` one, whose epoch is higher.
-    #[doc(hidden)]
     #[must_use]
     pub fn superseding(&self, diverged: &Self) -> Self {
         // Partitions have followed the diverged map. They cannot take back a new replica, a feature level or a step of an import.

@@ -1,6 +1,6 @@
 //! What the map records of the config key `leaders` (`docs/internals/leaders.md`).
 //!
-//! All of this needs [`LEADERS`](crate::level::internal::LEADERS).
+//! All of this needs [`LEADERS`](crate::level::LEADERS).
 
 use super::ClusterMap;
 use serde::{Deserialize, Serialize};
@@ -26,13 +26,11 @@ impl LeaderPreference {
 
 impl ClusterMap {
     /// Where the operator wants the leaders.
-    #[doc(hidden)]
     pub fn leader_preference(&self) -> &LeaderPreference {
         self.state().leaders.as_deref().unwrap_or(LeaderPreference::NONE)
     }
 
     /// Changes the preference, and returns whether that had an effect. The caller raises the epoch.
-    #[doc(hidden)]
     pub fn change_leader_preference(&mut self, change: impl FnOnce(&mut LeaderPreference)) -> bool {
         let mut preference = self.leader_preference().clone();
         change(&mut preference);

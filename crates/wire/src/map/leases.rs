@@ -92,7 +92,7 @@ pub enum LeaseStep {
 
 impl NodeLeases {
     /// The feature level that the key needs.
-    pub const LEVEL: u16 = crate::level::internal::NODE_LEASES;
+    pub const LEVEL: u16 = crate::level::NODE_LEASES;
 
     /// The time from which no partition may log an entry; `None` while the key is off.
     pub fn time_limit_ms(&self) -> Option<u64> {
@@ -102,24 +102,21 @@ impl NodeLeases {
 
 impl ClusterMap {
     /// Whether `lost_partitions` is `"empty"`.
-    #[doc(hidden)]
     pub fn empties_lost_partitions(&self) -> bool {
         self.node_leases().is_some_and(|leases| leases.is_on)
     }
 
     /// Whether LOCK.ACQUIRE is refused, because a partition that restarts empty would grant its locks again.
     pub fn refuses_locks(&self) -> bool {
-        self.empties_lost_partitions() && self.feature_level >= crate::level::internal::RESULT_CORRECTIONS
+        self.empties_lost_partitions() && self.feature_level >= crate::level::RESULT_CORRECTIONS
     }
 
     /// `None` if no node has ever had a lease.
-    #[doc(hidden)]
     pub fn node_leases(&self) -> Option<&NodeLeases> {
         self.state().node_leases.as_deref()
     }
 
     /// The caller raises the epoch after a change.
-    #[doc(hidden)]
     pub fn node_leases_mut(&mut self) -> &mut Option<Box<NodeLeases>> {
         &mut self.state_mut().node_leases
     }

@@ -7,7 +7,7 @@
 //! Settled  --> no parents        once every member has deleted their files
 //! ```
 //!
-//! All of this needs [`SPLITS`](crate::level::internal::SPLITS).
+//! All of this needs [`SPLITS`](crate::level::SPLITS).
 
 use super::{ClusterMap, MapGroup};
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
@@ -169,7 +169,6 @@ pub struct SplitState {
     pub needs_placement: bool,
 }
 
-#[doc(hidden)]
 impl ClusterMap {
     /// `None` before the first attempt.
     #[inline]

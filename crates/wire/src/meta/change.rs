@@ -28,7 +28,7 @@ pub enum MetaChange {
     Addresses(Addresses),
     /// Makes a node the preferred leader of a partition. The node must hold one of its replicas.
     Lead(u16, NodeId),
-    /// Sets the key `leaders`. Needs [`LEADERS`](crate::level::internal::LEADERS).
+    /// Sets the key `leaders`. Needs [`LEADERS`](crate::level::LEADERS).
     Leaders {
         /// `auto`, a node or a zone. Empty to spread the leaders.
         name: String,
@@ -78,7 +78,7 @@ pub enum MetaChange {
         accept_loss: bool,
     },
     /// Like [`Self::Recover`] with an accepted loss, but a group that has no replica left restarts on a running node. Needs
-    /// [`RECOVERY_ELSEWHERE`](crate::level::internal::RECOVERY_ELSEWHERE).
+    /// [`RECOVERY_ELSEWHERE`](crate::level::RECOVERY_ELSEWHERE).
     RecoverAmong {
         /// The group.
         group: u16,
@@ -90,9 +90,9 @@ pub enum MetaChange {
     /// Changes the function libraries. The outcome is recorded in the map. Needs
     /// [`level::SCRIPTS`](crate::level::SCRIPTS).
     Functions(Box<crate::functions::Change>),
-    /// Takes a step in a split. Needs [`SPLITS`](crate::level::internal::SPLITS).
+    /// Takes a step in a split. Needs [`SPLITS`](crate::level::SPLITS).
     Split(SplitStep),
-    /// Concerns the key `lost_partitions`. Needs [`NodeLeases::LEVEL`](crate::internal::NodeLeases::LEVEL).
+    /// Concerns the key `lost_partitions`. Needs [`NodeLeases::LEVEL`](crate::map::NodeLeases::LEVEL).
     Lease(LeaseStep),
     /// Takes a step in a change of the durability.
     #[serde(skip)]
@@ -111,8 +111,8 @@ pub enum MetaChange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::internal::NodeLeases;
-    use ringfort_ring::internal::ImpliedTags;
+    use crate::map::NodeLeases;
+    use ringfort_ring::ImpliedTags;
 
     /// The clusters in `tests/data` are sharded and keep their lost partitions, so they have none of these.
     #[test]

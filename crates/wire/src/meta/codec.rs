@@ -36,11 +36,11 @@ impl MetaChange {
     pub fn at_level(self, feature_level: u16) -> Self {
         let Self::Set(pairs) = &self else { return self };
         let (needed, operation) = if let Some(step) = DurabilityStep::decode(pairs) {
-            (level::internal::DURABILITY_CHANGES, Self::Durability(step))
+            (level::DURABILITY_CHANGES, Self::Durability(step))
         } else if let Some(change) = following::Change::decode(pairs) {
             (change.level(), Self::Import(change))
         } else if let Some(change) = acl::Change::decode(pairs) {
-            (level::internal::USERS, Self::Users(change))
+            (level::USERS, Self::Users(change))
         } else {
             return self;
         };

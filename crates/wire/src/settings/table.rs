@@ -57,7 +57,7 @@ const fn of_scripts(name: &'static str, kind: Kind, default: &'static str, doc: 
 
 /// A default of new Bloom filters.
 const fn of_filters(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
-    Setting { level: level::internal::LARGE_INPUTS, ..own(name, kind, default, doc) }
+    Setting { level: level::LARGE_INPUTS, ..own(name, kind, default, doc) }
 }
 
 const BUSY_REPLY: Setting = of_scripts(
@@ -75,7 +75,7 @@ const fn fixed(name: &'static str, default: &'static str, why: &'static str) -> 
 /// Every setting, sorted by name.
 pub static ALL: &[Setting] = &[
     Setting {
-        level: level::internal::ACCEPTANCE,
+        level: level::ACCEPTANCE,
         ..own(
             "acknowledge",
             Kind::Enum(&["majority", "leader"]),
@@ -93,7 +93,7 @@ pub static ALL: &[Setting] = &[
     fixed("appendfsync", "everysec", LOG),
     fixed("appendonly", "no", LOG),
     Setting {
-        level: level::internal::DISTRIBUTED,
+        level: level::DISTRIBUTED,
         ..own(
             "atomic-multikey",
             Kind::Bool,
@@ -124,7 +124,7 @@ pub static ALL: &[Setting] = &[
     fixed("bind", "", FILE),
     BUSY_REPLY,
     Setting {
-        level: level::internal::OUTPUT_LIMITS,
+        level: level::OUTPUT_LIMITS,
         ..own(
             "client-output-buffer-limit",
             Kind::Text,
@@ -144,7 +144,7 @@ pub static ALL: &[Setting] = &[
     fixed("enable-debug-command", "no", NO_PART),
     fixed("enable-module-command", "no", NO_PART),
     Setting {
-        level: level::internal::FLUSH_TIMES,
+        level: level::FLUSH_TIMES,
         ..own(
             "flush-undo-seconds",
             Kind::Integer { min: 0, max: 2_592_000 },
@@ -187,7 +187,7 @@ pub static ALL: &[Setting] = &[
     fixed("lazyfree-lazy-user-del", "no", NO_PART),
     fixed("lazyfree-lazy-user-flush", "no", NO_PART),
     Setting {
-        level: level::internal::SLOW_NODES,
+        level: level::SLOW_NODES,
         ..own(
             "leave-slow-nodes",
             Kind::Bool,
@@ -240,7 +240,7 @@ pub static ALL: &[Setting] = &[
     fixed("min-slaves-to-write", "0", RAFT),
     of_scripts("notify-keyspace-events", Kind::Text, "", "The classes of keyspace events to publish."),
     Setting {
-        level: level::internal::CONNECTION_ORDER,
+        level: level::CONNECTION_ORDER,
         ..own(
             "pipeline-order",
             Kind::Enum(&["key", "connection"]),
@@ -260,7 +260,7 @@ pub static ALL: &[Setting] = &[
     },
     fixed("proto-max-bulk-len", "33554432", LIMIT),
     Setting {
-        level: level::internal::BACKLOG_SIZE,
+        level: level::BACKLOG_SIZE,
         ..own(
             "repl-backlog-size",
             Kind::Memory,
@@ -289,7 +289,7 @@ pub static ALL: &[Setting] = &[
         "Bytes that one run of a script may hold. The undo log of a script or transaction may take as much.",
     ),
     Setting {
-        level: level::internal::LONG_HOLDS,
+        level: level::LONG_HOLDS,
         ..own(
             "script-time-limit",
             Kind::Integer { min: 100, max: 300_000 },
@@ -348,7 +348,7 @@ pub static ALL: &[Setting] = &[
     fixed("stream-node-max-entries", "100", STREAMS),
     fixed("tcp-backlog", "1024", LIMIT),
     Setting {
-        level: level::internal::KEEPALIVE,
+        level: level::KEEPALIVE,
         ..own(
             "tcp-keepalive",
             Kind::Integer { min: 0, max: 2_147_483_647 },

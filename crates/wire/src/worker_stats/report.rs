@@ -1,4 +1,4 @@
-//! All that a worker reports to proxies, including the numbers for which the released [`WorkerStats`] has no field.
+//! All that a worker reports to proxies, including the numbers that travel under false partition ids beside the [`WorkerStats`].
 //!
 //! Each of those is encoded as the size of a partition that cannot exist, which an older proxy ignores. A zero is left out.
 //! The key counts of a partition follow an entry that names it.
@@ -44,11 +44,6 @@ pub struct WorkerReport {
 type KeyCounts = Vec<(u8, [u64; 2])>;
 
 impl WorkerReport {
-    /// The value of the released constant `script_cache::IN_WORKER_STATS`.
-    pub const SCRIPT_IDS: [PartitionId; 2] = [SCRIPTS, SCRIPT_BYTES];
-    /// The value of the released constant `transaction_stats::IN_WORKER_STATS`.
-    pub const TRANSACTION_IDS: [PartitionId; 3] = [HELD_SLOTS, WAITING_WRITES, DECISIONS];
-
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut gauges = vec![

@@ -15,10 +15,9 @@ use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::{HubEvent, HubRequest};
-use ringfort_wire::internal::Stamp;
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::{
-    ClusterMap, FEATURE_LEVEL, FrameKind, Reply, Request, RequestKind, Status, carried, frame,
+    ClusterMap, FEATURE_LEVEL, FrameKind, Reply, Request, RequestKind, Stamp, Status, carried, frame,
 };
 use std::sync::Arc;
 

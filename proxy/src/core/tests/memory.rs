@@ -1,7 +1,8 @@
 //! Replies stay within the memory of all clients, and a client that reads gets all of them.
 
 use super::*;
-use ringfort_session::internal::{HeldBytes, TOO_MANY_LARGE};
+use ringfort_session::TOO_MANY_LARGE;
+use ringfort_session::clients::HeldBytes;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::ReplyPart;

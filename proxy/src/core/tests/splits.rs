@@ -1,7 +1,7 @@
 //! Splits in the model of the nodes. The proxy hears of each only afterwards.
 
 use super::*;
-use ringfort_wire::internal::split::NOT_EXECUTED;
+use ringfort_wire::map::split::NOT_EXECUTED;
 
 impl Sim {
     /// Doubles the partitions, and lets the map arrive later.

@@ -5,8 +5,7 @@
 
 use crate::transaction::plan::Plan;
 use ringfort_ring::{SLOTS, Slot};
-use ringfort_wire::distributed::TryOptions;
-use ringfort_wire::internal::{grant_time, split_first_expiry, with_moment};
+use ringfort_wire::distributed::{TryOptions, grant_time, split_first_expiry, with_moment};
 
 /// Attempts that an expiry may end before their transaction holds every slot. It then needs no further hold, so its moment
 /// cannot move. That stops all other clients, so it is left to scripts that meet new slots in each attempt.

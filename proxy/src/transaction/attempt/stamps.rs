@@ -9,10 +9,10 @@ use crate::transaction::{Environment, Output, StepOrigin};
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::Slot;
 use ringfort_wire::carried;
+use ringfort_wire::carried::reports::{self, Publishes};
 use ringfort_wire::distributed::{Write, WriteSource};
-use ringfort_wire::internal::reports::Publishes;
-use ringfort_wire::internal::{NEXT_STAMPS, Sequence, Stamp, reports};
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::{NEXT_STAMPS, Sequence, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The members that publish, by their position in their commit group.

@@ -4,7 +4,7 @@ use crate::transaction::plan::key_slots;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots, Ticket};
-use ringfort_wire::internal::reports::Publishes;
+use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::put_command;
 use ringfort_wire::{carried, monitored};

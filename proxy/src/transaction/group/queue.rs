@@ -15,8 +15,7 @@ use super::slot_set::SlotSet;
 use crate::limits::Limits;
 use ringfort_ring::PartitionCount;
 use ringfort_session::Ticket;
-use ringfort_session::clients::WorkerClients;
-use ringfort_session::internal::HeldBytes;
+use ringfort_session::clients::{HeldBytes, WorkerClients};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Most members of a group.

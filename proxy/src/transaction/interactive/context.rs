@@ -18,9 +18,10 @@ use ringfort_ring::{PartitionId, SLOTS, Slot};
 use ringfort_script::Limits;
 use ringfort_session::random::Random;
 use ringfort_session::script_client;
-use ringfort_wire::distributed::{StepAnswer, TryOptions, WRITES_BYTES_MAX, Write, WriteSource};
+use ringfort_wire::distributed::{
+    StepAnswer, TryOptions, WRITES_BYTES_MAX, Write, WriteSource, split_removals,
+};
 use ringfort_wire::frame::put_bytes;
-use ringfort_wire::internal::split_removals;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
@@ -328,7 +329,7 @@ impl Context {
     /// Like [`Self::write_all`], for writes that add to one hold what they remove from another.
     pub(super) async fn move_all(&mut self, calls: Vec<Call>) -> Result<(), Stop> {
         if let [(one, _), (other, _)] = calls[..]
-            && self.map.feature_level >= level::internal::MOVES_WHEN_FULL
+            && self.map.feature_level >= level::MOVES_WHEN_FULL
         {
             self.moves_within_nodes =
                 Some(super::moves::share_nodes(&self.map, [one.partition, other.partition]));

@@ -9,8 +9,8 @@ use crate::transaction::error_reply;
 use ringfort_script::Sha;
 use ringfort_session::{ClientCommand, script_client};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::SCRIPT_TIME_LIMIT;
-use ringfort_wire::level::internal::LONG_HOLDS;
+use ringfort_wire::distributed::SCRIPT_TIME_LIMIT;
+use ringfort_wire::level::LONG_HOLDS;
 use std::collections::BTreeMap;
 
 /// The usual duration, divided by this, is what a remembered script gets.

@@ -7,8 +7,7 @@ use super::commands::bulk;
 use super::context::{Context, Effect, HoldId};
 use super::{Request, Stop, guests};
 use crate::transaction::plan::sorts_over_slots;
-use ringfort_resp::internal::{SortOption, SortPattern, sort_options};
-use ringfort_resp::{Command, ReplyWriter, reply};
+use ringfort_resp::{Command, ReplyWriter, SortOption, SortPattern, reply, sort_options};
 use ringfort_session::{ClientCommand, OwnedCommand};
 use ringfort_wire::level;
 use std::collections::BTreeSet;
@@ -40,7 +39,7 @@ struct Lookups<'a> {
 }
 
 pub(super) fn is_over_slots(context: &Context, command: &ClientCommand<'_>) -> bool {
-    sorts_over_slots(command) && context.map.feature_level >= level::internal::SORT_PATTERNS
+    sorts_over_slots(command) && context.map.feature_level >= level::SORT_PATTERNS
 }
 
 /// Executes a SORT. `holds` are those of its key and of its destination, if it has one.

@@ -1,7 +1,6 @@
 //! What a command's arguments tell about the slots and the memory that it needs.
 
-use ringfort_resp::internal::sort_leaves_slot;
-use ringfort_resp::{Command, ScanArgs, Scope};
+use ringfort_resp::{Command, ScanArgs, Scope, sort_leaves_slot};
 use ringfort_ring::{Slot, unsharded_slot};
 use ringfort_session::ClientCommand;
 

@@ -29,7 +29,7 @@ fn writes_run_after_the_decision_and_it_is_forgotten_after_them() {
 fn a_cache_reports_success_only_if_the_home_has_outlasted_the_runs() {
     for (answer, reply) in [(Committed, "*2 :1 :2".to_owned()), (Aborted, unknown(1))] {
         let mut bench = Bench::committing();
-        let leases = ringfort_wire::internal::NodeLeases { is_on: true, epoch: 1, ..Default::default() };
+        let leases = ringfort_wire::map::NodeLeases { is_on: true, epoch: 1, ..Default::default() };
         let map = Arc::make_mut(bench.coordinator.environment.map.as_mut().unwrap());
         *map.node_leases_mut() = Some(Box::new(leases));
         assert_eq!(bench.answer(Commit, 1, Committed), "Run 2");

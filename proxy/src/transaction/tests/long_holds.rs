@@ -3,7 +3,7 @@
 use super::*;
 use crate::transaction::announce::ANNOUNCE_US;
 use crate::transaction::timers::RENEW_US;
-use ringfort_wire::internal::{Announcement, ExecutionState, HoldReport};
+use ringfort_wire::distributed::{Announcement, ExecutionState, HoldReport};
 
 impl Bench {
     /// A script that waits for its only `Try`, in partition 3, and has been announced.

@@ -1,7 +1,7 @@
 //! An attempt judges expiry at the time of its latest grant.
 
 use super::*;
-use ringfort_wire::internal::{moment_of, put_first_expiry, put_grant_time, put_removal};
+use ringfort_wire::distributed::{moment_of, put_first_expiry, put_grant_time, put_removal};
 
 const READS: &str =
     "local r = {} for i, key in ipairs(ARGV) do r[i] = redis.call('exists', key) end return r";

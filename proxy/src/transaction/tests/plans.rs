@@ -1,11 +1,12 @@
 //! What each partition is asked to do, and how the replies become one.
 
 use super::*;
+use ringfort_wire::carried::{self, reports};
+use ringfort_wire::distributed::{HELD_KEYS_MAX, HoldName};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::internal::{HELD_KEYS_MAX, HoldName, reports};
+use ringfort_wire::monitored;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, WatchedKey};
-use ringfort_wire::{carried, monitored};
 
 fn names(bench: &Bench, partition: u16) -> Vec<HoldName> {
     let Step::HoldKeys { names, .. } = bench.step(Command::Hold, partition) else { unreachable!() };
@@ -177,7 +178,7 @@ fn what_scripts_publish_and_show_keeps_the_order_of_the_commands() {
 fn an_implied_tag_places_keys_but_does_not_narrow_a_pattern() {
     let holds = |commands| {
         let (mut bench, mut map) = (Bench::new(), testing::map(3, PARTITIONS));
-        map.set_implied_tags(ringfort_ring::internal::ImpliedTags::new(["job:"]).unwrap());
+        map.set_implied_tags(ringfort_ring::ImpliedTags::new(["job:"]).unwrap());
         bench.host.update_map(ClusterMap { feature_level: FEATURE_LEVEL, epoch: map.epoch + 1, ..map });
         bench.begin(commands);
         bench.unanswered.len()

@@ -118,7 +118,7 @@ fn large_replies_count_and_their_transaction_waits_for_memory_without_its_slots(
     let mut bench = Bench::trying(PAIR, &[1, 2]);
     bench.tried(1, &large, &[]);
     assert!(bench.clients.all().held() > 100_000);
-    let mut others = ringfort_session::internal::HeldBytes::default();
+    let mut others = ringfort_session::clients::HeldBytes::default();
     others.set(bench.clients.all(), ringfort_session::clients::CLIENTS_BYTES_MAX);
     assert_eq!(bench.tried(2, &large, &[]), "Release 1, Release 2");
     assert_eq!(bench.wait(DEADLINE_US + 1), "");

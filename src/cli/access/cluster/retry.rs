@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use ringfort_resp::internal::{ErrorClass, parse_redirect};
+use ringfort_resp::{ErrorClass, parse_redirect};
 
 use crate::cli::access::client::AccessDenied;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Spaces the attempts at one step, and ends them after a timeout.
 pub(in crate::cli) struct Retry {

@@ -1,7 +1,7 @@
 //! Which server a tool asks for each range of slots. Redirections and failures correct that.
 
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::parse_redirect;
+use ringfort_resp::parse_redirect;
 
 /// The servers of equal ranges of slots: of partitions, or of single slots.
 pub(in crate::cli) struct Routes {

@@ -14,7 +14,7 @@ use ringfort_ring::NodeId;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use crate::config::{Config, NodeConfig};
+use ringfort_cluster::config::{Config, NodeConfig};
 
 /// Most node addresses in the description of a cluster.
 const ADDRESSES_SHOWN_MAX: usize = 3;

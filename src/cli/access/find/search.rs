@@ -3,7 +3,7 @@
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use ringfort_wire::ClusterMap;
 use serde::de::DeserializeOwned;
 
@@ -12,8 +12,8 @@ use super::{IS_IT_RUNNING, address_of, in_parallel, installed, query_json, resol
 use crate::cli::access::client::{AccessDenied, Client, not_permitted};
 use crate::cli::access::meta_group::{MetaGroup, PeerPortsUnreachable};
 use crate::cli::terminal::output::err;
-use crate::config::Config;
-use crate::meta::form::{NOT_FORMED, NOT_JOINED};
+use ringfort_cluster::config::Config;
+use ringfort_cluster::meta::form::{NOT_FORMED, NOT_JOINED};
 
 /// A node or proxy that the command line names, itself or through its config file.
 pub(in crate::cli) struct Process {

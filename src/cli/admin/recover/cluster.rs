@@ -1,4 +1,4 @@
-//! Recovers a cluster whose meta group has lost its majority. [`ringfort_cluster::internal::successor`] describes the protocol.
+//! Recovers a cluster whose meta group has lost its majority. [`ringfort_cluster::meta::successor`] describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::internal::CLUSTER_RECOVERY;
+use ringfort_wire::level::CLUSTER_RECOVERY;
 
 use super::survey::{Survey, names};
 use crate::cli::access::find::Target;
@@ -16,11 +16,11 @@ use crate::cli::status::{NodeState, Status};
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::out;
 use crate::cli::terminal::waiting::name_wait;
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::Config;
-use crate::meta::partitions_named;
-use ringfort_cluster::internal::successor::{self, Remains};
-use ringfort_engine::internal::separate_successor;
+use ringfort_cluster::config::Config;
+use ringfort_cluster::meta::partitions_named;
+use ringfort_cluster::meta::successor::{self, Remains};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::invariants::separate_successor;
 
 /// Time between two looks at the recovery's progress.
 const POLL: Duration = Duration::from_millis(200);

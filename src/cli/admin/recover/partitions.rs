@@ -17,9 +17,9 @@ use crate::cli::status::{NodeState, PartitionStatus, Status};
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::{counted, out};
 use crate::cli::terminal::waiting::name_wait;
-use crate::clock::{Clock as _, SystemClock};
-use crate::meta::partitions_named;
-use crate::meta::recover::unreported;
+use ringfort_cluster::meta::partitions_named;
+use ringfort_cluster::meta::recover::unreported;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Timeout for the partitions to restart. The surviving replicas need a few seconds to report where their logs end.
 const WAIT_US: u64 = 60_000_000;
@@ -124,7 +124,7 @@ fn request(
     incarnation: u32,
     running: &BTreeSet<NodeId>,
 ) -> MetaChange {
-    if map.feature_level < level::internal::RECOVERY_ELSEWHERE {
+    if map.feature_level < level::RECOVERY_ELSEWHERE {
         MetaChange::Recover { group, incarnation, accept_loss: true }
     } else {
         MetaChange::RecoverAmong { group, incarnation, running: running.clone() }

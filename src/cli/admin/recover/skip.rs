@@ -10,7 +10,7 @@ use crate::cli::access::find::{SeveralClusters, Target};
 use crate::cli::status::{NodeState, fetch_status};
 use crate::cli::terminal::output::out;
 use crate::node::{read_map, skips};
-use ringfort_engine::internal::skip::LogPosition;
+use ringfort_engine::shard::skip::LogPosition;
 
 pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: LogPosition) -> anyhow::Result<()> {
     let shown = folder.display();

@@ -7,8 +7,8 @@ use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 
 use crate::cli::access::meta_group::MetaGroup;
-use crate::config::Config;
 use crate::node::presence::{PeerAddress, Presence};
+use ringfort_cluster::config::Config;
 
 /// What the members of one cluster have answered.
 pub(super) struct Survey {

@@ -11,7 +11,7 @@ use crate::cli::access::find::Target;
 use crate::cli::access::meta_group::MetaGroup;
 use crate::cli::settings;
 use crate::cli::status::{NodeStatus, Status};
-use crate::config::Config;
+use ringfort_cluster::config::Config;
 
 /// The feature level of the first version in which protected mode is on by default.
 const PROTECTED_BY_DEFAULT: u16 = 10;

@@ -8,7 +8,7 @@ use ringfort_wire::{MetaChange, level};
 use crate::cli::access::find::Target;
 use crate::cli::access::meta_group::MetaGroup;
 use crate::cli::terminal::output::out;
-use crate::config::Config;
+use ringfort_cluster::config::Config;
 
 pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     let (config, _) = target.file()?;
@@ -17,7 +17,7 @@ pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     let map = meta_group.map(&config)?;
     // At a lower level, the meta group would store the change as a setting.
     anyhow::ensure!(
-        map.feature_level >= level::internal::USERS,
+        map.feature_level >= level::USERS,
         "the feature level of the cluster has no users; nothing was changed"
     );
     let password = format!(">{password}");

@@ -8,8 +8,8 @@ use super::pins::Pins;
 use super::read::Reader;
 use crate::cli::access::cluster::Cluster;
 use crate::cli::terminal::progress::Progress;
-use crate::shard::backup::Probe;
-use crate::shard::machine::PartitionMachine;
+use ringfort_engine::shard::backup::Probe;
+use ringfort_engine::shard::machine::PartitionMachine;
 
 /// The partitions of one map, and their leaders. After a failure, a new one may find other leaders.
 pub(in crate::cli) struct Partitions(Cluster);

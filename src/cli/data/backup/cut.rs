@@ -1,4 +1,4 @@
-//! Probes the leaders in rounds, until their log indexes [divide no transaction](crate::shard::backup::is_cut).
+//! Probes the leaders in rounds, until their log indexes [divide no transaction](ringfort_engine::shard::backup::is_cut).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use super::nodes::{Node, unexpected};
 use crate::cli::access::cluster::{Cluster, name_of};
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::shard::backup::{Probe, is_cut};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::backup::{Probe, is_cut};
 
 /// The waits, in ms, before the rounds that pause commits. Together they stay below the second that a pause lasts.
 const PAUSED_ROUNDS_MS: [u64; 12] = [0, 1, 1, 2, 4, 8, 16, 32, 64, 128, 128, 256];

@@ -6,12 +6,12 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use ringfort_engine::internal::files::{self, folder_of};
+use ringfort_engine::files::{self, folder_of};
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write::file::END;
 
-use crate::config::reason;
 use crate::platform;
+use ringfort_cluster::config::reason;
 
 /// Bytes after which the file is synced. One sync of gigabytes at the end would hold up the logs of nodes on the same
 /// disk.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringfort_engine::internal::files::folder_of;
+use ringfort_engine::files::folder_of;
 use ringfort_resp::reply::Value;
 use ringfort_wire::{ClusterMap, GroupId, level};
 use serde_json::json;
@@ -20,11 +20,11 @@ use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::cli::terminal::time;
 use crate::cli::{process, settings};
-use crate::clock::{Clock as _, SystemClock};
-use crate::log::{Identity, LastStop, Standing, stored_id};
-use crate::meta::partitions_named;
 use crate::node::StoppedFolder;
-use crate::shard::backup::internal::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
+use ringfort_cluster::meta::partitions_named;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::log::{Identity, LastStop, Standing, stored_id};
+use ringfort_engine::shard::backup::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
 
 /// The difference between the clocks of two nodes that is allowed for; see [`StoredPartitions::cut`].
 const CLOCK_SKEW_MS: u64 = 1_000;
@@ -141,7 +141,7 @@ pub(super) fn back_up(
         at_ms: args.until.unwrap_or_else(|| partitions.end_ms()),
         has_expiring_fields: partitions.has_expiring_fields(&cut).map_err(anyhow::Error::msg)?,
         libraries: map.functions().libraries.iter().map(|library| library.code.to_vec()).collect(),
-        users: (map.feature_level >= level::internal::USERS).then(|| acl_file(map)).transpose()?,
+        users: (map.feature_level >= level::USERS).then(|| acl_file(map)).transpose()?,
         settings: Some(settings::of_map(map)),
     };
     let mut writer = Writer::begin(file, server, &head, progress)?;

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
-use ringfort_resp::write_command;
+use ringfort_resp::{ErrorClass, Rejection, write_command};
 use ringfort_ring::PartitionId;
 use ringfort_wire::backup::Request;
-use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::map::MapNode;
+use ringfort_wire::map::split::with_splits;
 
 use crate::cli::access::client::{AccessDenied, Client, not_permitted};
 use crate::cli::access::cluster::{Retry, connect_to};

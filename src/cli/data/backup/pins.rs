@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
 use ringfort_wire::backup::Request;

@@ -6,15 +6,15 @@ use anyhow::Context as _;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
-use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::map::MapNode;
+use ringfort_wire::map::split::with_splits;
 
 use super::cut::Cut;
 use super::nodes::{Node, RETRY, unexpected};
 use crate::cli::access::cluster::{Cluster, name_of};
 use crate::cli::terminal::progress::Progress;
-use crate::shard::backup::Replay;
-use crate::shard::machine::PartitionMachine;
+use ringfort_engine::shard::backup::Replay;
+use ringfort_engine::shard::machine::PartitionMachine;
 
 /// Most pieces that are requested and not yet received. They keep the node reading while the tool replays, and stay below
 /// the size from which a node paces its replies.

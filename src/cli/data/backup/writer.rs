@@ -5,9 +5,8 @@ use std::io::Write as _;
 use ringfort_rdb::write::file::{self as records, Format};
 use ringfort_rdb::{Backlen, Features, ModuleType};
 use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_script::internal::OtherServer;
-use ringfort_store::Exported;
-use ringfort_store::internal::Export;
+use ringfort_script::OtherServer;
+use ringfort_store::{Export, Exported};
 use ringfort_wire::ClusterMap;
 use serde_json::json;
 
@@ -17,9 +16,9 @@ use crate::cli::data::promote;
 use crate::cli::settings::{self, SettingValues};
 use crate::cli::terminal::output::{bytes, counted, grouped};
 use crate::cli::terminal::progress::{self, Progress};
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::reason;
-use crate::shard::machine::PartitionMachine;
+use ringfort_cluster::config::reason;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::machine::PartitionMachine;
 
 /// The first auxiliary field of a file that a single server has written. It names the server that the file is for.
 pub(in crate::cli) const SAVE_AUX_NAME: &str = "ringfort-save";

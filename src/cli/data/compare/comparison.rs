@@ -16,7 +16,7 @@ use crate::cli::data::import::uptime;
 use crate::cli::data::load::counted;
 use crate::cli::process::pause;
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Keys that are read together.
 const BATCH_KEYS: u32 = 512;

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use ringfort_json::internal::{at_once, for_long_numbers};
+use ringfort_json::{at_once, for_long_numbers};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::digest::{Summary, hash};

@@ -9,11 +9,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
-use ringfort_resp::write_command;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{SLOTS, Slot, unsharded_slot};
+use ringfort_resp::{ErrorClass, Rejection, write_command};
+use ringfort_ring::{ImpliedTags, SLOTS, Slot, unsharded_slot};
 use ringfort_store::DATABASES;
 use ringfort_wire::ClusterMap;
 

@@ -3,10 +3,9 @@
 //! DUMP would take fewer round trips, but holds up a Redis and fills the tool's memory for as long as the value is large.
 
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
-use ringfort_store::internal::dense_registers;
-use ringfort_store::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use ringfort_resp::{ErrorClass, Rejection};
+use ringfort_store::{KEY_BYTES_MAX, VALUE_BYTES_MAX, dense_registers};
 
 use super::digest::{Summary, hash};
 use super::document;

@@ -19,7 +19,7 @@ use super::report;
 use super::rights::{self, Login, Verdict};
 use super::shared::Shared;
 use crate::cli::data::fence::Successor;
-use crate::feed::{ReaderRequest, RequestDecoder};
+use ringfort_engine::feed::{ReaderRequest, RequestDecoder};
 
 /// Time in which a connection must show the rights of a reader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);

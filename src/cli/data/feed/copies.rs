@@ -14,8 +14,7 @@ use ringfort_net::logging;
 use ringfort_rdb::Features;
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write::file as records;
-use ringfort_store::Exported;
-use ringfort_store::internal::Export;
+use ringfort_store::{Export, Exported};
 use ringfort_wire::backup::LAST_RESTORE;
 use tokio::sync::oneshot;
 
@@ -27,8 +26,8 @@ use crate::cli::data::backup;
 use crate::cli::data::backup::copies::{Partitions, PinnedCut};
 use crate::cli::process::pause;
 use crate::cli::terminal::progress::{self, Progress, Stdout};
-use crate::clock::{Clock as _, SystemClock};
-use crate::feed::{Feed, Lacking, Stop};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::feed::{Feed, Lacking, Stop};
 
 /// Most copies on the disk, including the one that is being written.
 const COPIES_MAX: usize = 2;

@@ -26,9 +26,9 @@ use crate::cli::data::fence::{Fence, Successor};
 use crate::cli::process::pause;
 use crate::cli::terminal::output;
 use crate::cli::terminal::waiting::name_wait;
-use crate::clock::{Clock as _, SystemClock};
-use crate::config::reason;
-use crate::shard::backup::Probe;
+use ringfort_cluster::config::reason;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::backup::Probe;
 
 /// Longest wait for the stream to cover a fence.
 const COVER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -10,8 +10,8 @@ use anyhow::Context as _;
 use ringfort_wire::ClusterMap;
 
 use crate::cli::access::find::description;
-use crate::log::FsDisk;
-use ringfort_engine::internal::files::{self, PathContext as _, ReplaceOptions};
+use ringfort_engine::files::{self, PathContext as _, ReplaceOptions};
+use ringfort_engine::log::FsDisk;
 
 const LOCK: &str = "feed.lock";
 const SOCKET: &str = "feed.sock";

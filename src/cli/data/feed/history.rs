@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::copies::stopped_reply;
 use super::shared::Shared;
 use crate::cli::data::backup::copies::Partitions;
-use crate::feed::Stop;
+use ringfort_engine::feed::Stop;
 
 /// What this process has found out.
 #[derive(Default)]

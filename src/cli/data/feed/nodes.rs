@@ -20,8 +20,8 @@ use crate::cli::access::client::Client;
 use crate::cli::access::cluster::{ask_in_turn, connect_to, with_connection};
 use crate::cli::access::find::{address_of, check_map, connect, in_parallel};
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::feed::{Stop, WAIT_MS};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::feed::{Stop, WAIT_MS};
 
 /// Time between two KEEPs. A node holds the units of that time beyond those that are unsent.
 const KEEP_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,7 +7,7 @@ use super::history::Reached;
 use super::readers::{Phase, Reader};
 use super::shared::Shared;
 use crate::cli::data::checks::KeyCounts;
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Most characters of a text, so that the report stays within its limit even if each needs an escape.
 const TEXT_CHARS_MAX: usize = 850;

@@ -1,10 +1,8 @@
 //! Judges a reader by the cluster's users: a node checks its password, and its rules come from ACL LIST.
 
 use anyhow::Context as _;
-use ringfort_resp::internal::ErrorClass;
-use ringfort_resp::{Value, commands};
-use ringfort_wire::acl::internal::may_replicate;
-use ringfort_wire::acl::{DEFAULT_USER, User};
+use ringfort_resp::{ErrorClass, Value, commands};
+use ringfort_wire::acl::{DEFAULT_USER, User, may_replicate};
 use ringfort_wire::settings::PROTECTED_MODE;
 
 use super::nodes::ask_any;

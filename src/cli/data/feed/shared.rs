@@ -20,8 +20,8 @@ use super::readers::Readers;
 use crate::cli::access::find::Target;
 use crate::cli::data::fence::Fence;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::feed::{Checkpoint, Dialect, Extent, Feed};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::feed::{Checkpoint, Dialect, Extent, Feed};
 
 /// Time between two looks at a condition. The steps of a cut-over add up while clients cannot write.
 const POLL: Duration = Duration::from_millis(2);

@@ -7,8 +7,8 @@ use super::shared::{Durable, Job, Shared};
 use super::{history, nodes};
 use crate::cli::data::backup::copies::Partitions;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::feed::{Backlog, Batch};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::feed::{Backlog, Batch};
 
 /// Pause after a failure, and longest time between two looks at the core.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringfort_client::Url;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls::{self, Connector};
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 
 use crate::cli::access::client::{Busy, Client, Limits};
 

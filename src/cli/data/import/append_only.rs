@@ -23,9 +23,9 @@ use super::source::Source;
 use crate::cli::data::load::{Input, Options};
 use crate::cli::terminal::output::{counted, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::{AppendOnlyError, AppendOnlyReader, SourceModules};
-use ringfort_engine::internal::files::PathContext as _;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::files::PathContext as _;
+use ringfort_engine::replication::{AppendOnlyError, AppendOnlyReader, SourceModules};
 
 /// Bytes of commands that are applied at once.
 const READ_BYTES: usize = 256 << 10;

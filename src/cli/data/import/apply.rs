@@ -13,9 +13,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_resp::Command;
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
+use ringfort_resp::{Command, ErrorClass, Rejection};
 use ringfort_wire::following::databases_in;
 
 use super::cluster::{RETRY_PAUSE, may_pass};
@@ -29,13 +28,13 @@ use crate::cli::access::client::Client;
 use crate::cli::data::load::Filter;
 use crate::cli::data::promote::databases_named;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::cut_over::Writes;
-use crate::replication::internal::{
-    Cause, Change, Entry, Refusal, SourceModules, Steps, StreamCommand, StreamReader, batch_of, sets_by_batch,
-};
-use crate::replication::{Action, StreamError, Write};
 use executor::{Executor, may_need_copy};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::cut_over::Writes;
+use ringfort_engine::replication::{
+    Action, Cause, Change, Entry, Refusal, SourceModules, Steps, StreamCommand, StreamError, StreamReader,
+    Write, batch_of, sets_by_batch,
+};
 pub(super) use transactions::{Transactions, read_places};
 
 /// Bytes of the stream that are read at once.

@@ -157,7 +157,7 @@ impl Claims {
 /// Keeps a supervisor that restarts an import from replacing what clients have written since its promotion.
 fn check_resumable(saved: &Saved, map: &ClusterMap) -> anyhow::Result<()> {
     anyhow::ensure!(
-        map.feature_level >= level::internal::IMPORT_PLACES,
+        map.feature_level >= level::IMPORT_PLACES,
         "--state needs a higher feature level: run `ringfort upgrade --finish`"
     );
     anyhow::ensure!(

@@ -12,9 +12,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::{Mutex, MutexGuard};
 use ringfort_client::{Login, Transport};
-use ringfort_proxy::server::internal::{Handover, ProxyBuilder};
-use ringfort_proxy::server::{ProxyOptions, Running};
-use ringfort_resp::internal::ErrorClass;
+use ringfort_proxy::server::{Handover, ProxyBuilder, ProxyOptions, Running};
+use ringfort_resp::ErrorClass;
 use ringfort_ring::{PartitionCount, Slot};
 use ringfort_wire::following::databases_in;
 use ringfort_wire::{ClusterMap, level};
@@ -26,9 +25,9 @@ use crate::cli::access::client::{Client, Limits};
 use crate::cli::access::find::check_map;
 use crate::cli::data::checks::Omissions;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::cut_over::Refusal;
-use ringfort_cluster::internal::{UserSecret, read_peer_secret};
+use ringfort_cluster::config::{UserSecret, read_peer_secret};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::cut_over::Refusal;
 
 /// How long a partition may be away. A partition forgets an idle session after ten minutes.
 pub(super) const DEADLINE: Duration = Duration::from_secs(300);
@@ -154,8 +153,7 @@ impl Cluster {
         loading.extend(primaries.into_iter().map(|primary| (primary, databases)));
         let all = loading.values().fold(0, |all, databases| all | databases);
         let map = self.map()?;
-        if map.feature_level < level::internal::LOADING_DATABASES
-            || map.following().loading() & self.databases() == all
+        if map.feature_level < level::LOADING_DATABASES || map.following().loading() & self.databases() == all
         {
             return Ok(());
         }
@@ -236,7 +234,7 @@ impl Cluster {
             [self.id, databases, hold_s, until_s, omissions.0].map(|number| number.to_string());
         let map = self.map()?;
         match has_claims(&map) {
-            true if map.feature_level >= level::internal::CUT_OVER_CHECKS => {
+            true if map.feature_level >= level::CUT_OVER_CHECKS => {
                 self.change(&["COMPLETE", &id, &databases, &hold_s, &until_s, &omissions])
             }
             true => self.change(&["COMPLETE", &id, &databases, &hold_s, &until_s]),

@@ -14,7 +14,7 @@ use super::live::{Live, uptime};
 use crate::cli::access::client::AccessDenied;
 use crate::cli::data::backup::copies::Partitions;
 use crate::cli::process::pause;
-use crate::replication::internal::cut_over::POLL;
+use ringfort_engine::replication::cut_over::POLL;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a check that must not be left out waits for leaders. That outlasts the restart of a node.
@@ -65,7 +65,7 @@ impl Live<'_> {
     fn try_check_cluster(&self) -> anyhow::Result<Option<anyhow::Error>> {
         let map = self.cluster.map()?;
         let mut known = self.cluster_history.lock();
-        if known.is_denied || map.feature_level < level::internal::HISTORIES {
+        if known.is_denied || map.feature_level < level::HISTORIES {
             return Ok(None);
         }
         let partitions = known.partitions.take().filter(|_| known.state_ids.len() == map.groups.len());

@@ -16,7 +16,7 @@ use crate::cli::access::find::in_parallel;
 use crate::cli::data::checks::{KeyCounts, LAST_LOOK, Omission, Omissions, Sample};
 use crate::cli::process::pause;
 use crate::cli::terminal::output::grouped;
-use crate::replication::internal::cut_over::{Action, Answer, CutOver, PAUSE, Plan, Refusal, View};
+use ringfort_engine::replication::cut_over::{Action, Answer, CutOver, PAUSE, Plan, Refusal, View};
 
 struct Shell<'a> {
     live: &'a Live<'a>,

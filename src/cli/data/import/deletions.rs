@@ -9,9 +9,8 @@ use ringfort_resp::{Command, write_command};
 
 use super::feed::Feed;
 use super::live::Live;
-use crate::replication::internal::StreamCommand;
-use crate::replication::internal::cut_over::Deletion;
-use crate::replication::{Action, Write};
+use ringfort_engine::replication::cut_over::Deletion;
+use ringfort_engine::replication::{Action, StreamCommand, Write};
 
 /// Time to live up to which a key counts as due, because the clocks of source and cluster differ.
 const SKEW_MS: i64 = 1000;

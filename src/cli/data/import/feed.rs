@@ -12,9 +12,9 @@ use super::source::Primary;
 use super::source_history::{Relation, SourceHistory};
 use super::spool::Spool;
 use super::state::KeptStream;
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::Checkpoint;
-use crate::replication::internal::cut_over::StreamView;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::Checkpoint;
+use ringfort_engine::replication::cut_over::StreamView;
 
 /// The resolution of the lag in time.
 const ARRIVAL_US: u64 = 100_000;

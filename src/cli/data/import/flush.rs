@@ -14,7 +14,7 @@ use super::pool::Pool;
 use crate::cli::access::client::Client;
 use crate::cli::data::load::Slots;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Slots, and keys of each, that one step of a flush removes.
 const FLUSHED_SLOTS: usize = 128;

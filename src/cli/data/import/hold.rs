@@ -17,8 +17,8 @@ use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
 use crate::cli::terminal::output::{counted, grouped};
 use crate::cli::terminal::progress::Total;
-use crate::replication::internal::Info;
-use crate::replication::internal::cut_over::{Hold, HoldAction, PAUSE, POLL, Renewal};
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::{Hold, HoldAction, PAUSE, POLL, Renewal};
 
 struct Shell<'a> {
     live: &'a Live<'a>,

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
+use ringfort_resp::{ErrorClass, Rejection};
 
 use crate::cli::access::client::Client;
 use crate::cli::access::cluster::is_retryable;
-use crate::replication::internal::{Info, SourceModules};
+use ringfort_engine::replication::{Info, SourceModules};
 
 /// Most databases that are tried one by one. A server has 16 by default.
 const TRIED_DATABASES_MAX: u64 = 1 << 16;

@@ -8,8 +8,8 @@ use super::feed::Feed;
 use super::live::{Live, uptime};
 use crate::cli::access::find::{address_of, connect, in_parallel};
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::cut_over::POLL;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::cut_over::POLL;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Age from which the time that a feed has told counts as lag. It comes once a second, and from another clock.

@@ -16,8 +16,8 @@ use super::live::Live;
 use crate::cli::access::client::Client;
 use crate::cli::data::load::{Content, KeyRecord, excess};
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::Write;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::Write;
 
 /// Elements that are read at once.
 const PAGE_LEN: usize = 4096;

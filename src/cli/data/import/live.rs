@@ -17,7 +17,6 @@ use ringfort_store::DATABASES;
 use ringfort_wire::following::databases_in;
 use serde_json::json;
 
-use super::Args;
 use super::apply::Applier;
 use super::claim::Claims;
 use super::cluster::{Cluster, Promotion, TakenAway};
@@ -31,15 +30,15 @@ use super::source::Source;
 use super::source_history::{self, SourceLoss};
 use super::state::State;
 use super::verify::LeftOut;
-use super::{cut_over, reload, replica_set};
+use super::{Args, cut_over, reload, replica_set};
 use crate::cli::access::client::Client;
 use crate::cli::data::load::{Expired, Filter, Input, Loader, Plan, Scope};
 use crate::cli::data::promote::{databases_named, set_of};
 use crate::cli::process::pause;
 use crate::cli::terminal::output::{bytes, counted, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::cut_over::{POLL, Plan as CutOverPlan, Refusal, Writes};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::cut_over::{POLL, Plan as CutOverPlan, Refusal, Writes};
 
 /// Time between two looks at what other threads have done.
 pub(super) const MOMENT: Duration = Duration::from_millis(2);

@@ -15,8 +15,8 @@ use super::server::Server;
 use crate::cli::access::client::Busy;
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
-use crate::replication::internal::Info;
-use crate::replication::internal::cut_over::{Refusal, SERVERS_MAX};
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::{Refusal, SERVERS_MAX};
 
 /// How long the replicas get to apply the last writes. A paused replica applies none, and may yet be promoted.
 const REPLICATION_WAIT: Duration = Duration::from_millis(200);

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
-use ringfort_resp::commands;
-use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
+use ringfort_resp::{ErrorClass, commands};
 
 use super::Args;
 use super::feed::Feed;
@@ -14,7 +13,7 @@ use super::inspect::{self, refusal};
 use super::members::Members;
 use super::source::{REWRITTEN, Source};
 use crate::cli::access::client::Client;
-use crate::replication::internal::{DELETIONS, SourceModules};
+use ringfort_engine::replication::{DELETIONS, SourceModules};
 
 /// The options that an import can follow, for the writes that reach the stream with all of theirs. A server counts only its
 /// commands, so an option that it documents beyond these may or may not be in use.

@@ -21,10 +21,9 @@ use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::{Input, no_room, spool_file};
 use crate::cli::process::pause;
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::clock::{Clock as _, SystemClock};
-use crate::feed::Stop;
-use crate::replication::internal::{Checkpoint, Info};
-use crate::replication::{Piece, Transfer, TransferError};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::feed::Stop;
+use ringfort_engine::replication::{Checkpoint, Info, Piece, Transfer, TransferError};
 
 /// Time between two acknowledgements. The primary starts the stream only after one that follows the file by a moment.
 const ACK_INTERVAL: Duration = Duration::from_millis(200);

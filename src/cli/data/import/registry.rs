@@ -37,7 +37,7 @@ impl Registry {
     pub(in crate::cli) fn find(target: &Target) -> anyhow::Result<Self> {
         let cluster: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
         anyhow::ensure!(
-            cluster.feature_level >= level::internal::IMPORTS,
+            cluster.feature_level >= level::IMPORTS,
             "the cluster's feature level has no live imports"
         );
         let addresses = match target.address()? {
@@ -143,7 +143,7 @@ impl Registry {
 
 /// Whether the cluster's feature level has claims, probes and the list of completed imports.
 pub(in crate::cli) fn has_claims(map: &ClusterMap) -> bool {
-    map.feature_level >= level::internal::IMPORT_CLAIMS
+    map.feature_level >= level::IMPORT_CLAIMS
 }
 
 fn send(client: &mut Client, action: &str, numbers: &[u32]) -> anyhow::Result<()> {

@@ -14,8 +14,8 @@ use super::live::{Live, uptime};
 use super::server::Server;
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
-use crate::replication::internal::Info;
-use crate::replication::internal::cut_over::{POLL, ReplicationIds, SERVERS_MAX};
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::{POLL, ReplicationIds, SERVERS_MAX};
 
 /// Time after which a server that a healthy primary no longer lists counts as removed. It outlasts a failover.
 const FORGET: Duration = Duration::from_secs(300);

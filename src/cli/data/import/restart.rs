@@ -11,7 +11,7 @@ use super::live::Live;
 use super::source_history::Relation;
 use super::state::{Saved, SavedStream, State};
 use crate::cli::data::load::Plan;
-use crate::replication::internal::{Checkpoint, Place, Step};
+use ringfort_engine::replication::{Checkpoint, Place, Step};
 
 impl Live<'_> {
     /// Takes over the databases and the stream of the previous process. Returns whether that had begun to load a copy.

@@ -10,9 +10,8 @@ use std::io::{BufWriter, Seek as _, Write as _};
 use anyhow::Context as _;
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write;
-use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
-use ringfort_resp::write_command;
+use ringfort_resp::{ErrorClass, write_command};
 use ringfort_wire::ClusterMap;
 
 use super::inspect::{self, refusal};
@@ -22,7 +21,7 @@ use crate::cli::access::find::in_parallel;
 use crate::cli::data::incarnations::Incarnations;
 use crate::cli::data::load::{Input, Slots, no_room, spool_file};
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Bytes of requests that are sent before their replies are read. They fit into a socket's buffers.
 const REQUEST_BYTES: usize = 32 << 10;

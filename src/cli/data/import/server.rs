@@ -12,7 +12,7 @@ use super::access::Access;
 use super::inspect;
 use crate::cli::access::client::Client;
 use crate::cli::access::find::resolve;
-use crate::replication::internal::Info;
+use ringfort_engine::replication::Info;
 
 /// The channel to which every Sentinel subscribes on the servers that it watches.
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";

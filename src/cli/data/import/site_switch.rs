@@ -4,20 +4,19 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::ErrorClass;
 use serde_json::json;
 
 use super::feed::Feed;
-use super::inspect;
 use super::live::Live;
 use super::members::unavailable;
-use super::verify;
+use super::{inspect, verify};
 use crate::cli::access::client::Client;
 use crate::cli::data::checks::{Omission, Omissions};
 use crate::cli::data::fence::{OTHER_SUCCESSOR, Successor};
 use crate::cli::data::promote::missing_since;
-use crate::replication::internal::Info;
-use crate::replication::internal::cut_over::{FENCE_TIMEOUT, Refusal};
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::{FENCE_TIMEOUT, Refusal};
 
 /// How long the cluster may take to count its keys behind the fence.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -16,7 +16,7 @@ use super::inspect::{self, refusal};
 use crate::cli::access::client::{Client, Closed};
 use crate::cli::data::load::{Input, Slots};
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::replication::internal::{Info, SourceModules};
+use ringfort_engine::replication::{Info, SourceModules};
 
 /// Most primaries of a source. Each takes a dozen threads and connections.
 const PRIMARIES_MAX: usize = 256;

@@ -12,8 +12,8 @@ use super::live::Live;
 use super::server::Server;
 use crate::cli::access::client::Client;
 use crate::cli::process::pause;
-use crate::replication::internal::Info;
-use crate::replication::internal::cut_over::POLL;
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::POLL;
 
 /// What is known of the source of a stream.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

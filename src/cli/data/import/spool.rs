@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use ringfort_engine::internal::segments::{Extent, Queue, Reader, Storage};
+use ringfort_engine::segments::{Extent, Queue, Reader, Storage};
 
 use crate::cli::data::load::{no_room, spool_file};
 
@@ -234,8 +234,7 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
 }
 
 fn create_file(dir: &Path, offset: u64) -> io::Result<File> {
-    let file =
-        ringfort_engine::internal::files::private().read(true).create_new(true).open(path(dir, offset))?;
+    let file = ringfort_engine::files::private().read(true).create_new(true).open(path(dir, offset))?;
     File::open(dir)?.sync_all().map(|()| file)
 }
 

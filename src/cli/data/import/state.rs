@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_engine::internal::files::{self, ReplaceOptions};
+use ringfort_engine::files::{self, ReplaceOptions};
 use ringfort_net::system::random;
 use ringfort_store::DATABASES;
 use ringfort_wire::ClusterMap;
@@ -33,7 +33,7 @@ use super::libraries::Libraries;
 use super::source_history::SourceHistory;
 use super::spool::Spool;
 use crate::cli::data::load::Options;
-use crate::replication::internal::{Checkpoint, SourceModules, Step};
+use ringfort_engine::replication::{Checkpoint, SourceModules, Step};
 
 const STATE: &str = "state.json";
 const FUNCTIONS: &str = "functions.json";

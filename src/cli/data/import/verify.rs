@@ -19,8 +19,8 @@ use crate::cli::data::compare::{Databases, Key, Side};
 use crate::cli::data::load::Slots;
 use crate::cli::status::fetch_status_of;
 use crate::cli::terminal::output::bytes;
-use crate::replication::internal::Info;
-use crate::replication::internal::cut_over::Refusal;
+use ringfort_engine::replication::Info;
+use ringfort_engine::replication::cut_over::Refusal;
 
 /// What an import has left out on purpose, apart from the commands that it has skipped.
 #[derive(Default)]

@@ -7,8 +7,8 @@ use serde::Deserialize;
 
 use super::live::Live;
 use crate::cli::access::find::{address_of, connect, in_parallel, query_json};
-use crate::replication::internal::Info;
-use ringfort_engine::internal::feed_reports::FeedStatus;
+use ringfort_engine::replication::Info;
+use ringfort_engine::worker::feed_reports::FeedStatus;
 
 /// What the nodes know of the cluster's feeds.
 #[derive(Default, Deserialize)]

@@ -7,7 +7,7 @@
 //! has the same effect however often it is executed, and whichever of its commands failed the time before.
 
 use super::{Content, KeyRecord};
-use crate::replication::internal::FIELD_EXPIRY_MS_MAX;
+use ringfort_engine::replication::FIELD_EXPIRY_MS_MAX;
 use ringfort_rdb::{Stream, StreamGroup, StreamId, StreamPending, Texts, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionCount, PartitionId};

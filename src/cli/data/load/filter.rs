@@ -10,7 +10,7 @@ use ringfort_store::{DATABASES, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::commands::{ENTRY_BYTES_MAX, skeleton_bytes};
 use super::{Content, KeyRecord, Options, quoted};
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Most fields of a stream's entry that fit into the arguments of one XADD.
 const ENTRY_FIELDS_MAX: usize = (1 << 19) - 2;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::diagnose;
 use crate::cli::terminal::progress::{Progress, Total};
-use crate::config::reason;
+use ringfort_cluster::config::reason;
 
 /// The folder for the copy of a pipe unless TMPDIR is set. Unlike `/tmp` it is seldom kept in memory.
 const SPOOL_FOLDER: &str = "/var/tmp";

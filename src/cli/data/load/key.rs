@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use ringfort_rdb::payload::restore_extended;
 use ringfort_rdb::{Dialect, ModuleType, PayloadError, Value};
-use ringfort_store::internal::restored_len;
+use ringfort_store::restored_len;
 
 use super::{commands, records};
 

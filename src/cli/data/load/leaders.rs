@@ -14,10 +14,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{NodeId, PartitionCount, PartitionId};
+use ringfort_resp::{ErrorClass, Rejection};
+use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId};
 use ringfort_wire::ClusterMap;
 
 use super::commands::Batch;

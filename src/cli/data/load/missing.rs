@@ -10,8 +10,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use ringfort_rdb::Value;
 use ringfort_resp::Command;
-use ringfort_ring::PartitionId;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{ImpliedTags, PartitionId};
 use serde_json::json;
 
 use super::commands::{self, Batch, Sink};
@@ -21,7 +20,7 @@ use super::size::Sizes;
 use super::writer::{ATTEMPTS_MAX, Direct, Skipped, SkippedKey, Writer};
 use super::{Content, Input, KeyRecord, Loader, Plan, counted, quoted};
 use crate::cli::terminal::progress::{Progress, Total, duration};
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Part of the errors of RESTORE and FUNCTION RESTORE for a name that is taken.
 pub(super) const NAME_TAKEN: &str = " already exists";

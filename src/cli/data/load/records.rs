@@ -9,7 +9,7 @@ use ringfort_session::functions::named;
 use super::filter::{Destination, Expired, Filter, describe};
 use super::{Codes, Content, Input, KeyRecord, Options, diagnose, released};
 use crate::cli::terminal::progress::Progress;
-use crate::config::reason;
+use ringfort_cluster::config::reason;
 
 /// Maximum size of one value, both in the file and unpacked. A value is held in memory whole.
 pub(super) const VALUE_BYTES_MAX: usize = 8 << 30;

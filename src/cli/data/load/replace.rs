@@ -12,7 +12,7 @@ use super::leaders::Connections;
 use super::{Existing, Loader, Scope, counted};
 use crate::cli::data::promote::{databases_named, set_of};
 use crate::cli::terminal::progress::Total;
-use crate::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 
 impl Loader<'_> {
     /// Checks the keys in `databases`, and with `--replace` says which will be deleted and asks on a terminal. Only the first

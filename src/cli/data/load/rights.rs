@@ -10,8 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_rdb::Value;
-use ringfort_resp::Command;
-use ringfort_resp::internal::ErrorClass;
+use ringfort_resp::{Command, ErrorClass};
 
 use super::commands::{self, Batch, Sink};
 use super::records::{self, Item};

@@ -22,7 +22,7 @@ use crate::cli::process::pause;
 use crate::cli::settings::{self, SettingChange, SettingValues, compare, connect_to_newest};
 use crate::cli::status::{Status, fetch_status};
 use crate::cli::terminal::progress::Progress;
-use ringfort_cluster::internal::DEFAULT_MAXMEMORY_BYTES;
+use ringfort_cluster::config::DEFAULT_MAXMEMORY_BYTES;
 
 /// Time for the partitions to follow their node's map, which they read every 100 ms.
 const PARTITIONS_DELAY: Duration = Duration::from_millis(300);
@@ -81,7 +81,7 @@ impl Loader<'_> {
                     let mut wanted = wanted.clone();
                     if options.is_missing_only {
                         // The operator has raised this setting to undo a flush, and the old value may delete the kept files.
-                        wanted.remove(ringfort_wire::internal::FLUSH_UNDO_SECONDS);
+                        wanted.remove(ringfort_wire::FLUSH_UNDO_SECONDS);
                     }
                     list_settings(&wanted, "in the backup", Some(&present), progress);
                 }

@@ -9,8 +9,7 @@ use anyhow::Context as _;
 use ringfort_rdb::Value;
 use ringfort_resp::reply::Value as Reply;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{NodeId, PartitionCount, PartitionId, SLOTS, unsharded_slot};
+use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId, SLOTS, unsharded_slot};
 use ringfort_store::{ApplyContext, MemoryLimit, Store, Thresholds};
 
 use super::commands::{self, Batch, Sink};

@@ -15,8 +15,7 @@ use crossbeam::channel::{Sender, bounded};
 use parking_lot::Mutex;
 use ringfort_rdb::Value;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, PartitionId, Slot};
+use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, Slot};
 
 use super::commands::{self, Batch, Sink};
 use super::leaders::{Connections, Leaders};

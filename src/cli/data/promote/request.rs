@@ -5,8 +5,8 @@ use ringfort_wire::following::{Following, Import};
 use super::databases_named;
 use crate::cli::data::checks::{Omission, Omissions};
 use crate::cli::data::import::Registry;
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::cut_over::{PAUSE, Refusal};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::cut_over::{PAUSE, Refusal};
 
 /// Time after which the request is repeated, to see that the import is still alive.
 pub(super) const REPEAT_US: u64 = 3_000_000;

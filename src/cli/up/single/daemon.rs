@@ -24,7 +24,7 @@ const READY: &str = "+ready";
 
 /// The command that runs this server again, with a title that has its port and no password.
 pub(super) fn command(arguments: &Arguments, options: &Options, log: &LogArgs) -> anyhow::Result<Command> {
-    let mut input = ringfort_engine::internal::memory_file("options")?;
+    let mut input = ringfort_engine::memory_file("options")?;
     input.write_all(&serde_json::to_vec(arguments)?)?;
     input.rewind()?;
     let mut command = Command::new(std::env::current_exe()?);

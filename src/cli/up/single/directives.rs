@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use ringfort_resp::{CommandDecoder, Glob};
-use ringfort_wire::internal::is_secret;
+use ringfort_wire::settings::is_secret;
 use serde::{Deserialize, Serialize};
 
-use crate::config::FILE_BYTES_MAX;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_cluster::config::FILE_BYTES_MAX;
+use ringfort_engine::files::{self, PathContext as _};
 
 /// Most files that are read. This also ends a file that includes itself.
 const FILES_MAX: usize = 64;

@@ -13,7 +13,7 @@ use super::options::{Defaults, Options};
 use super::record;
 use crate::cli::process;
 use crate::cli::up::prepare;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::files::{self, PathContext as _};
 
 /// Ends the name of a folder that is kept.
 const SUFFIX: &str = ".ringfort";

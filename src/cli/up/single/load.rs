@@ -19,8 +19,8 @@ use crate::cli::data::import::append_only::{self, AppendOnly};
 use crate::cli::data::load::{self, Scope, Setup};
 use crate::cli::terminal::progress::{self, Progress, Stdout};
 use crate::node::{self, FirstLoad};
-use crate::replication::internal::SourceModules;
-use ringfort_engine::internal::files;
+use ringfort_engine::files;
+use ringfort_engine::replication::SourceModules;
 
 /// Where the data of a run comes from.
 pub(super) struct Start {

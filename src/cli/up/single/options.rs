@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use ringfort_session::internal::{Persistence, StopMode};
+use ringfort_session::{Persistence, StopMode};
 use ringfort_wire::acl::{DEFAULT_USER, User, check_name};
-use ringfort_wire::internal::{Meaning, TCP_KEEPALIVE, meaning, nearest_value};
 use ringfort_wire::request::DATABASES;
-use ringfort_wire::settings::{self, Kind, MAXMEMORY, PROTECTED_MODE, REQUIREPASS, Setting};
+use ringfort_wire::settings::{
+    self, Kind, MAXMEMORY, Meaning, PROTECTED_MODE, REQUIREPASS, Setting, TCP_KEEPALIVE, meaning,
+    nearest_value,
+};
 
 use super::directives::{self, Arguments, Directive};
 use crate::cli::admin::users::Users;

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use crate::cli::data::backup::{SAVE_AUX_NAME, Server};
-use crate::replication::internal::SourceModules;
+use ringfort_engine::replication::SourceModules;
 
 /// Bytes at the start of an RDB file that have the version of its writer.
 const HEAD_BYTES: u64 = 256;

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::redis_files::RedisFile;
-use ringfort_engine::internal::files::{self, PathContext as _, ReplaceOptions};
+use ringfort_engine::files::{self, PathContext as _, ReplaceOptions};
 
 pub(super) const LOADING_FILE: &str = "loading.json";
 pub(super) const LOADED_FILE: &str = "loaded.json";

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directives;
 use super::options::Options;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::files::{self, PathContext as _};
 
 /// Bytes at each end of a file that its fingerprint covers. An RDB file ends with a checksum of all its content.
 const SAMPLE_BYTES: u64 = 64 << 10;

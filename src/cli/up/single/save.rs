@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use ringfort_session::internal::{SaveJob, Saves};
+use ringfort_session::{SaveJob, Saves};
 use ringfort_wire::ClusterMap;
 
 use super::RemovedOnDrop;
@@ -23,9 +23,9 @@ use super::redis_files::{RedisFile, RedisFiles};
 use super::systemd::Systemd;
 use crate::cli::access::find::OWN_SERVER;
 use crate::cli::data::backup::{self, ServerSave};
-use crate::clock::{Clock as _, SystemClock};
 use crate::node::OwnServer;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::files::{self, PathContext as _};
 
 /// The saves of one run.
 pub(super) struct Saver {

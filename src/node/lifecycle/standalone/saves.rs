@@ -1,13 +1,13 @@
 //! The thread that writes the files of Redis. It reads the data as `ringfort backup` does, over connections within the process.
 
-use crate::clock::{Clock as _, SystemClock};
-use crate::worker::shared::Shared;
-use crate::worker::shell::{Inbox, Input};
 use anyhow::Context as _;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::worker::shared::Shared;
+use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_net::process;
 use ringfort_net::stream::ClientSocket;
 use ringfort_session::clients::Clients;
-use ringfort_session::internal::{FinalSave, Persistence, SaveJob, Saves};
+use ringfort_session::{FinalSave, Persistence, SaveJob, Saves};
 use ringfort_wire::ClusterMap;
 use std::io;
 use std::net::TcpStream;

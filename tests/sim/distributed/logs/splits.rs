@@ -4,7 +4,7 @@
 
 use super::Logs;
 use ringfort_cluster::meta::recover::first_index;
-use ringfort_engine::shard::invariants::{CheckResult, internal as laws};
+use ringfort_engine::shard::invariants::{self as laws, CheckResult};
 use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_engine::shard::split::Division;
 use ringfort_ring::{PartitionCount, PartitionId};

@@ -2,9 +2,7 @@
 
 use super::json::Fields;
 use super::list::List;
-use ringfort_loadgen::check;
 use ringfort_loadgen::compare::{self, Comparison, Figures, Outcome, Ratio, Spread};
-use ringfort_loadgen::internal::{ReplayOptions, ReplaySummary};
 use ringfort_loadgen::load::search::{Search, Trial};
 use ringfort_loadgen::load::stats::{Latency, Point};
 use ringfort_loadgen::load::timeline::{self, Origin, Row};
@@ -13,6 +11,7 @@ use ringfort_loadgen::load::ycsb::{Form, Letter, Ycsb};
 use ringfort_loadgen::load::{CommandSummary, Options, Summary};
 use ringfort_loadgen::nemesis::{self, Done, Kind};
 use ringfort_loadgen::report::{Context, Document, Server};
+use ringfort_loadgen::{ReplayOptions, ReplaySummary, check};
 use serde::Serialize;
 use serde_json::Value as Json;
 

@@ -6,30 +6,26 @@ use super::list::List;
 use crate::support::process::Process;
 use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
-use ringfort::config::Config;
-use ringfort::meta::form::first_map;
-use ringfort::meta::plan::{ObservedCluster, ObservedGroup, Wanted, plan_change};
-use ringfort::shard::membership::Membership;
-use ringfort::shard::scripts::{LongScript, ScriptStatus};
-use ringfort::shard::{Activity, FollowerStatus, GroupStatus};
-use ringfort::worker::shared::NodeState;
-use ringfort::worker::status::{DatabaseSizes, WorkerStatus};
-use ringfort::worker::{Shared, View};
-use ringfort_cluster::internal::StartKeys;
+use ringfort_cluster::config::{Config, StartKeys};
+use ringfort_cluster::meta::form::first_map;
+use ringfort_cluster::meta::plan::{ObservedCluster, ObservedGroup, Wanted, plan_change};
 use ringfort_engine::clock::{ClusterTime, Trust};
-use ringfort_engine::internal::{ClockStatus, SlowReason, WorkerHealth};
+use ringfort_engine::shard::membership::Membership;
+use ringfort_engine::shard::scripts::{LongScript, ScriptStatus};
+use ringfort_engine::shard::{Activity, FollowerStatus, GroupStatus};
+use ringfort_engine::worker::shared::NodeState;
+use ringfort_engine::worker::status::{DatabaseSizes, WorkerStatus};
+use ringfort_engine::worker::{ClockStatus, Shared, SlowReason, View, WorkerHealth};
 use ringfort_net::http::health;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
-use ringfort_session::internal::{Event, EventKind};
-use ringfort_session::{Host as _, RingfortQuery};
+use ringfort_session::{Event, EventKind, Host as _, RingfortQuery};
 use ringfort_store::{ApplyContext, MemoryLimit, Store};
 use ringfort_testing::TempFolder;
-use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::{Completed, FenceStep};
+use ringfort_wire::following::{Change, Completed, FenceStep};
 use ringfort_wire::functions::{ChangeOutcome, Functions};
-use ringfort_wire::internal::split::{Parents, SplitState};
 use ringfort_wire::leads::{LeaderTerm, Leads};
+use ringfort_wire::map::split::{Parents, SplitState};
 use ringfort_wire::map::{DurabilityStep, MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
@@ -123,7 +119,7 @@ fn full_map(config: &Config) -> ClusterMap {
     first.deputy = Some(old[1].node.clone());
     first.asides.push(MapQuarantine { replica: old[0].replica, is_suspect: true, term: 1, index: 1 });
     first.loss_accepted_ms = Some(1);
-    ringfort_wire::internal::stop(first);
+    ringfort_wire::map::succession::stop(first);
     let recovery = |from: Option<&MapSeat>| {
         let (is_loss_accepted, is_awaited) = (true, true);
         let from = from.cloned();
@@ -132,15 +128,15 @@ fn full_map(config: &Config) -> ClusterMap {
     first.recovery = recovery(Some(&old[0]));
     second.recovery = recovery(None);
     map.meta.clone_from(first);
-    ringfort_wire::internal::change_cluster_id(&mut map, 2);
+    ringfort_wire::map::succession::change_cluster_id(&mut map, 2);
     map.record_access_change(1);
     let unconfirmed = [map.nodes[0].id.clone()].into();
-    *map.node_leases_mut() = Some(Box::new(ringfort_wire::internal::NodeLeases {
+    *map.node_leases_mut() = Some(Box::new(ringfort_wire::map::NodeLeases {
         is_on: true,
         epoch: 1,
         unconfirmed,
         before: Some(true),
-        tokens: ringfort_wire::internal::TokenRange { floor_ms: 1, limit_ms: 2 },
+        tokens: ringfort_wire::map::TokenRange { floor_ms: 1, limit_ms: 2 },
     }));
     let (partitions, unsettled) = (map.partitions, [map.nodes[0].id.clone()].into());
     *map.split_state_mut() = SplitState {
@@ -158,7 +154,7 @@ fn full_map(config: &Config) -> ClusterMap {
         needs_placement: true,
     };
     // Only the second prefix is in partition 0, which has a leader.
-    let tags = ringfort_ring::internal::ImpliedTags::new(["jobs:", "jobs0:"]);
+    let tags = ringfort_ring::ImpliedTags::new(["jobs:", "jobs0:"]);
     map.set_implied_tags(tags.expect("valid prefixes"));
     map.change_leader_preference(|preference| {
         preference.name = "n0".to_owned();

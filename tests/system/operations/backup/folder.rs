@@ -6,7 +6,7 @@ use crate::support::client::{encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
-use ringfort::clock::{Clock as _, SystemClock};
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_rdb::Value;
 use ringfort_testing::TempFolder;
 use std::fs;

@@ -7,8 +7,8 @@ use crate::support::client::{Client, encode, pipeline};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::stdout_of;
 use crate::support::wait::{equals, eventually};
-use ringfort::clock::{Clock as _, SystemClock};
-use ringfort_net::internal::decode_events;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_net::decode_events;
 use std::path::Path;
 
 const OK: &str = "+OK\r\n";

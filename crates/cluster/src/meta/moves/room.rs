@@ -7,7 +7,7 @@
 
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::internal::CLUSTER_RECOVERY;
+use ringfort_wire::level::CLUSTER_RECOVERY;
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};

@@ -434,7 +434,7 @@ fn a_group_that_shrinks_to_two_of_which_one_is_lost_takes_another_one_in() {
 fn a_node_keeps_its_whole_memory_budget_while_its_replicas_come_or_go() {
     let mut map = sample_map();
     let budgets = |map: &ClusterMap| {
-        let of_members = budget::internal::of_members(map);
+        let of_members = budget::of_members(map);
         for node in &map.nodes {
             assert_eq!(of_members.get(&node.id).copied().unwrap_or(0), budget::of_node(map, &node.id));
         }

@@ -33,7 +33,7 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
             format!("partitions is {is}, the cluster has {was}: only a split changes the number"),
         );
     }
-    if map.wants_fsync() != wanted.fsync && map.feature_level < level::internal::DURABILITY_CHANGES {
+    if map.wants_fsync() != wanted.fsync && map.feature_level < level::DURABILITY_CHANGES {
         let [is, was] = [wanted.fsync, map.fsync].map(|fsync| Durability::of(fsync).as_str());
         refuse(
             Place::Cluster("durability"),
@@ -43,7 +43,7 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
         );
     }
     // Before that level, a group that grows to five could restart without the voters that have its newest entries.
-    if wanted.replicas > map.replicas.max(3) && map.feature_level < level::internal::FIVE_REPLICAS {
+    if wanted.replicas > map.replicas.max(3) && map.feature_level < level::FIVE_REPLICAS {
         let text = format!("replicas is {}: run `ringfort upgrade --finish` first", wanted.replicas);
         refuse(Place::Cluster("replicas"), text);
     }

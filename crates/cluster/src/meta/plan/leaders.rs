@@ -6,8 +6,7 @@ use crate::meta::leaders::Succession;
 use crate::meta::partitions_named;
 use ringfort_ring::{Placement, Seats};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::LeaderPreference;
-use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{LeaderPreference, MapGroup, MapNode, MapSeat};
 
 /// Returns `placement` with the leaders that `members` get under `preference`, once all moves are done and no node is drained.
 pub(super) fn led(

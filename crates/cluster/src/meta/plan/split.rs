@@ -6,9 +6,9 @@ use crate::meta::leaders::Succession;
 use crate::meta::{partitions_named, split};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::LeaderPreference;
-use ringfort_wire::internal::split::{FACTOR_MAX, SplitAttempt, is_one_split};
-use ringfort_wire::level::internal::SPLITS;
+use ringfort_wire::level::SPLITS;
+use ringfort_wire::map::LeaderPreference;
+use ringfort_wire::map::split::{FACTOR_MAX, SplitAttempt, is_one_split};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -47,6 +47,7 @@ pub struct Shortage {
 }
 
 impl Demand {
+    /// Sums up the members that would share the work. `workers_of` returns `None` for a node that has not answered.
     pub fn new(
         members: &[NodeSpec],
         replicas: u16,

@@ -3,7 +3,7 @@ use crate::meta::plan::{Wanted, placement_of, plan_change};
 use crate::meta::{MetaMachine, down, successor};
 use crate::samples::{add, observe, sample_map};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::internal::{replaces, succeeds};
+use ringfort_wire::map::succession::{replaces, succeeds};
 use ringfort_wire::map::{DurabilityStep, MapQuarantine};
 use ringfort_wire::{MetaChange, QuarantineReport, Status, following, level};
 use std::collections::BTreeSet;
@@ -113,7 +113,7 @@ fn each_attempt_ends_once() {
     let mut map = ClusterMap { feature_level: level::BOUNDS, ..sample_map() };
     for (change, is_accepted, open, count) in [
         (announcement(1, 128), false, None, 64),
-        (MetaChange::Level(level::internal::SPLITS), true, None, 64),
+        (MetaChange::Level(level::SPLITS), true, None, 64),
         (announcement(1, 32), false, None, 64),
         (announcement(1, 512), false, None, 64),
         (announcement(1, 128), true, Some(1), 64),
@@ -179,7 +179,7 @@ fn an_import_that_has_lost_its_databases_is_no_obstacle() {
 
 #[test]
 fn a_restore_is_no_obstacle_from_its_feature_level_on() {
-    let from = level::internal::RESTORE_CLAIMS;
+    let from = level::RESTORE_CLAIMS;
     for level in [from - 1, from] {
         let mut map = sample_map();
         map.feature_level = level;

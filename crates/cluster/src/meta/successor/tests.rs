@@ -103,6 +103,6 @@ fn nodes_rejoin_a_partition_that_restarted_without_them() {
 #[test]
 fn a_successor_keeps_the_implied_tags() {
     let mut old = five_nodes();
-    old.set_implied_tags(ringfort_ring::internal::ImpliedTags::new(["jobs:"]).unwrap());
+    old.set_implied_tags(ringfort_ring::ImpliedTags::new(["jobs:"]).unwrap());
     assert_eq!(first_map(&old, &[node(1)].into(), 2, 0).unwrap().implied_tags(), old.implied_tags());
 }

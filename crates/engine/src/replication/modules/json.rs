@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_json::internal::{Error, Meaning, Path, PathOptions, Syntax, at_once, for_long_numbers};
+use ringfort_json::{Error, Meaning, Path, PathOptions, Syntax, at_once, for_long_numbers};
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, level, parse_i64};
 
@@ -116,7 +116,7 @@ impl<'a> Translator<'a> {
             return Err(Cause::OtherMeaning);
         }
         *path = match self.feature_level {
-            level::internal::JSON_OPERATORS.. => marked,
+            level::JSON_OPERATORS.. => marked,
             _ if self.may_be_valkey() => return Err(Cause::FeatureLevel),
             _ => PathOptions { meaning: Meaning::Redis, ..self.options }.mark(path),
         };

@@ -162,7 +162,7 @@ fn a_refused_write_names_its_key_and_deletes_only_that() {
 
 #[test]
 fn a_cluster_of_an_earlier_level_gets_only_marks_that_it_knows() {
-    let earlier = level::internal::JSON_OPERATORS - 1;
+    let earlier = level::JSON_OPERATORS - 1;
     let (_, refusals) = translated(&SourceModules::new(true, "9.0.0"), "JSON.DEL k .a", earlier);
     assert_eq!(refusals[0].cause, Cause::FeatureLevel);
 

@@ -101,9 +101,7 @@ impl EntryForecast<'_> {
         match op.kind {
             OpKind::Command | OpKind::Skip => return self.follow_write(op),
             OpKind::OpenSession => self.forecast.unsure_until = self.index,
-            OpKind::Limit => {
-                self.forecast.limit = decode_limit(op, level::internal::BUDGETS).map(|(limit, _)| limit)
-            }
+            OpKind::Limit => self.forecast.limit = decode_limit(op, level::BUDGETS).map(|(limit, _)| limit),
             OpKind::Expire | OpKind::Evict | OpKind::Track | OpKind::TimeReturn => {}
         }
         false

@@ -31,12 +31,10 @@ pub struct Probe {
     /// The attempts that have a hold in the partition.
     held: Vec<AttemptId>,
     /// The version of the following databases that the partition has applied; 0 from a node that does not tell.
-    #[doc(hidden)]
     pub following_version: u64,
-    #[doc(hidden)]
+    /// The partition's history of state ids.
     pub history: History,
     /// Each database with its number of keys other than locks, unless that is 0. `None` from a node that does not tell.
-    #[doc(hidden)]
     pub copied_keys: Option<Vec<(u8, u64)>>,
 }
 

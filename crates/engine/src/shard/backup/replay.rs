@@ -4,10 +4,9 @@ use super::Probe;
 use crate::log::{PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::{MachineRestorer, PartitionMachine, Turns};
 use crate::shard::raft::ENTRY_NORMAL;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId};
 use ringfort_wire::entry::Entry;
-use ringfort_wire::internal::split::{splits_of, without_splits};
+use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::Status;
 use ringfort_wire::{GroupId, level};
 

@@ -4,8 +4,7 @@ use super::{CheckResult, require};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::{Group, Machine};
 use ringfort_ring::{PartitionId, Slot};
-use ringfort_wire::distributed::AttemptId;
-use ringfort_wire::internal::HoldName;
+use ringfort_wire::distributed::{AttemptId, HoldName};
 
 /// A hold in the queues of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -33,7 +33,6 @@ pub fn follows_as_mapped(group: &Group, mapped: &Following) -> CheckResult {
 ///
 /// # Errors
 /// The import with this id is not listed with `databases`, or may not write.
-#[doc(hidden)]
 pub fn keeps_its_databases(mapped: &Following, id: u32, databases: u32) -> CheckResult {
     let is_kept =
         mapped.import(id).is_some_and(|import| import.databases == databases && !import.is_replaced);

@@ -50,7 +50,7 @@ pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
 mod tests {
     use super::super::tests::refuses;
     use super::*;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
 
     #[test]
     fn growing_map_refuses_what_goes_back_and_two_maps_of_one_epoch() {

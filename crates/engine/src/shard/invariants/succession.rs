@@ -3,7 +3,7 @@
 use super::{CheckResult, require};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::{is_stopped, replaces};
+use ringfort_wire::map::succession::{is_stopped, replaces};
 use std::collections::BTreeSet;
 
 /// The first map of a successor shares no id, data folder or running group with the lost nodes.
@@ -27,8 +27,8 @@ pub fn separate_successor(old: &ClusterMap, new: &ClusterMap, survivors: &BTreeS
 mod tests {
     use super::*;
     use crate::shard::invariants::minted_once;
-    use ringfort_cluster::internal::samples::{five_nodes, node};
-    use ringfort_cluster::internal::successor::first_map;
+    use ringfort_cluster::meta::successor::first_map;
+    use ringfort_cluster::samples::{five_nodes, node};
 
     #[test]
     fn the_successor_of_any_survivors_is_separate() {

@@ -21,7 +21,7 @@ pub(in crate::shard) const OVERDRAFT_BYTES: u64 = VALUE_BYTES_MAX as u64;
 pub(super) const SMALL_OVERDRAFT_BYTES: u64 = 8 << 20;
 /// What a run may add when its partition is past even that overdraft, so that the consumers of a queue can still drain it.
 pub(super) const FULL_GROWTH_BYTES: u64 = 64 << 10;
-/// The overdraft below [`level::internal::UNDO`], where a run cannot be undone.
+/// The overdraft below [`level::UNDO`], where a run cannot be undone.
 const OLD_OVERDRAFT_BYTES: u64 = 256 << 20;
 /// Logical bytes above the quota at which eviction counts as too far behind.
 pub(super) const EVICTION_LAG_BYTES: u64 = 256 << 20;
@@ -133,10 +133,10 @@ pub(super) fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool 
 }
 
 /// Decodes a `Limit` operation of an entry at `level`: the limit, and the name of the node that has the least room.
-/// From [`level::internal::BUDGETS`] on, that name is the last `seq` bytes of the body, and `acked` is the size that is
+/// From [`level::BUDGETS`] on, that name is the last `seq` bytes of the body, and `acked` is the size that is
 /// reserved for scripts and transactions. Returns `None` if the body is malformed.
 pub(in crate::shard) fn decode_limit<'a>(op: &Op<'a>, level: u16) -> Option<(MemoryLimit, &'a str)> {
-    let name_len = if level < level::internal::BUDGETS { 0 } else { usize::try_from(op.seq).ok()? };
+    let name_len = if level < level::BUDGETS { 0 } else { usize::try_from(op.seq).ok()? };
     let (limit, node) = op.body.split_at(op.body.len().checked_sub(name_len)?);
     let node = str::from_utf8(node).ok().filter(|node| !node.contains(['\r', '\n']))?;
     Some((MemoryLimit::decode(limit)?, node))
@@ -164,9 +164,7 @@ impl PartitionMachine {
         let (quota, bytes) = (self.store.limit().quota_bytes, self.store.logical_bytes());
         let (bytes_max, is_reservation) = match self.reserved_bytes {
             _ if quota == 0 => return GrowthLimit::NONE,
-            _ if self.level < level::internal::UNDO => {
-                (quota.max(bytes).saturating_add(OLD_OVERDRAFT_BYTES), false)
-            }
+            _ if self.level < level::UNDO => (quota.max(bytes).saturating_add(OLD_OVERDRAFT_BYTES), false),
             _ if self.store.is_full() => {
                 (quota.saturating_add(SMALL_OVERDRAFT_BYTES).max(bytes + FULL_GROWTH_BYTES), false)
             }

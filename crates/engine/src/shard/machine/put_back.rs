@@ -3,9 +3,8 @@
 
 use super::{MALFORMED, PartitionMachine};
 use ringfort_resp::{Command, Protocol, ReplyWriter, level, lock};
-use ringfort_store::internal::{has_expiry_changed, track_expiry};
-use ringfort_store::{ApplyContext, Name, Store, Task};
-use ringfort_wire::internal::{EXPIRING, KeyExpiry, put_key_expiry};
+use ringfort_store::{ApplyContext, Name, Store, Task, has_expiry_changed, track_expiry};
+use ringfort_wire::{EXPIRING, KeyExpiry, put_key_expiry};
 
 /// Whether a hub may undo the command by a `PutBack` of elements.
 pub(super) fn is_blocking_pop(command: Command) -> bool {
@@ -37,7 +36,7 @@ impl PartitionMachine {
         let key_at = if matches!(command, Command::BLMPop | Command::BZMPop) { 2 } else { 0 };
         let expiry = args
             .get(key_at)
-            .filter(|_| level::internal::PUT_BACK_EXPIRY <= self.level)
+            .filter(|_| level::PUT_BACK_EXPIRY <= self.level)
             .and_then(|key| track_expiry(&mut self.store, Name { database, key }, context.log_time_ms))
             .map(|at_ms| KeyExpiry { at_ms, index: self.index });
         let task = self.store.apply_begin(&context, command, args, steps, reply);
@@ -75,11 +74,9 @@ impl PartitionMachine {
     ) -> Option<Task> {
         let command = match *args {
             [name, _, ref rest @ ..] if let Some(push) = push_command(name, rest.len()) => push,
-            [b"lock.release", _, _, lock::UNDELIVERED] if self.level >= level::internal::LOCKS => {
-                Command::LockRelease
-            }
+            [b"lock.release", _, _, lock::UNDELIVERED] if self.level >= level::LOCKS => Command::LockRelease,
             [EXPIRING, key, expiry, index, name, ref rest @ ..]
-                if level::internal::PUT_BACK_EXPIRY <= self.level
+                if level::PUT_BACK_EXPIRY <= self.level
                     && let Ok(Ok(index)) = str::from_utf8(index).map(str::parse)
                     && let Some(push) = push_command(name, rest.len()) =>
             {
@@ -200,7 +197,7 @@ mod tests {
              BLPOP l 0 -> *2|$1|l|$1|a
              PutBack expiring l 5000 3 lpush a -> -{MALFORMED}"
         );
-        check(level::internal::PUT_BACK_EXPIRY - 1, &script);
+        check(level::PUT_BACK_EXPIRY - 1, &script);
     }
 
     #[test]

@@ -31,8 +31,7 @@ use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::unsharded_slot;
 use ringfort_script::{Engine, Flags, Input, Limits, Pool, Script};
-use ringfort_session::internal::ScriptPermissions;
-use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient};
+use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient, ScriptPermissions};
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
 use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 use ringfort_wire::frame::{Reader, WireError};
@@ -86,9 +85,9 @@ struct State {
     /// Running hash of the units and bytes of all logged runs. It exposes replicas that executed differently even if
     /// their keys agree.
     trace: u64,
-    /// Logged scripts that have a reduced budget; empty below [`level::internal::SCRIPT_CHARGES`].
+    /// Logged scripts that have a reduced budget; empty below [`level::SCRIPT_CHARGES`].
     exhausted: Exhausted,
-    /// The last answer of TIME to a logged script, in microseconds since 1970; 0 below [`level::internal::SCRIPT_TIME`].
+    /// The last answer of TIME to a logged script, in microseconds since 1970; 0 below [`level::SCRIPT_TIME`].
     time_us: u64,
     /// Not replicated: read-only scripts that have a reduced budget on this replica.
     exhausted_reads: Exhausted,
@@ -154,7 +153,7 @@ impl ScriptContext {
             return Ok(());
         };
         // A read may arrive before the partition has applied an entry of the level that brought its database.
-        (self.slot, self.level) = (Some(slot.0), self.level.max(level::internal::UNSHARDED));
+        (self.slot, self.level) = (Some(slot.0), self.level.max(level::UNSHARDED));
         (store.first_slot()..=store.last_slot()).contains(&slot.0).then_some(()).ok_or(MISPLACED)
     }
 }
@@ -192,7 +191,7 @@ pub(super) enum Begun {
 pub(super) struct Ended {
     /// What the run costs its transaction, in the units of the engine.
     pub(super) units: u64,
-    /// Set if a limit has ended the run, whose writes must then be undone. Never set below [`level::internal::UNDO`].
+    /// Set if a limit has ended the run, whose writes must then be undone. Never set below [`level::UNDO`].
     pub(super) abort: Option<Box<Abort>>,
     /// What the script has done, if it has started in a dry run.
     pub(super) effects: Option<Box<Effects>>,
@@ -555,9 +554,7 @@ impl Scripts {
     ) -> Begun {
         let mut run = match self.start(keyspace, script_context, invocation, reply.protocol()) {
             Ok(run) => run,
-            Err(StartError { error, limit: Some(limit), units })
-                if script_context.level >= level::internal::UNDO =>
-            {
+            Err(StartError { error, limit: Some(limit), units }) if script_context.level >= level::UNDO => {
                 return Begun::Ended(Ended { units, abort: Some(Abort::new(limit, &error)), effects: None });
             }
             Err(StartError { error, units, .. }) => {
@@ -583,7 +580,7 @@ impl Scripts {
         script_context.confine(invocation.database, keys, keyspace.store())?;
         // Below this level a run cannot be undone. In an unsharded database only FLUSHALL and SWAPDB need more.
         script_context.may_roam = invocation.may_roam
-            && script_context.level >= level::internal::UNDO
+            && script_context.level >= level::UNDO
             && unsharded_slot(invocation.database).is_none();
         if let FirstSlot::Named(slot) = &mut script_context.first_slot {
             *slot = named_slot(invocation.args[1]).map(|slot| slot.0);
@@ -600,7 +597,7 @@ impl Scripts {
             Input { keys, arguments, seed: script_context.seed, is_resp3: protocol == Protocol::Resp3 };
         let Started { mut engine, flags, grant } =
             state.start(invocation, script, &input, keyspace, &script_context)?;
-        if script_context.level >= level::internal::SCRIPT_CHARGES {
+        if script_context.level >= level::SCRIPT_CHARGES {
             engine.set_turn_units(STEPS_PER_UNIT as u8);
         }
         let permissions = ScriptPermissions::new(invocation.command, flags);
@@ -614,12 +611,12 @@ impl Scripts {
         }
         let may_write = !is_read && permissions.may_write();
         // Scripts of one millisecond get distinct times, because rate limiters name their requests by them.
-        let has_returned = script_context.level >= level::internal::MAJORITY_CLOCK
+        let has_returned = script_context.level >= level::MAJORITY_CLOCK
             && (state.time_us / 1000).saturating_sub(script_context.log_time_ms) > AHEAD_MS_MAX;
         let last_us =
             if has_returned { 0 } else { state.time_us }.max(script_context.dry_time_us.unwrap_or(0));
         let earliest_us =
-            if script_context.level >= level::internal::SCRIPT_TIME { last_us.saturating_add(1) } else { 0 };
+            if script_context.level >= level::SCRIPT_TIME { last_us.saturating_add(1) } else { 0 };
         let time_us = script_context.now_ms.saturating_mul(1000).max(earliest_us);
         let mut client = ScriptClient::new(script_context.level, invocation.database, time_us, may_write);
         if let Some(rights) = invocation.rights {

@@ -1,7 +1,7 @@
 //! The sessions of a partition, and the replies that it keeps for them (RIFL, Lee et al. 2015).
 //!
 //! A reply is kept until its proxy acknowledges it, so that a resent write is answered without being executed again.
-//! Every replica keeps these replies, and a single one may be 48 MiB. From [`level::internal::REPLY_BOUNDS`] on they are bounded in
+//! Every replica keeps these replies, and a single one may be 48 MiB. From [`level::REPLY_BOUNDS`] on they are bounded in
 //! bytes:
 //!
 //! - A session whose unacknowledged replies reach its bound is *full*. Its next write is not executed until the proxy
@@ -135,7 +135,7 @@ impl KeptReply {
     }
 
     /// Encodes a tag and its payload: 0 is OK; 1 is skipped; 2 has a length (4) and the bytes; 3, from
-    /// [`level::internal::REPLY_BOUNDS`] on, has a length (4) and a hash (8); 4, from that level on, is waiting.
+    /// [`level::REPLY_BOUNDS`] on, has a length (4) and a hash (8); 4, from that level on, is waiting.
     fn encode(&self, is_hashed: bool, out: &mut Vec<u8>) {
         match self {
             Self::Ok => out.push(0),
@@ -158,10 +158,8 @@ impl KeptReply {
             0 => Ok(Self::Ok),
             1 => Ok(Self::Skipped),
             2 => Ok(Self::Bytes(r.bytes()?.into())),
-            3 if level::internal::REPLY_BOUNDS <= level => {
-                Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? })
-            }
-            4 if level::internal::DISTRIBUTED <= level => Ok(Self::Waiting),
+            3 if level::REPLY_BOUNDS <= level => Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? }),
+            4 if level::DISTRIBUTED <= level => Ok(Self::Waiting),
             _ => Err(r.malformed()),
         }
     }
@@ -262,7 +260,7 @@ impl Sessions {
     /// Keeps the reply of a write that has waited for a slot. Later seqs may have been executed meanwhile.
     pub(super) fn keep_late(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
         // Even if the seq is unacknowledged here, the proxy may have detached the write already.
-        if level::internal::LONG_HOLDS <= level
+        if level::LONG_HOLDS <= level
             && let Some(session) = self.by_id.get(&id)
             && let Some(bytes) = reply.bytes()
         {
@@ -300,7 +298,7 @@ impl Sessions {
     #[cold]
     pub(super) fn drop_replies(&mut self, bytes_max: usize, spared: u64, level: u16) {
         // Snapshots and digests of older levels cannot represent a dropped reply.
-        if level < level::internal::REPLY_BOUNDS {
+        if level < level::REPLY_BOUNDS {
             return;
         }
         let mut sessions: Vec<_> =
@@ -377,7 +375,7 @@ impl Sessions {
         })
     }
 
-    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::internal::REPLY_BOUNDS`] on its bound (4) and
+    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::REPLY_BOUNDS`] on its bound (4) and
     /// `late_until` (8), the count of
     /// its replies (4), and [each reply](KeptReply::encode). From level 8 on the [detached] replies follow.
     pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
@@ -386,15 +384,15 @@ impl Sessions {
             for n in [*id, session.last, session.used_ms] {
                 out.extend_from_slice(&n.to_le_bytes());
             }
-            if level::internal::REPLY_BOUNDS <= level {
+            if level::REPLY_BOUNDS <= level {
                 out.extend_from_slice(&session.bytes_max.to_le_bytes());
                 out.extend_from_slice(&session.late_until.to_le_bytes());
             }
             out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
-            let is_hashed = level::internal::REPLY_BOUNDS <= level && purpose == Purpose::Digest;
+            let is_hashed = level::REPLY_BOUNDS <= level && purpose == Purpose::Digest;
             session.replies.iter().for_each(|reply| reply.encode(is_hashed, out));
         }
-        if level::internal::LONG_HOLDS <= level {
+        if level::LONG_HOLDS <= level {
             self.detached.encode(out);
         }
     }
@@ -403,11 +401,8 @@ impl Sessions {
         let mut by_id = BTreeMap::new();
         for _ in 0..r.u32()? {
             let (id, last, used_ms) = (r.u64()?, r.u64()?, r.u64()?);
-            let (bytes_max, late_until) = if level::internal::REPLY_BOUNDS <= level {
-                (r.u32()?, r.u64()?)
-            } else {
-                (SESSION_BYTES, 0)
-            };
+            let (bytes_max, late_until) =
+                if level::REPLY_BOUNDS <= level { (r.u32()?, r.u64()?) } else { (SESSION_BYTES, 0) };
             let mut replies = VecDeque::new();
             for _ in 0..r.u32()? {
                 replies.push_back(KeptReply::decode(r, level)?);
@@ -415,7 +410,7 @@ impl Sessions {
             let bytes = replies.iter().map(|reply| reply.sizes().0).sum();
             by_id.insert(id, Session { last, used_ms, replies, bytes, bytes_max, late_until });
         }
-        let has_detached = level::internal::LONG_HOLDS <= level;
+        let has_detached = level::LONG_HOLDS <= level;
         let detached = if has_detached { DetachedReplies::decode(r)? } else { DetachedReplies::default() };
         Ok(Self { held_bytes: by_id.values().map(Session::held_bytes).sum(), by_id, detached })
     }

@@ -4,7 +4,7 @@ use super::unconfirmed_runs::UnconfirmedRuns;
 use super::{Decisions, LastNumbers, PartitionMachine, Purpose, Queues, Scripts, Sessions, SplitState};
 use bytes::Bytes;
 use core::ops::Range;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::ImpliedTags;
 use ringfort_store::{LockTokens, MemoryLimit, PartialDigest, Restorer, Store};
 use ringfort_wire::feed::History;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
@@ -66,7 +66,7 @@ impl PartitionMachine {
     /// - from [`level::BOUNDS`] on, the length (4) and the bytes of the waiting writes and of the decisions;
     /// - log time (8 bytes);
     /// - from [`level::QUIET_LEAPS`] on, the part of it that is due to clock jumps (8);
-    /// - from [`level::internal::MAJORITY_CLOCK`] on, the latest log time from which the partition has returned (8);
+    /// - from [`level::MAJORITY_CLOCK`] on, the latest log time from which the partition has returned (8);
     /// - the sessions ([`Sessions::encode`]);
     /// - from [`level::TRANSACTIONS`] on, the last index (8), the time until which watch versions are kept (8),
     ///   their length (4) and the watch versions;
@@ -74,10 +74,10 @@ impl PartitionMachine {
     /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
     ///   version (8), the set (4) and the writers (8) of the following databases, the [places of imports](Self::encode_import_places), the
     ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
-    /// - from [`level::internal::SPLITS`] on, the seal and the remains ([`SplitState::encode`]);
-    /// - from [`level::internal::HISTORIES`] on, the history ([`History::encode`]) and the set of loading databases (4);
-    /// - from [`level::internal::MESSAGE_ORDER`] on, the numbers of the runs that have published ([`LastNumbers::encode`]);
-    /// - from [`level::internal::MESSAGE_GAPS`] on, those that are not confirmed ([`UnconfirmedRuns::encode`]);
+    /// - from [`level::SPLITS`] on, the seal and the remains ([`SplitState::encode`]);
+    /// - from [`level::HISTORIES`] on, the history ([`History::encode`]) and the set of loading databases (4);
+    /// - from [`level::MESSAGE_ORDER`] on, the numbers of the runs that have published ([`LastNumbers::encode`]);
+    /// - from [`level::MESSAGE_GAPS`] on, those that are not confirmed ([`UnconfirmedRuns::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
         let (mut pieces, mut fields) = (Vec::new(), Vec::new());
@@ -86,7 +86,7 @@ impl PartitionMachine {
         if level::QUIET_LEAPS <= self.level {
             out.extend_from_slice(&self.clock_jumps_ms.to_le_bytes());
         }
-        if self.level >= level::internal::MAJORITY_CLOCK {
+        if self.level >= level::MAJORITY_CLOCK {
             out.extend_from_slice(&self.returned_from_ms.to_le_bytes());
         }
         self.sessions.encode(self.level, purpose, out);
@@ -112,20 +112,20 @@ impl PartitionMachine {
             let bodies_len = pieces.iter().map(Bytes::len).sum::<usize>() as u32;
             pieces.insert(0, Bytes::copy_from_slice(&bodies_len.to_le_bytes()));
         }
-        if level::internal::SPLITS <= self.level {
+        if level::SPLITS <= self.level {
             self.split.encode(self.level, purpose, out);
         }
-        if self.level >= level::internal::HISTORIES {
+        if self.level >= level::HISTORIES {
             self.history.encode(out);
             out.extend_from_slice(&self.store.loading().to_le_bytes());
         }
-        if self.level >= level::internal::MESSAGE_ORDER {
+        if self.level >= level::MESSAGE_ORDER {
             self.last_numbers.encode(out);
         }
-        if self.level >= level::internal::MESSAGE_GAPS {
+        if self.level >= level::MESSAGE_GAPS {
             self.unconfirmed_runs.encode(out);
         }
-        if self.level >= level::internal::RESTORE_CLAIMS {
+        if self.level >= level::RESTORE_CLAIMS {
             out.extend_from_slice(&self.store.restoring().to_le_bytes());
         }
         if *self.store.limit() != MemoryLimit::default() {
@@ -143,7 +143,7 @@ impl PartitionMachine {
         if level::QUIET_LEAPS <= self.level {
             self.clock_jumps_ms = r.u64()?;
         }
-        if self.level >= level::internal::MAJORITY_CLOCK {
+        if self.level >= level::MAJORITY_CLOCK {
             self.returned_from_ms = r.u64()?;
         }
         // The idle clock of sessions is ahead of the log time only after a return.
@@ -169,20 +169,20 @@ impl PartitionMachine {
             (self.queues, self.decisions) =
                 (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, bodies)?);
         }
-        if level::internal::SPLITS <= self.level {
+        if level::SPLITS <= self.level {
             self.split = SplitState::decode(&mut r, self.level)?;
         }
-        if self.level >= level::internal::HISTORIES {
+        if self.level >= level::HISTORIES {
             self.history = History::decode(&mut r)?;
             self.store.set_loading(r.u32()?);
         }
-        if self.level >= level::internal::MESSAGE_ORDER {
+        if self.level >= level::MESSAGE_ORDER {
             self.last_numbers = LastNumbers::decode(&mut r)?;
         }
-        if self.level >= level::internal::MESSAGE_GAPS {
+        if self.level >= level::MESSAGE_GAPS {
             self.unconfirmed_runs = UnconfirmedRuns::decode(&mut r)?;
         }
-        if self.level >= level::internal::RESTORE_CLAIMS {
+        if self.level >= level::RESTORE_CLAIMS {
             self.store.set_restoring(r.u32()?);
         }
         if !r.is_empty() {

@@ -65,7 +65,7 @@ impl SealStep {
         let (_, command, args) = parse(op.body)?;
         let mut r = Reader::new(args.first()?, "seal");
         match command {
-            _ if ops.next().is_some() || entry.feature_level < level::internal::SPLITS => None,
+            _ if ops.next().is_some() || entry.feature_level < level::SPLITS => None,
             Command::Seal => decode_seal(&mut r).ok().map(Self::Seal),
             Command::Unseal => r.u64().ok().map(Self::Unseal),
             _ => None,
@@ -75,14 +75,12 @@ impl SealStep {
 
 impl PartitionMachine {
     /// The seal, while the state has one.
-    #[doc(hidden)]
     #[inline]
     pub fn seal(&self) -> Option<Seal> {
         self.split.seal
     }
 
     /// Whether the state has the seal of this split, and its store has enough stripes.
-    #[doc(hidden)]
     pub fn can_divide(&self, division: &Division) -> bool {
         self.seal().is_some_and(|seal| seal.number == division.number)
             && self.store.stripes().is_multiple_of(division.factor)
@@ -90,7 +88,6 @@ impl PartitionMachine {
 
     /// The first states of the children, in the order of their slots; none unless the state [can be divided](Self::can_divide).
     /// The time does not depend on the number of keys.
-    #[doc(hidden)]
     pub fn divide(mut self, division: &Division) -> Vec<Self> {
         if !self.can_divide(division) {
             return Vec::new();

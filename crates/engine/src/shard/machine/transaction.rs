@@ -15,19 +15,17 @@ use super::{
     locate_key, parse,
 };
 pub(in crate::shard) use dry_run::{LongTry, TryRequest};
-use ringfort_resp::internal::DISCARDED;
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, DISCARDED, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_store::{
     ApplyContext, ExpiredKey, KeyLocation, Name, ReadContext, Store, Task, VALUE_BYTES_MAX,
 };
+use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
-use ringfort_wire::internal::Sequence;
-use ringfort_wire::internal::reports::Publishes;
-use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::NO_SCRIPT;
 use ringfort_wire::transaction::Commands;
+use ringfort_wire::{Sequence, level};
 pub(super) use run::COMMAND_STEPS;
 use run::Run;
 
@@ -185,7 +183,7 @@ impl PartitionMachine {
                     return Err(error);
                 }
                 true if command.is_function_call()
-                    && self.level >= level::internal::FUNCTIONS_IN_EXEC
+                    && self.level >= level::FUNCTIONS_IN_EXEC
                     && self.lacks_functions(&body) =>
                 {
                     return Err(OUTDATED);
@@ -259,7 +257,7 @@ pub(super) fn apply_one(
     steps: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Option<Task> {
-    // From `level::internal::UNDO` on this is never true, because the command that passes the limit aborts the transaction.
+    // From `level::UNDO` on this is never true, because the command that passes the limit aborts the transaction.
     let is_overdrawn = bytes_max < store.logical_bytes();
     if !is_overdrawn && !store.is_importing() && apply_fast_set(store, location, context, command) {
         reply.ok();

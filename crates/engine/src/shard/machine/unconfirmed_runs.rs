@@ -9,7 +9,7 @@
 use super::stamps::time_us;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::hub::CHANNEL_CLASSES;
-use ringfort_wire::internal::{Sequence, Stamp};
+use ringfort_wire::{Sequence, Stamp};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -50,7 +50,7 @@ struct Run {
     classes: u64,
 }
 
-/// Empty below [`MESSAGE_GAPS`](ringfort_wire::level::internal::MESSAGE_GAPS).
+/// Empty below [`MESSAGE_GAPS`](ringfort_wire::level::MESSAGE_GAPS).
 #[derive(Debug, Default)]
 pub(super) struct UnconfirmedRuns {
     /// By number first, so that the oldest run is at the front.

@@ -1,6 +1,6 @@
 //! Ends a script or an EXEC, here called a *run*, at a limit that Redis does not have, and undoes its writes.
 //!
-//! From [`level::internal::UNDO`] on, the store keeps an undo log during every logged run. The limits are checked after each
+//! From [`level::UNDO`] on, the store keeps an undo log during every logged run. The limits are checked after each
 //! command, and the budget of work also between the slices of a long command.
 //!
 //! # Invariants
@@ -149,7 +149,7 @@ impl PartitionMachine {
     /// Opens the undo log for a logged run, if the feature level has one.
     #[inline]
     pub(super) fn begin_run(&mut self) {
-        if self.level >= level::internal::UNDO {
+        if self.level >= level::UNDO {
             self.bytes_before_run = self.store.logical_bytes();
             self.store.undo_begin();
         }
@@ -158,7 +158,7 @@ impl PartitionMachine {
     /// Keeps the writes of a logged run that has ended within its first slices.
     #[inline]
     pub(super) fn commit_run(&mut self) {
-        if self.level >= level::internal::UNDO {
+        if self.level >= level::UNDO {
             self.store.undo_commit();
         }
     }

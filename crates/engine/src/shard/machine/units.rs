@@ -10,8 +10,7 @@
 
 use super::{PartitionMachine, Turns};
 use crate::shard::recording::{Recording, RecordingAccount};
-use ringfort_store::Name;
-use ringfort_store::internal::EffectLog;
+use ringfort_store::{EffectLog, Name};
 use ringfort_wire::distributed::{AttemptId, Decision};
 use ringfort_wire::feed::{RecordedEntry, UnitKind};
 use std::sync::Arc;

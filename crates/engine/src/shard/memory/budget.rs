@@ -104,7 +104,7 @@ impl Budget {
 
     /// Takes the settings of `node`, which has `workers` workers, from the map.
     pub(crate) fn follow_map(&self, map: &ClusterMap, node: &NodeId, workers: u16) {
-        self.set(share(map), budget::internal::of_members(map), node, workers);
+        self.set(share(map), budget::of_members(map), node, workers);
     }
 
     pub(in crate::shard) fn set(

@@ -10,7 +10,7 @@ use super::{Change, push_evictions};
 use crate::shard::raft::TICK_MS;
 use crate::shard::write_queue::Batch;
 use crate::shard::{Group, Machine, Origin};
-use ringfort_store::{Policy, internal::HandMove};
+use ringfort_store::{HandMove, Policy};
 use ringfort_wire::entry::EntryBuilder;
 
 /// The fixed-point unit in which parts of a key are carried from one move of the hand to the next.

@@ -75,7 +75,7 @@ impl Group {
     pub(super) fn budget(&self) -> Option<Settings> {
         // The log's level counts too: a leader with an old map must not cut a large partition down to one share.
         let level = self.seats.level.max(self.machine.level());
-        let settings = self.memory.account.as_ref().filter(|_| level::internal::BUDGETS <= level)?.settings();
+        let settings = self.memory.account.as_ref().filter(|_| level::BUDGETS <= level)?.settings();
         (settings.bytes != 0).then_some(settings)
     }
 

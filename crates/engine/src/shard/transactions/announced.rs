@@ -13,8 +13,7 @@ use crate::shard::reads::READS_MAX;
 use crate::shard::scripts::KILLED;
 use crate::shard::{Group, Machine, Origin, Ports};
 use ringfort_ring::{PartitionId, Slot};
-use ringfort_wire::distributed::AttemptId;
-use ringfort_wire::internal::{Announcement, ExecutionState, HoldReport};
+use ringfort_wire::distributed::{Announcement, AttemptId, ExecutionState, HoldReport};
 use ringfort_wire::request::{SESSION_WINDOW, Status};
 use ringfort_wire::working::Overdue;
 use serde::{Deserialize, Serialize};
@@ -34,9 +33,13 @@ const SHOWN_MAX: usize = 8;
 pub struct ProxyScript {
     /// The script's SHA1, or the function's name.
     pub name: String,
+    /// Whether it is a function rather than a script.
     pub is_function: bool,
+    /// The client that has called it.
     pub client: String,
+    /// The number of slots that it holds.
     pub slots: u16,
+    /// How long it has been running.
     pub ms: u64,
 }
 

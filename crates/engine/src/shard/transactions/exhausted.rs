@@ -3,7 +3,7 @@
 //! A client may repeat such a script at once, through any proxy, with another text or other keys. So scripts are recognized by
 //! what they hold, and for a while get only a small part of the time. A change of the limits ends that.
 
-use ringfort_wire::internal::Announcement;
+use ringfort_wire::distributed::Announcement;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Slots in the whole cluster from which a script is *wide*. All wide scripts count as the same.
@@ -72,7 +72,7 @@ impl Failure {
 mod tests {
     use super::*;
     use crate::shard::machine::distributed::testing::{HOME, attempt};
-    use ringfort_wire::internal::ExecutionState;
+    use ringfort_wire::distributed::ExecutionState;
     use ringfort_wire::working::Overdue;
 
     fn script(slots: u16, age_ms: u64) -> Announcement {

@@ -3,23 +3,20 @@
 use crate::shard::{Group, Machine};
 use ringfort_ring::PartitionId;
 use ringfort_session::transaction_stats::PartitionStats;
-use ringfort_wire::internal::HoldName;
+use ringfort_wire::distributed::HoldName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The stuck slots of one partition, whose commands are refused because a transaction has held them for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StuckSlots {
-    #[doc(hidden)]
+    /// The partition.
     pub partition: PartitionId,
     /// The number of stuck slots in the partition.
-    #[doc(hidden)]
     pub slots: u64,
     /// A slot of the oldest stuck hold.
-    #[doc(hidden)]
     pub slot: u16,
     /// The home of that hold's transaction.
-    #[doc(hidden)]
     pub home: PartitionId,
     /// The log time at which that hold was granted, ms since 1970.
     pub(crate) since_ms: u64,

@@ -14,10 +14,9 @@ use crate::worker::Shared;
 use crate::worker::ports::PortTable;
 use crate::worker::totals::Totals;
 use ringfort_session::transaction_stats::PartitionStats;
-use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::request::DATABASES;
-use ringfort_wire::worker_stats::WorkerStats;
+use ringfort_wire::worker_stats::{WorkerReport, WorkerStats};
 
 /// Time after which the announcement is repeated along with the next heartbeats, µs.
 const REPEAT_US: u64 = 450_000;

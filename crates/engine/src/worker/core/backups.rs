@@ -14,7 +14,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::PartitionId;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
-use ringfort_wire::internal::split::{splits_of, without_splits};
+use ringfort_wire::map::split::{splits_of, without_splits};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -211,7 +211,7 @@ mod tests {
         fn note(
             &self,
             _: u16,
-            _: ringfort_store::internal::AppliedFlush,
+            _: ringfort_store::AppliedFlush,
             _: bool,
             _: &std::sync::Arc<ringfort_wire::ClusterMap>,
         ) {

@@ -3,8 +3,7 @@
 use super::groups::Groups;
 use crate::shard::raft::TICK_MS;
 use crate::worker::ports::PortTable;
-use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::{Fence, FenceStep};
+use ringfort_wire::following::{Change, Fence, FenceStep};
 use ringfort_wire::{GroupId, MetaChange};
 
 /// The map's fence, with the tick at which this worker first saw its latest renewal.

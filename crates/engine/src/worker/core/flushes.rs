@@ -2,7 +2,7 @@
 
 use super::Core;
 use crate::shard::Group;
-use ringfort_store::internal::AppliedFlush;
+use ringfort_store::AppliedFlush;
 use ringfort_wire::ClusterMap;
 use std::sync::Arc;
 

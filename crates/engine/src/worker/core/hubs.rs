@@ -73,8 +73,7 @@ impl Core {
         let splits = self.splits();
         let Some(hub_service) = &mut self.hub_service else { return };
         // The children of a sealed partition may already serve. A new leader may have a seal among its unapplied entries.
-        let can_split =
-            self.ports.map.as_ref().is_some_and(|map| map.feature_level >= level::internal::SPLITS);
+        let can_split = self.ports.map.as_ref().is_some_and(|map| map.feature_level >= level::SPLITS);
         let may_be_sealed =
             |group: &Group| group.is_sealed() || can_split && !group.raft().is_own_term_applied();
         let proven = |partition, leader_term| {

@@ -5,9 +5,9 @@ use crate::clock::Now;
 use crate::shard::Machine;
 use crate::worker::meta_vote::MetaVote;
 use crate::worker::node_lease::LeaseRequests;
-use ringfort_cluster::internal::restart_all;
+use ringfort_cluster::meta::restart_all;
 use ringfort_ring::NodeId;
-use ringfort_wire::internal::LeaseStep;
+use ringfort_wire::map::LeaseStep;
 use ringfort_wire::{GroupId, MetaChange};
 use std::sync::atomic::Ordering;
 

@@ -20,8 +20,8 @@ use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::{self, WireError};
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::many::ReadMany;
+use ringfort_wire::map::split::with_splits;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Request, RequestKind, Status};
 use ringfort_wire::{FrameKind, GroupId};
 
@@ -142,10 +142,8 @@ impl Core {
     /// one.
     fn open_session(&mut self, id: GroupId, submission: Submission<'_>) {
         let bound = u32::try_from(self.options.limits.reply_room_bytes / 4).unwrap_or(u32::MAX).to_le_bytes();
-        let has_bounds = self
-            .view
-            .map()
-            .is_some_and(|map| ringfort_wire::level::internal::REPLY_BOUNDS <= map.feature_level);
+        let has_bounds =
+            self.view.map().is_some_and(|map| ringfort_wire::level::REPLY_BOUNDS <= map.feature_level);
         let body = if has_bounds { &bound[..] } else { &[] };
         self.submit_write(id, OpKind::OpenSession, Submission { body, ..submission });
     }
@@ -329,7 +327,7 @@ pub(super) fn level_of(body: &[u8]) -> u16 {
     match body.database() {
         0 => level,
         1..16 => level.max(ringfort_wire::level::TRANSACTIONS),
-        _ => level.max(ringfort_wire::level::internal::UNSHARDED),
+        _ => level.max(ringfort_wire::level::UNSHARDED),
     }
 }
 

@@ -365,7 +365,7 @@ mod tests {
     use super::super::tests::{Still, start};
     use crate::clock::Clock as _;
     use crate::log::MemDisk;
-    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::samples::sample_map;
     use ringfort_ring::PartitionId;
     use ringfort_wire::distributed::{AttemptId, Step};
 

@@ -11,13 +11,12 @@ use crate::log::{Identity, Recovered, Standing};
 use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
-use ringfort_cluster::internal::leaders::Tiers;
-use ringfort_cluster::internal::reports_start_by_id;
+use ringfort_cluster::meta::leaders::Tiers;
+use ringfort_cluster::meta::reports_start_by_id;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
-use ringfort_wire::internal::LeaseStep;
-use ringfort_wire::internal::split::SplitStep;
-use ringfort_wire::map::DurabilityStep;
+use ringfort_wire::map::split::SplitStep;
+use ringfort_wire::map::{DurabilityStep, LeaseStep};
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 
 /// Most new replicas that the leaders of one worker seed with state at a time.

@@ -6,9 +6,8 @@ use crate::shard::{Machine, Origin, Submission};
 use ringfort_cluster::meta::Change;
 use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::internal::LeaseStep;
-use ringfort_wire::internal::split::SplitStep;
-use ringfort_wire::map::DurabilityStep;
+use ringfort_wire::map::split::SplitStep;
+use ringfort_wire::map::{DurabilityStep, LeaseStep};
 use ringfort_wire::{GroupId, MetaAnswer, MetaChange, level, settings};
 
 impl Core {
@@ -38,7 +37,7 @@ impl Core {
     fn check_level(&self, write: MetaChange) -> Result<MetaChange, String> {
         let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
         let is_durability = matches!(&write, MetaChange::Durability(_));
-        if leads && is_durability && self.shared.level() < level::internal::DURABILITY_CHANGES {
+        if leads && is_durability && self.shared.level() < level::DURABILITY_CHANGES {
             return Err("ERR run `ringfort upgrade --finish` before you change the durability".to_owned());
         }
         let (&MetaChange::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
@@ -170,7 +169,7 @@ fn checked(body: &[u8]) -> Result<MetaChange, String> {
         | MetaChange::Users(_)
         | MetaChange::Durability(DurabilityStep::Request { .. })) => Ok(write),
         MetaChange::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaChange::Set(pairs)),
-        MetaChange::Set(pairs) if ringfort_cluster::internal::addresses::is_sentinel_report(&pairs) => {
+        MetaChange::Set(pairs) if ringfort_cluster::meta::addresses::is_sentinel_report(&pairs) => {
             Ok(MetaChange::Set(pairs))
         }
         // The two operations are not a client's to send, and are refused as unknown settings.

@@ -26,7 +26,7 @@ use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Group, Machine, skip};
 use ringfort_cluster::meta::{MetaMachine, recover};
-use ringfort_wire::internal::is_stopped;
+use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange, QuarantineReport};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

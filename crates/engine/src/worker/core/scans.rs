@@ -9,7 +9,7 @@ use crate::worker::shared::View;
 use ringfort_proxy::scan::{Scan, ScanStep};
 use ringfort_resp::Cursor;
 use ringfort_ring::Slot;
-use ringfort_session::internal::HeldBytes;
+use ringfort_session::clients::HeldBytes;
 use ringfort_session::slab::Slab;
 use ringfort_session::{ClientCommand, Host as _, Ticket};
 use ringfort_wire::entry::OpKind;
@@ -41,13 +41,12 @@ pub(super) fn empty_batch(last: Slot) -> Vec<u8> {
     format!("*2\r\n${}\r\n{cursor}\r\n*0\r\n", cursor.len()).into_bytes()
 }
 
-/// Makes a leader with keys log an entry without effect if its log has not reached [`level::internal::SCAN_BOUNDS`], which the map has.
+/// Makes a leader with keys log an entry without effect if its log has not reached [`level::SCAN_BOUNDS`], which the map has.
 ///
 /// The format of a partition's cursors follows the level of its log, and only an entry raises that level. A partition
 /// that nobody writes to would otherwise keep its long cursors.
 pub(super) fn follow_level(group: &mut Group, map_level: u16, ports: &mut PortTable) {
-    let is_behind =
-        group.machine().level() < level::internal::SCAN_BOUNDS && level::internal::SCAN_BOUNDS <= map_level;
+    let is_behind = group.machine().level() < level::SCAN_BOUNDS && level::SCAN_BOUNDS <= map_level;
     if is_behind && group.takes_writes() && group.store().is_some_and(|store| store.logical_bytes() != 0) {
         let nothing = Submission::without_session(Origin::None, &[]);
         group.write(OpKind::Expire, nothing, ports);

@@ -3,7 +3,7 @@
 use super::Core;
 use crate::shard::memory;
 use crate::shard::scripts::ScriptSettings;
-use ringfort_wire::internal::SettingsReport;
+use ringfort_wire::settings::SettingsReport;
 
 impl Core {
     /// Reports on the settings of `epoch` or a later one. Leaders log them now instead of at a later tick.

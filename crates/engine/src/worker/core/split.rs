@@ -22,7 +22,7 @@ use crate::shard::raft::TICK_MS;
 use crate::worker::exchange::Item;
 use crate::worker::splits::{ChildMessage, ChildStep};
 use crate::worker::worker_of;
-use ringfort_wire::internal::split::{FACTOR_MAX, SplitStep};
+use ringfort_wire::map::split::{FACTOR_MAX, SplitStep};
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 use std::sync::Arc;
 

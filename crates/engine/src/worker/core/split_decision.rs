@@ -7,8 +7,8 @@ use crate::shard::raft::TICK_MS;
 use ringfort_cluster::meta::partitions_named;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::internal::split::SplitStep;
 use ringfort_wire::map::MapNode;
+use ringfort_wire::map::split::SplitStep;
 use std::collections::BTreeMap;
 
 /// Ticks after which an attempt is cancelled (1 s). Clients wait meanwhile.
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_decision_needs_this_attempts_report_from_every_members_folder() {
-        let mut map = ringfort_cluster::internal::samples::sample_map();
+        let mut map = ringfort_cluster::samples::sample_map();
         map.split_state_mut().number = 2;
         map.split_state_mut().announced = ringfort_ring::PartitionCount::new(128);
         let node = |at: usize| map.nodes[at].id.clone();

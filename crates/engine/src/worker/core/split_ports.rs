@@ -21,7 +21,7 @@ use ringfort_resp::{Command, Protocol, ScanArgs};
 use ringfort_ring::{PartitionId, Slot, unsharded_slot};
 use ringfort_session::Host as _;
 use ringfort_session::hub::HUB_CLIENT;
-use ringfort_wire::internal::split::children_of;
+use ringfort_wire::map::split::children_of;
 use ringfort_wire::request::Status;
 use ringfort_wire::{ClusterMap, GroupId};
 

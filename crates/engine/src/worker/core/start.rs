@@ -25,7 +25,7 @@ use crate::shard::{Group, GroupStart, Machine, Seats};
 use crate::worker::node_lease::NodeLease;
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::{Shared, View};
-use ringfort_cluster::internal::leaders::{Tier, Tiers};
+use ringfort_cluster::meta::leaders::{Tier, Tiers};
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
 use ringfort_wire::map::{MapGroup, MapSeat};

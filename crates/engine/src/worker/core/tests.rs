@@ -25,7 +25,7 @@ use crate::clock::Clock;
 use crate::log::{Disk, LastStop, LogOptions, MemDisk};
 use crate::shard::limits::Limits;
 use crate::shard::{Origin, Submission};
-use ringfort_cluster::internal::samples::sample_map;
+use ringfort_cluster::samples::sample_map;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame};
@@ -136,7 +136,7 @@ impl Clock for At {
 
 /// A map of the last feature level at which each node goes by its own clock.
 fn map_with_own_clocks() -> ClusterMap {
-    ClusterMap { feature_level: ringfort_wire::level::internal::MAJORITY_CLOCK - 1, ..sample_map() }
+    ClusterMap { feature_level: ringfort_wire::level::MAJORITY_CLOCK - 1, ..sample_map() }
 }
 
 fn at(boot_us: u64) -> Now {

@@ -7,8 +7,7 @@ use crate::clock::Now;
 use crate::shard::{Origin, Ports as _, Submission};
 use ringfort_resp::Command;
 use ringfort_session::Host as _;
-use ringfort_wire::distributed::{Step, step_of};
-use ringfort_wire::internal::Announcement;
+use ringfort_wire::distributed::{Announcement, Step, step_of};
 use ringfort_wire::request::Status;
 use ringfort_wire::{GroupId, WireError, level};
 
@@ -36,7 +35,7 @@ impl Core {
             return Ok(());
         }
         let Step::Try { exec, .. } = step else { return Err(WireError::Malformed("step of a transaction")) };
-        if self.view.map().is_none_or(|map| map.feature_level < level::internal::DISTRIBUTED) {
+        if self.view.map().is_none_or(|map| map.feature_level < level::DISTRIBUTED) {
             self.ports.reply(origin, Status::Refused(LEVEL_TOO_LOW));
         } else if let Some(is_after_queued) = self.provide_functions(id, origin, exec) {
             match self.groups.get_mut(id.0) {

@@ -7,8 +7,7 @@
 use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
-use ringfort_store::internal::MODULE_CLASS;
-use ringfort_store::{Change, Event, EventClass};
+use ringfort_store::{Change, Event, EventClass, MODULE_CLASS};
 use ringfort_wire::hub::{HubEvent, Topic};
 use ringfort_wire::settings::EventLetters;
 use std::collections::{BTreeMap, BTreeSet};

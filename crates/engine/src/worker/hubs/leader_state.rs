@@ -9,8 +9,8 @@ use crate::shard::{Group, Origin};
 use crate::worker::ports::PortTable;
 use ringfort_store::{Change, DATABASES, Event};
 use ringfort_wire::hub::HubEvent;
-use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::leads::LeaderTerm;
+use ringfort_wire::map::split::with_splits;
 
 /// The state that a leader keeps for hubs during one leader term.
 #[derive(Debug)]

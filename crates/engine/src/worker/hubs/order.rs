@@ -7,9 +7,8 @@ use super::sequencer::{Ready, Sequencer};
 use super::{AttachedHubs, HubRoute, HubService};
 use crate::worker::ports::PortTable;
 use ringfort_wire::hub::{HubEvent, HubRequest};
-use ringfort_wire::internal::Stamp;
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::level;
+use ringfort_wire::{Stamp, level};
 use std::rc::Rc;
 
 /// What [`HubRequest::Stamped`] has said of a message.
@@ -86,7 +85,7 @@ impl HubService {
     pub(super) fn follows_gap(&self, partition: u16, stamps: &[u8], ports: &PortTable) -> bool {
         let sequencer = self.leader_states.get(&partition).map(|leader| &leader.sequencer);
         // At a lower level, the missing run may be one that an earlier leader has delivered.
-        ports.map.as_ref().is_some_and(|map| map.feature_level >= level::internal::MESSAGE_GAPS)
+        ports.map.as_ref().is_some_and(|map| map.feature_level >= level::MESSAGE_GAPS)
             && sequencer.is_some_and(|sequencer| sequencer.follows_gap(stamps))
     }
 

@@ -3,7 +3,7 @@
 //! Only the lowest waiting run of a sequence is told, so a number that never comes does not disturb the order of later ones.
 //! A mistake here cannot reorder messages, because the subscribers' hubs compare the stamps themselves.
 
-use ringfort_wire::internal::{Sequence, Stamp};
+use ringfort_wire::{Sequence, Stamp};
 use std::collections::BTreeMap;
 
 /// How long a run waits for an earlier one that no hub has announced, µs.

@@ -4,8 +4,7 @@
 
 use super::{LARGE_READ_BYTES, Shell};
 use crate::worker::ports::{LINK_BYTES_KEPT, PEER_BYTES_MAX};
-use ringfort_net::internal::{LinkHandler, OutgoingLink};
-use ringfort_net::link::Link;
+use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use std::io;

@@ -2,8 +2,7 @@
 
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::Clock as _;
-use ringfort_net::internal::{LinkHandler, OutgoingLink};
-use ringfort_net::link::Link;
+use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
 use ringfort_ring::NodeId;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::{Channel, HelloAck};

@@ -13,7 +13,7 @@ use ringfort_proxy::server::NewWorker;
 use ringfort_session::clients::ConnectionPermit;
 use ringfort_session::meta_requests::TOO_MANY;
 use ringfort_wire::MetaAnswer;
-use ringfort_wire::internal::SettingsReport;
+use ringfort_wire::settings::SettingsReport;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -68,7 +68,6 @@ impl Inbox {
     }
 
     /// Asks the worker whether its replicas follow the settings of `epoch`.
-    #[doc(hidden)]
     pub fn ask_settings(&self, epoch: u64) -> oneshot::Receiver<SettingsReport> {
         let (sender, report) = oneshot::channel();
         self.push(Input::Settings(epoch, sender));
@@ -76,7 +75,6 @@ impl Inbox {
     }
 
     /// Hands the worker its part of the node's proxy.
-    #[doc(hidden)]
     pub fn start_proxy(&self, worker: NewWorker) {
         self.push_for_proxy(ProxyInput::Start(worker));
     }
@@ -100,7 +98,6 @@ impl Inbox {
     }
 
     /// Whether the worker has seen [`Input::Leave`] or [`Input::Stop`], and has no blocking pop or put-back in flight.
-    #[doc(hidden)]
     pub fn are_pops_done(&self) -> bool {
         self.are_pops_done.load(Ordering::Acquire)
     }

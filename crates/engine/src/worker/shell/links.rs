@@ -35,10 +35,13 @@ pub(super) struct Connection {
 /// A link whose handshake is done, on its way to its worker.
 #[derive(Debug)]
 pub struct AcceptedLink {
+    /// The connection.
     pub link: DetachedLink,
+    /// What the link carries.
     pub channel: Channel,
     /// The newest feature level that the other side knows.
     pub level: u16,
+    /// The link's share of the node's limit on links.
     pub permit: LinkPermit,
 }
 

@@ -1,7 +1,7 @@
 //! Estimates the time that a worker loses to retransmissions, from the kernel's counters of its links to other nodes.
 
 use super::Shell;
-use ringfort_net::internal::SentSegments;
+use ringfort_net::SentSegments;
 use std::collections::BTreeMap;
 
 /// Time between two samples, each of which takes a system call for every link.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::internal::{LinkHandler, OutgoingLink};
+use crate::link::{LinkHandler, OutgoingLink};
 use ringfort_wire::hello::Channel;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 

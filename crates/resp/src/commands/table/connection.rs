@@ -1,7 +1,7 @@
 //! The rows of the commands that manage a connection.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::internal::NEWER_ACL_NAMES;
+use crate::level::NEWER_ACL_NAMES;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Auth, "auth", -2, Scope::Connection)

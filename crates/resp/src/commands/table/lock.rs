@@ -1,7 +1,7 @@
 //! The rows of the commands on locks, which Redis does not have.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::internal::LOCKS;
+use crate::level::LOCKS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::LockAcquire, "lock.acquire", -4, Scope::Slot)

@@ -28,11 +28,10 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::internal::{
+use crate::level::{
     DISTRIBUTED, IMPORT_PLACES, IMPORTS, LONG_HOLDS, MESSAGE_GAPS, MESSAGE_ORDER, ONE_MOMENT, SCRIPT_TIME,
-    SORT_PATTERNS, SPLITS,
+    SCRIPTS, SORT_PATTERNS, SPLITS, TRANSACTIONS,
 };
-use crate::level::{SCRIPTS, TRANSACTIONS};
 
 const GROUPS: &[&[CommandSpec]] = &[
     bitmap::ROWS,

@@ -4,7 +4,7 @@
 //! the rights `%R~` and `%W~` depend on that.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::internal::JSON_AND_BLOOM;
+use crate::level::JSON_AND_BLOOM;
 
 type Flags = &'static [&'static str];
 

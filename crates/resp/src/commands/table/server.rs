@@ -1,8 +1,7 @@
 //! The rows of the server management commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::TRANSACTIONS;
-use crate::level::internal::{SERVER_COMMANDS, USERS};
+use crate::level::{SERVER_COMMANDS, TRANSACTIONS, USERS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Acl, "acl", -2, Scope::Connection)
@@ -388,7 +387,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(N) in the background where N is the bytes held"),
             row(Command::Ringfort, "ringfort|disconnect", 3, Scope::Connection)
                 .flags(&["admin", "noscript", "stale"])
-                .level(crate::level::internal::CLUSTER_QUERIES)
+                .level(crate::level::CLUSTER_QUERIES)
                 .about("server", "0.5.0", "Close the connections of a user on all nodes and proxies")
                 .complexity("O(N) where N is the number of connections")
                 .arguments("username:string"),
@@ -399,7 +398,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("node:string"),
             row(Command::Ringfort, "ringfort|events", -2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(crate::level::internal::EVENTS)
+                .level(crate::level::EVENTS)
                 .about("server", "0.5.0", "Get the events that this process keeps as JSON")
                 .complexity("O(N) where N is the number of events")
                 .arguments("since-ms:integer?"),
@@ -459,7 +458,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("count:integer?"),
             row(Command::Ringfort, "ringfort|top", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "stale"])
-                .level(crate::level::internal::CLUSTER_QUERIES)
+                .level(crate::level::CLUSTER_QUERIES)
                 .about("server", "0.5.0", "Get the busiest keys and clients of the whole cluster as JSON")
                 .complexity("O(N) where N is the number of connections"),
             row(Command::Ringfort, "ringfort|transfer", 4, Scope::Connection)

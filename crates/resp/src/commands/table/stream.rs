@@ -2,8 +2,7 @@
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::commands::keyword::Keyword;
-use crate::level::SCRIPTS;
-use crate::level::internal::REDIS_8_COMMANDS;
+use crate::level::{REDIS_8_COMMANDS, SCRIPTS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::XAck, "xack", -4, Scope::Slot)

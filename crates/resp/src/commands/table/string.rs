@@ -1,7 +1,7 @@
 //! The rows of the string commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::internal::{REDIS_8_COMMANDS, STRING_CONDITIONS};
+use crate::level::{REDIS_8_COMMANDS, STRING_CONDITIONS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Append, "append", 3, Scope::Slot)

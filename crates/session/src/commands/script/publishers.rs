@@ -54,7 +54,7 @@ impl Publishers {
 
 /// Whether the cluster stamps messages.
 fn orders_messages(host: &dyn Host) -> bool {
-    host.map().is_some_and(|map| map.feature_level >= level::internal::MESSAGE_ORDER)
+    host.map().is_some_and(|map| map.feature_level >= level::MESSAGE_ORDER)
 }
 
 impl Session {

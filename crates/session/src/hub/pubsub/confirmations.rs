@@ -5,8 +5,7 @@ use crate::hub::{Hub, HubClients};
 use core::mem::take;
 use ringfort_ring::Slot;
 use ringfort_wire::hub::{Numbers, Topic, channel_class};
-use ringfort_wire::internal::Stamp;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, Stamp, level};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -25,7 +24,7 @@ pub(in crate::hub) struct Confirmations {
 
 impl Confirmations {
     pub(in crate::hub) fn follow_level(&mut self, map: &ClusterMap) {
-        self.has_level = map.feature_level >= level::internal::MESSAGE_GAPS;
+        self.has_level = map.feature_level >= level::MESSAGE_GAPS;
     }
 
     pub(in crate::hub) fn add(&mut self, stamps: Arc<[u8]>, now_us: u64) {

@@ -5,7 +5,7 @@
 
 use crate::hub::{Hub, HubClients};
 use ringfort_wire::hub::Numbers;
-use ringfort_wire::internal::{Sequence, Stamp};
+use ringfort_wire::{Sequence, Stamp};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

@@ -11,7 +11,7 @@ use crate::commands::pubsub::{Message, Stamped};
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
 use ringfort_wire::hub::HubRequest;
-use ringfort_wire::internal::{Sequence, Stamp};
+use ringfort_wire::{Sequence, Stamp};
 use std::collections::BTreeMap;
 
 /// A client, and the position of its message among all that have waited.

@@ -12,12 +12,10 @@ use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
 use crate::link::Failure;
 use crate::session::audit::{flush_event, record_unknown};
 use crate::slab::Slab;
-use ringfort_resp::internal::ErrorClass;
-use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_resp::{ErrorClass, Protocol, ReplyWriter};
 use ringfort_ring::slot_of;
-use ringfort_wire::carried;
+use ringfort_wire::carried::{self, reports};
 use ringfort_wire::hub::{HubRequest, Numbers, Topic};
-use ringfort_wire::internal::reports;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Chooses the partition through which a channel's messages go.
 //!
-//! Messages of two leaders reach a hub on different links, in any order. So from [`level::internal::PUBLISH_PARTITION`] on, every PUBLISH
+//! Messages of two leaders reach a hub on different links, in any order. So from [`level::PUBLISH_PARTITION`] on, every PUBLISH
 //! goes through the last partition. Below that level it goes by its channel's slot, as SPUBLISH always does.
 //!
 //! Processes learn of the new level at different times, and the switch must not lose, repeat or reorder a message:
@@ -126,7 +126,7 @@ impl Hub {
 
     /// Adopts a map's feature level. A hub whose first map has the level has nothing to switch.
     pub(in crate::hub) fn follow_level(&mut self, map: &ClusterMap, is_first_map: bool) {
-        match level::internal::PUBLISH_PARTITION <= map.feature_level {
+        match level::PUBLISH_PARTITION <= map.feature_level {
             true if is_first_map => self.routing.stage = Stage::LastPartition,
             true => self.start_switch(),
             false => {}

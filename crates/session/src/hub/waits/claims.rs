@@ -13,11 +13,10 @@ use crate::slab::Slab;
 use crate::{Session, Ticket};
 use core::mem::take;
 use core::ops::Range;
-use ringfort_resp::internal::ErrorClass;
-use ringfort_resp::{Command, Protocol, Value, lock, reply};
+use ringfort_resp::{Command, ErrorClass, Protocol, Value, lock, reply};
 use ringfort_ring::Slot;
-use ringfort_wire::internal::{EXPIRING, KeyExpiry, take_key_expiry};
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::{EXPIRING, KeyExpiry, take_key_expiry};
 
 /// The client in whose name a host executes [`InternalCommand`]s; no [`Slab`] has this key.
 pub const HUB_CLIENT: u64 = 0;
@@ -162,7 +161,6 @@ impl Hub {
     }
 
     /// Like [`Hub::has_claims`], but only for the claims that may need a put-back, and for the put-backs.
-    #[doc(hidden)]
     pub fn has_pops(&self) -> bool {
         let claims = &self.waits.claims;
         !claims.refused.is_empty() || claims.in_flight.values().any(Purpose::is_pop)

@@ -2,7 +2,7 @@
 
 use super::{Waiter, Waits};
 use crate::commands::blocking::{Goal, Timeout};
-use ringfort_resp::internal::read_only_error;
+use ringfort_resp::read_only_error;
 use ringfort_wire::ClusterMap;
 
 /// Redis gives this class of error to the blocked clients of a primary that becomes a replica.

@@ -220,7 +220,7 @@ fn a_client_that_says_readonly_is_told_the_followers() {
 
 #[test]
 fn waitaof_counts_disks_only_when_writes_are_on_them() {
-    for (mut host, level) in [(proxy(), level::internal::SYNC_REPORTS - 1), (node(), level::NEWEST)] {
+    for (mut host, level) in [(proxy(), level::SYNC_REPORTS - 1), (node(), level::NEWEST)] {
         host.map.as_mut().unwrap().feature_level = level;
         assert!(
             reply(&host, "WAITAOF 1 1 0").starts_with("-ERR WAITAOF cannot be used when numlocal is set")
@@ -481,7 +481,7 @@ fn a_pop_whose_timeout_is_out_of_range_only_by_this_clock_reaches_no_partition()
 
 #[test]
 fn modules_are_listed_from_their_level_on() {
-    let (mut host, needed) = (proxy(), level::internal::JSON_AND_BLOOM);
+    let (mut host, needed) = (proxy(), level::JSON_AND_BLOOM);
     for level in [needed - 1, needed] {
         host.map.as_mut().unwrap().feature_level = level;
         for command in ["MODULE LIST", "HELLO 3", "INFO modules"] {

@@ -1,7 +1,7 @@
 //! What sessions do while the memory of all clients is short.
 
 use super::*;
-use crate::internal::{ClientMemory, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
+use crate::clients::{ClientMemory, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
 use std::sync::Arc;
 
 const HELD_MAX: usize = 16 << 20;

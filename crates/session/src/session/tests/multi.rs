@@ -195,7 +195,7 @@ fn the_keys_of_a_read_over_two_slots_are_tracked() {
 #[test]
 fn documents_and_filters_enter_no_transaction_below_their_level() {
     let mut host = proxy();
-    host.map.as_mut().unwrap().feature_level = level::internal::JSON_AND_BLOOM - 1;
+    host.map.as_mut().unwrap().feature_level = level::JSON_AND_BLOOM - 1;
     let refusal = format!("-{}\r\n", crate::dispatch::LEVEL_TOO_LOW);
     for command in ["BF.ADD a x", "JSON.GET a", "JSON.MSET a $ 1 b $ 2"] {
         assert_eq!(reply(&host, command), refusal);
@@ -210,7 +210,7 @@ fn documents_and_filters_enter_no_transaction_below_their_level() {
 #[test]
 fn restore_of_a_document_names_the_upgrade_and_aborts_no_transaction() {
     let mut host = proxy();
-    host.map.as_mut().unwrap().feature_level = level::internal::JSON_AND_BLOOM - 1;
+    host.map.as_mut().unwrap().feature_level = level::JSON_AND_BLOOM - 1;
     // The session does not verify the checksum.
     let restore = r#"RESTORE k 0 "\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x011\x00\x09\x00checksum""#;
     let refusal = format!("-{}\r\n", crate::commands::modules::NOT_RESTORED);

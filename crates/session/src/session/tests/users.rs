@@ -444,7 +444,7 @@ fn costly_patterns_hold_up_no_worker() {
 
 #[test]
 fn a_rule_that_older_processes_cannot_read_needs_its_level() {
-    let needed = level::internal::NEWER_ACL_NAMES;
+    let needed = level::NEWER_ACL_NAMES;
     let mut map = Pair::with_user("+@all").host.map.take().unwrap();
     for rule in ["+arcount", "(-@array)", "-xdelex", "+increx|k"] {
         let request = Request::Set("u".to_owned(), vec![rule.to_owned()]);

@@ -104,7 +104,7 @@ fn a_limit_refuses_all_items() {
     for (options, limit) in [("1 EXPANSION 1", Limit::Layers), ("1000 EXPANSION 32768", Limit::Value)] {
         let mut session = Session::of_tag();
         // From the next level on, a layer that is too large gets less capacity instead.
-        session.store.set_level(level::internal::LARGE_INPUTS - 1);
+        session.store.set_level(level::LARGE_INPUTS - 1);
         session.run(&format!("BF.RESERVE {{t}} 0.001 {options}"));
         let digest = session.store.digest();
         assert!(

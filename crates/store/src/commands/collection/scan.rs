@@ -57,22 +57,18 @@ pub(crate) fn scan(
     // A logged command must reply as older replicas do. Below level `SCRIPTS`, NOVALUES is a syntax error; below
     // `COMMAND_CORRECTIONS`, it is ignored for a hash with expiring fields.
     let is_at_level = |level| !reader.is_logged() || level <= reader.store().level;
-    let (knows_flag, has_timed_flag) = (
-        command == Command::HScan && is_at_level(level::SCRIPTS),
-        is_at_level(level::internal::COMMAND_CORRECTIONS),
-    );
+    let (knows_flag, has_timed_flag) =
+        (command == Command::HScan && is_at_level(level::SCRIPTS), is_at_level(level::COMMAND_CORRECTIONS));
     let without_flag = knows_flag.then(|| without_novalues(args)).flatten();
     let (args, has_values) = (without_flag.as_deref().unwrap_or(args), without_flag.is_none());
     // As in Redis, only a bad cursor is reported before the key is looked up.
-    if is_at_level(level::internal::SCAN_BOUNDS) {
+    if is_at_level(level::SCAN_BOUNDS) {
         check_cursor(args)?;
     }
     let has_noscores = || args.iter().skip(1).step_by(2).any(|word| word.eq_ignore_ascii_case(b"noscores"));
     match ScanArgs::parse_of_elements(args) {
         Err(error @ ScanError::Cursor) => return Err(error.into()),
-        Err(_)
-            if command == Command::ZScan && is_at_level(level::internal::NEWER_OPTIONS) && has_noscores() =>
-        {
+        Err(_) if command == Command::ZScan && is_at_level(level::NEWER_OPTIONS) && has_noscores() => {
             return Err(CommandError::newer_option(b"noscores"));
         }
         _ => {}

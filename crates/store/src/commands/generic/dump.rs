@@ -297,7 +297,7 @@ pub(crate) fn open_stream(payload: &[u8], level: u16) -> Option<(Parts<'_>, Stre
 
 /// Makes a payload reject the backlens that older replicas of a partition at `level` reject.
 fn for_level(mut parts: Parts<'_>, level: u16) -> Parts<'_> {
-    parts.take_short_backlens(level >= level::internal::LISTPACK_WIDTHS);
+    parts.take_short_backlens(level >= level::LISTPACK_WIDTHS);
     parts
 }
 
@@ -311,10 +311,10 @@ async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
     let feature_level = inputs.look(|reader| reader.store().level);
-    if feature_level < level::internal::RDB_LOADING {
+    if feature_level < level::RDB_LOADING {
         return decode(Parts::new(payload, PART_BYTES_MAX)?, inputs, call).await;
     }
-    if feature_level >= level::internal::JSON_AND_BLOOM
+    if feature_level >= level::JSON_AND_BLOOM
         && let Ok(parts) = Parts::extended(payload, PART_BYTES_MAX)
         && let Some(fields) = FieldReader::of(&parts)
     {

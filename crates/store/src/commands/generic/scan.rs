@@ -20,7 +20,7 @@ use crate::{
     task::{BYTES_PER_STEP, PARSED_BYTES_PER_STEP},
 };
 
-/// Maximum number of calls in which a logged SCAN below [`level::internal::SCAN_BOUNDS`] covers one slot, whatever its COUNT.
+/// Maximum number of calls in which a logged SCAN below [`level::SCAN_BOUNDS`] covers one slot, whatever its COUNT.
 const SLOT_CALLS_MAX: usize = 256;
 
 /// Steps of work, a few milliseconds, after which a SCAN ends early. Only long keys or a heavily backtracking pattern
@@ -45,7 +45,7 @@ pub(super) const SEGMENT_STEPS: usize = 32 * KEY_STEPS;
 /// converts them from and to their [`CursorFormat`]. In an unsharded database the cursor is a position without a slot,
 /// which is short enough as it is.
 pub(crate) fn scan(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    if !reader.is_logged() || level::internal::SCAN_BOUNDS <= reader.store().level {
+    if !reader.is_logged() || level::SCAN_BOUNDS <= reader.store().level {
         check_cursor(args)?;
     }
     let args = ScanArgs::parse(args)?;
@@ -88,7 +88,7 @@ fn batch<'a>(
     let mut start = cursor.position();
     // Below feature level `SCAN_BOUNDS`, a logged SCAN must reply as older replicas do: without a limit on its steps, and with
     // more than `count` keys of a large slot.
-    let is_before_bounds = reader.is_logged() && store.level < level::internal::SCAN_BOUNDS;
+    let is_before_bounds = reader.is_logged() && store.level < level::SCAN_BOUNDS;
     let (steps_max, calls_max) =
         if is_before_bounds { (usize::MAX, SLOT_CALLS_MAX) } else { (SCAN_STEPS_MAX, usize::MAX) };
     let is_sharded = store.implied_tags().only_slot(reader.database).is_none();
@@ -228,7 +228,7 @@ pub(crate) fn slot_count(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
 }
 
 /// `CLUSTER GETKEYSINSLOT slot count`: up to `count` keys of the slot, sorted. They are the first ones in byte order,
-/// except that from [`level::internal::SCAN_BOUNDS`] on those of a slot with more than 65,536 keys are chosen by their hashes.
+/// except that from [`level::SCAN_BOUNDS`] on those of a slot with more than 65,536 keys are chosen by their hashes.
 pub(crate) fn slot_keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [_, slot, count] = args else { return Err(CommandError::Arity("cluster|getkeysinslot")) };
     let slot = parse_i64(slot).ok_or(CommandError::NotInteger)?;

@@ -7,12 +7,11 @@
 use core::{cmp::Ordering, ops::Range};
 
 use ringfort_rdb::Texts;
-use ringfort_resp::internal::SORT_IN_SCRIPT;
-pub(crate) use ringfort_resp::internal::SortPattern as Pattern;
+use ringfort_resp::SORT_IN_SCRIPT;
+pub(crate) use ringfort_resp::SortPattern as Pattern;
 use ringfort_resp::reply::{self, Item, Scalar};
 use ringfort_resp::{Command, ReplyWriter, level};
-use ringfort_ring::Slot;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{ImpliedTags, Slot};
 
 use crate::{
     MADE_BYTES_MAX, Store,
@@ -152,7 +151,7 @@ impl<'a> Query<'a> {
 
     /// Refuses an option that the replicas of an older feature level do not know.
     fn known_at(self, level: u16) -> Result<Self, CommandError> {
-        let is_unknown = self.is_in_script && level < level::internal::RESULT_CORRECTIONS;
+        let is_unknown = self.is_in_script && level < level::RESULT_CORRECTIONS;
         if is_unknown { Err(CommandError::Syntax) } else { Ok(self) }
     }
 
@@ -417,7 +416,7 @@ mod tests {
              RPUSH l b a -> :2
              SORT l in-script BY _ -> *2|$1|b|$1|a",
         );
-        session.store.set_level(ringfort_resp::level::internal::RESULT_CORRECTIONS - 1);
+        session.store.set_level(ringfort_resp::level::RESULT_CORRECTIONS - 1);
         session.script("SORT s in-script BY _ -> -ERR syntax error");
     }
 

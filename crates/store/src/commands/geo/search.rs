@@ -80,10 +80,7 @@ pub(crate) fn search_and_store(
 /// option from a key or a member.
 fn refuse_polygon(args: &[&[u8]], level: u16) -> Done {
     let has = |word: &str| args.iter().any(|arg| ringfort_resp::commands::is_option(arg, word));
-    if level >= level::internal::NEWER_OPTIONS
-        && has("bypolygon")
-        && !["m", "km", "ft", "mi"].into_iter().any(has)
-    {
+    if level >= level::NEWER_OPTIONS && has("bypolygon") && !["m", "km", "ft", "mi"].into_iter().any(has) {
         return Err(CommandError::newer_option(b"bypolygon"));
     }
     Ok(())

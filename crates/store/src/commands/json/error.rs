@@ -1,6 +1,6 @@
 //! The errors of JSON commands. Unlike Redis's, each starts with a code.
 
-use ringfort_json::internal::Error;
+use ringfort_json::Error;
 
 use super::{read::RESP_DEPTH_MAX, set::WRITTEN_BYTES_MAX};
 use crate::{Limit, error::CommandError};

@@ -3,7 +3,7 @@
 //! Matches that take too long to count are only estimated: a bound for them is often the largest document, and would evict
 //! keys for nothing. If the write adds more, eviction catches up with the next entry, as it does after a script.
 
-use ringfort_json::internal::{DOCUMENT_BYTES_MAX, Matcher, Node, Path, Syntax, at_once, stored_len_max};
+use ringfort_json::{DOCUMENT_BYTES_MAX, Matcher, Node, Path, Syntax, at_once, stored_len_max};
 use ringfort_resp::Command;
 
 /// Most bytes by which a number grows.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_json::internal::{
+use ringfort_json::{
     Budget, Document, Error, Format, Matcher, Node, Number, Numbers, Printer, Syntax, Type, is_equal, parse,
 };
 use ringfort_resp::{Command, Protocol};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_json::internal::{
+use ringfort_json::{
     Budget, Change, Document, Edits, Error, Matcher, Meaning, Node, Path, Type, check_prefixes, parse,
 };
 use ringfort_resp::Command;

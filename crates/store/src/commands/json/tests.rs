@@ -3,8 +3,9 @@
 mod limits;
 mod model;
 
-use ringfort_json::internal::{Meaning, PathOptions};
-use ringfort_resp::{Command, Protocol, level::internal::RESULT_CORRECTIONS};
+use ringfort_json::{Meaning, PathOptions};
+use ringfort_resp::level::RESULT_CORRECTIONS;
+use ringfort_resp::{Command, Protocol};
 
 use crate::commands::testing::Session;
 

@@ -1,6 +1,6 @@
 //! The JSON commands that change or remove existing values.
 
-use ringfort_json::internal::{
+use ringfort_json::{
     Budget, Change, Document, Edits, Error, Format, IntegerArrays, Matcher, Meaning, Node, Number, Operation,
     Path, Type, check_prefixes, parse, parse_elements,
 };
@@ -91,7 +91,7 @@ async fn change_and_count(
 }
 
 /// Executes an [`Update`]: one answer for each match, or for a legacy path that of the last match of the right type.
-/// `is_corrected` says whether the feature level has [`RESULT_CORRECTIONS`](ringfort_resp::level::internal::RESULT_CORRECTIONS).
+/// `is_corrected` says whether the feature level has [`RESULT_CORRECTIONS`](ringfort_resp::level::RESULT_CORRECTIONS).
 pub(super) async fn update(
     context: &mut Context<'_>,
     root: Option<Node<'_>>,

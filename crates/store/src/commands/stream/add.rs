@@ -57,7 +57,7 @@ impl Options {
                     options.limit = Some(parse(limit)?.try_into().map_err(|_| StreamError::NegativeLimit)?);
                     *args = rest;
                 }
-                _ if level >= level::internal::REDIS_8_COMMANDS
+                _ if level >= level::REDIS_8_COMMANDS
                     && options.policy.is_none()
                     && let Some(policy) = Policy::parse(word) =>
                 {
@@ -65,7 +65,7 @@ impl Options {
                 }
                 _ if !is_add => return Err(CommandError::Syntax),
                 _ if is_option(word, "nomkstream") => options.needs_stream = true,
-                _ if level >= level::internal::NEWER_OPTIONS
+                _ if level >= level::NEWER_OPTIONS
                     && (word.eq_ignore_ascii_case(b"idmp") || word.eq_ignore_ascii_case(b"idmpauto")) =>
                 {
                     return Err(CommandError::newer_option(word));

@@ -99,7 +99,7 @@ impl Terms {
         pace: &mut Pace,
     ) -> Done {
         // Below this level, the entries that do not fit are left out of the reply and stay with their consumers.
-        if self.level < level::internal::COMMAND_CORRECTIONS {
+        if self.level < level::COMMAND_CORRECTIONS {
             return Ok(());
         }
         let mut bytes = 0;

@@ -95,10 +95,10 @@ pub(super) fn xgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     }
 }
 
-/// Returns a pending entry's delivery count after one more delivery. From [`level::internal::COMMAND_CORRECTIONS`] on it stops at the highest
+/// Returns a pending entry's delivery count after one more delivery. From [`level::COMMAND_CORRECTIONS`] on it stops at the highest
 /// integer of a reply, as in Redis 8.8, whose XNACK FATAL marks an entry with that count.
 pub(super) fn count_delivery(deliveries: u64, level: u16) -> u64 {
-    let is_highest = deliveries >= i64::MAX as u64 && level >= level::internal::COMMAND_CORRECTIONS;
+    let is_highest = deliveries >= i64::MAX as u64 && level >= level::COMMAND_CORRECTIONS;
     deliveries.wrapping_add(u64::from(!is_highest))
 }
 
@@ -117,7 +117,7 @@ impl<'a> Position<'a> {
     /// The group's count of entries read. As in Redis 8, it is at most the number of entries ever added, because the
     /// group's lag would otherwise be negative.
     fn entries_read_of(&self, stream: &Stream, level: u16) -> Option<u64> {
-        let max = if level < level::internal::COMMAND_CORRECTIONS { u64::MAX } else { stream.entries_added };
+        let max = if level < level::COMMAND_CORRECTIONS { u64::MAX } else { stream.entries_added };
         self.entries_read.map(|read| read.min(max))
     }
 

@@ -211,7 +211,7 @@ struct Builder {
 
 impl Builder {
     async fn add_all(&mut self, mut pieces: StreamPieces<'_>, pace: &mut Pace) -> Done {
-        pieces.derive_entries_read(self.level >= level::internal::OLD_STREAM_LAG);
+        pieces.derive_entries_read(self.level >= level::OLD_STREAM_LAG);
         let (mut memory, mut left) = (Vec::new(), pieces.bytes_left());
         while let Some(piece) = pieces.next() {
             match piece? {

@@ -146,7 +146,7 @@ pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWr
 /// STREAMS key [key ...] id [id ...]`.
 pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (now_ms, level) = (store.usage.log_time_ms, store.level);
-    let query = Query::parse(Command::XReadGroup, args, now_ms, level >= level::internal::REDIS_8_COMMANDS)?;
+    let query = Query::parse(Command::XReadGroup, args, now_ms, level >= level::REDIS_8_COMMANDS)?;
     let Query { count, is_noack, claim_idle_ms, .. } = query;
     let (names, (keys, ids)) = (query.names.ok_or(StreamError::MissingGroup)?, query.keys_and_ids());
     // Validate every stream and estimate the cost before delivering anything, because the edit below cannot fail.
@@ -200,7 +200,7 @@ fn check(
     &Query { count, claim_idle_ms, .. }: &Query<'_>,
 ) -> Result<(Option<StreamId>, usize), CommandError> {
     let now_ms = store.usage.log_time_ms;
-    let knows_last_entry = store.level >= level::internal::COMMAND_CORRECTIONS;
+    let knows_last_entry = store.level >= level::COMMAND_CORRECTIONS;
     let Some((stream, group)) = store.touch_stream(key)?.and_then(|it| Some((it, it.groups.group(name)?)))
     else {
         let text = "NOGROUP No such key '{}' or consumer group '{}' in XREADGROUP with GROUP option";

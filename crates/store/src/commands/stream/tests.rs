@@ -442,7 +442,7 @@ fn claim_takes_released_then_idle_then_new_entries() {
     );
 
     // The deleted entry stays pending, but wakes no blocked consumer.
-    let claimable = |ms| crate::internal::claimable_len(&session.store, "t".into(), b"g", 50, START_MS + ms);
+    let claimable = |ms| crate::claimable_len(&session.store, "t".into(), b"g", 50, START_MS + ms);
     assert_eq!([99, 100].map(claimable), [0, 5]);
     assert!(session.run("XPENDING t g").starts_with("*4|:6|"));
 }
@@ -450,7 +450,7 @@ fn claim_takes_released_then_idle_then_new_entries() {
 #[test]
 fn the_level_before_knows_no_option_of_redis_8() {
     let mut session = filled(1, b"v");
-    session.store.set_level(level::internal::REDIS_8_COMMANDS - 1);
+    session.store.set_level(level::REDIS_8_COMMANDS - 1);
     session.script(
         "XTRIM t MAXLEN 0 ACKED -> -ERR syntax error
          XADD t KEEPREF * f v -> -ERR Invalid stream ID specified as stream command argument

@@ -246,7 +246,7 @@ impl<'a> SetOptions<'a> {
     /// four comparisons exclude each other, and so do the five expiry forms. A comparison may precede NX or XX, but not
     /// follow it.
     ///
-    /// Below [`level::internal::STRING_CONDITIONS`] the only comparison is IFEQ. As in Valkey, it may appear once, and not with NX or XX.
+    /// Below [`level::STRING_CONDITIONS`] the only comparison is IFEQ. As in Valkey, it may appear once, and not with NX or XX.
     #[inline(always)]
     fn parse(args: &[&'a [u8]], level: u16) -> Result<Self, CommandError> {
         let mut options = Self {
@@ -258,8 +258,7 @@ impl<'a> SetOptions<'a> {
         };
         let mut args = args.iter();
         while let Some(arg) = args.next() {
-            let can_add_condition =
-                options.comparison.is_none() || level >= level::internal::STRING_CONDITIONS;
+            let can_add_condition = options.comparison.is_none() || level >= level::STRING_CONDITIONS;
             if is_option(arg, "nx") && options.condition != Condition::Xx && can_add_condition {
                 options.condition = Condition::Nx;
             } else if is_option(arg, "xx") && options.condition != Condition::Nx && can_add_condition {
@@ -277,7 +276,7 @@ impl<'a> SetOptions<'a> {
                 options.expiry = Some((unit, number));
             } else {
                 let operator = Operator::parse(arg).ok_or(CommandError::Syntax)?;
-                let is_known = operator == Operator::Equal || level >= level::internal::STRING_CONDITIONS;
+                let is_known = operator == Operator::Equal || level >= level::STRING_CONDITIONS;
                 let is_first_form = options.comparison.is_none_or(|other| other.operator == operator);
                 if !(is_known && is_first_form && can_add_condition && options.condition == Condition::None) {
                     return Err(CommandError::Syntax);

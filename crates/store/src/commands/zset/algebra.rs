@@ -331,7 +331,7 @@ pub(crate) fn write(
 ) -> Started {
     let [target, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let (keys, options) = split(command, args)?;
-    let knows_count = store.level >= level::internal::REDIS_8_COMMANDS;
+    let knows_count = store.level >= level::REDIS_8_COMMANDS;
     store.compute_into(target, keys, options, reply, async move |inputs, call| {
         let (entries, bytes) =
             Join::new(command, inputs, call.args, knows_count)?.entries(&mut call.pace).await;

@@ -115,7 +115,6 @@ impl DraftedKeys {
 
 impl Store {
     /// Repeats the draft's flushes and swaps. The undo log must just have been opened, and must be rolled back.
-    #[doc(hidden)]
     pub fn draft_install_marks(&mut self, draft: &Draft) {
         if let Some(marks) = &draft.marks {
             marks.install(self);
@@ -127,9 +126,8 @@ impl Store {
     }
 
     /// Whether a SCAN of `database` from `cursor` needs no key installed, because it has passed all drafted ones.
-    #[doc(hidden)]
     pub fn draft_is_behind(&self, draft: &Draft, database: u8, cursor: Cursor) -> bool {
-        self.level >= level::internal::SCRIPT_SCANS
+        self.level >= level::SCRIPT_SCANS
             && draft.databases.get(&database).is_none_or(|drafted| drafted.last_cursor < Some(cursor))
     }
 

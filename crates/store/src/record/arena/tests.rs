@@ -41,7 +41,7 @@ fn only_whole_empty_pages_of_the_kernel_are_released() {
             );
         }
         // The portable advice leaves the content in place, so a released page looks like any other.
-        if ringfort_resp::internal::is_portable() {
+        if ringfort_resp::is_portable() {
             continue;
         }
         let resident = (0..PAGES).filter(|page| !is_released(&arena, *page)).count();

@@ -237,7 +237,7 @@ impl Groups {
 
     /// Returns the [serial number](Pending::serial) for a delivery or a release by a command of feature level `level`.
     pub(crate) fn next_serial(&mut self, level: u16) -> u64 {
-        if level < level::internal::REDIS_8_COMMANDS {
+        if level < level::REDIS_8_COMMANDS {
             return 0;
         }
         self.last_number += 1;

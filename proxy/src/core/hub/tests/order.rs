@@ -2,8 +2,9 @@
 
 use super::*;
 use ringfort_resp::Command;
+use ringfort_wire::Sequence;
+use ringfort_wire::carried::reports;
 use ringfort_wire::hub::{CHANNEL_CLASSES, channel_class};
-use ringfort_wire::internal::{Sequence, reports};
 use ringfort_wire::request::CommandBody;
 
 fn stamp(sequence: u16, number: u64) -> Vec<u8> {

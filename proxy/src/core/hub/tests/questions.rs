@@ -2,9 +2,9 @@
 
 use super::*;
 use ringfort_resp::Command;
+use ringfort_wire::NEXT_STAMPS;
 use ringfort_wire::distributed::{StepAnswer, step_of};
 use ringfort_wire::hub::{RECEIVERS, Topic};
-use ringfort_wire::internal::NEXT_STAMPS;
 
 impl Bench {
     /// Starts a script, and grants its holds.

@@ -1,7 +1,7 @@
 //! A hub's way from 16 partitions to 32, for each order in which it can learn of the split.
 
 use super::*;
-use ringfort_wire::internal::split::{CHILD_TERM, with_splits};
+use ringfort_wire::map::split::{CHILD_TERM, with_splits};
 
 /// The child through which PUBLISH goes.
 const CHILD: u16 = 31;

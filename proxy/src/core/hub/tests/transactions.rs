@@ -2,9 +2,9 @@
 
 use super::*;
 use ringfort_resp::Command;
+use ringfort_wire::NEXT_STAMPS;
 use ringfort_wire::distributed::{StepAnswer, Writes, step_of};
 use ringfort_wire::hub::key_hash;
-use ringfort_wire::internal::NEXT_STAMPS;
 use ringfort_wire::request::CommandBody;
 
 /// The partition of the slot of `b`, which is the transaction's home.

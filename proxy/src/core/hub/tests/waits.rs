@@ -2,7 +2,7 @@
 
 use super::*;
 use ringfort_resp::Command;
-use ringfort_session::internal::{FinalSave, Standalone};
+use ringfort_session::{FinalSave, Standalone};
 use ringfort_wire::request::CommandBody;
 
 /// The id of the first wait entry of a hub's first blocked client.

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use ringfort_net::internal::decode_events;
-use ringfort_session::internal::{Event, EventKind};
+use ringfort_net::decode_events;
+use ringfort_session::{Event, EventKind};
 
 /// The readable events of a folder. That of an older version has none.
 pub(super) fn read(folder: &Path) -> Vec<Event> {

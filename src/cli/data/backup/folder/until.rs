@@ -6,18 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_ring::PartitionId;
-use ringfort_session::internal::Event;
-use ringfort_wire::internal::FlushReach;
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_session::Event;
+use ringfort_wire::{ClusterMap, FlushReach, GroupId};
 use serde_json::json;
 
 use super::{CLOCK_SKEW_MS, Content, FolderArgs, Reader, events};
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::time;
-use crate::clock::{Clock as _, SystemClock};
-use crate::log::Standing;
-use crate::meta::partitions_named;
-use crate::shard::backup::internal::{LogPlace, LoggedFlush, StoredPartitions, StoredReplica};
+use ringfort_cluster::meta::partitions_named;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::log::Standing;
+use ringfort_engine::shard::backup::{LogPlace, LoggedFlush, StoredPartitions, StoredReplica};
 
 /// Most times of flushes that a message lists.
 const LISTED_MAX: usize = 8;
@@ -482,7 +481,7 @@ fn listed(times: &BTreeSet<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_session::internal::EventKind;
+    use ringfort_session::EventKind;
 
     #[test]
     fn only_the_time_of_a_flush_event_selects_the_flush_on_another_port() {

@@ -16,7 +16,7 @@ use crate::cli::data::feed::history::{Held, refusal_of_copy};
 use crate::cli::data::feed::readers::{Phase, READERS_MAX, Registration};
 use crate::cli::data::feed::rights::Verdict;
 use crate::cli::data::feed::shared::StreamOffset;
-use crate::feed::{BacklogReader, ReaderRequest};
+use ringfort_engine::feed::{BacklogReader, ReaderRequest};
 
 /// Bytes of a copy that are sent at once.
 const PIECE_BYTES: usize = 256 << 10;

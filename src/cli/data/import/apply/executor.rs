@@ -13,10 +13,9 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_resp::Command;
 use ringfort_resp::commands::is_option;
-use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
+use ringfort_resp::{Command, ErrorClass, Rejection};
 use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::following::databases_in;
 
@@ -27,8 +26,7 @@ use crate::cli::data::import::feed::Feed;
 use crate::cli::data::import::live::Live;
 use crate::cli::data::import::state::KeptStream;
 use crate::cli::data::import::{flush, large_keys};
-use crate::replication::Write;
-use crate::replication::internal::{Change, Entry, ListEnds, Task, halve, plan};
+use ringfort_engine::replication::{Change, Entry, ListEnds, Task, Write, halve, plan};
 
 /// Most bytes of several writes in one transaction. A larger one would hold its slots for seconds, in other databases too.
 const BATCH_BYTES_MAX: usize = 16 << 20;

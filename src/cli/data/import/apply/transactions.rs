@@ -10,9 +10,8 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
-use ringfort_resp::write_command;
+use ringfort_resp::{ErrorClass, write_command};
 use ringfort_wire::following::databases_in;
 use ringfort_wire::level;
 
@@ -24,8 +23,8 @@ use crate::cli::data::import::feed::NeedsCopy;
 use crate::cli::data::import::live::{Live, uptime};
 use crate::cli::data::import::state::KeptStream;
 use crate::cli::process::pause;
-use crate::clock::{Clock as _, SystemClock};
-use crate::replication::internal::{Place, Step};
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::replication::{Place, Step};
 
 /// The key whose partition has the places that a restart reads.
 const PLACE_KEY: &[u8] = b"ringfort-import";
@@ -96,7 +95,7 @@ impl<'a> Transactions<'a> {
 
     /// The place after a step.
     pub(super) fn done(&self, step: Step) -> Place {
-        let kept = self.kept.filter(|_| self.live.cluster.first_level >= level::internal::HISTORIES);
+        let kept = self.kept.filter(|_| self.live.cluster.first_level >= level::HISTORIES);
         let source = kept.and_then(|kept| Place::pack_id(&kept.replication_id.lock()));
         Place { stream: self.id, step, is_done: true, source }
     }
@@ -113,7 +112,7 @@ impl<'a> Transactions<'a> {
     ) -> anyhow::Result<Option<String>> {
         let live = self.live;
         let key = key.filter(|_| self.kept.is_none()).unwrap_or(PLACE_KEY);
-        let has_places = live.cluster.first_level >= level::internal::IMPORT_PLACES;
+        let has_places = live.cluster.first_level >= level::IMPORT_PLACES;
         if has_places {
             request.read_place(database, key);
             request.push(database, &[b"RINGFORT", &b"IMPORT"[..], b"PLACE", key, &place.encode()]);

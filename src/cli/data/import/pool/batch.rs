@@ -11,7 +11,7 @@ use super::{Pool, check_room};
 use crate::cli::data::import::apply::repeat;
 use crate::cli::data::import::flush;
 use crate::cli::data::import::live::{Live, uptime};
-use crate::replication::Write;
+use ringfort_engine::replication::Write;
 
 /// How long a write waits for another server's deletion of its key, since the streams have no order among them.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(2);

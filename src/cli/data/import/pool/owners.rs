@@ -14,7 +14,7 @@ use ringfort_resp::Command;
 use ringfort_resp::commands::{is_option, key_flags_among};
 use twox_hash::XxHash3_64;
 
-use crate::replication::Write;
+use ringfort_engine::replication::Write;
 
 /// The keys of all servers, in about 16 bytes each. Servers are named by their index, and databases are the cluster's.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use yaml_rust2::parser::{Event, MarkedEventReceiver, Parser};
 use yaml_rust2::scanner::{Marker, TScalarStyle};
 use yaml_rust2::{Yaml, YamlLoader};
 
-use crate::config::reason;
+use ringfort_cluster::config::reason;
 
 /// A file of a thousand pools with a hundred servers each is smaller.
 const FILE_BYTES_MAX: u64 = 16 << 20;

@@ -9,8 +9,7 @@ use crate::shard::split::Division;
 use ringfort_cluster::meta::MetaMachine;
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_resp::Command;
-use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{NodeId, PartitionCount, PartitionId};
+use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::{ClusterMap, GroupId};
@@ -32,6 +31,7 @@ pub struct StoredLog {
 pub struct StoredReplica<'a> {
     files: &'a StoredLog,
     group: u16,
+    /// Which replica the log belongs to.
     pub identity: Identity,
     /// The operations that `ringfort recover --skip` has excluded.
     pub skips: &'a [Skip],
@@ -43,6 +43,7 @@ pub struct StoredReplica<'a> {
     pub commit_index: u64,
     /// The last entry that the node knew to be committed, if [the whole log](Self::with_whole_log) counts.
     pub(super) known_commit_index: Option<u64>,
+    /// The last entry in the log.
     pub last_index: u64,
     /// The first operation that a backup of an earlier time leaves out.
     pub(super) stop: Option<super::LogPlace>,

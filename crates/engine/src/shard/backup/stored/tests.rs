@@ -6,9 +6,8 @@ use crate::shard::machine::distributed::testing::{attempt, command, commit, rele
 use crate::shard::raft::ENTRY_NORMAL;
 use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{Decision, Write, WriteSource};
-use ringfort_wire::internal::{FlushReach, FlushTime};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{GroupId, level};
+use ringfort_wire::{FlushReach, FlushTime, GroupId, level};
 use std::sync::Arc;
 
 /// The hash tags of the home and of the other partition.

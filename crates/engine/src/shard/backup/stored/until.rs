@@ -6,26 +6,30 @@ use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
 use crate::shard::machine::{Turns, parse};
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
-use ringfort_wire::ClusterMap;
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::distributed::{Step, WriteSource, step_of};
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
-use ringfort_wire::internal::FlushTime;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::transaction::Commands;
+use ringfort_wire::{ClusterMap, FlushTime};
 
 /// An operation in a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPlace {
+    /// The index of the entry.
     pub index: u64,
+    /// The position of the operation within its entry.
     pub position: usize,
 }
 
 /// A flush, or the transaction that has it.
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedFlush {
+    /// Where the flush is in the log.
     pub place: LogPlace,
+    /// The time that the flush carries.
     pub time: FlushTime,
+    /// The log time of its entry.
     pub log_time_ms: u64,
 }
 

@@ -2,9 +2,8 @@
 
 use crate::shard::machine::PartitionMachine;
 use ringfort_store::{BloomDefaults, MemoryLimit, Store, Thresholds};
-use ringfort_wire::distributed::StepAnswer;
+use ringfort_wire::distributed::{StepAnswer, put_grant_time};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
-use ringfort_wire::internal::put_grant_time;
 use ringfort_wire::level;
 
 /// The conditions under which a hold was granted. Its `Try` and its `Run` both execute under them, and so do the same.
@@ -34,7 +33,7 @@ impl PartitionMachine {
     /// Appends the answer to a hold that is granted now.
     pub(super) fn answer_grant(&self, reply: &mut Vec<u8>) {
         StepAnswer::Granted(self.index).encode(reply);
-        if self.level >= level::internal::ONE_MOMENT {
+        if self.level >= level::ONE_MOMENT {
             put_grant_time(reply, self.log_time_ms);
         }
     }

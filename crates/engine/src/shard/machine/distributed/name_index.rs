@@ -5,7 +5,7 @@
 //! also the order of this index.
 
 use super::OpId;
-use ringfort_wire::internal::HoldName;
+use ringfort_wire::distributed::HoldName;
 use std::collections::BTreeSet;
 
 /// The queues of a partition, one after the other.

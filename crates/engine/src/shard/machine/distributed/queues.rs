@@ -19,10 +19,9 @@ use super::{Conditions, HoldDraft};
 use crate::shard::invariants::HoldView;
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
-use ringfort_wire::distributed::AttemptId;
+use ringfort_wire::distributed::{AttemptId, HoldName};
 use ringfort_wire::entry::Op;
 use ringfort_wire::frame::{Reader, WireError};
-use ringfort_wire::internal::HoldName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Log time after which a granted hold is *stuck*, and commands are refused instead of waiting for it. A finisher ends the

@@ -2,10 +2,9 @@
 
 use crate::shard::machine::parse;
 use ringfort_resp::Command;
-use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
+use ringfort_wire::distributed::{HoldName, needs_whole_slots};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::internal::{HoldName, needs_whole_slots};
 use ringfort_wire::script::named_slot;
 use ringfort_wire::transaction::{Commands, WatchedKey};
 use smallvec::SmallVec;

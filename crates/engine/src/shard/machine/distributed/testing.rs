@@ -3,8 +3,7 @@
 use ringfort_resp::{Command, Protocol, commands};
 use ringfort_ring::PartitionId;
 use ringfort_testing::slot_of;
-use ringfort_wire::distributed::{AttemptId, Decision, Step, StepAnswer, WriteSource, Writes};
-use ringfort_wire::internal::HoldName;
+use ringfort_wire::distributed::{AttemptId, Decision, HoldName, Step, StepAnswer, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, put_command};
 

@@ -20,9 +20,8 @@ use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{Slot, UNSHARDED_DATABASES};
 use ringfort_store::{Name, Task};
-use ringfort_wire::distributed::{AttemptId, StepAnswer};
+use ringfort_wire::distributed::{AttemptId, HoldName, StepAnswer};
 use ringfort_wire::entry::{OPS_MAX, Op, OpKind};
-use ringfort_wire::internal::HoldName;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::script::name_slot;
 

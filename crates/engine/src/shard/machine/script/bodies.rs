@@ -1,6 +1,6 @@
 //! The scripts that a partition stores. They are replicated state, so the limits here change only with a feature level.
 //!
-//! From [`level::internal::SCRIPT_EVICTION`] on, a load that finds no room evicts the scripts that were least recently loaded or run from
+//! From [`level::SCRIPT_EVICTION`] on, a load that finds no room evicts the scripts that were least recently loaded or run from
 //! the log. Reads cannot count as a use, because only one replica sees them. Instead, [`Bodies::count`] reports a script
 //! as not loaded long before it is evicted, and the session that asked loads it again.
 
@@ -127,7 +127,7 @@ pub(super) struct Bodies {
     loaded: BTreeMap<Name, Loaded>,
     loaded_bytes: usize,
     /// Bytes of all scripts that were added to `loaded`, which is the clock of their uses. It stays 0 below
-    /// [`level::internal::SCRIPT_EVICTION`], whose snapshots hold no uses.
+    /// [`level::SCRIPT_EVICTION`], whose snapshots hold no uses.
     added_bytes: u64,
     /// Whether a loaded script was evicted since the last SCRIPT FLUSH.
     has_evicted: bool,
@@ -206,13 +206,13 @@ impl Bodies {
             return Ok(());
         }
         if self.loaded_bytes + body.bytes() > LOADED_BYTES_MAX {
-            if level < level::internal::SCRIPT_EVICTION {
+            if level < level::SCRIPT_EVICTION {
                 self.record_evaluated(body);
                 return Err(TOO_MANY);
             }
             self.evict(LOADED_BYTES_KEPT - body.bytes());
         }
-        if level >= level::internal::SCRIPT_EVICTION {
+        if level >= level::SCRIPT_EVICTION {
             self.added_bytes += body.bytes() as u64;
         }
         self.forget_evaluated(&body.name);
@@ -288,14 +288,14 @@ impl Bodies {
     /// Appends the loaded scripts, then those from EVAL, oldest first. Each list is a count (4 bytes), then each
     /// script's length (4) and text.
     ///
-    /// From [`level::internal::SCRIPT_EVICTION`] on, these follow: `has_evicted` (1), `added_bytes` (8), and `used_at` (8) of each loaded
+    /// From [`level::SCRIPT_EVICTION`] on, these follow: `has_evicted` (1), `added_bytes` (8), and `used_at` (8) of each loaded
     /// script.
     pub(super) fn encode(&self, level: u16, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.loaded.len() as u32).to_le_bytes());
         self.loaded.values().for_each(|loaded| put_bytes(out, &loaded.body.text));
         out.extend_from_slice(&(self.evaluated.len() as u32).to_le_bytes());
         self.evaluated.iter().rev().for_each(|body| put_bytes(out, &body.text));
-        if level >= level::internal::SCRIPT_EVICTION {
+        if level >= level::SCRIPT_EVICTION {
             out.push(self.has_evicted.into());
             out.extend_from_slice(&self.added_bytes.to_le_bytes());
             self.loaded.values().for_each(|loaded| out.extend_from_slice(&loaded.used_at.to_le_bytes()));
@@ -312,7 +312,7 @@ impl Bodies {
         for _ in 0..r.u32()? {
             bodies.record_evaluated(Body::of(r.bytes()?).map_err(|_| r.malformed())?);
         }
-        if level >= level::internal::SCRIPT_EVICTION {
+        if level >= level::SCRIPT_EVICTION {
             (bodies.has_evicted, bodies.added_bytes) = (r.u8()? != 0, r.u64()?);
             for loaded in bodies.loaded.values_mut() {
                 loaded.used_at = r.u64()?.min(bodies.added_bytes);

@@ -138,7 +138,7 @@ impl Run {
 
     #[inline]
     fn is_aborted(&self) -> bool {
-        self.calls.script_context().level >= level::internal::UNDO
+        self.calls.script_context().level >= level::UNDO
             && (self.abort.is_some() || self.engine.exceeded().is_some())
     }
 
@@ -179,12 +179,12 @@ impl Run {
             };
             state.work = state.work.wrapping_add(units);
             // An aborted run uses up its time too. All replicas stop it in the same command, so they agree on that.
-            if self.calls.client.has_read_time && script_context.level >= level::internal::SCRIPT_TIME {
+            if self.calls.client.has_read_time && script_context.level >= level::SCRIPT_TIME {
                 state.time_us = self.calls.client.time_us;
             }
         }
         if self.engine.has_exhausted_budget()
-            && script_context.level >= level::internal::SCRIPT_CHARGES
+            && script_context.level >= level::SCRIPT_CHARGES
             && grant.kind == GrantKind::Full
         {
             let exhausted = if is_logged { &mut state.exhausted } else { &mut state.exhausted_reads };

@@ -74,7 +74,7 @@ impl DetachedReplies {
 mod tests {
     use super::super::{KeptReply, Seq, Sessions};
     use super::*;
-    use ringfort_wire::level::internal::LONG_HOLDS;
+    use ringfort_wire::level::LONG_HOLDS;
 
     #[test]
     fn a_reply_outlives_an_acknowledgement_that_was_sent_while_its_write_waited() {

@@ -10,7 +10,7 @@ use crate::shard::split::LateRequest;
 use ringfort_wire::distributed::{Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::{Reader, WireError};
-use ringfort_wire::internal::split::NOT_EXECUTED;
+use ringfort_wire::map::split::NOT_EXECUTED;
 use ringfort_wire::request::Status;
 
 #[derive(Debug)]
@@ -70,7 +70,6 @@ impl SplitState {
 
 impl PartitionMachine {
     /// Answers a request that was meant for the partition which had the same first slot after `splits` splits.
-    #[doc(hidden)]
     pub fn answer_from_remains<R>(
         &self,
         splits: u8,

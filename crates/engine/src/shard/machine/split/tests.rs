@@ -6,7 +6,7 @@ use crate::shard::split::LateRequest;
 use crate::shard::{Origin, Submission};
 use ringfort_wire::distributed::ALL_HOLDS;
 use ringfort_wire::entry::{EntryBuilder, Op};
-use ringfort_wire::internal::split::NOT_EXECUTED;
+use ringfort_wire::map::split::NOT_EXECUTED;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 
 /// The id of a session that the first entry opens.

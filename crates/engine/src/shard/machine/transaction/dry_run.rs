@@ -27,8 +27,9 @@ use crate::shard::machine::undo::{Abort, Limit};
 use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, REPLY_BYTES_MAX, Store};
-use ringfort_wire::distributed::{AttemptId, REPLIES_TOO_LARGE, StepAnswer, TryOptions, Writes};
-use ringfort_wire::internal::put_first_expiry;
+use ringfort_wire::distributed::{
+    AttemptId, REPLIES_TOO_LARGE, StepAnswer, TryOptions, Writes, put_first_expiry,
+};
 
 /// Bytes by which a draft may exceed its limit while it is captured.
 const CAPTURE_MARGIN_BYTES: u64 = 64 << 20;

@@ -6,11 +6,9 @@
 use crate::shard::machine::distributed::Conditions;
 use crate::shard::machine::parse;
 use ringfort_resp::Command;
-use ringfort_store::internal::{Moment, named_keys, remove_due};
-use ringfort_store::{ExpiredKey, Name, Store};
-use ringfort_wire::distributed::TryOptions;
+use ringfort_store::{ExpiredKey, Moment, Name, Store, named_keys, remove_due};
+use ringfort_wire::distributed::{TryOptions, moment_of, put_removal};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::internal::{moment_of, put_removal};
 use ringfort_wire::level;
 use ringfort_wire::transaction::{Commands, WatchedKey};
 use std::collections::BTreeSet;
@@ -31,7 +29,7 @@ pub(super) struct TryExpiry {
 impl TryExpiry {
     pub(super) fn new(store: &Store, options: TryOptions, granted: Conditions) -> Self {
         // Nothing expires for an import. A draft may have expiries although the store has none.
-        let is_judged = granted.level >= level::internal::ONE_MOMENT
+        let is_judged = granted.level >= level::ONE_MOMENT
             && !granted.is_import
             && (store.has_expiries() || options.draft != 0);
         let moment =

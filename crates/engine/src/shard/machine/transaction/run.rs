@@ -9,10 +9,10 @@ use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_script::{Exceeded, Limits};
 use ringfort_store::{ApplyContext, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
+use ringfort_wire::carried::{self, reports};
 use ringfort_wire::distributed::REPLIES_TOO_LARGE;
-use ringfort_wire::internal::{Sequence, reports};
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{carried, level};
+use ringfort_wire::{Sequence, level};
 
 /// Steps charged to the turn for each command, in addition to those that the command counts itself.
 pub(in crate::shard::machine) const COMMAND_STEPS: usize = 16;
@@ -22,7 +22,7 @@ const REPLY_BYTES_PER_STEP: usize = 64;
 const TRIED_FRAMING_BYTES: usize = 13;
 
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
-/// The reply below [`level::internal::UNDO`], where the transaction cannot be undone.
+/// The reply below [`level::UNDO`], where the transaction cannot be undone.
 const REPLIES_LOST: &str =
     "ERR the transaction was executed, but its replies are too large; ask for less at once";
 
@@ -34,7 +34,7 @@ pub(super) struct Run {
     pub(super) locations: std::array::IntoIter<Option<KeyLocation>, FETCHED_COMMANDS>,
     scripts: Option<InTransaction>,
     growth: GrowthLimit,
-    /// The budget, which the transaction's scripts share. `None` below [`level::internal::UNDO`], where no limit aborts it.
+    /// The budget, which the transaction's scripts share. `None` below [`level::UNDO`], where no limit aborts it.
     limits: Option<Limits>,
     /// The work that counts towards the budget so far, in steps.
     pub(super) work: u64,
@@ -80,7 +80,7 @@ impl Run {
             locations: [None; FETCHED_COMMANDS].into_iter(),
             scripts: machine.scripts_among(commands, context.log_time_ms, level, growth, steps),
             growth,
-            limits: (level >= level::internal::UNDO).then(|| machine.script_budget().limits(level)),
+            limits: (level >= level::UNDO).then(|| machine.script_budget().limits(level)),
             work: 0,
             start,
             start_bytes: 0,
@@ -102,7 +102,7 @@ impl Run {
 
     /// Lets the reply get a stamp even if no script publishes.
     pub(super) fn ask_for_stamp(&mut self, sequence: Sequence, feature_level: u16) {
-        reports::put_sequence(&mut self.published, sequence, feature_level >= level::internal::MESSAGE_GAPS);
+        reports::put_sequence(&mut self.published, sequence, feature_level >= level::MESSAGE_GAPS);
     }
 
     /// Replaces the limit on growth, before the first command starts.

@@ -3,7 +3,7 @@ use crate::clock::Clock;
 use crate::log::MemDisk;
 use crate::worker::Core;
 use crate::worker::core::tests::start;
-use ringfort_cluster::internal::samples::sample_map;
+use ringfort_cluster::samples::sample_map;
 use ringfort_resp::write_command;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;

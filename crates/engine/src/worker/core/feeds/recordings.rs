@@ -12,7 +12,7 @@ use crate::worker::core::groups::Groups;
 use crate::worker::shared::Shared;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{History, Position};
-use ringfort_wire::internal::split;
+use ringfort_wire::map::split;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;

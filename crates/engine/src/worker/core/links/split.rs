@@ -10,7 +10,7 @@ use crate::worker::core::Core;
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::internal::split::{children_of, splits_of, without_splits};
+use ringfort_wire::map::split::{children_of, splits_of, without_splits};
 use ringfort_wire::request::{Request, RequestKind, Status};
 use ringfort_wire::{ClusterMap, GroupId, WireError};
 

@@ -6,7 +6,7 @@
 
 use crate::shard::{Origin, Ports as _};
 use crate::worker::core::Core;
-use ringfort_session::internal::TOO_MANY_LARGE;
+use ringfort_session::TOO_MANY_LARGE;
 use ringfort_wire::level;
 use ringfort_wire::request::{Status, connection_of};
 
@@ -25,7 +25,7 @@ impl Core {
             return;
         };
         // An older proxy would pass the refusal on to its client.
-        if state.level < level::internal::DEFERRED_READS {
+        if state.level < level::DEFERRED_READS {
             return;
         }
         let (groups, refusal) =

@@ -139,8 +139,7 @@ impl Requests {
             self.groups.resize(at + 1, Followed::default());
         }
         let last_read_us = std::mem::replace(&mut self.groups[at].last_read_us, now_us);
-        let has_level =
-            ports.map.as_ref().is_some_and(|map| level::internal::FOLLOWER_READS <= map.feature_level);
+        let has_level = ports.map.as_ref().is_some_and(|map| level::FOLLOWER_READS <= map.feature_level);
         if !has_level || last_read_us + UNUSED_US < now_us || group.is_replaying() {
             return false;
         }

@@ -1,12 +1,10 @@
 use super::*;
-use crate::clock::Clock;
-use crate::clock::{ClusterTime, Trust};
+use crate::clock::{Clock, ClusterTime, Trust};
 use crate::log::{LogOptions, MemDisk};
-use crate::worker::Core;
-use crate::worker::WorkerOptions;
 use crate::worker::core::tests::Still;
 use crate::worker::shared::Shared;
-use ringfort_cluster::internal::samples::sample_map;
+use crate::worker::{Core, WorkerOptions};
+use ringfort_cluster::samples::sample_map;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::{MapGroup, MapNode, MapRecovery, MapSeat};
 use std::sync::Arc;
@@ -298,7 +296,7 @@ fn a_worker_stops_instead_of_deleting_a_diverged_replica() {
     moved.groups[4].leaving.clear();
     core.shared.set_kept(moved.epoch);
     core.shared.set_map(&moved);
-    assert!(core.turn(&Still).unwrap_err().is::<crate::internal::Diverged>());
+    assert!(core.turn(&Still).unwrap_err().is::<crate::shard::Diverged>());
     assert!(is_quarantined(&core));
 }
 

@@ -11,7 +11,7 @@ use super::{Core, QuarantinedReplica};
 use crate::log::{Identity, LogError, Recovered, Standing};
 use crate::shard::divergence::Diverged;
 use crate::worker::core::members::{ReplicaState, classify_replica};
-use ringfort_wire::internal::is_stopped;
+use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use crate::log::{Disk as _, MemDisk};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Submission};
 use crate::worker::Core;
-use ringfort_cluster::internal::samples::sample_map;
+use ringfort_cluster::samples::sample_map;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;

@@ -10,7 +10,7 @@ use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::core::{Core, PUBLISH_TICKS};
 use crate::worker::worker_of;
-use ringfort_wire::internal::split::SplitStep;
+use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::{ClusterMap, MetaChange};
 
 /// Longest that a worker waits for its links and ports to become quiet (300 ms).

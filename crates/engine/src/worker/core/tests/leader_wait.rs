@@ -5,7 +5,7 @@ use ringfort_ring::PartitionCount;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;
 use ringfort_wire::MetaChange;
-use ringfort_wire::internal::split::SplitStep;
+use ringfort_wire::map::split::SplitStep;
 
 /// Three nodes that sync every write, and their roles in the partition of the key `k`.
 struct Transfer {

@@ -6,8 +6,8 @@ use ringfort_ring::PartitionId;
 use ringfort_testing::slot_of;
 use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::many::{self, ReadMany};
+use ringfort_wire::map::split::with_splits;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Reply, Request, RequestKind, Status};
 use std::cell::Cell;
 

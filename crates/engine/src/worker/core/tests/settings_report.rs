@@ -27,7 +27,7 @@ fn a_leader_confirms_settings_only_once_it_has_applied_them() {
             }
         }
         cluster.run(200_000, |_| false);
-        let mut sum = ringfort_wire::internal::SettingsReport::default();
+        let mut sum = settings::SettingsReport::default();
         cluster.nodes.iter_mut().for_each(|node| sum.add(&node.report_settings(map.epoch)));
         assert!(!sum.is_leader_behind && !sum.is_follower_behind, "{name}");
         assert_eq!(sum.led_slots.len(), map.groups.len());

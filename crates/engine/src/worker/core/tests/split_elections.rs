@@ -3,7 +3,7 @@
 use super::*;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::MetaChange;
-use ringfort_wire::internal::split::SplitStep;
+use ringfort_wire::map::split::SplitStep;
 
 /// Runs the cluster, with the turns that a shell gives its worker after every tick.
 fn run_ticks(cluster: &mut Cluster, ticks: u64) {

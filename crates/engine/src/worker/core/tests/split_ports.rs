@@ -5,8 +5,8 @@ use crate::worker::WorkerMessage;
 use ringfort_ring::PartitionCount;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;
-use ringfort_wire::internal::split::SplitStep;
 use ringfort_wire::map::MapGroup;
+use ringfort_wire::map::split::SplitStep;
 use std::sync::Arc;
 
 const WORKERS: u16 = 3;
@@ -76,7 +76,7 @@ impl Node {
     }
 
     fn step(&mut self, step: &SplitStep) {
-        ringfort_cluster::internal::split::apply(&mut self.map, step).unwrap();
+        ringfort_cluster::meta::split::apply(&mut self.map, step).unwrap();
         assert!(self.workers[0].shared.set_map(&self.map));
         self.workers[0].shared.set_kept(self.map.epoch);
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::log::append::tests::ManualThread;
-use crate::shard::invariants::internal::written_before_acknowledged;
+use crate::shard::invariants::written_before_acknowledged;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::request::CommandBody;
 use std::sync::Arc;

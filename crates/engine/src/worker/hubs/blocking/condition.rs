@@ -1,9 +1,7 @@
 //! The condition that a blocked client waits for, and how many clients a key can satisfy.
 
-use ringfort_store::internal::claimable_len;
-use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, parse_stream_id};
-use ringfort_wire::hub::{FREE_LOCK, WaitKind};
-use ringfort_wire::internal::{SYNCED_LOG, decode_group_wait};
+use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, claimable_len, parse_stream_id};
+use ringfort_wire::hub::{FREE_LOCK, SYNCED_LOG, WaitKind, decode_group_wait};
 use std::rc::Rc;
 
 const FOR_ALL: usize = usize::MAX;

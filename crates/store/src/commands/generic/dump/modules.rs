@@ -10,7 +10,7 @@
 
 use std::borrow::Cow;
 
-use ringfort_json::internal::{self as json, Budget, Builder, Document};
+use ringfort_json::{self as json, Budget, Builder, Document};
 use ringfort_rdb::payload::Parts;
 use ringfort_rdb::{FieldReader, FieldWriter, ModuleType, PayloadError, ReadError};
 use ringfort_resp::level;
@@ -135,7 +135,7 @@ async fn read_document(
         return Ok(json::parse_cbor(&encoded, budget).await?);
     }
     // Redis has rounded its numbers already, but Valkey saves them as its clients have written them.
-    if feature_level >= level::internal::JSON_OPERATORS {
+    if feature_level >= level::JSON_OPERATORS {
         json::for_long_numbers(&encoded, budget, |_| Err(json::Error::LongNumber)).await?;
     }
     Ok(json::parse(&encoded, budget).await?)

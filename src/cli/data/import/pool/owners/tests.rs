@@ -1,5 +1,5 @@
 use super::*;
-use crate::replication::{Action, Rewriter};
+use ringfort_engine::replication::{Action, Rewriter};
 
 /// Takes lines of `SERVER COMMAND -> RESULT`, each as one batch. The result has the writes that the cluster executes,
 /// with `_` for an absent key, and then the dropped keys behind `!`. Only DEL removes a key.

@@ -3,7 +3,7 @@
 use super::drafts::{joined, scan_all};
 use super::*;
 use ringfort_store::{Event, Name, Store};
-use ringfort_wire::internal::{grant_time, split_first_expiry, with_moment};
+use ringfort_wire::distributed::{grant_time, split_first_expiry, with_moment};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 
 /// How far the moment is after the grant.
@@ -170,7 +170,7 @@ fn an_exported_hash_has_no_field_that_an_earlier_hold_would_show() {
 
 #[test]
 fn a_hold_of_an_older_level_has_no_moment() {
-    for (level, replies) in [(level::BOUNDS, "*1|:1"), (level::internal::ONE_MOMENT, "*1|:0")] {
+    for (level, replies) in [(level::BOUNDS, "*1|:1"), (level::ONE_MOMENT, "*1|:0")] {
         let mut p = Partition { leader: PartitionMachine::new(SLOTS.0, SLOTS.1), ..Partition::new() }
             .without_follower();
         let (mut builder, mut granted) = (EntryBuilder::default(), Vec::new());

@@ -2,15 +2,14 @@
 
 use super::{KEYS, Node};
 use crate::log::LastStop;
-use crate::shard::backup::internal::{StoredLog, StoredPartitions, StoredReplica};
-use crate::shard::backup::{Probe, Replay};
+use crate::shard::backup::{Probe, Replay, StoredLog, StoredPartitions, StoredReplica};
 use crate::worker::Core;
 use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
 use ringfort_session::clients::Address;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::Request;
-use ringfort_wire::internal::split::{splits_of, with_splits};
+use ringfort_wire::map::split::{splits_of, with_splits};
 use std::sync::Arc;
 
 impl Node {
@@ -73,12 +72,8 @@ fn a_parents_pin_outlives_its_files_beside_that_of_the_child_with_its_number() {
     let after = Probe::of_reply(&node.ask(child, Request::Probe)).unwrap();
     for (partition, cut) in [(child, after), (parent, before)] {
         let count = node.map().partitions_after(splits_of(partition.0)).unwrap();
-        let mut replay = Replay::new(
-            ringfort_ring::internal::ImpliedTags::NONE,
-            count,
-            partition,
-            node.pin(partition, &cut),
-        );
+        let mut replay =
+            Replay::new(ringfort_ring::ImpliedTags::NONE, count, partition, node.pin(partition, &cut));
         let piece = node.ask(partition, Request::Read { backup: 1, offset: 0, bytes: 1 << 16 });
         replay.push(piece.as_bytes().unwrap()).unwrap();
         replay.finish(&cut).unwrap();

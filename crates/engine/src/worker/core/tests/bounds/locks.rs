@@ -1,8 +1,8 @@
 //! A leader's own refusal of locks, for requests that no session has refused.
 
 use super::*;
-use ringfort_wire::internal::{NodeLeases, TokenRange};
-use ringfort_wire::level::internal::RESULT_CORRECTIONS;
+use ringfort_wire::level::RESULT_CORRECTIONS;
+use ringfort_wire::map::{NodeLeases, TokenRange};
 
 #[test]
 fn a_cache_grants_no_lock_from_its_level_on() {

@@ -284,7 +284,7 @@ fn replies_after_a_cancellation(level: u16) -> Vec<String> {
 
 #[test]
 fn a_cancelled_reply_ends_the_reads_behind_it_if_the_proxy_can_repeat_them() {
-    let level = ringfort_wire::level::internal::DEFERRED_READS;
+    let level = ringfort_wire::level::DEFERRED_READS;
     assert_eq!(replies_after_a_cancellation(level), [&["refused"; 5][..], &["large"; 6]].concat());
     assert_eq!(replies_after_a_cancellation(level - 1), ["large"; 11]);
 }

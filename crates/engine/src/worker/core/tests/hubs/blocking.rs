@@ -159,7 +159,7 @@ fn waitaof_counts_the_leader_only_after_a_sync_that_began_after_the_write() {
     hubs.cluster.nodes[0].sync();
     let mut jobs = hubs.cluster.nodes[0].take_jobs();
     hubs.push_one();
-    hubs.enter_for(hubs.subscriber, 1, WaitKind::Followers, ringfort_wire::internal::SYNCED_LOG);
+    hubs.enter_for(hubs.subscriber, 1, WaitKind::Followers, ringfort_wire::hub::SYNCED_LOG);
     hubs.run();
     for expected in ["held by 0", "held by 1"] {
         let node = &mut hubs.cluster.nodes[0];
