@@ -142,7 +142,6 @@ pub enum ServerError {
 struct Shared {
     options: ProxyOptions,
     addr: SocketAddr,
-    tls_addr: Option<SocketAddr>,
     clock: clock::ProxyClock,
     /// When the proxy started, µs since boot.
     started_us: u64,
@@ -207,11 +206,6 @@ impl Running {
     /// The registry of the proxy's clients.
     pub fn clients(&self) -> &Arc<Clients> {
         &self.shared.clients
-    }
-
-    /// The address that TLS clients connect to.
-    pub fn tls_addr(&self) -> Option<SocketAddr> {
-        self.shared.tls_addr
     }
 
     /// Shuts down gracefully like [`Running::finish`], and blocks until that is done.

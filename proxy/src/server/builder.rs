@@ -183,7 +183,6 @@ impl ProxyBuilder {
         clients.set_machine_memory(ringfort_net::process::machine_memory());
         let shared = Arc::new(Shared {
             addr,
-            tls_addr: tls.as_ref().map(|(_, (_, addr))| *addr),
             started_us: boot_us(),
             run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
             clients,

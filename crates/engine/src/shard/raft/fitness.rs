@@ -3,16 +3,6 @@
 use super::{Fitness, Message, Raft};
 
 impl Raft {
-    /// Sets whether this node's disk is full or hangs. Heartbeat responses report it to the leader.
-    pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
-        self.fitness = if is_disk_degraded { Fitness::CannotWrite } else { Fitness::Fit };
-    }
-
-    /// Whether this node's disk lacks room, or the node is slow.
-    pub fn is_disk_degraded(&self) -> bool {
-        !self.fitness.is_fit()
-    }
-
     /// Whether this replica must not campaign, even if its leader tells it to.
     #[inline]
     pub(in crate::shard) fn ignores_transfers(&self) -> bool {

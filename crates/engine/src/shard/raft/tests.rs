@@ -253,7 +253,7 @@ fn an_answer_to_a_heartbeat_needs_no_ready_once_the_log_holds_the_term() {
     let ready = raft.take_ready().unwrap();
     assert_eq!(ready.persisted_messages.len(), 1);
     raft.persisted(ready.number);
-    raft.set_disk_degraded(true);
+    raft.fitness = Fitness::CannotWrite;
     raft.step(from_leader(MessageType::MsgHeartbeat));
     let mut answers: Vec<_> = raft.take_heartbeats().collect();
     assert_eq!(
