@@ -194,7 +194,7 @@ impl Proxy {
     }
 
     /// Sets the information about this process that INFO shows.
-    pub fn set_process_info(&mut self, process_info: ProcessInfo) {
+    pub(crate) fn set_process_info(&mut self, process_info: ProcessInfo) {
         self.upstream.set_process_info(process_info);
     }
 
@@ -210,7 +210,7 @@ impl Proxy {
     }
 
     /// Whether a newer map should be fetched at once. Clears the flag.
-    pub fn take_map_wanted(&mut self) -> bool {
+    pub(crate) fn take_map_wanted(&mut self) -> bool {
         self.upstream.take_map_wanted()
     }
 

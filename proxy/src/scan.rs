@@ -149,7 +149,7 @@ impl Scan {
 
     /// Ends the call in place of a further `step`, if the map now has other `partitions`. The cursor names a slot, so the
     /// client's next call goes on there.
-    pub fn end_if_split(&self, step: ScanStep, partitions: PartitionCount) -> ScanStep {
+    pub(crate) fn end_if_split(&self, step: ScanStep, partitions: PartitionCount) -> ScanStep {
         match step {
             ScanStep::Read(_) if partitions != self.partitions => self.finish(),
             step => step,

@@ -14,18 +14,18 @@ mod mistakes;
 mod password;
 mod place;
 mod proxies;
-pub(crate) mod read;
-pub(crate) mod secret;
+mod read;
+mod secret;
 mod secret_blanks;
-pub(crate) mod secret_file;
+mod secret_file;
 pub mod settings;
 pub mod size;
-pub(crate) mod start_keys;
+mod start_keys;
 mod tls;
-pub(crate) mod user_secret;
+mod user_secret;
 mod values;
 mod warnings;
-pub(crate) mod worker_ports;
+mod worker_ports;
 mod write;
 
 pub use hosts::Hosts;
@@ -64,7 +64,7 @@ pub const NODES_MAX: usize = 256;
 pub const NAME_BYTES_MAX: usize = 64;
 
 /// Maximum length of a zone name.
-pub const ZONE_BYTES_MAX: usize = 64;
+pub(crate) const ZONE_BYTES_MAX: usize = 64;
 
 /// Maximum weight of a node. Each unit of weight is 64 tokens, and the limit keeps the ring small.
 pub const WEIGHT_MAX: u32 = ringfort_ring::WEIGHT_MAX;

@@ -25,7 +25,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
 /// Maximum duration of one fault.
-pub const FAULT_MAX: Duration = Duration::from_secs(600);
+const FAULT_MAX: Duration = Duration::from_secs(600);
 /// The name that stands for all proxies in a cut.
 pub const PROXY: &str = "proxy";
 /// Number of remembered remote addresses of accepted links at which the closed ones are forgotten.

@@ -10,7 +10,7 @@
 //! `docs/internals/links.md` specifies the handshake, and says why it is safe.
 
 mod handshake;
-pub(crate) mod outgoing;
+mod outgoing;
 mod plain;
 mod tls;
 

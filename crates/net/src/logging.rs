@@ -6,7 +6,7 @@
 //! A JSON line is one object with `timestamp`, `level`, `target` (the module), `message`, and the fields of the event.
 
 pub(crate) mod output;
-pub(crate) mod target;
+mod target;
 
 pub use output::LogDeferral;
 pub use target::LogTarget;
@@ -24,7 +24,7 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 pub const LEVELS_DEFAULT: &str = "info";
 
 /// Longest text of levels, bytes.
-pub const LEVELS_BYTES_MAX: usize = 1024;
+const LEVELS_BYTES_MAX: usize = 1024;
 
 /// The levels, from the fewest lines to the most.
 pub const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// How long a link may be silent before TCP keepalive probes start.
-pub const LINK_KEEPALIVE: Duration = Duration::from_secs(15);
+const LINK_KEEPALIVE: Duration = Duration::from_secs(15);
 /// The interval between keepalive probes.
 const LINK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const LINK_KEEPALIVE_RETRIES: u32 = 3;

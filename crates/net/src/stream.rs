@@ -256,7 +256,7 @@ impl ClientStream {
     }
 
     /// Whether there is more to read now; if not, the task is woken when there is.
-    pub fn poll_readable(&self, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn poll_readable(&self, cx: &mut Context<'_>) -> bool {
         self.has_plain() || self.tcp.poll_read_ready(cx).is_ready()
     }
 

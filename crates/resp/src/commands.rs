@@ -369,7 +369,7 @@ pub enum Command {
 }
 
 /// The error of a client's write to a database that follows an import.
-pub const READ_ONLY_ERROR: &str =
+pub(crate) const READ_ONLY_ERROR: &str =
     "READONLY You can't write against a database that is following an import; `ringfort promote` ends that.";
 
 /// Finds a command by its name, ignoring case.

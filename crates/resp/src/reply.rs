@@ -13,7 +13,7 @@ use crate::decimal::parse_i64;
 pub const DEPTH_MAX: usize = 32;
 
 /// Maximum length of a bulk string in a reply, in bytes. This is Redis's own limit.
-pub const BULK_BYTES_MAX: usize = 512 << 20;
+const BULK_BYTES_MAX: usize = 512 << 20;
 
 /// Maximum length of a line (a simple string, error or number), in bytes without its type byte and line ending.
 pub const LINE_BYTES_MAX: usize = 64 << 10;

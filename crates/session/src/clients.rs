@@ -772,7 +772,7 @@ impl WorkerClients {
     }
 
     /// Returns the idle seconds after which a client is disconnected; `None` if there is no limit.
-    pub fn idle_max_s(&self) -> Option<u64> {
+    pub(crate) fn idle_max_s(&self) -> Option<u64> {
         u64::try_from(self.clients.limits.idle_s.load(Relaxed)).ok().filter(|&idle_s| idle_s > 0)
     }
 

@@ -5,7 +5,7 @@
 pub(crate) mod cross_slot;
 pub(crate) mod distributed;
 pub(crate) mod monitoring;
-pub(crate) mod paused;
+mod paused;
 pub(crate) mod series;
 
 use crate::clients::Clients;

@@ -4,7 +4,7 @@
 //! early waits there, and moves to the [`output`] once all earlier ones have. The queue also estimates the size of the
 //! replies to come, so that a session stops decoding before they can pile up.
 
-pub(crate) mod output;
+mod output;
 pub(crate) mod pushes;
 pub(crate) mod recent_args;
 pub(crate) mod room;

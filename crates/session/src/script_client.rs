@@ -3,7 +3,7 @@
 //! [`ScriptClient`] decides which commands `redis.call` accepts, and executes those that need no key. In a partition it is
 //! part of `apply`, so a change of any answer needs a feature level.
 
-pub(crate) mod permissions;
+mod permissions;
 mod reads;
 
 pub use permissions::ScriptPermissions;

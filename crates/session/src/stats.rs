@@ -121,7 +121,7 @@ impl Stats {
 
     /// Counts an error reply under its first word. `text` excludes the leading minus. Once [`ERRORS_MAX`] distinct
     /// words are known, new ones are ignored.
-    pub fn failed_with(&self, text: &[u8]) {
+    pub(crate) fn failed_with(&self, text: &[u8]) {
         let end = text.iter().position(|byte| byte.is_ascii_whitespace()).unwrap_or(text.len());
         let Ok(word) = core::str::from_utf8(&text[..end.min(ERROR_BYTES_MAX)]) else { return };
         let mut errors = self.errors.lock();
@@ -227,7 +227,7 @@ impl Histogram {
 
     /// Returns the longest duration in the bucket that holds this percentile (`0.0 < percent <= 100.0`), µs; 0 if the
     /// histogram is empty.
-    pub fn percentile_us(&self, percent: f64) -> u64 {
+    pub(crate) fn percentile_us(&self, percent: f64) -> u64 {
         let rank = (self.count() as f64 * percent / 100.0).ceil() as u64;
         let mut seen = 0;
         for (i, count) in self.buckets.iter().enumerate() {

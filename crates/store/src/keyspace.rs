@@ -5,7 +5,7 @@
 
 pub(crate) mod bucket;
 pub(crate) mod changes;
-pub(crate) mod counts;
+mod counts;
 pub(crate) mod databases;
 pub(crate) mod digest;
 mod divide;
@@ -18,7 +18,7 @@ pub(crate) mod import_places;
 mod in_place;
 mod invariants;
 pub(crate) mod largest;
-pub(crate) mod location;
+mod location;
 pub(crate) mod lookups;
 pub(crate) mod moment;
 pub(crate) mod poppable;

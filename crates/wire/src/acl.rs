@@ -17,7 +17,7 @@ mod rights;
 mod selector;
 #[cfg(test)]
 mod tests;
-pub(crate) mod user;
+mod user;
 
 pub(crate) use change::CONFLICT;
 pub use change::{Change, Request, is_conflict};

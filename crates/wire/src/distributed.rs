@@ -20,9 +20,9 @@
 
 mod answer;
 pub mod guests;
-pub(crate) mod long_holds;
-pub(crate) mod moment;
-pub(crate) mod names;
+mod long_holds;
+mod moment;
+mod names;
 mod try_options;
 mod writes;
 

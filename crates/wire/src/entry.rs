@@ -64,7 +64,7 @@ pub struct Op<'a> {
 /// Bytes before an entry's first operation.
 pub const ENTRY_HEADER_BYTES: usize = 22;
 /// Bytes before an operation's body.
-pub const OP_HEADER_BYTES: usize = 29;
+const OP_HEADER_BYTES: usize = 29;
 /// Maximum number of operations in one entry. An operation's position must fit in the low 16 bits of a session id.
 pub const OPS_MAX: usize = 1 << 16;
 

@@ -29,7 +29,7 @@ pub const WAIT_MS_MAX: u32 = 2000;
 /// Most bytes of entries in one reply. A worker copies that much in about 0.2 ms.
 pub const READ_BYTES_MAX: u32 = 1 << 20;
 /// Most bytes of a feed's report.
-pub const REPORT_BYTES_MAX: usize = 4 << 10;
+const REPORT_BYTES_MAX: usize = 4 << 10;
 /// Most positions in a request: the partitions of every count that a cluster can have had.
 const POSITIONS_MAX: usize = 2048;
 /// The bit in the size of a read that asks for histories. A node of 0.4.0 caps the size, and so ignores it.

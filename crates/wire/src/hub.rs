@@ -15,7 +15,7 @@
 
 mod codec;
 
-pub(crate) mod claim;
+mod claim;
 
 pub use claim::{SYNCED_LOG, decode_group_wait, encode_group_wait};
 

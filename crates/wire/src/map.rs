@@ -8,7 +8,7 @@ mod cluster_state;
 mod divergence;
 mod durability;
 mod functions;
-pub(crate) mod leaders;
+mod leaders;
 pub(crate) mod leases;
 pub mod split;
 pub mod succession;

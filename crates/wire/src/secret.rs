@@ -4,11 +4,11 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 /// Shortest secret, bytes.
-pub const SECRET_BYTES_MIN: usize = 16;
+const SECRET_BYTES_MIN: usize = 16;
 /// Longest secret, bytes.
 pub const SECRET_BYTES_MAX: usize = 4096;
 /// Length of a proof.
-pub const PROOF_BYTES: usize = 32;
+const PROOF_BYTES: usize = 32;
 /// Length of the random number that each side gives for one proof.
 pub const NONCE_BYTES: usize = 32;
 

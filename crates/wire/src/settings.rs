@@ -5,7 +5,7 @@
 //! a reason why it cannot change.
 
 mod events;
-pub(crate) mod options;
+mod options;
 mod output_limit;
 pub(crate) mod report;
 mod table;

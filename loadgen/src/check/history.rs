@@ -229,7 +229,7 @@ impl History {
     }
 
     /// Stops generating IFEQ and DELIFEQ, because the server does not support them.
-    pub fn set_lacks_compare(&mut self) {
+    pub(crate) fn set_lacks_compare(&mut self) {
         self.lacks_compare = true;
     }
 
@@ -332,7 +332,7 @@ impl History {
 
     /// Whether this reply would count as a loss if it were the final read of its key. The caller should repeat such a
     /// read once: if the second reply is correct, the first was only stale.
-    pub fn would_lose(&self, operation: &Operation, reply: Reply<'_>) -> bool {
+    pub(crate) fn would_lose(&self, operation: &Operation, reply: Reply<'_>) -> bool {
         let Operation { object, batch, floor, invoked, .. } = *operation;
         match &self.objects[object.0 as usize].checker {
             Checker::Register(register) => register.is_older(register_value(reply, object), floor, batch),
@@ -346,7 +346,7 @@ impl History {
     }
 
     /// Records that the final read of a key was stale: it lacked a write that the repeated read showed.
-    pub fn set_stale_at_end(&mut self, object: ObjectId) {
+    pub(crate) fn set_stale_at_end(&mut self, object: ObjectId) {
         self.extra.stale += 1;
         let text =
             format!("at the end: {}: a read was stale, but the next one was correct", self.key(object));
@@ -368,7 +368,7 @@ impl History {
     }
 
     /// Records that the final read of a key failed.
-    pub fn set_unread(&mut self, object: ObjectId) {
+    pub(crate) fn set_unread(&mut self, object: ObjectId) {
         self.objects[object.0 as usize].is_unread = true;
     }
 
@@ -414,7 +414,7 @@ impl History {
     }
 
     /// Descriptions of the first violations.
-    pub fn complaints(&self) -> &[String] {
+    pub(crate) fn complaints(&self) -> &[String] {
         &self.complaints
     }
 

@@ -109,7 +109,7 @@ impl Outages {
     }
 
     /// The longest outage of each bucket, in nanoseconds.
-    pub fn by_bucket(&self) -> impl Iterator<Item = Time> + '_ {
+    pub(crate) fn by_bucket(&self) -> impl Iterator<Item = Time> + '_ {
         self.buckets.iter().map(|bucket| bucket.longest)
     }
 }

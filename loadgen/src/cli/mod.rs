@@ -3,7 +3,7 @@
 mod advice;
 mod check;
 mod compare;
-pub(crate) mod embedded;
+mod embedded;
 mod flags;
 mod load;
 mod manual;

@@ -85,7 +85,7 @@ impl Counts {
 
     /// Samples the latency distribution: ten points for each nine of the quantile (90 %, 99 %, ...), as far as the
     /// number of operations allows.
-    pub fn curve(&self) -> Vec<Point> {
+    pub(crate) fn curve(&self) -> Vec<Point> {
         let h = &self.latencies_ns;
         let count = h.len() as f64;
         let beyond = (0..).map(|step| 10_f64.powf(-f64::from(step) / 10.0));

@@ -71,7 +71,7 @@ impl Kind {
     }
 
     /// Whether the processes must have been started with `--faults`.
-    pub const fn needs_faults(self) -> bool {
+    pub(crate) const fn needs_faults(self) -> bool {
         matches!(self, Self::Partition | Self::DiskFull | Self::DiskFullAll | Self::DiskSlow)
     }
 }

@@ -18,7 +18,7 @@ impl Proxy {
     }
 
     /// Whether [`Proxy::wanted_links`] may have changed since the last call.
-    pub fn take_links_changed(&mut self) -> bool {
+    pub(crate) fn take_links_changed(&mut self) -> bool {
         self.upstream.take_links_changed()
     }
 
@@ -57,7 +57,7 @@ impl Proxy {
     }
 
     /// Resets a link's silence timer, because bytes arrived. They need not complete a frame.
-    pub fn link_received(&mut self, link: LinkId, now_us: u64) {
+    pub(crate) fn link_received(&mut self, link: LinkId, now_us: u64) {
         self.set_now(now_us);
         self.upstream.link_received(link);
     }

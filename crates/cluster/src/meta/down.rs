@@ -28,7 +28,7 @@ pub fn is_monitored(map: &ClusterMap) -> bool {
 
 /// Returns `nodes` with the weight of those that are down set to 0, or `None` if too few remain to hold a partition's
 /// replicas.
-pub fn usable_nodes(
+pub(crate) fn usable_nodes(
     nodes: &[NodeSpec],
     replicas: u16,
     is_down: impl Fn(&NodeId) -> bool,

@@ -13,7 +13,7 @@ pub mod drain;
 pub mod form;
 pub(crate) mod functions;
 pub mod leaders;
-pub(crate) mod lost;
+mod lost;
 pub mod moves;
 pub mod plan;
 pub mod recover;

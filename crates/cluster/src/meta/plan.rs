@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use cost::{Cost, Load, NodeChange, NodePlan};
 
 /// Maximum number of removed nodes whose ids the cluster remembers.
-pub const FORMER_NODES_MAX: usize = 4096;
+pub(crate) const FORMER_NODES_MAX: usize = 4096;
 
 /// A cluster's members and replication settings, as proposed by a config file or as recorded in a map.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -340,7 +340,7 @@ pub fn plan_change(
 }
 
 /// Returns the placement that the map is heading for: the current one, or the result of the change in progress.
-pub fn placement_of(map: &ClusterMap) -> Placement {
+pub(crate) fn placement_of(map: &ClusterMap) -> Placement {
     Placement { partitions: map.groups.iter().map(aim_of).collect() }
 }
 
@@ -352,7 +352,7 @@ fn weights(wanted: &Wanted) -> BTreeMap<&NodeId, u32> {
 ///
 /// It prefers nodes with a non-zero weight, then distinct zones, then nodes that already have a replica, then low ids.
 /// `nodes` must not be empty.
-pub fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec]) -> Seats {
+pub(crate) fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec]) -> Seats {
     let size = match nodes.len() {
         0..3 => 1,
         3..5 => 3,

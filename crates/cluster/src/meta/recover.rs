@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 
 /// How long replicas have to report their logs after an operator accepts data loss. This is twice the time that they
 /// need to quarantine themselves.
-pub const LOSS_ACCEPTED_MS: u64 = 15_000;
+pub(crate) const LOSS_ACCEPTED_MS: u64 = 15_000;
 
 /// Returns the index after which an incarnation's log starts.
 ///
@@ -299,7 +299,7 @@ fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u
 }
 
 /// Records that the group's current incarnation has started. Returns whether the map changed.
-pub fn mark_started(group: &mut MapGroup) -> bool {
+pub(crate) fn mark_started(group: &mut MapGroup) -> bool {
     group.recovery.as_mut().is_some_and(|recovery| core::mem::take(&mut recovery.is_awaited))
 }
 

@@ -284,7 +284,7 @@ impl MemDisk {
     }
 
     /// Lets `syncs` more syncs succeed, then fails one.
-    pub fn fail_sync_after(&self, syncs: u64) {
+    pub(crate) fn fail_sync_after(&self, syncs: u64) {
         self.shared.lock().syncs_left = Some(syncs);
     }
 

@@ -90,7 +90,7 @@ mod mem_disk;
 pub mod names;
 mod offline;
 mod pinned;
-pub(crate) mod read_only;
+mod read_only;
 mod record;
 mod recover;
 mod rewrite;
@@ -484,7 +484,7 @@ impl Log {
 
     /// Returns the final job for a planned shutdown. It succeeds only if every write is durable, including those
     /// covered by earlier jobs whose results the caller has not seen.
-    pub fn last_sync_job(&mut self) -> SyncJob {
+    pub(crate) fn last_sync_job(&mut self) -> SyncJob {
         // Make a job even if earlier ones cover every write: one of them may still be running and fail.
         let synced = self.shared.take_request(self.written).unwrap_or_else(|| self.shared.synced());
         self.job_from(synced)
@@ -503,7 +503,7 @@ impl Log {
 
     /// Whether any records are staged but not yet written.
     #[must_use]
-    pub fn has_staged(&self) -> bool {
+    pub(crate) fn has_staged(&self) -> bool {
         self.staged_records > 0
     }
 
@@ -595,7 +595,7 @@ impl Log {
 
     /// Returns the size of the entry records of `group` after its snapshot point, in bytes.
     #[must_use]
-    pub fn group_bytes(&self, group: u16) -> u64 {
+    pub(crate) fn group_bytes(&self, group: u16) -> u64 {
         self.index.groups.get(group).map_or(0, |live| live.entries_bytes)
     }
 
@@ -607,7 +607,7 @@ impl Log {
 
     /// Returns the number of segment files.
     #[must_use]
-    pub fn segments_len(&self) -> usize {
+    pub(crate) fn segments_len(&self) -> usize {
         self.segments.len()
     }
 
@@ -615,7 +615,7 @@ impl Log {
     ///
     /// # Errors
     /// The file system cannot be queried.
-    pub fn disk_free(&self) -> io::Result<u64> {
+    pub(crate) fn disk_free(&self) -> io::Result<u64> {
         self.disk.free_bytes()
     }
 

@@ -158,7 +158,7 @@ impl Log {
 
     /// Whether a copy is in progress, so that [`Self::maintain`] should be called again soon.
     #[must_use]
-    pub fn is_rewriting(&self) -> bool {
+    pub(crate) fn is_rewriting(&self) -> bool {
         !matches!(self.rewrite.step, Step::Idle)
     }
 

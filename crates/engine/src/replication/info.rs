@@ -72,7 +72,7 @@ impl Info {
     }
 
     /// How many write commands have succeeded, which expiries and evictions are not. `None` if the server does not show that.
-    pub fn write_calls(&self) -> Option<u64> {
+    pub(crate) fn write_calls(&self) -> Option<u64> {
         let is_write = |name: &str| {
             let (name, subcommand) = name.split_once('|').unwrap_or((name, ""));
             let spec = commands::lookup(name.as_bytes())

@@ -36,7 +36,7 @@ impl Group {
     /// Whether the writes that `read` must see are applied, and no earlier read could still be re-executed and see a
     /// newer state.
     #[inline]
-    pub fn has_applied_before(&self, read: &Submission<'_>) -> bool {
+    pub(crate) fn has_applied_before(&self, read: &Submission<'_>) -> bool {
         matches!(&self.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
             && !self.reads.has_unfinished
             && (!read.is_after_queued || self.is_batch_done(self.queue.last_batch()))
@@ -46,7 +46,7 @@ impl Group {
     ///
     /// Returns `false`, with nothing written, if the read must take the general path through [`Group::read`].
     #[inline]
-    pub fn read_fast_path<'a>(
+    pub(crate) fn read_fast_path<'a>(
         &mut self,
         read: FastRead<impl ExactSizeIterator<Item = &'a [u8]>>,
         now: Now,

@@ -269,7 +269,7 @@ impl Group {
 
     /// Returns leadership to the preferred replica. If that one cannot lead, transfers to a replica of a lower tier
     /// instead, such as any other if this node is drained. Returns whether a transfer started.
-    pub fn transfer_to_preferred(&mut self) -> bool {
+    pub(crate) fn transfer_to_preferred(&mut self) -> bool {
         let preferred = self.seats.preferred;
         let begins = !self.is_preferred()
             && self.leadership.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)

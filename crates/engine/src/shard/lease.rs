@@ -84,7 +84,7 @@ impl Lease {
     }
 
     /// Ends the lease after a membership change, until a round sent after `now_us` is confirmed.
-    pub fn members_changed(&mut self, now_us: u64) {
+    pub(crate) fn members_changed(&mut self, now_us: u64) {
         self.until_us = 0;
         self.members_since_us = now_us;
     }
@@ -95,7 +95,7 @@ impl Lease {
     }
 
     /// Whether less than half of the lease is left, so that it should be renewed.
-    pub fn is_half_gone(&self, term: u64, now_us: u64) -> bool {
+    pub(crate) fn is_half_gone(&self, term: u64, now_us: u64) -> bool {
         !self.covers(term, now_us + LEASE_US / 2)
     }
 }

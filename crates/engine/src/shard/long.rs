@@ -143,7 +143,7 @@ impl Group {
     }
 
     /// Whether [`Group::resume`] has something to do.
-    pub fn has_long_work(&self) -> bool {
+    pub(crate) fn has_long_work(&self) -> bool {
         !self.long.backlog.is_empty() || self.long.read.is_some() || self.is_trying()
     }
 
@@ -237,7 +237,7 @@ impl Group {
 
     /// Abandons all long work and answers its clients, because the state is about to be replaced or the replica is
     /// being dropped.
-    pub fn give_up_long_work(&mut self, ports: &mut impl Ports) {
+    pub(crate) fn give_up_long_work(&mut self, ports: &mut impl Ports) {
         let long = std::mem::replace(&mut self.long, Long::new(self.limits.turn_steps));
         self.lose_inflight(long.last_held() + 1, ports);
         self.give_up_transactions(ports);

@@ -116,7 +116,7 @@ impl Membership {
     }
 
     /// Whether this is a joint configuration.
-    pub fn is_joint(&self) -> bool {
+    pub(crate) fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 

@@ -184,7 +184,7 @@ impl Memory {
 
 impl Group {
     /// Proposes `limit` if it differs from the one in force. Level-triggered: call it periodically.
-    pub fn follow_limit(&mut self, limit: &MemoryLimit) {
+    pub(crate) fn follow_limit(&mut self, limit: &MemoryLimit) {
         let Machine::Partition(machine) = &self.machine else { return };
         let logged = *machine.store().limit();
         if let Some(settings) = self.budget() {

@@ -90,7 +90,7 @@ pub const INFLIGHT_MAX: usize = 4;
 /// Size at which queued writes are split into several entries. A single write may be larger.
 pub const ENTRY_BYTES: usize = 1 << 20;
 /// Most bytes of writes that may wait to be proposed. Further writes are answered `Busy`.
-pub const QUEUE_BYTES_MAX: usize = 64 << 20;
+const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Steps of freeing memory per call of [`Group::reclaim`]. Each takes a few microseconds.
 const RECLAIM_STEPS: usize = 8;
 /// Most entries by which a transferee may lag. It can catch up on these within a few milliseconds.
@@ -500,7 +500,7 @@ impl Group {
     /// [`membership`].
     ///
     /// If `is_busy` is set, no learner is added.
-    pub fn reconcile(&mut self, is_busy: bool) -> Step {
+    pub(crate) fn reconcile(&mut self, is_busy: bool) -> Step {
         if !self.raft.is_leader() || self.raft.is_changing() || self.raft.is_transferring() {
             return Step::Wait;
         }
@@ -529,13 +529,13 @@ impl Group {
     }
 
     /// Whether this replica leads and the current voters are final, even if the map wants further changes.
-    pub fn has_settled(&mut self) -> bool {
+    pub(crate) fn has_settled(&mut self) -> bool {
         let members = self.raft.membership();
         !members.is_joint() && self.seats.turned_epoch <= members.epoch && self.raft.settle()
     }
 
     /// Whether this replica leads and is replicating to a learner that responds.
-    pub fn is_seeding(&self) -> bool {
+    pub(crate) fn is_seeding(&self) -> bool {
         let learners = &self.raft.membership().learners;
         self.raft.is_leader()
             && !learners.is_empty()
@@ -583,17 +583,17 @@ impl Group {
     }
 
     /// Whether this replica is the preferred leader.
-    pub fn is_preferred(&self) -> bool {
+    pub(crate) fn is_preferred(&self) -> bool {
         self.seats.preferred == self.raft.replica()
     }
 
     /// Whether the group has never had a leader and this replica should be the first.
-    pub fn awaits_first_leader(&self) -> bool {
+    pub(crate) fn awaits_first_leader(&self) -> bool {
         self.is_preferred() && (self.raft.term() == 0 || self.is_new_child())
     }
 
     /// Drains the proposal times (µs) of the entries that this leader has applied since the last call.
-    pub fn take_proposed(&mut self) -> impl Iterator<Item = u64> {
+    pub(crate) fn take_proposed(&mut self) -> impl Iterator<Item = u64> {
         self.times.take_proposed()
     }
 
@@ -606,7 +606,7 @@ impl Group {
     }
 
     /// Starts an election now: the first leader of a new cluster need not wait for a timeout.
-    pub fn campaign(&mut self) {
+    pub(crate) fn campaign(&mut self) {
         self.raft.campaign();
     }
 
@@ -639,7 +639,7 @@ impl Group {
     ///
     /// A degraded leader transfers leadership to a follower that is known to be healthy, and other leaders avoid a
     /// degraded replica as transferee.
-    pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
+    fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
         self.set_fitness(if is_disk_degraded { Fitness::CannotWrite } else { Fitness::Fit });
     }
 
@@ -827,7 +827,7 @@ impl Group {
 
     /// Whether the log should be compacted: its size, plus a weight for entries that are slow to apply, exceeds both
     /// `bytes_min` and the size of the data.
-    pub fn is_compaction_due(&self, log_bytes: u64, bytes_min: u64) -> bool {
+    pub(crate) fn is_compaction_due(&self, log_bytes: u64, bytes_min: u64) -> bool {
         let data = match &self.machine {
             Machine::Partition(m) => m.store().logical_bytes(),
             Machine::Meta(_) => 0,

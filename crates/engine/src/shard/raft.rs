@@ -53,7 +53,7 @@ use storage::GroupStorage;
 /// Length of one tick, milliseconds.
 pub const TICK_MS: u64 = 10;
 /// Ticks between a leader's heartbeats while its worker is not idle.
-pub const HEARTBEAT_TICKS: usize = 5;
+pub(crate) const HEARTBEAT_TICKS: usize = 5;
 /// Fewest ticks without a leader after which a follower campaigns; also how long a vote is withheld.
 pub const ELECTION_TICKS_MIN: usize = 40;
 /// One more than the most ticks without a leader after which a follower campaigns.
@@ -400,7 +400,7 @@ impl Raft {
     }
 
     /// Starts an election now.
-    pub fn campaign(&mut self) {
+    pub(crate) fn campaign(&mut self) {
         if self.installing.is_some() || self.is_replaying || !self.may_lead || !self.engine.promotable() {
             return;
         }
@@ -452,18 +452,18 @@ impl Raft {
 
     /// Builds a follower's ReadIndex request. The group handles these itself, because the crate may drop them silently
     /// and asks a quorum for each.
-    pub fn request_read_index(&self, leader: u64, round: u64) -> Message {
+    pub(crate) fn request_read_index(&self, leader: u64, round: u64) -> Message {
         self.read_message(MessageType::MsgReadIndex, leader, round, 0)
     }
 
     /// The leader's answer to `round` of `replica`.
-    pub fn answer_read_index(&self, replica: u64, round: u64, index: u64) -> Message {
+    pub(crate) fn answer_read_index(&self, replica: u64, round: u64, index: u64) -> Message {
         self.read_message(MessageType::MsgReadIndexResp, replica, round, index)
     }
 
     /// Sends the commit index to a follower now, unless it is known to have it. Normally the index travels with the
     /// next entry or heartbeat, since a separate message and its response would double the messages per write.
-    pub fn send_commit(&mut self, replica: u64) {
+    pub(crate) fn send_commit(&mut self, replica: u64) {
         let raft = &mut self.engine;
         let committed = raft.raft_log.committed;
         if raft.state == StateRole::Leader
@@ -489,14 +489,14 @@ impl Raft {
     }
 
     /// Starts a leadership transfer to `replica`. It is aborted after one election timeout.
-    pub fn transfer_leader(&mut self, replica: u64) {
+    pub(crate) fn transfer_leader(&mut self, replica: u64) {
         if self.is_leader() && self.membership.voters.contains(&replica) {
             self.step_local(MessageType::MsgTransferLeader, replica, false);
         }
     }
 
     /// Reports that the link to a peer broke, so that the peer is probed before more entries are sent.
-    pub fn report_unreachable(&mut self, replica: u64) {
+    pub(crate) fn report_unreachable(&mut self, replica: u64) {
         self.recently_active.retain(|&other| other != replica);
         // The peer may come back as a new process, for which its last report does not hold.
         self.reported_fitness.insert(replica, (self.term(), Fitness::Starting));
@@ -520,12 +520,12 @@ impl Raft {
     }
 
     /// Takes the cached entries of a replica that is being dropped.
-    pub fn take_entries(&mut self) -> impl std::fmt::Debug + Send + use<> {
+    pub(crate) fn take_entries(&mut self) -> impl std::fmt::Debug + Send + use<> {
         std::mem::take(&mut self.engine.mut_store().cache)
     }
 
     /// Marks the snapshot on disk as unusable. None is sent until a new one is written.
-    pub fn snapshot_lost(&mut self) {
+    pub(crate) fn snapshot_lost(&mut self) {
         self.engine.mut_store().snapshot = None;
     }
 
@@ -535,7 +535,7 @@ impl Raft {
     }
 
     /// Whether [`Self::take_snapshot_wanted`] would return `true`.
-    pub fn is_snapshot_wanted(&self) -> bool {
+    pub(crate) fn is_snapshot_wanted(&self) -> bool {
         self.engine.store().snapshot_wanted.get()
     }
 

@@ -42,7 +42,7 @@ use std::rc::Rc;
 /// Most reads that may wait for a lease, a round or a write. Further reads are answered `Busy`.
 pub const READS_MAX: usize = 16384;
 /// Most bytes that the commands of waiting reads may occupy. Further reads are answered `Busy`.
-pub const READS_BYTES_MAX: usize = 16 << 20;
+const READS_BYTES_MAX: usize = 16 << 20;
 /// Time after which a waiting read is answered `Busy`. Time in which the replica makes progress towards the read does
 /// not count, and no other wait is this long in a healthy group.
 const READ_WAIT_US: u64 = 10_000_000;
@@ -572,7 +572,7 @@ impl Group {
     }
 
     /// Arrival time (µs) of the first long read that waits for a permit, if any.
-    pub fn long_read_waits_since(&self) -> Option<u64> {
+    pub(crate) fn long_read_waits_since(&self) -> Option<u64> {
         self.reads.waiting.iter().find(|read| read.is_long).map(|read| read.since_us)
     }
 
@@ -602,12 +602,12 @@ impl Group {
     }
 
     /// Whether [`Group::serve_reads`] has work: reads or followers are waiting, or the lease or age needs renewal.
-    pub fn has_reads_to_serve(&self, now: Now) -> bool {
+    pub(crate) fn has_reads_to_serve(&self, now: Now) -> bool {
         self.reads.is_waiting() || !self.reads.follower_requests.is_empty() || self.must_renew(now)
     }
 
     /// Whether reads wait.
-    pub fn has_waiting_reads(&self) -> bool {
+    pub(crate) fn has_waiting_reads(&self) -> bool {
         self.reads.is_waiting()
     }
 

@@ -22,13 +22,13 @@ impl Group {
     }
 
     /// Whether a snapshot at `index` would be newer than the one on disk, or replace one that was lost.
-    pub fn needs_snapshot(&self, index: u64) -> bool {
+    pub(crate) fn needs_snapshot(&self, index: u64) -> bool {
         let mark = self.raft.mark_index();
         mark < index || (mark == index && index > 0 && !self.raft.has_snapshot())
     }
 
     /// Reports that the snapshot on disk is unusable and must be replaced.
-    pub fn snapshot_lost(&mut self) {
+    pub(crate) fn snapshot_lost(&mut self) {
         self.raft.snapshot_lost();
     }
 

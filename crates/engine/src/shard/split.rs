@@ -88,7 +88,7 @@ impl Group {
     }
 
     /// Like [`Group::request_seal`], once all attempts up to `number` are cancelled: lifts a seal of any of them.
-    pub fn request_unseal(&mut self, number: u64) -> bool {
+    pub(crate) fn request_unseal(&mut self, number: u64) -> bool {
         // The seal of a later attempt replaces an earlier one.
         if !matches!(self.sealing.wanted, Some(SealStep::Seal(seal)) if seal.number > number) {
             self.sealing.wanted = self.is_sealing().then_some(SealStep::Unseal(number));

@@ -126,7 +126,7 @@ impl Group {
     }
 
     /// Whether queued writes, deletions of expired keys or evictions could be proposed now.
-    pub fn has_proposable(&self) -> bool {
+    pub(crate) fn has_proposable(&self) -> bool {
         if self.is_seal_next() {
             return self.has_seal_work();
         }
@@ -298,7 +298,7 @@ impl Group {
     }
 
     /// Whether entries are proposed and not yet applied.
-    pub fn has_inflight(&self) -> bool {
+    pub(crate) fn has_inflight(&self) -> bool {
         !self.inflight.is_empty()
     }
 

@@ -46,7 +46,7 @@ mod commit_records;
 mod compaction;
 mod digests;
 mod disk_health;
-pub(crate) mod disk_space;
+mod disk_space;
 mod diskless;
 mod durability;
 mod expiry;
@@ -55,7 +55,7 @@ mod fast_path;
 mod feeds;
 mod fence;
 mod finisher_log;
-pub(crate) mod flushes;
+mod flushes;
 mod groups;
 mod health;
 mod hubs;
@@ -75,7 +75,7 @@ mod lost_time;
 mod members;
 mod meta;
 mod partitions;
-pub(crate) mod quarantine;
+mod quarantine;
 mod reads;
 mod reclaim;
 pub(crate) mod replay;
@@ -279,7 +279,7 @@ impl Core {
     }
 
     /// Number of workers of a node, or 1 while that is unknown.
-    pub fn peer_workers(&self, node: &NodeId) -> u16 {
+    pub(crate) fn peer_workers(&self, node: &NodeId) -> u16 {
         self.ports.peers.workers(node).max(1)
     }
 
@@ -290,11 +290,6 @@ impl Core {
         self.clocks.ask_soon();
         // The node may have missed announcements while it was unreachable.
         self.announcements.request();
-    }
-
-    /// Records that a node is no longer reachable.
-    pub fn peer_down(&mut self, node: &NodeId) {
-        self.peer_worker_down(node, 0);
     }
 
     /// Records that the link to one worker of a node broke. Messages in flight may be lost.
@@ -576,7 +571,7 @@ impl Core {
     }
 
     /// Returns the job that makes the log durable at a planned stop.
-    pub fn last_sync(&mut self) -> SyncJob {
+    pub(crate) fn last_sync(&mut self) -> SyncJob {
         if let Err(error) = self.write_last_records() {
             ringfort_net::event!(WARN, %error, "the last commit indexes are not written to the log");
         }

@@ -3,7 +3,7 @@
 //! [`Core`] is the state machine, which the simulator also runs. [`shell`] gives it a thread, sockets and a
 //! clock.
 
-pub(crate) mod cluster_clock;
+mod cluster_clock;
 pub mod core;
 mod deferred;
 mod exchange;
@@ -12,8 +12,8 @@ mod hubs;
 pub mod import_reports;
 mod largest_keys;
 pub(crate) mod leaders;
-pub(crate) mod meta_vote;
-pub(crate) mod node_health;
+mod meta_vote;
+mod node_health;
 mod node_lease;
 mod out_of_memory;
 mod ports;
@@ -24,7 +24,7 @@ pub mod shell;
 mod splits;
 pub mod status;
 pub mod totals;
-pub(crate) mod unreached;
+mod unreached;
 
 pub use cluster_clock::ClockStatus;
 pub use core::{Core, Job, JobDone, SnapshotReceive, SnapshotSend, WorkerOptions};

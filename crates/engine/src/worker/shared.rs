@@ -576,7 +576,7 @@ impl View {
     }
 
     /// The first slot from `slot` on whose partition is led here; `None` if there is none.
-    pub fn next_led(&self, slot: Slot) -> Option<Slot> {
+    pub(crate) fn next_led(&self, slot: Slot) -> Option<Slot> {
         let partitions = self.map()?.partitions;
         let first = partitions.of(slot);
         partitions.iter().find(|p| first <= *p && self.leads(*p)).map(|p| slot.max(partitions.slots(p).0))
@@ -632,7 +632,7 @@ impl View {
     }
 
     /// The cluster map as of the last refresh.
-    pub fn cluster_map(&self) -> Option<&Arc<ClusterMap>> {
+    pub(crate) fn cluster_map(&self) -> Option<&Arc<ClusterMap>> {
         self.map.as_ref()
     }
 }

@@ -32,7 +32,7 @@ impl Session {
 
     /// Whether the client has left while blocked. The session is then over once the earlier replies are sent, and
     /// what was popped for it is put back.
-    pub fn has_hung_up(&self) -> bool {
+    pub(crate) fn has_hung_up(&self) -> bool {
         self.is_blocked()
             && (self.is_input_ended || self.is_closing || BEHIND_BYTES_MAX < self.input.len() - self.start)
     }

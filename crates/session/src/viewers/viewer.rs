@@ -79,7 +79,7 @@ impl Viewer {
     }
 
     /// Whether the viewer lacks any right.
-    pub fn is_restricted(&self) -> bool {
+    pub(crate) fn is_restricted(&self) -> bool {
         self.rights.is_some()
     }
 
@@ -92,7 +92,7 @@ impl Viewer {
     }
 
     /// Whether the viewer may read the key that a report shows as `shown`: escaped, and cut if it is long.
-    pub fn may_read(&mut self, shown: &str) -> bool {
+    pub(crate) fn may_read(&mut self, shown: &str) -> bool {
         let Some(rights) = &self.rights else { return true };
         let Some(name) = parse_printable(shown) else { return false };
         match name.get(..KEPT_NAME_BYTES) {

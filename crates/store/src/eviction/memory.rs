@@ -93,7 +93,7 @@ impl Policy {
     }
 
     /// Whether the policy goes by the frequency of use instead of the last use.
-    pub fn is_lfu(self) -> bool {
+    pub(crate) fn is_lfu(self) -> bool {
         matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
     }
 }

@@ -541,11 +541,6 @@ impl Store {
         self.changes.position = position;
     }
 
-    /// The bit mask of the [`EventClass`]es that are recorded.
-    pub fn recorded_classes(&self) -> u16 {
-        self.changes.wanted
-    }
-
     /// Takes the changes that were recorded since the last call, in order. The changes of an open undo log
     /// are left until it is committed.
     pub fn take_changes(&mut self) -> Vec<Change> {

@@ -37,8 +37,6 @@ pub enum PrefetchStage {
 impl PrefetchStage {
     /// All stages, in lookup order.
     pub const ALL: [Self; 4] = [Self::Slot, Self::Segment, Self::Bucket, Self::Record];
-    /// All stages that depend on an earlier one, in lookup order.
-    pub const AFTER_SLOT: [Self; 3] = [Self::Segment, Self::Bucket, Self::Record];
 }
 
 impl Store {

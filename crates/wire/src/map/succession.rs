@@ -21,11 +21,6 @@ pub fn change_cluster_id(map: &mut ClusterMap, cluster_id: u128) {
     former.push(FormerId(present));
 }
 
-/// Whether the cluster has had another id.
-pub fn has_predecessor(map: &ClusterMap) -> bool {
-    !map.state().former_ids.is_empty()
-}
-
 /// Whether `map` belongs to a cluster that was recovered from the cluster of `earlier`. It has fewer partitions if
 /// no survivor had seen the last split.
 pub fn succeeds(map: &ClusterMap, earlier: &ClusterMap) -> bool {

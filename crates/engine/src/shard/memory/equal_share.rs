@@ -23,7 +23,7 @@ const WRITTEN_BYTES_PER_VICTIM: usize = 8;
 
 impl Group {
     /// Queues an entry that only evicts, if the limit was lowered and there are no writes to carry the evictions.
-    pub fn evict_excess(&mut self) {
+    pub(crate) fn evict_excess(&mut self) {
         let Machine::Partition(machine) = &self.machine else { return };
         let store = machine.store();
         let is_over =

@@ -50,7 +50,7 @@ impl Raft {
     ///
     /// # Errors
     /// The change is malformed, or does not fit the membership. Every replica reaches the same result.
-    pub fn apply_change(&mut self, data: &[u8]) -> Result<(), String> {
+    pub(crate) fn apply_change(&mut self, data: &[u8]) -> Result<(), String> {
         let (change, epoch) = Change::decode(data).map_err(|e| e.to_string())?;
         let Some(change) = conf_change(&change) else {
             self.membership.epoch = epoch;

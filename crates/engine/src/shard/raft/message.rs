@@ -57,7 +57,7 @@ impl Message {
     }
 
     /// Whether the message makes its receiver write to the log.
-    pub fn is_append(&self) -> bool {
+    pub(crate) fn is_append(&self) -> bool {
         matches!(self.0.get_msg_type(), MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
@@ -82,18 +82,18 @@ impl Message {
     }
 
     /// Whether this is a heartbeat or a heartbeat response.
-    pub fn is_heartbeat(&self) -> bool {
+    pub(crate) fn is_heartbeat(&self) -> bool {
         is_heartbeat(&self.0)
     }
 
     /// Whether this is a heartbeat response, which promises nothing but its term.
-    pub fn is_heartbeat_response(&self) -> bool {
+    pub(crate) fn is_heartbeat_response(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgHeartbeatResponse
     }
 
     /// Whether this responds to a heartbeat without a ReadIndex round. The leader only needs it within its election
     /// timeout.
-    pub fn is_idle_answer(&self) -> bool {
+    pub(crate) fn is_idle_answer(&self) -> bool {
         self.is_heartbeat_response() && self.0.context.is_empty()
     }
 

@@ -126,7 +126,7 @@ impl RoleState {
 impl Raft {
     /// Whether [`Raft::take_ready`] would return a round.
     #[inline]
-    pub fn has_ready(&self) -> bool {
+    pub(crate) fn has_ready(&self) -> bool {
         let has_any =
             self.commit_index() != self.rounds.commit_index || self.needs_round() || self.has_committed();
         // Unreadable entries stay unapplied, so they must not count as work again and again.
@@ -159,7 +159,7 @@ impl Raft {
     }
 
     /// Whether a snapshot was accepted that [`Raft::take_ready`] has not returned yet.
-    pub fn has_accepted_snapshot(&self) -> bool {
+    pub(crate) fn has_accepted_snapshot(&self) -> bool {
         self.engine.snap().is_some()
     }
 

@@ -30,12 +30,12 @@ impl Raft {
     }
 
     /// Whether this replica is the only voter.
-    pub fn is_singleton(&self) -> bool {
+    pub(crate) fn is_singleton(&self) -> bool {
         self.engine.prs().is_singleton()
     }
 
     /// Whether a leadership transfer is in progress.
-    pub fn is_transferring(&self) -> bool {
+    pub(crate) fn is_transferring(&self) -> bool {
         self.engine.lead_transferee.is_some()
     }
 
@@ -50,7 +50,7 @@ impl Raft {
     }
 
     /// Whether this replica knows of no recently active leader.
-    pub fn is_leaderless(&self) -> bool {
+    pub(crate) fn is_leaderless(&self) -> bool {
         // A learner never campaigns, so it would otherwise believe in its last leader forever.
         let is_silent = self.engine.election_elapsed >= 2 * ELECTION_TICKS_MAX;
         !self.is_leader() && (self.leader().is_none() || is_silent)

@@ -78,7 +78,7 @@ impl Raft {
     }
 
     /// Sets this replica's position in the order in which voters campaign.
-    pub fn set_rank(&mut self, rank: usize) {
+    fn set_rank(&mut self, rank: usize) {
         self.rank = rank;
         self.draw_timeout();
     }

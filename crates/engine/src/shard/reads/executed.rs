@@ -63,7 +63,7 @@ impl ExecutedReads {
     }
 
     /// Whether another long read may start.
-    pub fn has_long_read_permit(&self) -> bool {
+    pub(crate) fn has_long_read_permit(&self) -> bool {
         self.long_read_permits.as_ref().map_or(0, Rc::strong_count) <= LONG_READS_MAX
     }
 }

@@ -113,7 +113,7 @@ impl Reads {
 impl Group {
     /// Whether the lease or age is in use and more than half spent.
     #[inline]
-    pub fn must_renew(&self, now: Now) -> bool {
+    pub(crate) fn must_renew(&self, now: Now) -> bool {
         self.reads.is_used
             && match self.raft.is_leader() {
                 true => self.lease.is_half_gone(self.raft.term(), now.boot_us),

@@ -72,7 +72,7 @@ impl Core {
 
     /// Whether a long command is in progress.
     #[inline]
-    pub fn has_long_work(&self) -> bool {
+    pub(crate) fn has_long_work(&self) -> bool {
         self.partitions.long.has_work()
     }
 
@@ -143,7 +143,7 @@ impl Core {
 
     /// Records the duration of a log sync, µs.
     #[inline]
-    pub fn sync_took(&mut self, us: u64) {
+    pub(crate) fn sync_took(&mut self, us: u64) {
         self.stats.record_sync(us);
     }
 

@@ -249,7 +249,7 @@ impl Core {
     }
 
     /// Whether a part of a bulk reply waits for [`Self::link_let_bulk`].
-    pub fn link_has_bulk(&self, link: u64) -> bool {
+    pub(crate) fn link_has_bulk(&self, link: u64) -> bool {
         self.ports.links.get(link).is_some_and(|state| state.replies.has_bulk(&self.options.limits))
     }
 
@@ -302,7 +302,7 @@ impl Core {
     }
 
     /// Whether a link should be read. False while too many of its replies are unsent.
-    pub fn link_wants_input(&self, link: u64) -> bool {
+    pub(crate) fn link_wants_input(&self, link: u64) -> bool {
         let limit = self.options.limits.reply_room_bytes;
         self.ports.links.get(link).is_some_and(|state| state.replies.small_bytes() < limit)
     }

@@ -236,7 +236,7 @@ impl Core {
     ///
     /// # Errors
     /// The report is malformed. The caller drops the link.
-    pub fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
+    pub(crate) fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
         match MetaChange::from_json(body) {
             Ok(
                 MetaChange::Arrived(_)

@@ -312,7 +312,7 @@ impl Core {
     }
 
     /// Handles a snapshot file at `index` that is unreadable or damaged, by building a new snapshot of the group.
-    pub fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
+    pub(crate) fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
         let Some(state) = self.groups.get_mut(group.0) else { return };
         if self.snapshots.files.index_of(self.partitions.split.stored_id(group.0)) != index {
             return; // a newer snapshot has replaced it already
@@ -550,7 +550,7 @@ impl Core {
     }
 
     /// Whether a snapshot, a recovery or a digest needs further turns, even without input.
-    pub fn has_background_work(&self) -> bool {
+    pub(crate) fn has_background_work(&self) -> bool {
         let is_paused = |id| {
             self.is_disk_stalled()
                 || self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports))
