@@ -22,7 +22,7 @@
 //! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; writes that a leader accepts before their commit; one partition for PUBLISH; DELEX, DIGEST, MSETEX, `XREAD +` and all conditions of SET; negative cursors are refused; transactions over any keys; locks; databases that follow an import; users and their rights; encrypted links; five replicas; changes of durability; the times of slow commands ([`BOUNDS`]) |
 //! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; Sentinel ports name replicas; imports claim their databases, answer probes and record or refuse their cut-over; imports store their place; the fence of a cut-over; a cluster can be recovered without a majority of its meta group; the key `leaders`; flushes, swaps and any patterns of SORT in transactions; holds by key; implied tags; the setting `repl-backlog-size`; holds are renewed; XDELEX, XACKDEL, XNACK, INCREX and the options of Redis 8; users' rules that name commands of newer servers; a transaction judges expiry at one moment; partitions split; a put-back restores its key's expiry |
 //! | 9 | 0.5.0 | messages follow the order of their commits; scripts report the keys that they have read; partitions keep their history; databases that are loading; a cut-over records what it has not checked; lost partitions restart on running nodes; RESTORE derives the lag of old streams; the setting `leave-slow-nodes`; the keys `lost_partitions` and `sharded`; flushes carry their time, and scripts report them; queries for the whole cluster; nodes without a plain port; the settings `flush-undo-seconds` and `tcp-keepalive`; larger batches for SCAN in scripts; errors name the options of newer servers; JSON documents and Bloom filters |
-//! | 10 | 0.6.0 | expiry follows the clocks of the majority, and a partition's time can return; ports serve under access leases; CLIENT KILL and CLIENT PAUSE reach all proxies; partitions keep the runs whose messages are unconfirmed; functions cannot write to their library's variables; a script cannot use a count of PUBLISH that it does not get; powers and logarithms round as in glibc; JSON's largest integers, JSON.CLEAR and SORT in scripts follow Redis; a cache that empties lost partitions refuses locks |
+//! | 10 | 0.6.0 | expiry follows the clocks of the majority, and a partition's time can return; ports serve under access leases; CLIENT KILL and CLIENT PAUSE reach all proxies; partitions keep the runs whose messages are unconfirmed; functions cannot write to their library's variables; a script cannot use a count of PUBLISH that it does not get; powers and logarithms round as in glibc; JSON's largest integers, JSON.CLEAR and SORT in scripts follow Redis; a cache that empties lost partitions refuses locks; `Follow` and snapshots carry the databases of restores; keys of 1 MiB; a Bloom filter's last layer gets the capacity that fits; the `bf-*` settings; JSON paths have `in`, `nin` and `size`; imported JSON writes keep their source's meaning; RESTORE refuses numbers that would lose digits |
 //!
 //! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
 //! level that it is given, and keep the old behaviour for lower levels.
@@ -291,13 +291,13 @@ pub const RESULT_CORRECTIONS: u16 = 10;
 /// From this level on, the databases of a restore answer `LOADING` until it has ended.
 pub const RESTORE_CLAIMS: u16 = 10;
 
-/// From this level on, the readers of an import see the source's transactions whole.
-pub const WHOLE_IMPORTS: u16 = 10;
-
-/// From this level on, commands may have millions of arguments and keys of 1 MiB, and a Bloom filter its full size.
+/// From this level on, keys may have 1 MiB, and a Bloom filter grows to its full size.
 pub const LARGE_INPUTS: u16 = 10;
 
-/// From this level on, JSON paths have the operators of Redis 8.10.
+/// The settings `bf-error-rate`, `bf-initial-size` and `bf-expansion-factor`.
+pub const BLOOM_DEFAULTS: u16 = 10;
+
+/// From this level on, JSON paths have `in`, `nin` and `size`, and imported writes can have the meaning of another server.
 pub const JSON_OPERATORS: u16 = 10;
 
 /// The number of databases at `level`. The unsharded databases, 16 to 31, come with [`BOUNDS`].

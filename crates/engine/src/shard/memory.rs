@@ -129,7 +129,7 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
         lfu_log_factor: word(LFU_LOG_FACTOR),
         lfu_decay_min: word(LFU_DECAY_TIME),
         bloom: match map.setting(BF_ERROR_RATE).parse() {
-            Ok(error) if map.feature_level >= level::LARGE_INPUTS => BloomDefaults {
+            Ok(error) if map.feature_level >= level::BLOOM_DEFAULTS => BloomDefaults {
                 error_bits: f64::to_bits(error),
                 capacity: word(BF_INITIAL_SIZE),
                 expansion: word(BF_EXPANSION_FACTOR),

@@ -57,7 +57,7 @@ const fn of_scripts(name: &'static str, kind: Kind, default: &'static str, doc: 
 
 /// A default of new Bloom filters.
 const fn of_filters(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> Setting {
-    Setting { level: level::LARGE_INPUTS, ..own(name, kind, default, doc) }
+    Setting { level: level::BLOOM_DEFAULTS, ..own(name, kind, default, doc) }
 }
 
 const BUSY_REPLY: Setting = of_scripts(
