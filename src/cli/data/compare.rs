@@ -89,7 +89,8 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn compare(args: &mut Args) -> anyhow::Result<ExitCode> {
-    let mut urls = args.pool.read_file(&mut args.databases)?;
+    let configured = args.pool.read_file(&mut args.databases)?;
+    let mut urls = configured.urls.clone();
     for url in &args.urls {
         urls.push(Url::parse(url)?);
     }
@@ -98,6 +99,7 @@ fn compare(args: &mut Args) -> anyhow::Result<ExitCode> {
     let progress = Progress::new(args.progress, Stdout::Text);
     let mut cluster = Side::of_cluster(&args.target)?;
     source.discover(&progress)?;
+    configured.check_database(&source)?;
     let mut other = side_of(&source, &name)?;
     let first_maps = [other.fetch_map()?, cluster.fetch_map()?];
     if let [Some(theirs), Some(ours)] = &first_maps

@@ -126,7 +126,8 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     let progress = Progress::new(args.progress, Stdout::Text);
-    let mut urls = args.pool.read_file(&mut args.load.databases)?;
+    let configured = args.pool.read_file(&mut args.load.databases)?;
+    let mut urls = configured.urls.clone();
     for named in args.sources.clone() {
         match url::parse(&named)? {
             Some(url) => urls.push(url),
@@ -153,6 +154,7 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
         return live::run(&args, &source, state.as_ref(), &progress);
     }
     source.discover(&progress)?;
+    configured.check_database(&source)?;
     if !args.scan {
         source.learn_modules()?;
     }

@@ -45,10 +45,12 @@ pub(super) struct Pool<'a> {
     dropped: Mutex<Duplicates>,
 }
 
-/// The keys that were found on several servers.
+/// The keys that were found on several servers, or written together with such a key.
 #[derive(Default)]
 struct Duplicates {
     count: u64,
+    /// How many of the keys were only written together with a key of several servers.
+    dependent: u64,
     /// A sentence for each of the first ones.
     listed: Vec<String>,
     /// The uptime at which earlier ones were reported.
@@ -187,6 +189,7 @@ impl<'a> Pool<'a> {
         let mut dropped = self.dropped.lock();
         for Dropped { key, other } in keys {
             dropped.add(|| self.describe(key.database, &key.name, server, *other));
+            dropped.dependent += u64::from(other.is_none());
         }
         self.refuse(&dropped)
     }
@@ -198,15 +201,21 @@ impl<'a> Pool<'a> {
             "{}\nfound {} on more than one server: delete the stale copies, which `ringfort compare` lists, or add \
              --drop-duplicates to leave such keys out",
             duplicates.listed.join("\n"),
-            counted(duplicates.count, "key", "keys")
+            counted(duplicates.count - duplicates.dependent, "key", "keys")
         );
         Ok(())
     }
 
     fn report(&self, duplicates: &Duplicates) {
         duplicates.listed.iter().for_each(|sentence| self.progress.warn(sentence));
-        let text =
-            format!("dropped {} found on more than one server", counted(duplicates.count, "key", "keys"));
+        let keys = counted(duplicates.count, "key", "keys");
+        let text = match duplicates.dependent {
+            0 => format!("dropped {keys} found on more than one server"),
+            dependent => format!(
+                "dropped {keys}: {} found on more than one server, and {dependent} written together with such a key",
+                duplicates.count - dependent
+            ),
+        };
         self.progress.say("dropped", &text, json!({ "keys": duplicates.count }));
     }
 

@@ -241,12 +241,12 @@ impl Survey {
         }
     }
 
-    /// Warns of each `--database` that applies to no key, which is probably a mistake.
+    /// Warns of each mapping of a database that applies to no key, which is probably a mistake.
     pub(super) fn warn_of_mappings(&self, options: &Options, progress: &Progress) {
-        for from in options.databases.iter().map(|mapping| mapping.from) {
+        for mapping in &options.databases {
+            let (from, to) = (mapping.from, mapping.to);
             if self.databases.values().all(|counts| counts.from != from) {
-                progress
-                    .warn(&format!("--database names database {from}, in which the file has no key to load"));
+                progress.warn(&format!("database {from} has no key to load into database {to}"));
             }
         }
     }

@@ -79,11 +79,42 @@ fn a_key_on_two_servers_stops_the_import_or_is_dropped() {
     pair.expect(&format!("compare {pool} --wait 0"), false, "2 differed");
     pair.expect(&format!("compare {pool} --drop-duplicates"), true, "2 on several servers did not count");
     second.call("DEL later");
-    pair.write("APPEND later er; APPEND twice er");
+    pair.write("APPEND later er; APPEND twice er; COPY twice copy");
     pair.expect("promote", true, "switch now");
+    import.wait_until_it_says("found on more than one server, and 1 written together with such a key");
     ends(import, true, "key 'later' of database 0 is on");
     assert_eq!(client.call("KEYS *"), "*1\r\n$3\r\nown\r\n");
     pair.expect(&format!("import {pool} --scan --merge --drop-duplicates"), true, "overwrote 1 existing key");
+}
+
+#[test]
+fn keys_that_twemproxy_may_have_put_into_database_0_are_not_left_out() {
+    let Some(mut pair) = Pair::start() else { return };
+    let file = pair.cluster.folder.0.join("nutcracker.yml");
+    let configure = |settings: &str, redis: &Redis| {
+        let config = format!("web: {{redis: true, {settings}, servers: ['{}:1']}}", redis.address);
+        std::fs::write(&file, config).unwrap();
+    };
+    let pool = format!("--twemproxy {}", file.display());
+    configure(&format!("redis_db: 2, redis_auth: {PASSWORD}"), &pair.redis);
+    pair.expect(&format!("import {pool}"), false, "neither database");
+    pair.write("SET zero 1");
+    for words in ["import", "import --check", "import --scan", "compare", "import --database 2:5"] {
+        pair.expect(&format!("{words} {pool}"), false, "but not in 2: use --database 0:0");
+    }
+    pair.write("SELECT 2; MSET two 1 second 1");
+    pair.expect(&format!("import {pool}"), false, "both databases");
+    pair.expect(&format!("import {pool} --check --database 2:0"), true, "2 keys");
+    pair.expect(&format!("import {pool} --scan --database 0:0"), true, "loaded 1 key");
+    pair.expect(&format!("compare {pool} --database 0:0"), true, "equal: compared 1 key");
+
+    // Without a password, SELECT fails only for a database that the server lacks.
+    let (redis, _client, _) = second_source();
+    configure("redis_db: 99", &redis);
+    pair.expect(&format!("import {pool} --check"), false, "use --database 0:0");
+    configure("redis_db: 2", &redis);
+    pair.expect(&format!("import {pool} --check"), true, "database 2 has no key to load into database 0");
+    pair.expect(&format!("import {pool} --check --database 0:5"), false, "use --database 2:TO");
 }
 
 #[test]

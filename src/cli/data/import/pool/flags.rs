@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use ringfort_client::Url;
 
 use super::twemproxy;
+use crate::cli::data::import::Source;
 use crate::cli::data::load::Mapping;
 
 #[derive(Debug, clap::Args)]
@@ -21,27 +22,93 @@ pub(in crate::cli) struct PoolFlags {
     pub(in crate::cli) drop_duplicates: bool,
 }
 
+/// The pool of `--twemproxy`. Without that flag it has no servers.
+#[derive(Default)]
+pub(in crate::cli) struct ConfiguredPool {
+    /// Each URL names the database that is read.
+    pub(in crate::cli) urls: Vec<Url>,
+    redis_db: u64,
+    /// Whether the user has named the database by `--database`.
+    is_database_given: bool,
+}
+
 impl PoolFlags {
-    /// Returns the servers of `--twemproxy`, or none without that flag.
+    /// Reads the file of `--twemproxy`.
     ///
     /// The clients of twemproxy see any database as number 0. So it goes there, unless `mappings` say otherwise.
     ///
     /// # Errors
-    /// The file is refused, or a mapping names a database that the pool does not use.
-    pub(in crate::cli) fn read_file(&self, mappings: &mut Vec<Mapping>) -> anyhow::Result<Vec<Url>> {
+    /// The file is refused, or a mapping names a database that the pool cannot use.
+    pub(in crate::cli) fn read_file(&self, mappings: &mut Vec<Mapping>) -> anyhow::Result<ConfiguredPool> {
         let Some(path) = &self.twemproxy else {
             anyhow::ensure!(self.pool.is_none(), "--pool needs --twemproxy");
-            return Ok(Vec::new());
+            return Ok(ConfiguredPool::default());
         };
-        let urls = twemproxy::read(path, self.pool.as_deref())?;
-        let from = urls[0].database.unwrap_or(0);
+        let mut urls = twemproxy::read(path, self.pool.as_deref())?;
+        let redis_db = urls[0].database.unwrap_or(0);
+        let is_database_given = !mappings.is_empty();
+        let from = mappings.first().map_or(redis_db, |mapping| mapping.from);
         anyhow::ensure!(
-            mappings.iter().all(|mapping| mapping.from == from),
-            "the pool's keys are in database {from} of its servers: use --database {from}:TO"
+            [0, redis_db].contains(&from) && mappings.iter().all(|mapping| mapping.from == from),
+            wrong_database(redis_db)
         );
-        if mappings.is_empty() && from != 0 {
+        if !is_database_given && from != 0 {
             mappings.push(Mapping { from, to: 0 });
         }
-        Ok(urls)
+        for url in &mut urls {
+            url.database = Some(from);
+        }
+        Ok(ConfiguredPool { urls, redis_db, is_database_given })
     }
+}
+
+impl ConfiguredPool {
+    /// Checks that the database which is read is the one with the pool's keys.
+    ///
+    /// If a server rejects the SELECT of `redis_db`, twemproxy goes on in database 0.
+    ///
+    /// # Errors
+    /// A server does not answer, or the keys may be in the other of the two databases.
+    pub(in crate::cli) fn check_database(&self, source: &Source) -> anyhow::Result<()> {
+        let redis_db = self.redis_db;
+        if redis_db == 0 {
+            return Ok(());
+        }
+        let (read, other) = if source.only_database == Some(0) { (0, redis_db) } else { (redis_db, 0) };
+        if !self.may_select_fail(source)? {
+            anyhow::ensure!(read == redis_db, wrong_database(redis_db));
+            return Ok(());
+        }
+        let filled = source.all_databases()?;
+        let choice = format!("name the pool's by --database 0:0 or --database {redis_db}:0");
+        let doubt = match (filled.contains(&read), filled.contains(&other)) {
+            (true, false) => return Ok(()),
+            (false, true) => format!("database {other}, but not in {read}: use --database {other}:0"),
+            _ if self.is_database_given => return Ok(()),
+            (true, true) => format!("both databases: {choice}"),
+            (false, false) => format!("neither database: {choice}"),
+        };
+        anyhow::bail!(
+            "twemproxy uses database 0 instead of redis_db {redis_db} if its SELECT fails, as it does with redis_auth; \
+             the servers have keys in {doubt}"
+        )
+    }
+
+    fn may_select_fail(&self, source: &Source) -> anyhow::Result<bool> {
+        // Version 0.5.0 of twemproxy sends SELECT before AUTH. Some builds have a patch for that.
+        if self.urls[0].password.is_some() {
+            return Ok(true);
+        }
+        let database = self.redis_db.to_string();
+        for primary in &source.primaries {
+            if primary.ask(|mut connection| connection.try_call(&["SELECT", &database]))?.is_err() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn wrong_database(redis_db: u64) -> String {
+    format!("the pool's keys are in database {redis_db} of its servers: use --database {redis_db}:TO")
 }
