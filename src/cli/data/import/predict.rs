@@ -9,7 +9,7 @@ use ringfort_resp::{ErrorClass, commands};
 
 use super::Args;
 use super::feed::Feed;
-use super::inspect::{self, refusal};
+use super::inspect;
 use super::members::Members;
 use super::source::{REWRITTEN, Source};
 use crate::cli::access::client::Client;
@@ -91,11 +91,8 @@ pub(super) fn cut_over(source: &Source, args: &Args) -> Vec<String> {
 /// What a command means for any import, as the end of a sentence.
 fn consequence(connection: &mut Client, name: &str) -> anyhow::Result<Option<String>> {
     if commands::lookup(name.as_bytes()).is_none() {
-        let would_stop = !name.contains('|')
-            && !REWRITTEN.contains(&name)
-            && !DELETIONS.contains(&name)
-            && is_write(connection, name)?;
-        return Ok(would_stop.then(|| "which would stop a live import".to_owned()));
+        let is_followed = name.contains('|') || REWRITTEN.contains(&name) || DELETIONS.contains(&name);
+        return if is_followed { Ok(None) } else { of_unknown(connection, name) };
     }
     let Some((_, known)) = OPTIONS.iter().find(|(names, _)| has_word(names, name)) else { return Ok(None) };
     // A server before Redis 7.0 lacks this command, and has no option that is unknown here.
@@ -146,13 +143,14 @@ fn has_word(words: &str, word: &str) -> bool {
     words.split(' ').any(|known| known.eq_ignore_ascii_case(word))
 }
 
-/// Whether the server flags a command as a write.
-fn is_write(connection: &mut Client, name: &str) -> anyhow::Result<bool> {
-    let reply = connection.try_call(&["COMMAND", "INFO", name])?;
-    let reply =
-        reply.map_err(|error| refusal("check the commands of its clients", "+command|info", &error))?;
+/// What a command that Ringfort lacks means for any import, as the end of a sentence.
+fn of_unknown(connection: &mut Client, name: &str) -> anyhow::Result<Option<String>> {
+    let Ok(reply) = connection.try_call(&["COMMAND", "INFO", name])? else {
+        return Ok(Some("which cannot be checked without +command|info".to_owned()));
+    };
     let flags = reply.elements().and_then(|all| all.first()?.elements()?.get(2)?.elements());
-    Ok(flags.unwrap_or_default().iter().any(|flag| flag.as_bytes() == Some(b"write")))
+    let is_write = flags.unwrap_or_default().iter().any(|flag| flag.as_bytes() == Some(b"write"));
+    Ok(is_write.then(|| "which would stop a live import".to_owned()))
 }
 
 #[cfg(test)]

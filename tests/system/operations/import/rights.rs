@@ -9,7 +9,7 @@ use crate::support::wait::eventually;
 #[test]
 fn a_scan_copies_all_databases_and_functions_or_names_the_right() {
     let Some(mut pair) = Pair::start() else { return };
-    pair.write("SET a 1; SELECT 2; SET b 1; SELECT 31; SET c 1");
+    pair.write("SET a 1; SELECT 2; SET b 1; SELECT 31; SET c 1; REPLICAOF NO ONE");
     pair.source.send(&encode(&[b"FUNCTION", b"LOAD", LIBRARY])).unwrap();
     pair.source.reply();
     let url = format!("redis://app:secret@{}", pair.redis.address);
@@ -24,6 +24,7 @@ fn a_scan_copies_all_databases_and_functions_or_names_the_right() {
         ("-scan", "--scan", false, "+scan"),
         ("resetkeys ~a", "--scan", false, "%R~*"),
         ("-info", "--check", false, "+info"),
+        ("-@all +psync +replconf +info", "--check", true, "without +command|info"),
         ("-info", "--hold=0", false, "+info"),
         ("-replconf", "--hold=0", false, "+replconf"),
     ] {
