@@ -44,6 +44,24 @@ fn a_new_copy_replaces_the_keys_unless_it_is_empty() {
 }
 
 #[test]
+fn a_json_write_with_an_unknown_result_takes_a_new_copy() {
+    let Some(mut pair) = Pair::start() else { return };
+    // This stands in for the module: the stream has JSON.SET, and a copy has a hash.
+    let flags = ["--rename-command", "HSET", "JSON.SET", "--repl-diskless-sync-delay", "0"];
+    let redis = Redis::start(&flags).unwrap();
+    let (mut source, mut client) = (Client::connect(redis.address), pair.cluster.client());
+    source.call("SET kept 1");
+    let import = follow(&mut pair, &format!("redis://{}", redis.address));
+    // The import refuses the first path, and the cluster the second, for lack of a document.
+    for (key, path) in [("first", "$["), ("second", "$.a")] {
+        assert_eq!(source.call(&format!("JSON.SET {key} {path} 1")), ":1\r\n");
+        wait_for(&mut client, &format!("HGET {key} {path}"), "$1\r\n1\r\n");
+    }
+    assert_eq!(import.output().matches("--scan needs no such write").count(), 2, "{}", import.output());
+    assert_eq!(client.call("DBSIZE"), ":3\r\n");
+}
+
+#[test]
 fn a_failover_is_followed_and_the_hold_covers_every_server() {
     let Some(mut pair) = Pair::start() else { return };
     pair.write(&format!("CONFIG SET masterauth {PASSWORD}; RPUSH wait a b c"));
