@@ -12,6 +12,9 @@ use crate::routes::Routes;
 
 /// Maximum number of rounds. Each keeps a histogram of a third of a megabyte.
 const ROUNDS_MAX: usize = 100;
+/// Highest share of error replies, in percent, with which a target is compared. More would move a ratio beyond the usual
+/// spread of the rounds, because refusing a command is faster than executing it.
+const ERROR_PERCENT_MAX: u64 = 5;
 
 /// What to send to each target.
 #[derive(Debug, Clone, Serialize)]
@@ -33,11 +36,11 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Whether both targets of `ratio` were measured without a round of mostly errors.
+    /// Whether both targets of `ratio` were measured with few errors.
     pub(crate) fn is_meaningful(&self, ratio: &Ratio) -> bool {
         let mut both =
             self.targets.iter().filter(|target| target.name == ratio.of || target.name == ratio.to);
-        both.all(|target| target.failed_round().is_none())
+        both.all(|target| target.failed_round().is_none() && !has_many_errors(&target.counts()))
     }
 }
 
@@ -159,9 +162,18 @@ impl Outcome {
         self.rounds.iter().find(|round| round.counts.has_mostly_failed())
     }
 
-    fn new(name: &str, target: &Target, rounds: Vec<Summary>) -> Self {
+    fn new(name: &str, target: &Target, mut rounds: Vec<Summary>) -> Self {
         let mut counts = Counts::default();
         rounds.iter().for_each(|round| counts.add(&round.counts));
+        // A short burst of errors is no problem, since the median passes over its round.
+        if has_many_errors(&counts) {
+            for round in rounds.iter_mut().filter(|round| has_many_errors(&round.counts)) {
+                let Counts { errors, operations, .. } = round.counts;
+                round
+                    .problems
+                    .push(format!("{errors} of {operations} replies were errors, too many for a ratio"));
+            }
+        }
         Self {
             name: name.to_owned(),
             address: target.endpoint.address.clone(),
@@ -180,6 +192,10 @@ impl Outcome {
             rounds.map(|(own, base)| Figures::of(own).zip(Figures::of(base), |a, b| a / b)).collect();
         Ratio { of: self.name.clone(), to: base.name.clone(), figures: Figures::spread(&divided) }
     }
+}
+
+fn has_many_errors(counts: &Counts) -> bool {
+    100 * counts.errors > ERROR_PERCENT_MAX * counts.operations
 }
 
 impl Figures<f64> {
@@ -245,6 +261,24 @@ mod tests {
         assert_eq!(Spread::of([4.0, 1.0].into_iter()), Spread { median: 2.5, min: 1.0, max: 4.0 });
         assert_eq!(Spread::of(std::iter::empty()), Spread::default());
         assert_eq!(Spread::of([1.0, f64::INFINITY].into_iter()), Spread::default());
+    }
+
+    #[test]
+    fn many_errors_are_a_problem_and_a_burst_is_none() {
+        let target = Target { endpoint: "127.0.0.1:1".into(), is_cluster: false, pids: Vec::new() };
+        let round = |errors| {
+            let mut summary = Summary::default();
+            summary.counts.operations = 100;
+            summary.counts.errors = errors;
+            summary
+        };
+        for (errors, problems) in [([0, 15, 0], 0), ([40, 0, 40], 2)] {
+            let outcome = Outcome::new("a", &target, errors.map(round).into());
+            assert_eq!(outcome.rounds.iter().flat_map(|round| &round.problems).count(), problems);
+            let ratio = outcome.ratio_to(&outcome);
+            let comparison = Comparison { targets: vec![outcome], ratios: Vec::new() };
+            assert_eq!(comparison.is_meaningful(&ratio), problems == 0);
+        }
     }
 
     #[test]

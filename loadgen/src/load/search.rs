@@ -46,6 +46,9 @@ pub struct Trial {
 }
 
 /// Returns the summary of the best trial that passed, or else that of the last one.
+///
+/// # Errors
+/// The first trial cannot start. A later one that cannot is among the summary's problems.
 pub(super) fn search(
     options: &Options,
     p99_max: Duration,
@@ -54,11 +57,18 @@ pub(super) fn search(
     let mut search = Search::default();
     let (mut best, mut last) = (None, Summary::default());
     let (mut connections_lost, mut first_loss) = (0, None);
-    let mut lowest_failed = None;
+    let (mut lowest_failed, mut interruption) = (None, None);
     let mut next = Some(options.rate.unwrap_or(FIRST_RATE));
     while let Some(rate) = next.filter(|_| search.trials.len() < TRIALS_MAX) {
         let round = options.round * TRIALS_MAX as u32 + search.trials.len() as u32;
-        let summary = run(&Options { rate: Some(rate), round, progress: false, ..options.clone() })?;
+        let summary = match run(&Options { rate: Some(rate), round, progress: false, ..options.clone() }) {
+            Ok(summary) => summary,
+            Err(error) if search.trials.is_empty() => return Err(error),
+            Err(error) => {
+                interruption = Some(format!("no further trial was possible: {error}"));
+                break;
+            }
+        };
         let is_sound = summary.problems.is_empty() && 100 * summary.errors <= summary.operations;
         let (ops_per_second, p99_us) = (summary.ops_per_second, summary.latency.p99_us);
         // In a short trial, a backlog can keep growing and still stay within the percentile.
@@ -86,7 +96,7 @@ pub(super) fn search(
         next = next_rate(search.rate, lowest_failed, REQUESTS_MIN / options.duration.as_secs_f64());
     }
     let mut summary = Summary { connections_lost, first_loss, ..best.unwrap_or(last) };
-    summary.problems = Vec::from_iter(summary.connection_problem());
+    summary.problems = summary.connection_problem().into_iter().chain(interruption).collect();
     if search.rate.is_none() {
         summary
             .problems
@@ -142,6 +152,20 @@ mod tests {
         };
         let search = search(&Options::default(), Duration::MAX, run).unwrap().search.unwrap();
         assert!((4800.0..=5100.0).contains(&search.rate.unwrap()), "{search:?}");
+    }
+
+    #[test]
+    fn a_search_keeps_its_trials_when_the_server_is_lost() {
+        let lost_at = |round| {
+            let run = |options: &Options| {
+                if options.round < round { Ok(Summary::default()) } else { Err(LoadError::NoCluster) }
+            };
+            search(&Options::default(), Duration::MAX, run)
+        };
+        assert!(lost_at(0).is_err());
+        let summary = lost_at(2).unwrap();
+        assert!(summary.problems[0].starts_with("no further trial was possible"));
+        assert_eq!(summary.search.unwrap().trials.len(), 2);
     }
 
     #[test]

@@ -15,16 +15,31 @@ use crate::rng::{Rng, mix};
 const KEY_DIGITS: usize = 12;
 /// Decimal digits of a score, and of the number of an element of a collection.
 const ELEMENT_DIGITS: usize = 5;
-/// Commands that do not get exactly one reply, end the connection, or would put a password into the report.
-const REFUSED: [&str; 13] = [
+/// Commands that change the state of their connection or end it, and so concern the operations after them.
+const REFUSED: &[&str] = &[
+    "asking",
     "auth",
+    "client caching",
+    "client capa",
+    "client import-source",
+    "client no-evict",
+    "client no-touch",
+    "client reply",
+    "client setinfo",
+    "client setname",
+    "client tracking",
     "hello",
     "monitor",
     "psubscribe",
     "psync",
     "punsubscribe",
     "quit",
+    "readonly",
+    "readwrite",
+    "replconf",
     "reset",
+    "script debug",
+    "select",
     "ssubscribe",
     "subscribe",
     "sunsubscribe",
@@ -45,7 +60,7 @@ pub enum TemplateError {
     #[error("{0} cannot be measured, because it changes its connection")]
     Refused(&'static str),
     /// A transaction would span operations.
-    #[error("write a transaction as one command: 'MULTI; ...; EXEC'")]
+    #[error("write a transaction as one command, with any WATCH: 'MULTI; ...; EXEC'")]
     OpenTransaction,
     /// A word looks like a placeholder, but is none.
     #[error("unknown placeholder {0}: --help lists the known ones")]
@@ -144,19 +159,26 @@ impl Template {
 
 /// Refuses commands that would disturb the other operations of their connection.
 fn check(commands: &[Words]) -> Result<(), TemplateError> {
-    let mut is_in_transaction = false;
+    let (mut is_in_transaction, mut is_watching) = (false, false);
     for words in commands {
         let is = |name| is_option(&words[0], name);
-        if let Some(name) = REFUSED.into_iter().find(|name| is(name)) {
+        if let Some(name) = REFUSED.iter().copied().find(|name| starts_with(words, name)) {
             return Err(TemplateError::Refused(name));
         }
-        is_in_transaction = (is_in_transaction || is("multi")) && !is("exec") && !is("discard");
+        let ends_transaction = is_in_transaction && (is("exec") || is("discard"));
+        is_in_transaction = (is_in_transaction || is("multi")) && !ends_transaction;
+        is_watching = (is_watching || is("watch")) && !ends_transaction && !is("unwatch");
     }
     match commands {
         [] => Err(TemplateError::Empty),
-        _ if is_in_transaction => Err(TemplateError::OpenTransaction),
+        _ if is_in_transaction || is_watching => Err(TemplateError::OpenTransaction),
         _ => Ok(()),
     }
+}
+
+/// Whether `words` begin with `name`, which may include a subcommand.
+fn starts_with(words: &Words, name: &str) -> bool {
+    name.split(' ').enumerate().all(|(at, part)| words.get(at).is_some_and(|word| is_option(word, part)))
 }
 
 impl Compiler<'_> {

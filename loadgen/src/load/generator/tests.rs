@@ -106,7 +106,10 @@ fn commands_that_cannot_be_measured_are_refused() {
         ("GET __kye__", "unknown placeholder __kye__"),
         ("EXPIRE __key__ __ttl__", "need --ttl"),
         ("MULTI; GET a", "as one command"),
+        ("WATCH a; MULTI; EXEC; WATCH b", "as one command"),
         ("PING; Subscribe a", "subscribe cannot be measured"),
+        ("SELECT 5", "select cannot be measured"),
+        ("CLIENT ID; CLIENT NO-TOUCH on", "client no-touch cannot be measured"),
     ] {
         assert!(refusal(only(command)).contains(expected), "{command}");
     }
