@@ -119,9 +119,9 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
         ringfort_net::logging::set_file(file.try_clone()?);
     }
     let notices = Notices { log_file: log_file.map(Arc::new), is_daemon: options.is_daemon };
-    // Take the folder first, so that a server which is refused leaves the pid file of the running one alone.
-    let folder = DataFolder::open(&options, &notices)?;
     let files = RedisFiles::new(&options)?;
+    // Take the folder first, so that a server which is refused leaves the pid file of the running one alone.
+    let folder = DataFolder::open(&options, &files, &notices)?;
     // As in Redis. This also keeps the path of a Unix socket short, which has about 100 bytes at most.
     std::env::set_current_dir(options.dir()).at("enter", options.dir())?;
     let Listeners { sockets, address, socket_file } = Listeners::open(&options)?;
@@ -149,7 +149,7 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
     let place = address.map_or_else(|| shown["unixsocket"].clone(), |address| address.to_string());
     let is_redis = options.defaults == Defaults::Redis;
     let announce = || {
-        folder.path.as_deref().map_or(Ok(()), record::mark_unsaved)?;
+        folder.begin_writes()?;
         // Fixtures wait for these words of Redis, on stdout or in the log.
         let line = format!("Ready to accept connections on {place}");
         notices.log(&line);

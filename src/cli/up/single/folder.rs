@@ -11,6 +11,7 @@ use rustix::fs::Access;
 use super::notices::Notices;
 use super::options::{Defaults, Options};
 use super::record;
+use super::redis_files::RedisFiles;
 use crate::cli::process;
 use crate::cli::up::prepare;
 use ringfort_engine::files::{self, PathContext as _};
@@ -28,6 +29,8 @@ const LOCK_ATTEMPTS: u32 = 800;
 pub(super) struct DataFolder {
     /// The absolute path; `None` if the server keeps nothing.
     pub(super) path: Option<PathBuf>,
+    /// The path within `dir` of the manifest of the append-only files; `None` under `appendonly no`.
+    manifest: Option<PathBuf>,
     _lock: Option<File>,
 }
 
@@ -54,10 +57,39 @@ pub(super) fn path_of(options: &Options) -> PathBuf {
     options.dir().join(format!("{}{SUFFIX}", name.strip_suffix(".rdb").unwrap_or(name)))
 }
 
+/// The other servers' folders in the `dir` of the folder at `path`.
+fn folders_beside(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let dir = files::folder_of(path);
+    let names = files::list(dir, |name| name.ends_with(SUFFIX)).unwrap_or_default();
+    names.into_iter().map(move |name| dir.join(name)).filter(move |other| other != path)
+}
+
+fn is_in_use(path: &Path) -> bool {
+    matches!(files::lock_shared(&path.join(LOCK_FILE)), Ok(Err(TryLockError::WouldBlock)))
+}
+
 /// Whether a server that is gone has left writes in the folder at `path` that may be in no file of Redis.
 fn has_unsaved_writes(path: &Path) -> bool {
-    let is_in_use = matches!(files::lock_shared(&path.join(LOCK_FILE)), Ok(Err(TryLockError::WouldBlock)));
-    has_data(path) && !record::is_saved(path) && !record::is_half_loaded(path) && !is_in_use
+    has_data(path) && !record::is_saved(path) && !record::is_half_loaded(path) && !is_in_use(path)
+}
+
+/// Refuses append-only files whose latest writes may be only in a folder beside `path`. Redis would find those writes under any
+/// `dbfilename`.
+fn check_append_only(path: &Path, manifest: &Path) -> anyhow::Result<()> {
+    for other in folders_beside(path).filter(|other| record::appends_to(other, manifest)) {
+        ensure!(
+            !is_in_use(&other),
+            "the server that runs on {} has the same append-only files: stop it, or give this one another --appendfilename",
+            other.display()
+        );
+        ensure!(
+            !has_unsaved_writes(&other),
+            "{} may have writes that the append-only files lack: start and stop the server once with its earlier --dbfilename, \
+             or move that folder away to do without those writes; a separate server needs another --appendfilename",
+            other.display()
+        );
+    }
+    Ok(())
 }
 
 fn lock(folder: &Path) -> anyhow::Result<File> {
@@ -79,30 +111,31 @@ impl DataFolder {
     /// Creates the folder or locks the one that is there, and says what becomes of the data.
     ///
     /// # Errors
-    /// The data is to be kept, and cannot be.
-    pub(super) fn open(options: &Options, notices: &Notices) -> anyhow::Result<Self> {
+    /// The data is to be kept, and cannot be; or the append-only files belong to another folder.
+    pub(super) fn open(options: &Options, files: &RedisFiles, notices: &Notices) -> anyhow::Result<Self> {
         if !options.uses_dir() {
             return Ok(Self::default());
         }
         let path = std::path::absolute(path_of(options))?;
-        if !path.exists() {
-            let others = files::list(options.dir(), |name| name.ends_with(SUFFIX)).unwrap_or_default();
-            if let Some(other) =
-                others.iter().map(|name| options.dir().join(name)).find(|path| has_data(path))
-            {
-                notices.note(&format!("the data in {} is not loaded", other.display()));
-            }
+        let manifest = options.persistence.appends.then(|| files.manifest_name());
+        if let Some(manifest) = &manifest {
+            check_append_only(&path, manifest)?;
+        }
+        if !path.exists()
+            && let Some(other) = folders_beside(&path).find(|other| has_data(other))
+        {
+            notices.note(&format!("the data in {} is not loaded", other.display()));
         }
         if options.keeps_data() {
             let cure = "to run without keeping any write, give --save \"\" --appendonly no";
-            return Self::kept(path, notices).map_err(|error| anyhow!("{error:#}\n{cure}"));
+            return Self::kept(path, manifest, notices).map_err(|error| anyhow!("{error:#}\n{cure}"));
         }
         if has_unsaved_writes(&path) {
             notices.warn(&format!(
                 "{} may have writes that the files of Redis lack, so it stays in use until a SHUTDOWN SAVE",
                 path.display()
             ));
-            return Self::kept(path, notices);
+            return Self::kept(path, manifest, notices);
         }
         notices.note("the data is deleted when the server stops; --appendonly yes keeps it");
         Ok(Self::default())
@@ -112,7 +145,24 @@ impl DataFolder {
         self.path.is_some()
     }
 
-    fn kept(path: PathBuf, notices: &Notices) -> anyhow::Result<Self> {
+    /// Must be called before the folder takes a write.
+    ///
+    /// # Errors
+    /// The folder cannot be written, or another server has taken the append-only files since [`DataFolder::open`].
+    pub(super) fn begin_writes(&self) -> anyhow::Result<()> {
+        let Some(path) = &self.path else { return Ok(()) };
+        // The mark precedes the check, so of two servers that start together at least one sees the other.
+        record::mark_appends(path, self.manifest.as_deref())?;
+        if let Some(manifest) = &self.manifest
+            && let Err(error) = check_append_only(path, manifest)
+        {
+            record::mark_appends(path, None)?;
+            return Err(error);
+        }
+        Ok(record::mark_unsaved(path)?)
+    }
+
+    fn kept(path: PathBuf, manifest: Option<PathBuf>, notices: &Notices) -> anyhow::Result<Self> {
         files::create_folder(&path).at("create", &path)?;
         rustix::fs::access(&path, Access::WRITE_OK).map_err(std::io::Error::from).at("write to", &path)?;
         path.parent().map_or(Ok(()), files::sync)?;
@@ -125,6 +175,6 @@ impl DataFolder {
             notices.warn(&problem);
         }
         notices.note(&format!("the data is kept in {}", path.display()));
-        Ok(Self { path: Some(path), _lock: Some(lock) })
+        Ok(Self { path: Some(path), manifest, _lock: Some(lock) })
     }
 }

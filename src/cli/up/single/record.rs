@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `loading.json` | The record of a load that has not finished. A start that finds it deletes the data. |
 //! | `loaded.json` | The record. A save adds its files before they get their names, so a crash leaves none unknown. |
+//! | `appends` | The path within `dir` of the manifest that the server saves to. It is absent under `appendonly no`. |
 //! | `saved` | The last run has ended with a save, so the folder has no write that the files lack. |
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use ringfort_engine::files::{self, PathContext as _, ReplaceOptions};
 pub(super) const LOADING_FILE: &str = "loading.json";
 pub(super) const LOADED_FILE: &str = "loaded.json";
 const SAVED_FILE: &str = "saved";
+const APPENDS_FILE: &str = "appends";
 
 /// The files that a server has found at its load, or has written since.
 #[derive(Default, Serialize, Deserialize)]
@@ -92,6 +94,24 @@ pub(super) fn mark_saved(folder: &Path) -> io::Result<()> {
 pub(super) fn mark_unsaved(folder: &Path) -> io::Result<()> {
     files::remove_if_present(&folder.join(SAVED_FILE))?;
     files::sync(folder)
+}
+
+/// Whether the server of `folder` saves to the append-only files with this `manifest`.
+pub(super) fn appends_to(folder: &Path, manifest: &Path) -> bool {
+    std::fs::read(folder.join(APPENDS_FILE)).is_ok_and(|name| name == manifest.as_os_str().as_encoded_bytes())
+}
+
+/// Records the manifest that the server of `folder` saves to. Only a change needs free space.
+pub(super) fn mark_appends(folder: &Path, manifest: Option<&Path>) -> io::Result<()> {
+    let path = folder.join(APPENDS_FILE);
+    match manifest {
+        None => files::remove_if_present(&path),
+        Some(manifest) if appends_to(folder, manifest) => Ok(()),
+        Some(manifest) => {
+            let name = manifest.as_os_str().as_encoded_bytes();
+            files::replace(&path, &path.with_extension("tmp"), name, ReplaceOptions::default())
+        }
+    }
 }
 
 fn created(folder: &Path) -> Option<SystemTime> {

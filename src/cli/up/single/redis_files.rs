@@ -162,7 +162,8 @@ impl RedisFiles {
         self.append_only_parts().is_ok_and(|parts| parts == Some(vec![self.old_name()]))
     }
 
-    fn manifest_name(&self) -> PathBuf {
+    /// The path of the manifest within `dir`.
+    pub(super) fn manifest_name(&self) -> PathBuf {
         self.append_dir_name.join(format!("{}.manifest", self.append_file_name))
     }
 

@@ -77,6 +77,10 @@ impl Saver {
             new_files.push(self.new_file(name)?.with_text(text)?);
         }
         self.replace_files(&new_files, job)?;
+        if let Some(folder) = &self.folder {
+            // CONFIG SET may have changed `appendonly` since the start.
+            record::mark_appends(folder, job.appends.then(|| self.files.manifest_name()).as_deref())?;
+        }
         if job.is_final {
             self.folder.as_deref().map_or(Ok(()), record::mark_saved)?;
             // The report says which servers can open the file, and what they need for that.

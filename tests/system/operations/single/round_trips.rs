@@ -169,3 +169,33 @@ fn a_damaged_end_is_left_out_only_up_to_the_size_of_its_option() {
     assert_eq!(client.call("INCR k"), ":2\r\n");
     assert!(server.output().contains("has a damaged end of 1,024 bytes"), "{}", server.output());
 }
+
+#[test]
+fn another_dbfilename_gets_no_outdated_append_only_files() {
+    let (place, other) = (Place::new(), Place::new());
+    let renamed = format!("--appendonly yes --dbfilename other.rdb --dir {}", place.path("").display());
+    let (mut server, mut client) = place.serve("--appendonly yes");
+    assert_eq!(client.call("INCR k"), ":1\r\n");
+    assert!(other.refusal(&renamed).contains("has the same append-only files"));
+    server.kill();
+    assert!(other.refusal(&renamed).contains("with its earlier --dbfilename"));
+    assert!(!place.path("other.ringfort").exists());
+
+    for flags in ["--dbfilename b.rdb --appendonly yes --appendfilename b.aof", "--dbfilename c.rdb"] {
+        assert_eq!(place.serve(flags).1.call("EXISTS k"), ":0\r\n", "{flags}");
+    }
+    place.serve("--appendonly yes").0.stop();
+    assert_eq!(other.serve(&renamed).1.call("INCR k"), ":2\r\n");
+    assert!(place.refusal("--appendonly yes").contains("other.ringfort may have writes"));
+}
+
+#[test]
+fn save_brings_the_append_only_files_up_to_date_and_bgrewriteaof_is_refused() {
+    let (place, copy) = (Place::new(), Place::new());
+    let (_server, mut client) = place.serve("--appendonly yes");
+    assert_eq!(client.call("INCR k"), ":1\r\n");
+    assert!(client.call("BGREWRITEAOF").starts_with("-ERR"));
+    assert_eq!(client.call("SAVE"), OK);
+    fs::rename(place.path("appendonlydir"), copy.path("appendonlydir")).unwrap();
+    assert_eq!(copy.serve("--appendonly yes").1.call("INCR k"), ":2\r\n");
+}
