@@ -447,12 +447,12 @@ impl<'a> Loader<'a> {
     }
 
     /// Writes the keys of a checked file, and returns their number once all are acknowledged. Keys
-    /// and bytes are added to the current phase of the progress.
+    /// and bytes are added to the current phase of the progress as they are acknowledged.
     ///
     /// # Errors
     /// The file is invalid, or the cluster refuses a write or fails for long. Some keys may have been written.
     pub(in crate::cli) fn load(&self, input: Input) -> anyhow::Result<u64> {
-        self.load_with(input, self.writer()?, || {})
+        self.load_with(input, Writer::start(&self.leaders, None, self.progress.counts())?, || {})
     }
 
     fn load_with(
@@ -462,7 +462,7 @@ impl<'a> Loader<'a> {
         mut after_key: impl FnMut(),
     ) -> anyhow::Result<u64> {
         let mut keys = 0;
-        records::read(&input, &mut self.filter()?, self.progress, |item| match item {
+        records::read(&input, &mut self.filter()?, None, |item| match item {
             Item::Key(database, record) => {
                 keys += 1;
                 writer.put(database, record).map(|()| after_key())
@@ -484,12 +484,12 @@ impl<'a> Loader<'a> {
         Ok(filter)
     }
 
-    /// Starts the threads that write keys.
+    /// Starts the threads that write keys, which no progress counts.
     ///
     /// # Errors
     /// The system refuses a thread.
     pub(in crate::cli) fn writer(&self) -> anyhow::Result<Writer> {
-        Writer::start(&self.leaders, None)
+        Writer::start(&self.leaders, None, Arc::default())
     }
 }
 

@@ -60,11 +60,17 @@ pub(in crate::cli) struct Progress {
     _muted: Option<Muted>,
 }
 
+/// The keys and bytes of the current phase.
+#[derive(Default)]
+pub(in crate::cli) struct Counts {
+    keys: AtomicU64,
+    bytes: AtomicU64,
+}
+
 struct Shared {
     form: Form,
     stdout: Stdout,
-    keys: AtomicU64,
-    bytes: AtomicU64,
+    counts: Arc<Counts>,
     /// `None` between phases. The lock also keeps reports and messages in order.
     phase: Mutex<Option<Phase>>,
 }
@@ -97,6 +103,13 @@ struct Report<'a> {
     seconds: f64,
 }
 
+impl Counts {
+    pub(in crate::cli) fn add(&self, keys: u64, bytes: u64) {
+        self.keys.fetch_add(keys, Relaxed);
+        self.bytes.fetch_add(bytes, Relaxed);
+    }
+}
+
 impl Progress {
     /// Starts a display, which shows nothing until the first [`phase`](Self::phase).
     pub(in crate::cli) fn new(options: Options, stdout: Stdout) -> Self {
@@ -107,8 +120,8 @@ impl Progress {
             (false, true) => (Form::Bar, 100),
             (false, false) => (Form::Lines, 5000),
         };
-        let (keys, bytes, phase) = Default::default();
-        let shared = Arc::new(Shared { form, stdout, keys, bytes, phase });
+        let (counts, phase) = Default::default();
+        let shared = Arc::new(Shared { form, stdout, counts, phase });
         let ((stop, stopped), reported) = (mpsc::channel(), shared.clone());
         let reporter = std::thread::Builder::new().name("progress".to_owned()).spawn(move || {
             while stopped.recv_timeout(Duration::from_millis(interval_ms)) == Err(RecvTimeoutError::Timeout) {
@@ -147,14 +160,18 @@ impl Progress {
 
     /// Adds to the counts of the current phase.
     pub(in crate::cli) fn add(&self, keys: u64, bytes: u64) {
-        self.shared.keys.fetch_add(keys, Relaxed);
-        self.shared.bytes.fetch_add(bytes, Relaxed);
+        self.shared.counts.add(keys, bytes);
+    }
+
+    /// The counts, for a thread that cannot borrow the display.
+    pub(in crate::cli) fn counts(&self) -> Arc<Counts> {
+        self.shared.counts.clone()
     }
 
     /// Replaces the counts of the current phase.
     pub(in crate::cli) fn set(&self, keys: u64, bytes: u64) {
-        self.shared.keys.store(keys, Relaxed);
-        self.shared.bytes.store(bytes, Relaxed);
+        self.shared.counts.keys.store(keys, Relaxed);
+        self.shared.counts.bytes.store(bytes, Relaxed);
     }
 
     /// Describes the current phase's state, such as a lag. `text` takes the place of the rate and the time left, and
@@ -202,8 +219,12 @@ impl Shared {
             phase.bar.get_or_insert_with(|| ProgressBar::new(STEPS).with_prefix(phase.name));
         }
         let seconds = SystemClock.now().boot_us.saturating_sub(phase.started_us) as f64 / 1e6;
-        let report =
-            Report { phase, keys: self.keys.load(Relaxed), bytes: self.bytes.load(Relaxed), seconds };
+        let report = Report {
+            phase,
+            keys: self.counts.keys.load(Relaxed),
+            bytes: self.counts.bytes.load(Relaxed),
+            seconds,
+        };
         match self.form {
             Form::Bar => phase.bar.iter().for_each(|bar| report.draw(bar)),
             Form::Lines => output::err(&report.line()),

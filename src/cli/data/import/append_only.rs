@@ -107,7 +107,7 @@ fn load_base(live: &Live<'_>, file: &File) -> anyhow::Result<u64> {
     let mut inputs: Vec<Input> = if is_rdb { vec![file.try_clone()?.into()] } else { Vec::new() };
     let plan = live.prepare_first((0..DATABASES.into()).collect(), &mut inputs)?;
     for input in inputs {
-        live.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+        live.progress.phase("loading", Total::Keys(plan.survey.keys()));
         let keys = live.loader.load(input)?;
         live.progress.say("loaded", &format!("loaded {}", plan.survey.contents(keys)), json!({}));
     }

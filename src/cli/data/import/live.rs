@@ -270,7 +270,7 @@ impl<'a> Live<'a> {
         };
         self.left_out.keys.fetch_add(plan.survey.omitted_keys(), SeqCst);
         self.loader.set_up_memory(&plan)?;
-        self.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+        self.progress.phase("loading", Total::Keys(plan.survey.keys()));
         let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
         self.check_cluster()?;
         // This comes before the load is recorded, because only a load ends that state.

@@ -169,13 +169,13 @@ impl Loader<'_> {
         let (survey, progress) = (&plan.survey, self.progress);
         self.record_event("LOADING", 0);
         let libraries = self.add_missing_functions(plan)?;
-        progress.phase("loading", Total::Bytes(survey.file_bytes));
+        progress.phase("loading", Total::Keys(survey.keys()));
         let (mut keys, mut skipped, mut resent) = (0, 0, 0);
         let names = Arc::new(Skipped::default());
         let mut report_new =
             || report(std::mem::take(&mut names.lock()), &mut skipped, &mut resent, progress);
         for file in files {
-            let writer = Writer::start(&self.leaders, Some(names.clone()))?;
+            let writer = Writer::start(&self.leaders, Some(names.clone()), progress.counts())?;
             keys += self.load_with(file, writer, &mut report_new).map_err(|error| {
                 anyhow::anyhow!(
                     "{error:#}; the cluster may lack a part of the file: mend that cause, and load it again with --missing"
@@ -224,7 +224,7 @@ impl Loader<'_> {
         let mut asked: BTreeMap<(u8, PartitionId), (Batch, Vec<u64>)> = BTreeMap::new();
         let (mut asked_bytes, mut existing_keys) = (0, 0);
         for input in files {
-            records::read(input, &mut self.filter()?, self.progress, |item| {
+            records::read(input, &mut self.filter()?, Some(self.progress), |item| {
                 if let Item::Key(database, record) = item {
                     let partition = count.of(self.implied_tags().slot_in(database, &record.key));
                     let start = || (Batch::of(database, partition, count), Vec::new());

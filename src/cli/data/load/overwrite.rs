@@ -28,7 +28,7 @@ impl Loader<'_> {
             self.record_event("LOADING", 0);
             self.delete_keys(&existing)?;
             self.set_up_memory(plan)?;
-            self.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+            self.progress.phase("loading", Total::Keys(plan.survey.keys()));
             let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>()?;
             self.check_no_loss(plan).map(|()| keys)
         };

@@ -49,7 +49,7 @@ impl Input {
     ) -> anyhow::Result<Codes> {
         let mut codes = Codes::new();
         self.file.rewind()?;
-        read(self, &mut Filter::new(options, expired)?, progress, |item| {
+        read(self, &mut Filter::new(options, expired)?, Some(progress), |item| {
             match item {
                 Item::Key(database, record) => take(database, &record.key)?,
                 Item::Library(code) => codes.extend(named(code).map(|library| (library.name, library.code))),
@@ -62,14 +62,14 @@ impl Input {
     }
 }
 
-/// Passes each item of a file to `take`, and counts keys and bytes in `progress`.
+/// Passes each item of a file to `take`, and counts keys and bytes in `progress`, if there is one.
 ///
 /// # Errors
 /// The file is unreadable, invalid or incomplete, or `take` fails.
 pub(super) fn read(
     input: &Input,
     filter: &mut Filter,
-    progress: &Progress,
+    progress: Option<&Progress>,
     mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut file = &input.file;
@@ -88,7 +88,9 @@ pub(super) fn read(
             keys += u64::from(matches!(item, Item::Key(..)));
             take(item)
         })?;
-        progress.add(keys, len as u64);
+        if let Some(progress) = progress {
+            progress.add(keys, len as u64);
+        }
         if has_ended && filter.is_append_only {
             return take(Item::End(&reader, false));
         }

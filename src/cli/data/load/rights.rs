@@ -92,7 +92,7 @@ impl Loader<'_> {
         needed.0.values().try_for_each(|(command, key)| queue.push(*command, key))?;
         self.progress.phase("checking", Total::Unknown);
         for input in files {
-            records::read(input, &mut self.filter()?, self.progress, |item| match item {
+            records::read(input, &mut self.filter()?, Some(self.progress), |item| match item {
                 Item::Key(_, record) => queue.push(first_command(record), &record.key),
                 _ => Ok(()),
             })?;

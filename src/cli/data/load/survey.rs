@@ -104,7 +104,7 @@ impl Survey {
         progress: &Progress,
     ) -> anyhow::Result<()> {
         let mut misplaced = 0;
-        records::read(input, filter, progress, |item| {
+        records::read(input, filter, Some(progress), |item| {
             match item {
                 Item::Key(database, record) => return self.add_key(database, record),
                 Item::Library(code) => {

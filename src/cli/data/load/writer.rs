@@ -20,6 +20,7 @@ use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, Slot};
 use super::commands::{self, Batch, Sink};
 use super::leaders::{Connections, Leaders};
 use super::{Content, KeyRecord, missing, quoted};
+use crate::cli::terminal::progress::Counts;
 
 /// Batches in flight.
 const THREADS: usize = 8;
@@ -49,6 +50,8 @@ pub(in crate::cli) struct Writer {
     connections: Connections,
     /// `Some` if keys that exist are skipped.
     skipped: Option<Arc<Skipped>>,
+    /// The keys and bytes that the cluster has acknowledged.
+    written: Arc<Counts>,
 }
 
 /// The skipped keys that the caller has not taken yet.
@@ -129,6 +132,7 @@ impl Open {
 /// Executes each piece of a large value before it takes the next.
 pub(super) struct Direct<'a> {
     connections: &'a mut Connections,
+    written: &'a Counts,
     pub(super) database: u8,
     pub(super) slot: Slot,
     pub(super) piece: Batch,
@@ -137,15 +141,21 @@ pub(super) struct Direct<'a> {
 }
 
 impl Writer {
-    pub(super) fn start(leaders: &Arc<Leaders>, skipped: Option<Arc<Skipped>>) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        leaders: &Arc<Leaders>,
+        skipped: Option<Arc<Skipped>>,
+        written: Arc<Counts>,
+    ) -> anyhow::Result<Self> {
         let (queue, batches) = bounded::<(u8, Open)>(1);
         let (error, own) = (Arc::new(Mutex::new(None)), Connections::new(leaders.clone()));
         let spawn = |_| {
             let (batches, mut connections, first_error) = (batches.clone(), own.sibling(), error.clone());
-            let skipped = skipped.clone();
+            let (skipped, written) = (skipped.clone(), written.clone());
             std::thread::Builder::new().name("load".to_owned()).spawn(move || {
                 if let Err(error) = batches.iter().try_for_each(|(database, open)| {
-                    open.write(database, &mut connections, skipped.as_deref())
+                    open.write(database, &mut connections, skipped.as_deref())?;
+                    written.add(open.keys.len() as u64, open.encoded.bytes.len() as u64);
+                    anyhow::Ok(())
                 }) {
                     // Record the cause before the other threads fail because of it.
                     first_error.lock().get_or_insert(error);
@@ -165,6 +175,7 @@ impl Writer {
             error,
             connections: own,
             skipped,
+            written,
         })
     }
 
@@ -178,6 +189,7 @@ impl Writer {
         if let Some(value) = record.value.large() {
             let written = self.put_large(database, slot, record, value);
             return written
+                .map(|()| self.written.add(1, 0))
                 .map_err(|error| self.cause(error.context(format!("key {}", quoted(&record.key)))));
         }
         if database != self.database {
@@ -247,7 +259,14 @@ impl Writer {
         value: &Value,
     ) -> anyhow::Result<()> {
         let connections = &mut self.connections;
-        let mut direct = Direct { connections, database, slot, piece: Batch::default(), last_integer: None };
+        let mut direct = Direct {
+            connections,
+            written: &self.written,
+            database,
+            slot,
+            piece: Batch::default(),
+            last_integer: None,
+        };
         if let Some(skipped) = &self.skipped {
             if !missing::write_large(record, value, &self.tags, &mut direct)? {
                 skipped.lock().push(SkippedKey { database, key: record.key.to_vec(), is_resent: false });
@@ -310,6 +329,7 @@ impl Sink for Direct<'_> {
                 batch.accepted_error = piece.accepted_error;
                 connections.run(count.of(self.slot), &batch)
             })?;
+            self.written.add(0, piece.bytes.len() as u64);
             self.last_integer = replies.last().and_then(|reply| reply.as_integer());
         }
         Ok(())

@@ -74,6 +74,9 @@ fn an_interrupted_restore_leaves_its_databases_loading_and_names_the_way_out() {
     let cluster = Cluster::one_node();
     let mut client = cluster.client();
     let mut paused = paused_restore(&cluster);
+    let is_of_load = |line: &&str| line.contains(r#""phase":"loading""#);
+    let output = paused.output();
+    assert!(output.lines().find(is_of_load).is_some_and(|line| line.contains(r#""percent":0,"#)), "{output}");
     paused.signal(Signal::INT);
     assert_eq!(paused.exit_status(START).code(), Some(130));
     assert!(paused.output().contains("LOADING: run this command again"), "{}", paused.output());
