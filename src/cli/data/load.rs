@@ -21,6 +21,7 @@ mod input;
 mod key;
 mod leaders;
 mod missing;
+mod overlap;
 mod overwrite;
 mod records;
 mod released;
@@ -392,7 +393,7 @@ impl<'a> Loader<'a> {
         let room = size::Room::new(&mut connections, &status, deleted, &values_of(&setup.settings))?;
         let exact = || Sizes::exact(partitions, room.thresholds).with_implied_tags(self.implied_tags());
         if !room.is_ample(&survey.sizes) && self.options.is_missing_only {
-            survey.sizes = self.measure_missing(files, exact())?.sizes;
+            survey.sizes = self.measure_missing(files, exact())?;
         } else if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
             survey = self.survey(files, Survey::silent(exact()))?;
         }
@@ -405,7 +406,7 @@ impl<'a> Loader<'a> {
         }
         let may_overwrite = self.options.merge && !self.options.is_missing_only && existing.keys() != 0;
         let overwritten = match may_overwrite {
-            true => self.measure_missing(files, Sizes::bounded(partitions))?.existing_keys,
+            true => self.count_overlap(files, &existing, survey.file_bytes)?,
             false => 0,
         };
         Ok(Plan { survey, overwritten, scope, setup, incarnations: self.leaders.incarnations()? })

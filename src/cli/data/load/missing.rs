@@ -34,13 +34,6 @@ const LISTED_MAX: u64 = 20;
 const ASKED_KEYS: usize = 8192;
 const ASKED_BYTES: usize = 4 << 20;
 
-/// What the cluster lacks of some files.
-pub(super) struct Missing {
-    pub(super) sizes: Sizes,
-    /// How many of the files' keys the cluster has.
-    pub(super) existing_keys: u64,
-}
-
 /// Writes the one command that creates a small key. It answers OK only if the key was absent.
 pub(super) fn write(record: &KeyRecord, sink: &mut impl Sink) -> anyhow::Result<()> {
     let (key, expiry) = (&record.key[..], record.expires_ms.map(|at| at.to_string()));
@@ -216,13 +209,13 @@ impl Loader<'_> {
     }
 
     /// Adds the keys of `files` that the cluster lacks to `sizes`. Leaves each file at its start.
-    pub(super) fn measure_missing(&self, files: &mut [Input], mut sizes: Sizes) -> anyhow::Result<Missing> {
+    pub(super) fn measure_missing(&self, files: &mut [Input], mut sizes: Sizes) -> anyhow::Result<Sizes> {
         self.progress.phase("measuring", Total::Unknown);
         let mut connections = Connections::new(self.leaders.clone());
         let count = sizes.partitions;
         // For each database and partition, an EXISTS for each key, and the bytes of those keys.
         let mut asked: BTreeMap<(u8, PartitionId), (Batch, Vec<u64>)> = BTreeMap::new();
-        let (mut asked_bytes, mut existing_keys) = (0, 0);
+        let mut asked_bytes = 0;
         for input in files {
             records::read(input, &mut self.filter()?, Some(self.progress), |item| {
                 if let Item::Key(database, record) = item {
@@ -237,16 +230,15 @@ impl Loader<'_> {
                     asked_bytes = 0;
                     for ((_, partition), (batch, bytes)) in std::mem::take(&mut asked) {
                         let replies = connections.run(partition, &batch)?;
-                        let (absent, existing): (Vec<_>, Vec<_>) =
-                            replies.iter().skip(1).zip(bytes).partition(|(it, _)| it.as_integer() == Some(0));
-                        existing_keys += existing.len() as u64;
-                        sizes.add_bytes(partition, absent.iter().map(|(_, bytes)| bytes).sum());
+                        let absent =
+                            replies.iter().skip(1).zip(bytes).filter(|(it, _)| it.as_integer() == Some(0));
+                        sizes.add_bytes(partition, absent.map(|(_, bytes)| bytes).sum());
                     }
                 }
                 Ok(())
             })?;
             input.file.rewind()?;
         }
-        Ok(Missing { sizes, existing_keys })
+        Ok(sizes)
     }
 }

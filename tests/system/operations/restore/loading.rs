@@ -132,3 +132,16 @@ fn a_user_who_may_not_claim_databases_restores_only_what_is_missing() {
     assert_eq!(client.call("ACL SETUSER default -ringfort|import"), "+OK\r\n");
     restore(&cluster, &two_keys(), "--missing").unwrap();
 }
+
+#[test]
+fn a_user_with_key_patterns_merges_only_its_own_keys() {
+    let cluster = Cluster::one_node();
+    let mut client = cluster.client();
+    assert_eq!(client.call("MSET {a}1 old {a}2 old {a}3 old c old"), "+OK\r\n");
+    assert_eq!(client.call("ACL SETUSER default resetkeys ~{a}* ~c"), "+OK\r\n");
+    let refusal = restore(&cluster, &two_keys(), "--merge").unwrap_err();
+    assert!(refusal.contains("access a key") && refusal.contains("nothing was changed"), "{refusal}");
+    let file = ["{a}1", "{a}2", "{a}4", "c"].iter().fold(File::new(), |file, key| file.string(key, "file"));
+    let said = restore(&cluster, &file.database(1).string("c", "file").end(), "--merge").unwrap();
+    assert!(said.contains("overwrote 3 existing keys"), "{said}");
+}
