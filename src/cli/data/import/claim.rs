@@ -147,7 +147,7 @@ impl Claims {
             return Ok(true);
         }
         let named = databases_named(other.databases);
-        progress.warn(&format!("another import has {named}: waiting up to 10 s to see whether it runs"));
+        progress.warn(&format!("another import has {named}: waiting about 10 s to see whether it runs"));
         let dead = self.registry.probe(other)?;
         self.dead.extend(dead);
         Ok(dead.is_some())

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_wire::following::Import;
 use ringfort_wire::{ClusterMap, level};
 
@@ -17,8 +18,10 @@ use crate::cli::terminal::waiting::name_wait;
 
 /// An id that no import has, so that a change of it only brings a node's map up to date.
 pub(super) const NO_IMPORT: u32 = u32::MAX;
-/// Polls, of a quarter of a second each, after which an import that has not answered a probe counts as dead.
-const PROBE_POLLS: u32 = 40;
+/// Time after which an import that has not answered a probe counts as dead.
+const PROBE_US: u64 = 10_000_000;
+/// Most time that one poll adds to that, because a meta group that delays the poll also delays the answer.
+const POLL_US_MAX: u64 = 1_000_000;
 /// How long the meta group may take for a change. That outlasts an election.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -94,14 +97,21 @@ impl Registry {
     pub(in crate::cli) fn probe(&mut self, mut import: Import) -> anyhow::Result<Option<Import>> {
         let probe = import.probes.saturating_add(1);
         // Each poll repeats the change, so only time counts in which the meta group would have taken the answer.
-        for _ in 0..PROBE_POLLS {
+        let mut waited_us = 0;
+        while waited_us < PROBE_US {
+            let started_us = SystemClock.now().boot_us;
             match self.change("PROBE", &[import.id, probe])?.following().import(import.id) {
                 Some(listed) if listed.is_replaced => return Ok(Some(listed)),
                 Some(listed) if listed.answered_probes < probe => import = listed,
                 _ => return Ok(None),
             }
-            name_wait("an import to answer, which may have died");
+            name_wait(if import.is_restore() {
+                "a restore to answer, which may have died"
+            } else {
+                "an import to answer, which may have died"
+            });
             Poller::pause();
+            waited_us += SystemClock.now().boot_us.saturating_sub(started_us).min(POLL_US_MAX);
         }
         Ok(Some(import))
     }

@@ -57,7 +57,7 @@ impl Loader<'_> {
         for other in restores_in(map.following(), databases)?.into_iter().filter(|it| !it.is_replaced) {
             let named = databases_named(other.databases);
             self.progress
-                .warn(&format!("another restore has {named}: waiting up to 10 s to see whether it runs"));
+                .warn(&format!("another restore has {named}: waiting about 10 s to see whether it runs"));
             if registry.probe(other)?.is_some() {
                 registry.change("ABANDON", &[other.id])?;
             }

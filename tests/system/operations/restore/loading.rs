@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::{File, LIBRARY, command, restore};
+use super::{File, LIBRARY, command, restore, saved};
 use crate::support::client::{pipeline, wait_for_part};
 use crate::support::cluster::{Cluster, START};
 use crate::support::process::Process;
@@ -144,4 +144,23 @@ fn a_user_with_key_patterns_merges_only_its_own_keys() {
     let file = ["{a}1", "{a}2", "{a}4", "c"].iter().fold(File::new(), |file, key| file.string(key, "file"));
     let said = restore(&cluster, &file.database(1).string("c", "file").end(), "--merge").unwrap();
     assert!(said.contains("overwrote 3 existing keys"), "{said}");
+}
+
+#[test]
+fn a_key_that_is_written_between_the_check_and_the_claim_stops_the_restore() {
+    let cluster = Cluster::one_node();
+    paused_restore(&cluster).kill();
+    // The wait for the dead restore lies between the check and the claim.
+    let path = saved(&cluster, &File::new().string("a", "file").database(1).string("a", "file").end());
+    let mut second = Process::spawn(command(&cluster, "").arg(path), &cluster.folder.0.join("second.log"));
+    second.wait_until_it_says("to see whether it runs");
+    second.signal(Signal::STOP);
+    unpause(&cluster);
+    assert_tool_says(&cluster, "promote --force --database 0", "clients can use database 0");
+    wait_for_part(&mut cluster.client(), "FLUSHDB", "+OK");
+    let mut client = cluster.client();
+    assert_eq!(client.call("SELECT 1") + &client.call("SET a own"), "+OK\r\n+OK\r\n");
+    second.signal(Signal::CONT);
+    second.fails_with("the cluster has 1 key in database 1");
+    wait_for_part(&mut client, "GET a", "own");
 }
