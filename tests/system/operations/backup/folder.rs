@@ -2,7 +2,7 @@
 
 use super::{Content, KEYS, back_up};
 use crate::compatibility::data::{copy, entries, stored_clusters};
-use crate::support::client::{encode, encode_line};
+use crate::support::client::{encode, encode_line, pipeline};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
@@ -108,6 +108,27 @@ fn a_folder_gives_what_its_running_node_gave_and_losses_must_be_accepted() {
         );
     }
     assert_eq!(keys.map(|key| content.number(&key)), [0, 0, 1, 0]);
+}
+
+#[test]
+fn writes_behind_a_transaction_that_another_log_lacks_are_left_out_only_on_request() {
+    let mut cluster = Cluster::start(Options { workers: 3, ..Options::one_node() });
+    let (mut client, folder) = (cluster.client(), cluster.node_folder(0));
+    let [first, second] = [0, 1].map(|partition| cluster.key_in(partition, "key"));
+    assert_eq!(pipeline(&mut client, &format!("INCR {first};INCR {second}")).concat(), ":1\r\n:1\r\n");
+    let log_of_second = folder.join(SEGMENT.replace("worker-0", "worker-1"));
+    let earlier_log = fs::read(&log_of_second).expect("the log");
+    pipeline(&mut client, &format!("MULTI;INCR {first};INCR {second};EXEC"));
+    assert_eq!(client.call(&format!("INCR {first}")), ":3\r\n");
+    cluster.kill_all();
+    fs::write(&log_of_second, earlier_log).expect("written");
+
+    let refusal = back_up_folder(&folder, &[]).err().expect("a refusal");
+    let (content, warning) = back_up_folder(&folder, &["--accept-loss"]).expect("a backup");
+    for said in [refusal, warning] {
+        assert!(said.contains("logged writes left out") && said.contains("of partition 0"), "{said}");
+    }
+    assert_eq!([first, second].map(|key| content.number(&key)), [1, 1]);
 }
 
 #[test]
