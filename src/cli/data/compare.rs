@@ -89,8 +89,7 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn compare(args: &mut Args) -> anyhow::Result<ExitCode> {
-    let configured = args.pool.read_file(&mut args.databases)?;
-    let mut urls = configured.urls.clone();
+    let (mut urls, configured) = args.pool.read_file(&mut args.databases)?;
     for url in &args.urls {
         urls.push(Url::parse(url)?);
     }

@@ -126,8 +126,7 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     let progress = Progress::new(args.progress, Stdout::Text);
-    let configured = args.pool.read_file(&mut args.load.databases)?;
-    let mut urls = configured.urls.clone();
+    let (mut urls, configured) = args.pool.read_file(&mut args.load.databases)?;
     for named in args.sources.clone() {
         match url::parse(&named)? {
             Some(url) => urls.push(url),

@@ -22,27 +22,29 @@ pub(in crate::cli) struct PoolFlags {
     pub(in crate::cli) drop_duplicates: bool,
 }
 
-/// The pool of `--twemproxy`. Without that flag it has no servers.
+/// What decides in which database the pool of `--twemproxy` has its keys. The default is for a source without that flag.
 #[derive(Default)]
 pub(in crate::cli) struct ConfiguredPool {
-    /// Each URL names the database that is read.
-    pub(in crate::cli) urls: Vec<Url>,
     redis_db: u64,
+    has_redis_auth: bool,
     /// Whether the user has named the database by `--database`.
     is_database_given: bool,
 }
 
 impl PoolFlags {
-    /// Reads the file of `--twemproxy`.
+    /// Returns the servers and settings of `--twemproxy`, or no server without that flag. Each URL names the database to read.
     ///
     /// The clients of twemproxy see any database as number 0. So it goes there, unless `mappings` say otherwise.
     ///
     /// # Errors
     /// The file is refused, or a mapping names a database that the pool cannot use.
-    pub(in crate::cli) fn read_file(&self, mappings: &mut Vec<Mapping>) -> anyhow::Result<ConfiguredPool> {
+    pub(in crate::cli) fn read_file(
+        &self,
+        mappings: &mut Vec<Mapping>,
+    ) -> anyhow::Result<(Vec<Url>, ConfiguredPool)> {
         let Some(path) = &self.twemproxy else {
             anyhow::ensure!(self.pool.is_none(), "--pool needs --twemproxy");
-            return Ok(ConfiguredPool::default());
+            return Ok((Vec::new(), ConfiguredPool::default()));
         };
         let mut urls = twemproxy::read(path, self.pool.as_deref())?;
         let redis_db = urls[0].database.unwrap_or(0);
@@ -58,7 +60,8 @@ impl PoolFlags {
         for url in &mut urls {
             url.database = Some(from);
         }
-        Ok(ConfiguredPool { urls, redis_db, is_database_given })
+        let has_redis_auth = urls[0].password.is_some();
+        Ok((urls, ConfiguredPool { redis_db, has_redis_auth, is_database_given }))
     }
 }
 
@@ -96,7 +99,7 @@ impl ConfiguredPool {
 
     fn may_select_fail(&self, source: &Source) -> anyhow::Result<bool> {
         // Version 0.5.0 of twemproxy sends SELECT before AUTH. Some builds have a patch for that.
-        if self.urls[0].password.is_some() {
+        if self.has_redis_auth {
             return Ok(true);
         }
         let database = self.redis_db.to_string();
