@@ -59,7 +59,7 @@ fn a_key_on_two_servers_stops_the_import_or_is_dropped() {
     std::fs::write(&file, config).unwrap();
     let pool = format!("--twemproxy {}", file.display());
     pair.write("SELECT 2; MSET twice old later old own 1");
-    second.exec("SELECT 2;SET twice new");
+    second.exec("DEL second;SELECT 2;SET twice new");
     for flags in ["--replace", "--check", "--scan"] {
         pair.expect(&format!("import {pool} {flags}"), false, "key 'twice' of database 0 is on 127.0.0.1");
     }
