@@ -146,6 +146,8 @@ pub(in crate::cli) struct Loader<'a> {
     options: &'a Options,
     progress: &'a Progress,
     expired: Expired,
+    /// Whether the load keeps clients away by a [`claim`], so that a failure leaves its databases loading.
+    will_claim: bool,
     target: &'a Target,
     leaders: Arc<Leaders>,
     pub(in crate::cli) feature_level: u16,
@@ -294,6 +296,7 @@ impl<'a> Loader<'a> {
             options,
             progress,
             expired: if import_id.is_some() { Expired::Write } else { Expired::Skip },
+            will_claim,
             target,
             leaders,
             feature_level: status.feature_level,
@@ -401,8 +404,9 @@ impl<'a> Loader<'a> {
             true => anyhow::anyhow!("{error}, and leave out --settings, which sets the source's limit"),
             false => error,
         })?;
-        if !deleted.is_empty() {
-            self.check_rights(&status, &survey.commands, files)?;
+        let will_delete = !deleted.is_empty();
+        if will_delete || self.will_claim {
+            self.check_rights(&status, &survey.commands, files, will_delete)?;
         }
         let may_overwrite = self.options.merge && !self.options.is_missing_only && existing.keys() != 0;
         let overwritten = match may_overwrite {

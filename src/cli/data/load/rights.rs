@@ -1,4 +1,4 @@
-//! Finds out whether the user may delete the cluster's keys and write a file's, before `--replace` changes anything.
+//! Finds out whether the user may delete the cluster's keys and write a file's, before a load changes anything.
 //!
 //! ACL DRYRUN is for administrators. But a server also judges each command that is queued after MULTI, and DISCARD then
 //! executes none.
@@ -59,7 +59,8 @@ fn first_command(record: &KeyRecord) -> Command {
 }
 
 impl Loader<'_> {
-    /// Checks the right to send FLUSHDB, and the `needed` commands for all keys of `files`. Leaves each file at its start.
+    /// Checks the right to send the `needed` commands for all keys of `files`, and FLUSHDB if the load `will_delete`. Leaves
+    /// each file at its start.
     ///
     /// # Errors
     /// A right is missing, or no node answers.
@@ -68,6 +69,7 @@ impl Loader<'_> {
         status: &Status,
         needed: &NeededCommands,
         files: &mut [Input],
+        will_delete: bool,
     ) -> anyhow::Result<()> {
         let mut running = status.nodes.iter().filter(|node| node.state == NodeState::Up);
         let mut client =
@@ -75,14 +77,24 @@ impl Loader<'_> {
         if client.call(&["MULTI"]).and_then(|_| client.call(&["DISCARD"])).is_err() {
             let text =
                 "without +multi and +discard, the right to write the keys is not checked before the deletion";
-            self.progress.warn(text);
+            if will_delete {
+                self.progress.warn(text);
+            }
             return Ok(());
         }
         let mut queue = Queue { client, batch: Batch::default() };
-        // The functions are replaced before the deletion, so it must not be refused either.
-        queue.batch.command(Command::FlushDb, &[])?;
-        if let Some(denial) = queue.first_denial()? {
-            anyhow::bail!("the existing keys could not be deleted: {denial}");
+        if will_delete {
+            // The functions are replaced before the deletion, so it must not be refused either.
+            queue.batch.command(Command::FlushDb, &[])?;
+            if let Some(denial) = queue.first_denial()? {
+                anyhow::bail!("the existing keys could not be deleted: {denial}");
+            }
+        } else {
+            // Queued writes would wait for the end of a CLIENT PAUSE, so only a user with key patterns sends them.
+            queue.push(Command::Exists, UNUSUAL_KEY)?;
+            if queue.first_denial()?.is_none() {
+                return Ok(());
+            }
         }
         needed.0.values().try_for_each(|(command, _)| queue.push(*command, UNUSUAL_KEY))?;
         if queue.first_denial()?.is_none() {

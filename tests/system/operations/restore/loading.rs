@@ -139,8 +139,13 @@ fn a_user_with_key_patterns_merges_only_its_own_keys() {
     let mut client = cluster.client();
     assert_eq!(client.call("MSET {a}1 old {a}2 old {a}3 old c old"), "+OK\r\n");
     assert_eq!(client.call("ACL SETUSER default resetkeys ~{a}* ~c"), "+OK\r\n");
-    let refusal = restore(&cluster, &two_keys(), "--merge").unwrap_err();
-    assert!(refusal.contains("access a key") && refusal.contains("nothing was changed"), "{refusal}");
+    for flags in ["--merge", "--database 0:4"] {
+        let refusal = restore(&cluster, &two_keys(), flags).unwrap_err();
+        assert!(
+            refusal.contains("could not be written") && refusal.contains("nothing was changed"),
+            "{refusal}"
+        );
+    }
     let file = ["{a}1", "{a}2", "{a}4", "c"].iter().fold(File::new(), |file, key| file.string(key, "file"));
     let said = restore(&cluster, &file.database(1).string("c", "file").end(), "--merge").unwrap();
     assert!(said.contains("overwrote 3 existing keys"), "{said}");
