@@ -194,16 +194,13 @@ impl Node {
         loop {
             let mut out = Vec::new();
             let mut consumed = 0;
+            let first = frame::next(&input, Channel::Requests).unwrap().map(|frame| frame.kind);
             // This node keeps no list of proxies.
-            if frame::next(&input, Channel::Requests)
-                .is_err_and(|error| error == frame::WireError::UnknownKind(FrameKind::ProxyHello.number()))
-            {
+            if first == Some(FrameKind::ProxyHello) {
                 return;
             }
             // The users of this fake node never change, so one lease lasts for the whole test.
-            if frame::next(&input, Channel::Requests)
-                .is_err_and(|error| error == frame::WireError::UnknownKind(FrameKind::AccessLease.number()))
-            {
+            if first == Some(FrameKind::AccessLease) {
                 let grant = br#"{"epoch":0,"vouched_us":0,"lent_us":3600000000}"#;
                 frame::put(&mut out, FrameKind::AccessLease, |out| out.extend(grant));
                 return drop(stream.write_all(&out));
