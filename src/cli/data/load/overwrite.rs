@@ -29,8 +29,12 @@ impl Loader<'_> {
             self.delete_keys(&existing)?;
             self.set_up_memory(plan)?;
             self.progress.phase("loading", Total::Keys(plan.survey.keys()));
-            let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>()?;
-            self.check_no_loss(plan).map(|()| keys)
+            let loaded = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>();
+            // A partition that has restarted empty refuses the writes until it has logged the claim again.
+            match (loaded, self.check_no_loss(plan)) {
+                (Err(error), Err(loss)) => Err(anyhow::anyhow!("{error:#}; {loss:#}")),
+                (loaded, checked) => checked.and(loaded),
+            }
         };
         let Some(claim) = claim else { return write() };
         let advice = self.advice_after_failure(set_of(&databases));
