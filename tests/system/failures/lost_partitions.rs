@@ -250,7 +250,12 @@ fn a_split_does_not_hide_from_a_restore_that_a_partition_has_restarted_empty() {
     restore.signal(Signal::STOP);
     lose_folder(&mut cluster, 2);
     cluster.start_node(2);
-    wait_for(&cluster, &keys, "GETEX @", NIL);
+    // Database 0 answers LOADING for as long as the restore is stopped.
+    let mut client = cluster.client();
+    assert_eq!(client.call("SELECT 1"), "+OK\r\n");
+    for key in &keys {
+        eventually("the partition", HAND_OVER, || equals(client.call(&format!("GETEX {key}")), NIL));
+    }
     split(&mut cluster, 32);
     restore.signal(Signal::CONT);
     assert_eq!(restore.exit_status(HAND_OVER).code(), Some(1), "{}", restore.output());
