@@ -250,11 +250,13 @@ fn a_split_does_not_hide_from_a_restore_that_a_partition_has_restarted_empty() {
     restore.signal(Signal::STOP);
     lose_folder(&mut cluster, 2);
     cluster.start_node(2);
-    // Database 0 answers LOADING for as long as the restore is stopped.
+    // The new partitions serve another database, and refuse the writes of the restore's like the old ones.
     let mut client = cluster.client();
-    assert_eq!(client.call("SELECT 1"), "+OK\r\n");
     for key in &keys {
+        assert_eq!(client.call("SELECT 1"), "+OK\r\n");
         eventually("the partition", HAND_OVER, || equals(client.call(&format!("GETEX {key}")), NIL));
+        assert_eq!(client.call("SELECT 0"), "+OK\r\n");
+        eventually("a refusal", START, || contains(client.call(&format!("GETEX {key}")), "-LOADING"));
     }
     split(&mut cluster, 32);
     restore.signal(Signal::CONT);

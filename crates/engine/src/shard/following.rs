@@ -4,18 +4,20 @@
 //! a promotion without an import, and for a partition that has lost the end of its log.
 
 use super::{Group, Machine, Origin};
+use ringfort_wire::ClusterMap;
 use ringfort_wire::entry::{Op, OpKind};
-use ringfort_wire::following::Following;
 
 impl Group {
-    /// Proposes `following` if it is newer than the partition's. Level-triggered: call it periodically.
-    pub(crate) fn follow_imports(&mut self, following: &Following) {
+    /// Proposes the map's following databases if they are newer than the partition's. Level-triggered: call it periodically.
+    pub(crate) fn follow_imports(&mut self, map: &ClusterMap) {
+        let following = map.following();
         let Machine::Partition(machine) = &self.machine else { return };
         // A proposal that is applied may still wait for a held slot.
         let is_proposed =
             || !self.is_batch_done(self.following_batch) || machine.queues().has_waiting_follow();
         if following.version() > machine.following_version() && self.raft.is_leader() && !is_proposed() {
-            let body = following.encode_command(machine.level());
+            // The state's own level is that of its last entry, so it lags in a partition that is new or idle.
+            let body = following.encode_command(map.feature_level);
             self.push(
                 Origin::None,
                 &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },

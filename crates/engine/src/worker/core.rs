@@ -670,7 +670,7 @@ impl Core {
                 group.evict_excess();
                 // A fence must begin and end on slow or nearly full disks too.
                 if !self.log_writer.is_failing() {
-                    self.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map.following()));
+                    self.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map));
                 }
                 if fitness.can_write() {
                     scans::follow_level(group, self.shared.level(), &mut self.ports);

@@ -290,7 +290,7 @@ impl Core {
         }
         for (id, _) in map.all_groups() {
             if let Some(group) = self.groups.get_mut(id.0) {
-                group.follow_imports(map.following());
+                group.follow_imports(map);
                 self.schedule(id.0);
             }
         }
