@@ -45,7 +45,7 @@ pub(super) struct FolderArgs {
     #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
     accept_loss: bool,
     /// Has no effect: the last logged writes are always applied
-    #[arg(long, hide = true, requires = "data_dir", conflicts_with_all = ["config", "at"])]
+    #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
     whole_log: bool,
 }
 

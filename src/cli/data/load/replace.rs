@@ -11,6 +11,7 @@ use super::commands::Batch;
 use super::leaders::Connections;
 use super::{Existing, Loader, Scope, counted};
 use crate::cli::data::promote::{databases_named, set_of};
+use crate::cli::status::fetch_status;
 use crate::cli::terminal::progress::Total;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 
@@ -40,6 +41,8 @@ impl Loader<'_> {
         };
         if !announced.is_empty() {
             self.options.consent.confirm_during(self.progress, &loss)?;
+            // The answer counts only for the cluster that was named, and another may have taken its address meanwhile.
+            fetch_status(self.target)?;
         }
         self.announced.get_or_init(|| announced);
         Ok(())
