@@ -98,7 +98,8 @@ enum Operand {
 impl Path {
     /// Parses a modern or a legacy path, which may be [marked](PathOptions::mark).
     pub fn parse(text: &[u8], syntax: Syntax) -> Result<Self, Error> {
-        let (options, text) = PathOptions::split(text, syntax).unwrap_or((PathOptions::default(), text));
+        let (options, text) =
+            PathOptions::split(text, syntax).unwrap_or_else(|| (PathOptions::default(), text));
         let path = parse::path(text, syntax, options)?;
         imported::check(&path, text).map(|()| path)
     }

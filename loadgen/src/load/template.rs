@@ -100,7 +100,7 @@ enum Part {
         unit_ms: u64,
     },
     /// An argument whose length varies, with its header and line end.
-    Argument(Vec<Part>),
+    Argument(Vec<Self>),
 }
 
 /// Chooses what fills the placeholders of one client.

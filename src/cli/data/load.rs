@@ -288,7 +288,8 @@ impl<'a> Loader<'a> {
             status.feature_level
         );
         // Until its claim a restore only reads. Any mark lets it count the keys that an interrupted one has left.
-        let leaders = Arc::new(Leaders::new(&status, import_id.or(will_claim.then_some(FIRST_RESTORE_ID)))?);
+        let leaders =
+            Arc::new(Leaders::new(&status, if will_claim { Some(FIRST_RESTORE_ID) } else { import_id })?);
         if will_claim {
             claim::check_rights(&leaders).map_err(unchanged)?;
         }

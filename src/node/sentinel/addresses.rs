@@ -33,7 +33,7 @@ pub(super) type HostPort<'a> = (&'a str, &'a str);
 impl Addresses {
     /// Returns the addresses of a node, or `None` if it has no Sentinel port.
     fn of(node: &NodeConfig) -> Option<Self> {
-        node.sentinel.or_else(|| node.tls_sentinel)?;
+        node.sentinel.or(node.tls_sentinel)?;
         let client = node.advertised_client();
         let (client_host, _) = client.rsplit_once(':')?;
         let advertised = |key, address: Option<SocketAddr>| {

@@ -106,9 +106,10 @@ fn filters(query: &Query) -> impl Iterator<Item = &Expression> {
 
 fn fits_valkey(path: &Path, text: &[u8]) -> bool {
     // Valkey decodes `~` in some names, knows few escapes between single quotes, and skips the `$` of `$name`.
-    let has_plain_text = !text.iter().any(|byte| byte.is_ascii_control() || *byte == b'~')
-        && !(text.contains(&b'\\') && text.contains(&b'\''))
-        && !(path.is_legacy && text.starts_with(b"$"));
+    let has_decoded_name = text.iter().any(|byte| byte.is_ascii_control() || *byte == b'~');
+    let has_quoted_escape = text.contains(&b'\\') && text.contains(&b'\'');
+    let has_skipped_dollar = path.is_legacy && text.starts_with(b"$");
+    let has_plain_text = !(has_decoded_name || has_quoted_escape || has_skipped_dollar);
     let segments = &path.query.segments;
     let fits = |(index, segment): (usize, &Segment)| match &segment.selectors[..] {
         // Where a path has branched, Valkey may take a `$` for the root.

@@ -20,16 +20,16 @@ impl Place {
 
     /// The content of the file `name` in the only folder of files that were not loaded wholly.
     fn unloaded(&self, name: &str) -> Vec<u8> {
-        let entries = fs::read_dir(self.path("")).unwrap().map(|entry| entry.unwrap());
+        let entries = fs::read_dir(self.path("")).expect("the folder exists").flatten();
         let folders: Vec<_> =
             entries.filter(|it| it.file_name().to_string_lossy().starts_with("unloaded-")).collect();
         assert_eq!(folders.len(), 1);
-        fs::read(folders[0].path().join(name)).unwrap()
+        fs::read(folders[0].path().join(name)).expect("the file is kept")
     }
 }
 
 fn shut_down((mut server, mut client): (Process, Client), command: &str) {
-    client.send(format!("{command}\r\n").as_bytes()).unwrap();
+    client.send(format!("{command}\r\n").as_bytes()).expect("the server listens");
     assert_eq!(client.rest(), "");
     assert!(server.exit_status(START).success(), "{}", server.output());
 }

@@ -58,7 +58,8 @@ impl<'a> Executor<'a> {
         let mut transactions = entries.chunk_by(|one, next| one.transaction == next.transaction);
         // An import that stops between two transactions leaves its databases readable.
         if outcome.is_err() && was_whole && !transactions.any(is_partial) {
-            return outcome.and(self.reveal());
+            // The first error is the cause, and the one to report.
+            drop(self.reveal());
         }
         outcome
     }
