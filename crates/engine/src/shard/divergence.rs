@@ -107,6 +107,10 @@ impl Group {
                 return true;
             }
         }
+        // If the candidate has applied more, only the vote can show a difference, so its fingerprint must be current.
+        if message.is_vote_request() {
+            self.refresh_fingerprint();
+        }
         let is_contradicted = message.fingerprint().is_some_and(|other| self.differs_from(other))
             || leader.is_some() && self.raft.contradicts_committed(message);
         if is_contradicted {
@@ -225,12 +229,18 @@ impl Group {
             divergence.ignored.take_if(|ignored| ignored.silent_ticks > NO_VOTE_TICKS);
         }
         divergence.fingerprint_ticks = divergence.fingerprint_ticks.saturating_sub(ticks);
-        let applied = self.raft.applied_index();
         // An election needs a current fingerprint, above all after the replay at a start. So does a heartbeat, for which the
         // reads of a new follower wait.
         let is_needed = self.raft.leader().is_none() || is_beat && self.raft.is_leader();
-        if applied != self.raft.fingerprint().index && (is_needed || divergence.fingerprint_ticks == 0) {
-            divergence.fingerprint_ticks = FINGERPRINT_TICKS;
+        if is_needed || divergence.fingerprint_ticks == 0 {
+            self.refresh_fingerprint();
+        }
+    }
+
+    fn refresh_fingerprint(&mut self) {
+        let applied = self.raft.applied_index();
+        if applied != self.raft.fingerprint().index {
+            self.divergence.fingerprint_ticks = FINGERPRINT_TICKS;
             self.raft.set_fingerprint(self.fingerprint_at(applied).unwrap_or_default());
         }
     }
