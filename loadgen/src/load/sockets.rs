@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::task::{AbortHandle, spawn_local};
+use tokio::task::{AbortHandle, spawn_local, yield_now};
 use tokio::time::sleep;
 
 use super::traffic::{Link, Traffic};
@@ -266,10 +266,14 @@ impl Sockets {
                 Err(error) => return Err(error),
             }
             let now_ns = self.now_ns();
-            let traffic = &mut *self.traffic.lock();
             let mut rest = buf.as_slice();
-            traffic.receive(link, &mut rest, now_ns)?;
+            self.traffic.lock().receive(link, &mut rest, now_ns)?;
             buf.drain(..buf.len() - rest.len());
+            // The replies that wait on other links are read first. Otherwise their latency would include this link's write.
+            if self.traffic.lock().measures_closed_loop(now_ns) {
+                yield_now().await;
+            }
+            let traffic = &mut *self.traffic.lock();
             traffic.next_batch(link.client, || self.now_ns(), now_ns);
             self.flush(traffic);
         }

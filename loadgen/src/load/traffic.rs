@@ -130,6 +130,11 @@ impl Traffic {
         &mut self.clients[link.client].queues(link.node).due
     }
 
+    /// Whether a closed loop is running at `now_ns`. A fill does not count, because it would end once no batch is in flight.
+    pub(super) fn measures_closed_loop(&self, now_ns: u64) -> bool {
+        self.batch.is_some() && !self.program.is_fill && now_ns < self.end_ns
+    }
+
     /// Starts the next batch of a client of a closed loop, if its last one has ended. `now_ns` reads the clock, so that
     /// the time for encoding does not count as latency.
     pub(super) fn next_batch(&mut self, client: usize, now_ns: impl Fn() -> u64, last_ns: u64) {
