@@ -17,7 +17,8 @@ const BENCH_EXAMPLES: &str = "\
 Examples:
   ringfort bench --at 127.0.0.1:6379
   ringfort bench --at 127.0.0.1:6379 --rate 20000 --html report.html
-  ringfort bench --at 127.0.0.1:6379 --mix get=9 --command 'SETEX __key__ __ttl__ __data__' --ttl 1m-5m
+  ringfort bench --at 127.0.0.1:6379 --mix get=9 --ttl 1m-5m \\
+    --command 'SETEX __key__ __ttl__ __data__'
   ringfort bench --at 127.0.0.1:6379 --max-p99 2ms --warmup 1s --duration 5s
   ringfort bench --config configs/local.toml --cluster --mix set";
 
