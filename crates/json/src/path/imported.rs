@@ -29,7 +29,7 @@ pub enum Meaning {
     /// Redis from 8.8. An index before the start means 0, two missing values are unequal, `false` is less than `true`, and a
     /// quoted string loses its leading blanks.
     Redis = 1,
-    /// Those rules of Redis that its earlier versions have too.
+    /// Redis before 8.8. Only the rules that all such versions share with [`Self::Redis`] apply.
     OlderRedis = 4,
     /// valkey-json. A filter tests an object itself instead of its members, and `!=` holds only between values of one type.
     Valkey = 8,

@@ -92,7 +92,7 @@ pub(super) fn start(
     Ok(saves)
 }
 
-/// Requests a save whenever the writes of `clients` reach a save point. A save that fails also starts the count anew.
+/// Requests a save whenever the writes of `clients` reach a save point. A save that fails also resets the count of writes.
 pub(super) async fn save_when_due(saves: Arc<Saves>, clients: Arc<Clients>) {
     let mut saves_seen = 0;
     let mut saved_at = Instant::now();

@@ -122,7 +122,7 @@ fn a_library_of_others_is_replaced_only_on_request() {
     }
     assert_eq!(client.call("FCALL shared 0") + &client.call("DBSIZE"), ":1\r\n:0\r\n");
 
-    // The same code is no conflict, but does not make the library the import's own.
+    // An import accepts a library that the cluster already has with the same code, but may not change that library later.
     load_library(&mut pair.source, "shared", 1);
     let import = follow(&mut pair, "URL");
     for result in [1, 2] {
