@@ -32,7 +32,7 @@ fn main() -> ExitCode {
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     fit_small_address_space();
-    ringfort_script::abort_on_other_panics();
+    ringfort_lua::abort_on_other_panics();
     purge::start();
     run(Cli::of_process())
 }

@@ -76,7 +76,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name).join(&id.0));
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());
     let flags = format!("--config {} --data-dir {}", args.config.display(), data_dir.display());
-    ringfort_script::before_abort(move || {
+    ringfort_lua::before_abort(move || {
         if let Some(advice) = ringfort_engine::shard::skip::advice(&flags) {
             // Bypass the logger: the process aborts before the logging thread could write the line.
             let _ = writeln!(std::io::stderr(), "error: {advice}");

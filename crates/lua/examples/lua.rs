@@ -6,7 +6,7 @@ use std::{
     process::ExitCode,
 };
 
-use ringfort_script::Engine;
+use ringfort_lua::Engine;
 
 fn main() -> io::Result<ExitCode> {
     let mut arguments = std::env::args().skip(1);

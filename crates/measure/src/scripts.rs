@@ -2,8 +2,8 @@
 
 use crate::requests::{KEYS, PIPELINE, Spread, key};
 use ringfort_engine::shard::machine::{PartitionMachine, Turns};
+use ringfort_lua::Sha;
 use ringfort_resp::{Command, Protocol};
-use ringfort_script::Sha;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::script::LOADED;

@@ -1,8 +1,8 @@
 //! Finds out which functions a new library registers. The process that serves the client does this, so that the meta
 //! group runs no Lua.
 
+use ringfort_lua::{Engine, Limits, Registered, library_name};
 use ringfort_resp::level;
-use ringfort_script::{Engine, Limits, Registered, library_name};
 use ringfort_wire::functions::{FUNCTIONS_MAX, Function, LIBRARIES_BYTES_MAX, Library, TOO_LARGE};
 
 /// Limits for a library's registration code. The engine itself allows it far fewer units.

@@ -13,8 +13,8 @@ pub(crate) use pipelining::ScriptUse;
 pub use reach::Reach;
 
 use pipelining::Pipelining;
+use ringfort_lua::Flags;
 use ringfort_ring::Slot;
-use ringfort_script::Flags;
 use std::collections::BTreeMap;
 
 /// Most entries of a worker's cache. A full cache is cleared; each entry costs one read to learn again.

@@ -8,12 +8,12 @@ mod reads;
 
 pub use permissions::ScriptPermissions;
 
+use ringfort_lua::{Exceeded, Limits, LogLevel};
 use ringfort_resp::{
     Command, CommandSpec, NOTHING_CHANGED, ReplyWriter, SORT_IN_SCRIPT, SortOption, SortPattern, commands,
     parse_i64, sort_options,
 };
 use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
-use ringfort_script::{Exceeded, Limits, LogLevel};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::{WireError, carried, level};
 

@@ -57,7 +57,7 @@ pub struct Function {
     pub name: Text,
     /// An optional description for users.
     pub description: Option<Text>,
-    /// The bits of `ringfort_script::Flags`.
+    /// The bits of `ringfort_lua::Flags`.
     pub flags: u8,
 }
 

@@ -1,6 +1,6 @@
 #![no_main]
 
-// `cargo test -p ringfort-script` runs this target without a fuzzer.
+// `cargo test -p ringfort-lua` runs this target without a fuzzer.
 #[path = "../src/script.rs"]
 mod script;
 

@@ -9,8 +9,8 @@
 //! - Execution is deterministic. A fresh engine that never pauses gives the same reply, units and bytes as a reused one
 //!   that pauses wherever it can and receives each command's reply asynchronously.
 
+use ringfort_lua::{Answered, Engine, Host, Input, Limits, Pool, Step};
 use ringfort_resp::{level, reply::frame_len};
-use ringfort_script::{Answered, Engine, Host, Input, Limits, Pool, Step};
 
 const DRIVERS: [&str; 6] = [
     "local p, s, r = unpack(ARGV) for _ in s:gmatch(p) do end return {{s:find(p)}, {s:gsub(p, r)}, {s:gsub(p, type)}}",

@@ -2,8 +2,8 @@
 
 use super::Tags;
 use super::request::Action;
+use ringfort_lua::Sha;
 use ringfort_resp::reply::Value;
-use ringfort_script::Sha;
 use ringfort_testing::Rng;
 
 /// Executes the calls in ARGV, and leaves their replies in `r`. Each call is a database, a number of words, and the words. If the

@@ -6,8 +6,8 @@ use crate::client::{Via, classify_reply};
 use crate::history::{Key, Outcome, Request};
 use crate::options::{SECOND, has_memory_limit};
 use ringfort_engine::shard::invariants as laws;
+use ringfort_lua::Sha;
 use ringfort_resp::{Value, commands, write_command};
-use ringfort_script::Sha;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The setting `script-units`.

@@ -3,7 +3,7 @@
 use crate::support::client::{Client, encode, moved_to, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::{contains, eventually};
-use ringfort_script::Sha;
+use ringfort_lua::Sha;
 
 const OK: &str = "+OK\r\n";
 

@@ -4,8 +4,8 @@ use super::Target;
 use super::generator::{Generator, Words};
 use super::link::{Counted, Disturbed, Link, slots, words};
 use super::transactions::{Others, step_of_slot, step_over_slots, step_with};
+use ringfort_lua::Sha;
 use ringfort_resp::reply::array_elements;
-use ringfort_script::Sha;
 
 /// Lua snippets that call the command with the arguments `@`, and append its reply to `r`.
 const CALLS: &[&str] = &[

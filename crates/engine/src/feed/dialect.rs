@@ -1,11 +1,11 @@
 //! What the target of a feed can take. A replica reports no error to its primary, so the feed must know that beforehand.
 
+use ringfort_lua::OtherServer;
 use ringfort_rdb::payload::restore_extended;
 use ringfort_rdb::write::file::Format;
 use ringfort_rdb::write::{code, stream};
 use ringfort_rdb::{self as rdb, Backlen, Features, ModuleType, Value, dump_stream};
 use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_script::OtherServer;
 
 const DATABASES: usize = UNSHARDED_DATABASES.end as usize;
 /// The default of Redis's and Valkey's setting `databases`.

@@ -1,7 +1,7 @@
 //! Garbage must not count as memory, and collecting it must change no result.
 
+use ringfort_lua::{Engine, Exceeded, Limits};
 use ringfort_resp::level;
-use ringfort_script::{Engine, Exceeded, Limits};
 
 use crate::{INPUT, LIMITS, eval, finish, map::Map, newest, target};
 

@@ -1,7 +1,7 @@
 //! A function may read the variables of its library, but not change them.
 
+use ringfort_lua::{Engine, Exceeded};
 use ringfort_resp::level::LIBRARY_VARIABLES;
-use ringfort_script::{Engine, Exceeded};
 
 use crate::{INPUT, LIMITS, finish, map::Map, newest, text};
 

@@ -2,8 +2,8 @@
 
 use std::{fs, path::Path};
 
+use ringfort_lua::{Engine, Input, Limits, Sha};
 use ringfort_resp::level;
-use ringfort_script::{Engine, Input, Limits, Sha};
 
 use crate::{INPUT, LEVELS, LIMITS, finish, map::Map, newest, target};
 

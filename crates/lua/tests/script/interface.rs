@@ -1,6 +1,6 @@
 //! Tests of the API that a host relies on: the pool, killing and charging a run, logging, shebangs and libraries.
 
-use ringfort_script::{Answered, Engine, Flags, Host, LogLevel, Pool, Script, Sha, Step, library_name};
+use ringfort_lua::{Answered, Engine, Flags, Host, LogLevel, Pool, Script, Sha, Step, library_name};
 
 use crate::{INPUT, LIMITS, eval, finish, map::Map, start, text};
 

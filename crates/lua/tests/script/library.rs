@@ -1,6 +1,6 @@
 //! The limits and additions of feature level 7, and that level 6 stays without them.
 
-use ringfort_script::{Answered, Engine, Exceeded, Host, Limits, Pool, Sha, Step};
+use ringfort_lua::{Answered, Engine, Exceeded, Host, Limits, Pool, Sha, Step};
 
 use crate::{INPUT, LEVELS, LIMITS, eval, finish, map::Map, newest, start, text};
 

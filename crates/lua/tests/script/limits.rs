@@ -1,7 +1,7 @@
 //! Scripts that exceed a limit must end with an error and use little native stack.
 
+use ringfort_lua::{Engine, Input, Limits, Step};
 use ringfort_resp::{level, reply::frame_len};
-use ringfort_script::{Engine, Input, Limits, Step};
 
 use crate::{INPUT, LEVELS, LIMITS, eval, map::Map, newest, start, target};
 
@@ -15,9 +15,9 @@ const COLLIDING: &str = "local function key(i) return 1 + i * 2^-20 + (9000 - i)
 /// Runs `preparation`, then `work` in slices of 100 units. Returns the units that each step of `work` used.
 fn steps(preparation: &str, work: &str) -> Vec<u64> {
     struct DeferringHost;
-    impl ringfort_script::Host for DeferringHost {
-        fn call(&mut self, _: &[&[u8]], _: bool, _: &mut Vec<u8>) -> ringfort_script::Answered {
-            ringfort_script::Answered::Later
+    impl ringfort_lua::Host for DeferringHost {
+        fn call(&mut self, _: &[&[u8]], _: bool, _: &mut Vec<u8>) -> ringfort_lua::Answered {
+            ringfort_lua::Answered::Later
         }
     }
     let (mut engine, mut out, mut steps) = (newest(), Vec::new(), Vec::new());

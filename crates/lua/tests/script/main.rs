@@ -13,8 +13,8 @@ mod powers;
 #[path = "../../../../tests/fuzz/src/script.rs"]
 mod target;
 
+use ringfort_lua::{Engine, Host, Input, Limits, Step};
 use ringfort_resp::level;
-use ringfort_script::{Engine, Host, Input, Limits, Step};
 
 const LIMITS: Limits = Limits { units: 50_000_000, bytes: 256 << 20 };
 const INPUT: Input<'_> = Input { keys: &[b"k1"], arguments: &[b"a1", b"a2"], seed: 0, is_resp3: false };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_script::{Answered, Host};
+use ringfort_lua::{Answered, Host};
 
 /// A host that implements a few string commands.
 #[derive(Debug, Default)]

@@ -1,14 +1,14 @@
 //! Randomly mutated scripts must compile or be rejected without a panic, and must behave the same in repeated runs.
 //!
-//! `MUTATIONS=1000000 SEED=5 cargo test --release -p ringfort-script mutations` for a long run.
+//! `MUTATIONS=1000000 SEED=5 cargo test --release -p ringfort-lua mutations` for a long run.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
+use ringfort_lua::Limits;
 use ringfort_resp::level;
-use ringfort_script::Limits;
 
 use crate::{INPUT, collector::check_collecting_always, map::Map, newest, target};
 

@@ -2,7 +2,7 @@
 
 use std::{os::unix::process::ExitStatusExt, process::Command};
 
-use ringfort_script::{Answered, Engine, Host};
+use ringfort_lua::{Answered, Engine, Host};
 
 use crate::{LIMITS, eval, finish, start, text};
 
@@ -15,7 +15,7 @@ impl Host for Broken {
 }
 
 fn survive_the_engine_then_panic(place: &str) {
-    ringfort_script::abort_on_other_panics();
+    ringfort_lua::abort_on_other_panics();
     let mut engine = Engine::open(ringfort_resp::level::SCRIPTS);
     let reply = eval(&mut engine, "left = 1 pcall(_G['\\0panic']) return 1", LIMITS);
     assert_eq!(reply, "-ERR internal error in the script engine; please report it\r\n");

@@ -1,7 +1,7 @@
 //! Powers and logarithms at the feature levels that round them differently. `ringfort-math` tests the last bits.
 
+use ringfort_lua::{Engine, Pool, Sha};
 use ringfort_resp::level::ROUNDED_POWERS;
-use ringfort_script::{Engine, Pool, Sha};
 
 use crate::{INPUT, LIMITS, finish, map::Map, text};
 

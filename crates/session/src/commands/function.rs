@@ -7,10 +7,10 @@ use crate::dispatch::Dispatch;
 use crate::functions::named;
 use crate::session::{NO_MAP, Pending};
 use crate::{Answer, Args, Host, Mode, Session, Slots, Ticket};
+use ringfort_lua::Flags;
 use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter, parse_i64};
-use ringfort_script::Flags;
 use ringfort_wire::MetaChange;
 use ringfort_wire::functions::{
     Action, Change, FUNCTIONS_MAX, Function, Functions, LIBRARIES_BYTES_MAX, Library, NOT_FOUND, TOO_LARGE,

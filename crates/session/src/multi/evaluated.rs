@@ -2,8 +2,8 @@
 //!
 //! The EVAL stores its script only in its own partition, so a distributed transaction may need it in another.
 
+use ringfort_lua::Sha;
 use ringfort_resp::Command;
-use ringfort_script::Sha;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 use std::collections::BTreeMap;

@@ -4,8 +4,8 @@
 //! a script that leaves its slot only now and then, such as one that finds a queue empty or else reads the job.
 
 use core::ops::BitOrAssign;
+use ringfort_lua::Flags;
 use ringfort_resp::{Command, commands};
-use ringfort_script::Flags;
 use std::collections::BTreeSet;
 
 /// Bits for each property in the integer of a `ScriptCount` reply. The integers of all partitions can then be added.

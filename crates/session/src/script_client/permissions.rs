@@ -1,7 +1,7 @@
 //! What a script may do, given its flags and the command that calls it.
 
+use ringfort_lua::Flags;
 use ringfort_resp::Command;
-use ringfort_script::Flags;
 
 /// The permissions of one run, which are the same in a partition and in a proxy.
 ///

@@ -8,8 +8,8 @@ use crate::connection::Connection;
 use crate::events::{Event, EventKind, shortened};
 use crate::multi::transaction::Transaction;
 use crate::{Answer, Args, Ticket};
+use ringfort_lua::Sha;
 use ringfort_resp::{Command, DATABASE_LOADING, ErrorClass, NOTHING_CHANGED, parse_i64};
-use ringfort_script::Sha;
 use ringfort_wire::FlushTime;
 use ringfort_wire::request::CommandBody;
 

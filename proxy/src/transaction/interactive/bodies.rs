@@ -1,6 +1,6 @@
 //! The texts of the scripts that a worker has run lately. The partitions store scripts; this only saves asking them.
 
-use ringfort_script::Sha;
+use ringfort_lua::Sha;
 use ringfort_wire::functions::{Library, Text};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -13,9 +13,9 @@ use crate::transaction::plan::{Needs, resolve_writes};
 use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
 use parking_lot::Mutex;
+use ringfort_lua::Limits;
 use ringfort_resp::{Command, Protocol, reply};
 use ringfort_ring::{PartitionId, SLOTS, Slot};
-use ringfort_script::Limits;
 use ringfort_session::random::Random;
 use ringfort_session::script_client;
 use ringfort_wire::distributed::{

@@ -6,7 +6,7 @@
 use super::Stop;
 use super::context::Context;
 use crate::transaction::error_reply;
-use ringfort_script::Sha;
+use ringfort_lua::Sha;
 use ringfort_session::{ClientCommand, script_client};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::distributed::SCRIPT_TIME_LIMIT;

@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 
+use ringfort_lua::OtherServer;
 use ringfort_rdb::write::file::{self as records, Format};
 use ringfort_rdb::{Backlen, Features, ModuleType};
 use ringfort_ring::UNSHARDED_DATABASES;
-use ringfort_script::OtherServer;
 use ringfort_store::{Export, Exported};
 use ringfort_wire::ClusterMap;
 use serde_json::json;
@@ -290,7 +290,7 @@ fn warn_of_refusals(server: OtherServer, libraries: &[Vec<u8>], progress: &Progr
     let mut names = Vec::new();
     for code in libraries {
         let Some(error) = server.refusal(code) else { continue };
-        let name = ringfort_script::library_name(code).unwrap_or_default().escape_ascii().to_string();
+        let name = ringfort_lua::library_name(code).unwrap_or_default().escape_ascii().to_string();
         progress.warn(&format!(
             "{} will not open this file, because it refuses the function library '{name}' ({}): replace the library, and \
              back up again",

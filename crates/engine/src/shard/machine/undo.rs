@@ -10,8 +10,8 @@
 
 use super::out_of_memory::GrowthLimit;
 use super::{OUT_OF_MEMORY, PartitionMachine};
+use ringfort_lua::Exceeded;
 use ringfort_resp::{Protocol, ReplyWriter};
-use ringfort_script::Exceeded;
 use ringfort_session::script_client;
 use ringfort_store::{Store, Task};
 use ringfort_wire::level;

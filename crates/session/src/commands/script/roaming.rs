@@ -14,9 +14,9 @@ use crate::dispatch::distributed::can_distribute;
 use crate::script_cache::ScriptUse;
 use crate::session::Due;
 use crate::{Args, Host, Mode, Session, Slots, Ticket};
+use ringfort_lua::Sha;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::{ImpliedTags, unsharded_slot};
-use ringfort_script::Sha;
 use ringfort_wire::script::ROAMS;
 use std::collections::BTreeSet;
 

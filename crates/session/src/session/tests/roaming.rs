@@ -207,7 +207,7 @@ fn a_script_that_was_overtaken_must_be_tried_again_and_is_then_awaited() {
     }
     // The script still starts in its partition, and its use with a hash tag is another matter.
     assert_eq!(client.send("EVAL $ 1 {t}k;GET a"), "Eval Get");
-    let sha = ringfort_script::Sha::of(OPAQUE.as_bytes());
+    let sha = ringfort_lua::Sha::of(OPAQUE.as_bytes());
     assert_eq!(client.send(&format!("EVALSHA {sha} 1 k;EVALSHA {sha} 1 k;GET a")), "ScriptCount");
     assert_eq!([client.answer_last(LOADED), client.answer_last(ONE)], ["EvalSha", "EvalSha"]);
 }

@@ -140,7 +140,7 @@ fn each_partition_of_a_transaction_gets_the_script_that_it_will_run() {
 
 #[test]
 fn an_evalsha_finds_the_script_of_an_earlier_eval_in_its_transaction() {
-    let sha = ringfort_script::Sha::of(b"return");
+    let sha = ringfort_lua::Sha::of(b"return");
     let commands = format!("MULTI;SET a 1;EVAL return 1 a;EVALSHA {sha} 1 b;EVALSHA {sha} 1 b;EXEC");
     let steps = [("ScriptKeep!", "+OK\r\n"), ("Exec!", "*4\r\n+OK\r\n:1\r\n:2\r\n:3\r\n")];
     let output = run(&mut session(Mode::Proxy), &commands, &steps);

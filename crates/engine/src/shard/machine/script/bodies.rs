@@ -5,8 +5,8 @@
 //! as not loaded long before it is evicted, and the session that asked loads it again.
 
 use crate::shard::machine::parse;
+use ringfort_lua::{Pool, Script, Sha};
 use ringfort_resp::{Command, ReplyWriter};
-use ringfort_script::{Pool, Script, Sha};
 use ringfort_session::script_cache::{Reach, Traits};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;

@@ -6,12 +6,12 @@ use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
 use super::effects::Effects;
 use super::roaming::{roam, sees_other_slots};
 use super::{FirstSlot, Grant, ScriptContext};
+use ringfort_lua::{Answered, Exceeded, Host, LogLevel};
 use ringfort_resp::scan::{CursorFormat, check_cursor};
 use ringfort_resp::{
     Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, parse_i64, reply, sort_leaves_slot,
 };
 use ringfort_ring::{ImpliedTags, SLOTS, Slot, UNSHARDED_DATABASES};
-use ringfort_script::{Answered, Exceeded, Host, LogLevel};
 use ringfort_session::script_client::{NOT_ALLOWED, STEPS_PER_UNIT, ScriptClient, TOO_MANY_MESSAGES};
 use ringfort_store::{ApplyContext, ExpiredKey, Moment, Name, ReadContext, Store, Task};
 use ringfort_wire::carried::reports;

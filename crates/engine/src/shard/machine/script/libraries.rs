@@ -8,7 +8,7 @@
 use super::bodies::Body;
 use super::exhausted::ScriptId;
 use super::{Limit, StartError};
-use ringfort_script::{Engine, Flags, Input, Limits, Pool};
+use ringfort_lua::{Engine, Flags, Input, Limits, Pool};
 use ringfort_store::Store;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::functions::{Function, Functions, NOT_FOUND, Text};

@@ -7,7 +7,7 @@ mod undo;
 mod unsharded;
 
 use super::*;
-use ringfort_script::Sha;
+use ringfort_lua::Sha;
 use ringfort_store::{MemoryLimit, Policy};
 use ringfort_wire::Stamp;
 use ringfort_wire::carried::{self, reports};

@@ -1,7 +1,7 @@
 //! A `Try` leaves nothing behind, and its `Run` does the same again.
 
 use super::*;
-use ringfort_script::Sha;
+use ringfort_lua::Sha;
 use ringfort_store::{Name, Policy, Store, Thresholds};
 use ringfort_wire::distributed::{Write, WriteSource};
 use ringfort_wire::script::LOADED;
