@@ -57,6 +57,11 @@ pub const SCRIPTS: u16 = 6;
 /// that they do. The table in the [module's documentation](self) lists what else the level adds.
 pub const BOUNDS: u16 = 7;
 
+/// The oldest level at which a process serves, and which its peers must know.
+///
+/// Data of lower levels is still replayed by their rules. A cluster that finds itself below this level raises itself.
+pub const OLDEST_SERVED: u16 = 9;
+
 /// The newest level that this version knows.
 pub const NEWEST: u16 = 10;
 
