@@ -124,8 +124,10 @@ mod tests {
         let (map, slot) = (sample_map(), slot_of(b"a"));
         let shared = Arc::new(Shared::new(map.nodes[0].id.clone(), 1, 1, 1, 7000, 10));
         shared.set_map(&map);
-        let offices = vec![(map.partitions.of(slot), LeaderTerm { incarnation: 1, term: 2 })];
-        shared.leaders.receive(&Leads { node: map.nodes[1].id.clone(), worker: 0, workers: 1, offices }, 0);
+        let leader_terms = vec![(map.partitions.of(slot), LeaderTerm { incarnation: 1, term: 2 })];
+        shared
+            .leaders
+            .receive(&Leads { node: map.nodes[1].id.clone(), worker: 0, workers: 1, leader_terms }, 0);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(b"GET a\r\nGET b\r\nQUIT\r\n").await.unwrap();

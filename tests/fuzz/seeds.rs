@@ -537,13 +537,13 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn watches() -> Vec<u8> {
-    let (partition, office, topic) = (3, LeaderTerm { incarnation: 1, term: 2 }, Topic::Channel);
+    let (partition, leader_term, topic) = (3, LeaderTerm { incarnation: 1, term: 2 }, Topic::Channel);
     let (ids, channel, payload) = (&[[1; 8], [2; 8]], b"news", b"hello");
     let (mut out, mut list, mut reply) = (vec![0, 6], Vec::new(), b":0\r\n".to_vec());
     HubRequest::Subscribe { id: 1, topic, subscribers: 2, name: channel }.encode(&mut out);
-    HubRequest::Resume { partition, office, receipts: ids }.encode(&mut out);
-    HubRequest::Publish { partition, office, number: 4, topic, channel, payload }.encode(&mut out);
-    HubEvent::Office { partition, office, previous_term: 1, has_told: true }.encode(&mut out);
+    HubRequest::Resume { partition, leader_term, receipts: ids }.encode(&mut out);
+    HubRequest::Publish { partition, leader_term, number: 4, topic, channel, payload }.encode(&mut out);
+    HubEvent::LeaderTerm { partition, leader_term, previous_term: 1, has_told: true }.encode(&mut out);
     HubEvent::Message { partition, publisher: 5, number: 4, ids, channel, payload }.encode(&mut out);
     HubEvent::Published { partition, number: 4, subscribers: 2, hubs: ids }.encode(&mut out);
     carried::put(&mut list, false, channel, payload);

@@ -6,11 +6,11 @@
 //!
 //! ```text
 //!  hub     Attach, Subscribe .., Sync                    Publish
-//!  worker                         Synced, Office ..        Message (to hubs), Published      Farewell
+//!  worker                         Synced, LeaderTerm ..    Message (to hubs), Published      Farewell
 //! ```
 //!
 //! A frame's body is the number of its variant (1 byte), then the fields in order. Byte strings have a length prefix (4
-//! bytes). An event that names a partition belongs to the leader term in the last [`HubEvent::Office`] for that
+//! bytes). An event that names a partition belongs to the leader term in the last [`HubEvent::LeaderTerm`] for that
 //! partition on its link.
 
 mod codec;
@@ -123,7 +123,7 @@ pub const FREE_LOCK: &[u8] = b"lock";
 pub type Numbers<'a> = &'a [[u8; 8]];
 
 messages! {
-    /// A message from a hub to a worker. One that names a leader term (`office`) is dropped unless the worker leads in
+    /// A message from a hub to a worker. One that names a `leader_term` is dropped unless the worker leads in
     /// that term.
     HubRequest {
         /// Starts with no subscriptions, wait entries or tracked keys, and ends this hub's attachments with a lower
@@ -136,10 +136,13 @@ messages! {
         3 Subscribe { id: u64, topic: Topic, subscribers: u32, name: &'a [u8] }
         /// Precedes a hub's first publication in a leader term. `receipts` holds pairs of a hub and the last
         /// publication number that was [acknowledged](HubEvent::Published) as sent to it.
-        4 Resume { partition: u16, office: LeaderTerm, receipts: Numbers<'a> }
+        4 Resume { partition: u16, leader_term: LeaderTerm, receipts: Numbers<'a> }
         /// Publishes a message. `number` increases per hub and partition, and stays the same when the message is
         /// resent.
-        5 Publish { partition: u16, office: LeaderTerm, number: u64, topic: Topic, channel: &'a [u8], payload: &'a [u8] }
+        5 Publish {
+            partition: u16, leader_term: LeaderTerm, number: u64,
+            topic: Topic, channel: &'a [u8], payload: &'a [u8]
+        }
         /// Requests the number of subscribers of a channel or, for [`Topic::Pattern`], the number of patterns. The hub of
         /// the worker's own node is told only of the subscribers of proxies, here and in the answer to `List`.
         6 Count { question: u64, part: u32, topic: Topic, name: &'a [u8] }
@@ -148,7 +151,7 @@ messages! {
         /// Adds a blocked client to a key's wait queue, as entry `id`. `is_first` means that no leader has answered for
         /// it yet. `after` is the stream ID given in its command.
         8 Enter {
-            partition: u16, office: LeaderTerm, id: u64, waited_us: u64, is_first: bool,
+            partition: u16, leader_term: LeaderTerm, id: u64, waited_us: u64, is_first: bool,
             need: WaitKind, database: u8, key: &'a [u8], group: &'a [u8], after: &'a [u8]
         }
         /// Declines an offer. The entry keeps its position in the wait queue.
@@ -159,19 +162,19 @@ messages! {
         /// not have yet. `letters` also has the bit [`ONE_PUBLISH_PARTITION`].
         30 Notify { epoch: u64, letters: u16 }
         /// Requests [`HubEvent::Changed`] for the key with this [`key_hash`].
-        31 Track { partition: u16, office: LeaderTerm, hash: u64 }
+        31 Track { partition: u16, leader_term: LeaderTerm, hash: u64 }
         /// Stops tracking a key.
         32 Untrack { partition: u16, hash: u64 }
         /// Requests [`HubEvent::Vouched`]. `asked_us` is the current time on the hub's clock.
-        33 Probe { partition: u16, office: LeaderTerm, asked_us: u64 }
+        33 Probe { partition: u16, leader_term: LeaderTerm, asked_us: u64 }
         /// Precedes the `Publish` of a stamped message. `stamps` is empty if they are those of the hub's previous one in
         /// this leader term. `is_last` marks the last message of its run. This request and the next two are sent from feature
         /// level 9 on, to the leader of the last partition.
         50 Stamped { is_last: bool, stamps: &'a [u8] }
         /// Requests [`HubEvent::Ready`] for each stamp of a run that the hub holds back.
-        51 Await { partition: u16, office: LeaderTerm, stamps: &'a [u8] }
+        51 Await { partition: u16, leader_term: LeaderTerm, stamps: &'a [u8] }
         /// Tells a new leader the last run of each sequence that earlier leaders have acknowledged to this hub.
-        52 Delivered { partition: u16, office: LeaderTerm, stamps: &'a [u8] }
+        52 Delivered { partition: u16, leader_term: LeaderTerm, stamps: &'a [u8] }
     }
 }
 
@@ -183,7 +186,7 @@ messages! {
         /// The worker leads the partition in this term, and no leader between `previous_term` and this one has served.
         /// `has_told` means that something was already published in this term, which the hub may have missed. Only here
         /// do the top three bits of `partition` count the cluster's splits.
-        2 Office { partition: u16, office: LeaderTerm, previous_term: u64, has_told: bool }
+        2 LeaderTerm { partition: u16, leader_term: LeaderTerm, previous_term: u64, has_told: bool }
         /// The last event of a leader term.
         3 Farewell { partition: u16 }
         /// A heartbeat, sent at most every 200 ms.
@@ -211,7 +214,7 @@ messages! {
         12 Event { partition: u16, index: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
         /// All subscribed keyspace events up to this log index have been sent.
         30 Told { partition: u16, index: u64 }
-        /// Follows [`HubEvent::Office`] if keyspace events are enabled. This leader sends no events up to this log
+        /// Follows [`HubEvent::LeaderTerm`] if keyspace events are enabled. This leader sends no events up to this log
         /// index.
         31 Untold { partition: u16, index: u64 }
         /// A tracked key has changed, or was evicted from the tracking table. If the change came from this hub,
@@ -245,7 +248,7 @@ impl HubEvent<'_> {
     /// The partition whose leader term this event belongs to; `None` for events about the link as a whole.
     pub fn partition(&self) -> Option<u16> {
         match *self {
-            Self::Office { partition, .. }
+            Self::LeaderTerm { partition, .. }
             | Self::Farewell { partition }
             | Self::Message { partition, .. }
             | Self::Due { partition, .. }

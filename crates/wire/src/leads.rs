@@ -35,7 +35,7 @@ pub struct Leads {
     /// The node's number of workers.
     pub workers: u16,
     /// The partitions that the worker leads and in which it has applied an entry of its own term, in ascending order.
-    pub offices: Vec<(PartitionId, LeaderTerm)>,
+    pub leader_terms: Vec<(PartitionId, LeaderTerm)>,
 }
 
 impl Leads {
@@ -45,10 +45,10 @@ impl Leads {
             out.extend(with_splits(self.worker, splits).to_le_bytes());
             out.extend(self.workers.to_le_bytes());
             frame::put_bytes(out, self.node.0.as_bytes());
-            for (partition, office) in &self.offices {
+            for (partition, leader_term) in &self.leader_terms {
                 out.extend(partition.0.to_le_bytes());
-                out.extend(office.incarnation.to_le_bytes());
-                out.extend(office.term.to_le_bytes());
+                out.extend(leader_term.incarnation.to_le_bytes());
+                out.extend(leader_term.term.to_le_bytes());
             }
         });
     }
@@ -67,22 +67,22 @@ impl Leads {
         let (worker, workers) = (without_splits(r.u16()?), r.u16()?);
         let node =
             str::from_utf8(r.bytes()?).ok().filter(|_| worker < workers).ok_or_else(|| r.malformed())?;
-        let mut offices: Vec<(PartitionId, LeaderTerm)> = Vec::new();
+        let mut leader_terms: Vec<(PartitionId, LeaderTerm)> = Vec::new();
         while !r.is_empty() {
             let partition = PartitionId(r.u16()?);
-            if offices.last().is_some_and(|(last, _)| partition <= *last) {
+            if leader_terms.last().is_some_and(|(last, _)| partition <= *last) {
                 return Err(r.malformed());
             }
-            offices.push((partition, LeaderTerm { incarnation: r.u32()?, term: r.u64()? }));
+            leader_terms.push((partition, LeaderTerm { incarnation: r.u32()?, term: r.u64()? }));
         }
-        Ok(Self { node: NodeId(node.to_owned()), worker, workers, offices })
+        Ok(Self { node: NodeId(node.to_owned()), worker, workers, leader_terms })
     }
 
     /// Each partition below `count` that belongs to this worker, with its leader term if the worker leads it.
     pub fn partitions(&self, count: u16) -> impl Iterator<Item = (u16, Option<LeaderTerm>)> {
         (self.worker..count).step_by(self.workers.max(1).into()).map(|p| {
-            let found = self.offices.binary_search_by_key(&p, |(partition, _)| partition.0);
-            (p, found.ok().map(|at| self.offices[at].1))
+            let found = self.leader_terms.binary_search_by_key(&p, |(partition, _)| partition.0);
+            (p, found.ok().map(|at| self.leader_terms[at].1))
         })
     }
 }
@@ -99,10 +99,10 @@ mod tests {
             Leads::decode(&bytes[frame::FRAME_HEADER_BYTES..])
         };
         let led = (PartitionId(3), LeaderTerm { incarnation: 2, term: 7 });
-        let leads = Leads { node: NodeId("n1".into()), worker: 1, workers: 2, offices: vec![led] };
+        let leads = Leads { node: NodeId("n1".into()), worker: 1, workers: 2, leader_terms: vec![led] };
         assert_eq!(again(&leads).as_ref(), Ok(&leads));
         assert_eq!(leads.partitions(4).collect::<Vec<_>>(), [(1, None), (3, Some(led.1))]);
         assert!(again(&Leads { workers: 0, ..leads.clone() }).is_err());
-        assert!(again(&Leads { offices: vec![led, led], ..leads }).is_err());
+        assert!(again(&Leads { leader_terms: vec![led, led], ..leads }).is_err());
     }
 }

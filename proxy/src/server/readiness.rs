@@ -67,6 +67,6 @@ async fn ask(mut link: Box<Link>) -> Option<Leader> {
     frame::put(&mut bytes, FrameKind::Leads, |_| {});
     link.write_all(&bytes).await.ok()?;
     let kind = timeout(ANSWER_TIMEOUT, link.read_frame(&mut bytes)).await.ok()?.ok()?;
-    (kind == FrameKind::Leads && !Leads::decode(&bytes).ok()?.offices.is_empty())
+    (kind == FrameKind::Leads && !Leads::decode(&bytes).ok()?.leader_terms.is_empty())
         .then_some(Leader::Linked(link))
 }

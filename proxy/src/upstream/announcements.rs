@@ -248,8 +248,9 @@ mod tests {
         let old = asked(&mut proxy).unwrap();
         let new = LinkId { node: (old.node + 1) % 3, worker: 0 };
         for (link, term, expected) in [(old, 1, None), (new, 2, Some(new)), (new, 2, None), (old, 1, None)] {
-            let (offices, mut frame) = (vec![(partition, LeaderTerm { incarnation: 1, term })], Vec::new());
-            Leads { node: NodeId("any".into()), worker: 0, workers: 1, offices }.encode(0, &mut frame);
+            let (leader_terms, mut frame) =
+                (vec![(partition, LeaderTerm { incarnation: 1, term })], Vec::new());
+            Leads { node: NodeId("any".into()), worker: 0, workers: 1, leader_terms }.encode(0, &mut frame);
             proxy.link_leads(link, &frame[FRAME_HEADER_BYTES..], 0).unwrap();
             assert_eq!(asked(&mut proxy), expected, "term {term}");
         }

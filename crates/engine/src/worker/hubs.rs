@@ -211,7 +211,7 @@ impl HubService {
             HubRequest::Track { .. } | HubRequest::Untrack { .. } | HubRequest::Probe { .. } => {
                 self.handle_cache_request(hub_key, request, ports)
             }
-            HubRequest::Resume { partition, office: leader_term, receipts } => {
+            HubRequest::Resume { partition, leader_term, receipts } => {
                 self.resume(hub_key, partition, leader_term, receipts, ports)
             }
             HubRequest::Publish { .. } => self.queue_publication(hub_key, request, ports),

@@ -232,7 +232,7 @@ impl Leaders {
             (0..).zip(all.iter()).filter(|(_, known)| known.life != 0 && known.is_announced_by(&self.own));
         let terms =
             own.filter_map(|(p, known)| Some((PartitionId(p), known.announced.as_ref()?.0))).collect();
-        Leads { node: self.own.clone(), worker: 0, workers: 1, offices: terms }
+        Leads { node: self.own.clone(), worker: 0, workers: 1, leader_terms: terms }
     }
 }
 
@@ -254,7 +254,7 @@ mod tests {
             .into_iter()
             .map(|(incarnation, term)| (P, LeaderTerm { incarnation, term }))
             .collect();
-        Leads { node: NodeId(node.into()), worker: 0, workers: 1, offices: terms }
+        Leads { node: NodeId(node.into()), worker: 0, workers: 1, leader_terms: terms }
     }
 
     #[test]
@@ -284,7 +284,7 @@ mod tests {
         ];
         for end in ends {
             let ((leaders, map), said) = (leaders(), leads("n2", Some((1, 5))));
-            leaders.follow(P, 0, Some((said.offices[0].1, said.node.clone())));
+            leaders.follow(P, 0, Some((said.leader_terms[0].1, said.node.clone())));
             leaders.receive(&said, 0);
             end(&leaders);
             assert_eq!(leaders.of(P, &map), None);

@@ -115,7 +115,7 @@ impl Hub {
         };
         for (slot, key) in keys.with_slots() {
             let (partition, hash) = (self.partition_of(slot), key_hash(key));
-            let Some((link, office)) = self.tracking_leader(partition) else {
+            let Some((link, leader_term)) = self.tracking_leader(partition) else {
                 // No leader would report a change of this key, so invalidate it right after its reply.
                 session.invalidate_later(Some(key));
                 self.caches.owed.insert(client);
@@ -136,7 +136,7 @@ impl Hub {
                 session.cache_generation(),
                 self.shared.now_us(),
             ) {
-                self.links.send(link, &HubRequest::Track { partition, office, hash });
+                self.links.send(link, &HubRequest::Track { partition, leader_term, hash });
             }
         }
     }
@@ -338,11 +338,11 @@ impl Hub {
             }
             if trust.vouched_us + TRUST_US <= now_us {
                 (trust.is_lost, self.caches.has_lost) = (true, true);
-            } else if let Some((link, office)) =
+            } else if let Some((link, leader_term)) =
                 tracking_leader.filter(|_| trust.probed_us + PROBE_US <= now_us)
             {
                 trust.probed_us = now_us;
-                self.links.send(link, &HubRequest::Probe { partition, office, asked_us: now_us });
+                self.links.send(link, &HubRequest::Probe { partition, leader_term, asked_us: now_us });
             }
         }
     }

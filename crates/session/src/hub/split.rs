@@ -4,7 +4,7 @@
 //!
 //! 1. While an attempt is open, its links also carry each parent's subscriptions to the workers of the future children.
 //! 2. A parent's leader sends a [`HubEvent::Sealed`] after its last message.
-//! 3. A worker that has divided its parents names the new count in its next `Office`. From there on the hub buffers that
+//! 3. A worker that has divided its parents names the new count in its next `LeaderTerm`. From there on the hub buffers that
 //!    link's events.
 //! 4. The hub changes its count once it has the new map, and the seal of every parent that has subscribers. It then
 //!    handles the buffered events.
@@ -111,8 +111,8 @@ impl Hub {
         self.follow_seats(map);
     }
 
-    /// Returns whether an event is to be handled now, and makes the partition of an `Office` plain. An event of a newer
-    /// count is buffered. An older `Office` is dropped, so that the events of its term belong to no feed.
+    /// Returns whether an event is to be handled now, and makes the partition of a `LeaderTerm` plain. An event of a newer
+    /// count is buffered. An older `LeaderTerm` is dropped, so that the events of its term belong to no feed.
     pub(super) fn admit_event(&mut self, link: LinkId, event: &mut HubEvent<'_>, body: &[u8]) -> bool {
         // The worker sends nothing after `Forgot`. If that were dropped with the buffer of a silent link, the hub would
         // never attach again.
@@ -120,7 +120,7 @@ impl Hub {
             return true;
         }
         let mut splits = self.split.splits;
-        if let HubEvent::Office { partition, .. } = event {
+        if let HubEvent::LeaderTerm { partition, .. } = event {
             splits = splits_of(*partition);
             *partition = without_splits(*partition);
         }

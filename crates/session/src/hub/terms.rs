@@ -34,7 +34,7 @@ const PAUSE_US: u64 = LAPSE_US - 1_000_000;
 /// The events of one leader term, as received on one attachment of one link.
 #[derive(Debug)]
 struct TermFeed {
-    office: LeaderTerm,
+    leader_term: LeaderTerm,
     previous_term: u64,
     link: LinkId,
     /// Whether more events may arrive.
@@ -58,7 +58,8 @@ impl TermFeed {
 
     /// Whether no other leader served between `earlier` and this term.
     fn succeeds(&self, earlier: &Self) -> bool {
-        self.office.incarnation == earlier.office.incarnation && self.previous_term <= earlier.office.term
+        self.leader_term.incarnation == earlier.leader_term.incarnation
+            && self.previous_term <= earlier.leader_term.term
     }
 
     fn has_covered(&self, subscribed: &SubscribedName) -> bool {
@@ -82,7 +83,7 @@ impl Hub {
     pub(super) fn leader(&self, partition: u16) -> Option<(LinkId, LeaderTerm)> {
         let feeds = self.term_feeds.get(usize::from(partition))?;
         let feed = feeds.followed.as_ref()?;
-        (feed.is_open && feeds.waiting.is_empty()).then_some((feed.link, feed.office))
+        (feed.is_open && feeds.waiting.is_empty()).then_some((feed.link, feed.leader_term))
     }
 
     /// Applies an event of the followed term, buffers one of a later term, and drops one of a past term.
@@ -90,16 +91,16 @@ impl Hub {
         let Some(partition) = event.partition() else { return };
         let Some(feeds) = self.term_feeds.get_mut(usize::from(partition)) else { return };
         match *event {
-            HubEvent::Office { office, .. } if feeds.followed.as_ref().is_some_and(|t| office < t.office) => {
-            }
-            HubEvent::Office { office, previous_term, has_told, .. } => {
+            HubEvent::LeaderTerm { leader_term, .. }
+                if feeds.followed.as_ref().is_some_and(|t| leader_term < t.leader_term) => {}
+            HubEvent::LeaderTerm { leader_term, previous_term, has_told, .. } => {
                 // A leader that has already sent events may have done so without this hub's subscriptions, so it covers
                 // none.
                 let synced = |place| if has_told { 0 } else { self.links.synced(link, place) };
                 let (covers, since_us, events) =
                     ((synced(partition), synced(EVERYWHERE)), self.now_us, Vec::new());
                 feeds.waiting.push(TermFeed {
-                    office,
+                    leader_term,
                     previous_term,
                     link,
                     is_open: true,
@@ -109,7 +110,7 @@ impl Hub {
                     seal: None,
                     events,
                 });
-                feeds.waiting.sort_by_key(|feed| feed.office);
+                feeds.waiting.sort_by_key(|feed| feed.leader_term);
                 // The map may not show its replica yet.
                 self.carry(link, partition);
             }
@@ -167,7 +168,7 @@ impl Hub {
             let sealed = feeds.followed.as_ref().filter(|_| self.is_sealed_by(parent, attempt));
             children.extend(factor.children_of(parent).map(|_| TermFeeds {
                 followed: sealed.map(|feed| TermFeed {
-                    office: LeaderTerm { incarnation, term: CHILD_TERM },
+                    leader_term: LeaderTerm { incarnation, term: CHILD_TERM },
                     is_open: false,
                     is_complete: true,
                     seal: None,
@@ -217,7 +218,7 @@ impl Hub {
             let is_seamless = last.as_ref().is_some_and(|last| next.succeeds(last));
             // A term that goes on under a new link says by itself whether it has published meanwhile.
             let is_end_known =
-                last.as_ref().is_some_and(|last| last.is_complete || last.office == next.office);
+                last.as_ref().is_some_and(|last| last.is_complete || last.leader_term == next.leader_term);
             // Keyspace events show their gaps by themselves, and other partitions send nothing else to a name that is subscribed
             // everywhere.
             let serves_channels = partition == self.last_partition()

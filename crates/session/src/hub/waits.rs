@@ -384,15 +384,15 @@ impl Hub {
             let (partition, id) = (entry.partition, *number << POSITION_BITS | i as u64);
             // A node's port serves only what the node leads.
             let is_near = |link| self.home.is_none() || self.links.node(link) == self.home.as_ref();
-            // `office` identifies the leader's term. A worker that does not lead in that term drops the request.
-            let Some((link, office)) = self.leader(partition).filter(|(link, _)| is_near(*link)) else {
+            // A worker that does not lead in this term drops the request.
+            let Some((link, leader_term)) = self.leader(partition).filter(|(link, _)| is_near(*link)) else {
                 self.waits.leaderless_since_us.entry(partition).or_insert(self.now_us);
                 continue;
             };
             // `waited_us` tells a new leader how long this waiter has already waited.
             let enter = HubRequest::Enter {
                 partition,
-                office,
+                leader_term,
                 id,
                 waited_us: self.now_us - *since_us,
                 is_first: !entry.is_known,

@@ -44,7 +44,12 @@ fn link(node: usize) -> LinkId {
 }
 
 fn new_term(partition: u16, term: u64, previous_term: u64, has_told: bool) -> HubEvent<'static> {
-    HubEvent::Office { partition, office: LeaderTerm { incarnation: 1, term }, previous_term, has_told }
+    HubEvent::LeaderTerm {
+        partition,
+        leader_term: LeaderTerm { incarnation: 1, term },
+        previous_term,
+        has_told,
+    }
 }
 
 fn message(publisher: u64, number: u64, payload: &[u8]) -> HubEvent<'_> {

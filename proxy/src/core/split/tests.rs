@@ -116,9 +116,9 @@ impl Bench {
     }
 
     fn lead(&mut self, splits: u8, p: u16) -> String {
-        let offices = vec![(PartitionId(p), LeaderTerm { incarnation: 2, term: 2 })];
+        let leader_terms = vec![(PartitionId(p), LeaderTerm { incarnation: 2, term: 2 })];
         self.receive(|out| {
-            Leads { node: NodeId("n1".into()), worker: 0, workers: 1, offices }.encode(splits, out)
+            Leads { node: NodeId("n1".into()), worker: 0, workers: 1, leader_terms }.encode(splits, out)
         })
     }
 

@@ -239,9 +239,9 @@ fn full_node(map: &ClusterMap, config: &Config) -> View {
     node.health.publish(0, slow);
     *node.clock.lock() =
         Some(ClockStatus { time: ClusterTime::own(Trust::Agreed), error_ms: 900, is_wrong: true });
-    let offices = vec![(PartitionId(0), LeaderTerm::default())];
+    let leader_terms = vec![(PartitionId(0), LeaderTerm::default())];
     node.leaders
-        .receive(&Leads { node: map.nodes[0].id.clone(), worker: 0, workers: 1, offices }, map.splits());
+        .receive(&Leads { node: map.nodes[0].id.clone(), worker: 0, workers: 1, leader_terms }, map.splits());
     let keys = StartKeys::of(config, "x.toml".as_ref(), config.nodes.first());
     node.started_with.get_or_init(|| serde_json::json!(keys));
     node.set_state(NodeState::Up);

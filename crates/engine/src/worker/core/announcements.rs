@@ -107,7 +107,7 @@ impl Announcements {
             led.extend(id.partition().map(|partition| (partition, leader_term)));
         }
         let (node, worker) = (options.node.clone(), options.worker);
-        let leads = Leads { node, worker, workers: shared.workers, offices: led };
+        let leads = Leads { node, worker, workers: shared.workers, leader_terms: led };
         shared.leaders.receive(&leads, splits);
         if options.limits.feature_level < leads::LEVEL {
             return;
@@ -116,7 +116,7 @@ impl Announcements {
         leads.encode(splits, &mut frame);
         let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
-        if is_changed || !leads.offices.is_empty() {
+        if is_changed || !leads.leader_terms.is_empty() {
             ports.peers.send_to_nodes(leads::LEVEL, &frame);
         }
         if is_changed {

@@ -454,7 +454,7 @@ impl HubService {
         match *request {
             HubRequest::Enter {
                 partition,
-                office: leader_term,
+                leader_term,
                 id,
                 waited_us,
                 is_first,

@@ -67,7 +67,7 @@ impl HubService {
         };
         let Caches { tracked, tracked_max, probes } = &mut self.caches;
         match *request {
-            HubRequest::Track { partition, office: leader_term, hash } if holds(partition, leader_term) => {
+            HubRequest::Track { partition, leader_term, hash } if holds(partition, leader_term) => {
                 let new = (partition, hash, hub_key);
                 // If the table is full, evict a key and invalidate it. The next hash in order is as good as a random
                 // one.
@@ -80,9 +80,7 @@ impl HubService {
                 tracked.insert(new);
             }
             HubRequest::Untrack { partition, hash } => _ = tracked.remove(&(partition, hash, hub_key)),
-            HubRequest::Probe { partition, office: leader_term, asked_us }
-                if holds(partition, leader_term) =>
-            {
+            HubRequest::Probe { partition, leader_term, asked_us } if holds(partition, leader_term) => {
                 probes.entry((partition, hub_key)).or_insert(Probe {
                     leader_term,
                     asked_us,

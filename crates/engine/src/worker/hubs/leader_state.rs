@@ -42,9 +42,9 @@ impl LeaderState {
     ) -> impl Iterator<Item = HubEvent<'static>> + use<> {
         let Self { leader_term, previous_term, has_published, started_index, .. } = *self;
         let unreported = events.is_on().then_some(HubEvent::Untold { partition, index: started_index });
-        std::iter::once(HubEvent::Office {
+        std::iter::once(HubEvent::LeaderTerm {
             partition: with_splits(partition, self.splits),
-            office: leader_term,
+            leader_term,
             previous_term,
             has_told: has_published,
         })

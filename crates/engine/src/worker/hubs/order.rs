@@ -64,11 +64,11 @@ impl HubService {
                     new_bytes: stamps.len(),
                 });
             }
-            HubRequest::Await { partition, office: leader_term, stamps } => {
+            HubRequest::Await { partition, leader_term, stamps } => {
                 let Some(sequencer) = self.sequencer(partition, leader_term) else { return };
                 Stamp::decode_all(stamps).for_each(|stamp| sequencer.wait(hub_key, stamp));
             }
-            HubRequest::Delivered { partition, office: leader_term, stamps } => {
+            HubRequest::Delivered { partition, leader_term, stamps } => {
                 let Some(sequencer) = self.sequencer(partition, leader_term) else { return };
                 Stamp::decode_all(stamps).for_each(|stamp| sequencer.deliver(stamp));
             }

@@ -102,9 +102,7 @@ impl HubService {
         request: &HubRequest<'_>,
         ports: &mut PortTable,
     ) {
-        let HubRequest::Publish { partition, office: leader_term, number, topic, channel, payload } =
-            *request
-        else {
+        let HubRequest::Publish { partition, leader_term, number, topic, channel, payload } = *request else {
             return;
         };
         let stamped = self.hubs.attached.get_mut(hub_key).and_then(|hub| hub.stamps.next.take());

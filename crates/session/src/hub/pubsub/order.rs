@@ -150,16 +150,16 @@ impl Hub {
             let partition = self.last_partition();
             if let Some(waiting) = self.commit_order.waiting.get(&place)
                 && let stamps @ [_, ..] = stamps_if(&waiting.publication.message, |stamped| stamped.is_first)
-                && let Some((link, office)) = self.leader(partition)
+                && let Some((link, leader_term)) = self.leader(partition)
             {
-                self.links.send(link, &HubRequest::Await { partition, office, stamps });
+                self.links.send(link, &HubRequest::Await { partition, leader_term, stamps });
             }
         }
     }
 
     /// Tells a new leader of the last partition what is delivered and what waits.
     pub(in crate::hub) fn resume_order(&mut self, partition: u16) {
-        let Some((link, office)) = self.leader(partition).filter(|_| partition == self.last_partition())
+        let Some((link, leader_term)) = self.leader(partition).filter(|_| partition == self.last_partition())
         else {
             return;
         };
@@ -169,7 +169,7 @@ impl Hub {
         }
         // A hub without any stamp may have a leader that is too old for this request.
         if !stamps.is_empty() {
-            self.links.send(link, &HubRequest::Delivered { partition, office, stamps: &stamps });
+            self.links.send(link, &HubRequest::Delivered { partition, leader_term, stamps: &stamps });
         }
         self.commit_order.unannounced = self.commit_order.waiting.keys().copied().collect();
     }

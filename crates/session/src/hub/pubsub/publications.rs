@@ -305,7 +305,7 @@ impl Hub {
     }
 
     fn send_publications(&mut self, partition: u16) {
-        let Some((link, office)) = self.leader(partition) else { return };
+        let Some((link, leader_term)) = self.leader(partition) else { return };
         let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
         while outbox.sent_bytes < WINDOW_BYTES
             && let Some(Publication { number, message, sends, .. }) = outbox.queue.get_mut(outbox.sent)
@@ -319,7 +319,7 @@ impl Hub {
             let (number, topic, channel, payload) =
                 (*number, message.topic, message.channel(), message.payload());
             self.links
-                .send(link, &HubRequest::Publish { partition, office, number, topic, channel, payload });
+                .send(link, &HubRequest::Publish { partition, leader_term, number, topic, channel, payload });
             *sends += 1;
             outbox.sent += 1;
             outbox.sent_bytes += message.held_bytes();
@@ -328,12 +328,12 @@ impl Hub {
 
     /// Sends a new leader the receipts, and then the unanswered publications again.
     pub(in crate::hub) fn resume_publications(&mut self, partition: u16) {
-        let Some((link, office)) = self.leader(partition) else { return };
+        let Some((link, leader_term)) = self.leader(partition) else { return };
         let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
         let pairs = outbox.receipts.iter().flat_map(|(hub, (number, _))| [*hub, *number]);
         let receipts: Vec<_> = pairs.map(u64::to_le_bytes).collect();
         // The receipts go first, so that a hub learns of a lost message before it gets a later one.
-        self.links.send(link, &HubRequest::Resume { partition, office, receipts: &receipts });
+        self.links.send(link, &HubRequest::Resume { partition, leader_term, receipts: &receipts });
         (outbox.sent, outbox.sent_bytes) = (0, 0);
         outbox.sent_stamps = None;
         self.send_publications(partition);

@@ -21,9 +21,11 @@ impl Bench {
         let mut bench = Self::new();
         bench.send_events(0, &[P, LAST].map(|partition| HubEvent::Farewell { partition }));
         for partition in 0..16 {
-            let office = LeaderTerm { incarnation: 1, term: 2 };
-            bench
-                .send_events(1, &[HubEvent::Office { partition, office, previous_term: 1, has_told: false }]);
+            let leader_term = LeaderTerm { incarnation: 1, term: 2 };
+            bench.send_events(
+                1,
+                &[HubEvent::LeaderTerm { partition, leader_term, previous_term: 1, has_told: false }],
+            );
         }
         let client = bench.open(&format!("HELLO 3\n{lines}"));
         (0..3).for_each(|node| drop(bench.serve(node)));

@@ -9,8 +9,8 @@ const CHILD: u16 = 31;
 const ATTEMPT: u64 = 2;
 
 fn child_term(previous_term: u64) -> HubEvent<'static> {
-    let office = LeaderTerm { incarnation: 2, term: previous_term + 1 };
-    HubEvent::Office { partition: with_splits(CHILD, 1), office, previous_term, has_told: false }
+    let leader_term = LeaderTerm { incarnation: 2, term: previous_term + 1 };
+    HubEvent::LeaderTerm { partition: with_splits(CHILD, 1), leader_term, previous_term, has_told: false }
 }
 
 fn child_message(number: u64, payload: &[u8]) -> HubEvent<'_> {
@@ -100,11 +100,11 @@ fn a_late_hub_that_a_worker_has_forgotten_attaches_again() {
 fn a_waiter_enters_at_the_child_once_in_any_order_of_events() {
     let farewell: fn(&mut Bench) = |bench| bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
     let child: fn(&mut Bench) = |bench| {
-        let office = LeaderTerm { incarnation: 2, term: CHILD_TERM + 1 };
+        let leader_term = LeaderTerm { incarnation: 2, term: CHILD_TERM + 1 };
         let partition = with_splits(2 * P, 1);
         bench.send_events(
             1,
-            &[HubEvent::Office { partition, office, previous_term: CHILD_TERM, has_told: false }],
+            &[HubEvent::LeaderTerm { partition, leader_term, previous_term: CHILD_TERM, has_told: false }],
         );
     };
     let entered = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {

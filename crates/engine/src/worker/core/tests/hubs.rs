@@ -60,7 +60,7 @@ impl HubLinks {
         let (partition, leader_term) = self.any_leader_term();
         self.send(
             self.publisher,
-            HubRequest::Publish { partition, office: leader_term, number: 1, topic, channel: b"c", payload },
+            HubRequest::Publish { partition, leader_term, number: 1, topic, channel: b"c", payload },
         );
     }
 
@@ -79,7 +79,7 @@ impl HubLinks {
                     Some(HubEvent::Published { subscribers, hubs, .. }) => {
                         format!("{subscribers} at {} hubs", hubs.len())
                     }
-                    Some(HubEvent::Office { has_told: true, .. }) => "has told".to_owned(),
+                    Some(HubEvent::LeaderTerm { has_told: true, .. }) => "has told".to_owned(),
                     Some(HubEvent::Vouched { .. }) => "vouched".to_owned(),
                     Some(HubEvent::Forgot {}) => "forgot".to_owned(),
                     _ => continue,
@@ -139,7 +139,7 @@ fn a_leader_answers_cache_probes_only_when_it_knows_that_it_leads() {
     let mut hubs = HubLinks::new();
     hubs.cluster.run(400_000, |_| false);
     let (partition, leader_term) = hubs.any_leader_term();
-    hubs.send(hubs.subscriber, HubRequest::Probe { partition, office: leader_term, asked_us: 1 });
+    hubs.send(hubs.subscriber, HubRequest::Probe { partition, leader_term, asked_us: 1 });
     assert_eq!(hubs.read_both(), ["", ""]);
     hubs.run();
     assert_eq!(hubs.read_both(), ["vouched", ""]);

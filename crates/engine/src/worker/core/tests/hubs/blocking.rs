@@ -29,7 +29,7 @@ impl HubLinks {
             link,
             HubRequest::Enter {
                 partition,
-                office: leader_term,
+                leader_term,
                 id,
                 waited_us,
                 is_first: true,
