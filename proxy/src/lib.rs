@@ -15,7 +15,7 @@
 //! - [`gather`]: joining the replies of a command that was split.
 //! - [`scan`]: a SCAN that goes on through several partitions.
 //!
-//! The path continues on the node, in `Core::link_data` (`crates/engine/src/worker/core/links.rs` at the repository's root).
+//! The path continues on the node, in `Core::link_data` (`crates/engine/src/worker/core/commands/links.rs` at the repository's root).
 //! The reply comes back through `Proxy::link_reply`.
 //!
 //! A node uses the lanes, through a [`forwarder`], for the commands that its own hub sends to other nodes.

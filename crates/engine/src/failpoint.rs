@@ -150,7 +150,7 @@ points! {
     ClientReceive "client.receive" "Bytes from a client have arrived.",
     ClientReplyTorn "client.reply.torn" "Half of the replies to a client are sent.",
 
-    // A split: crates/engine/src/worker/core/split.rs, src/node/control.rs.
+    // A split: crates/engine/src/worker/core/replicas/split.rs, src/node/control.rs.
     SplitQuiet "split.quiet" "A worker's leaders are about to propose their seals.",
     SplitSealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",
     SplitSynced "split.synced" "A worker's seals are durable, and not reported.",

@@ -1,6 +1,6 @@
 //! The meta group's part of a split: it opens an attempt, and decides or cancels it once (`docs/internals/splits.md`).
 //!
-//! The meta leader collects the members' reports and runs the timer (`worker/core/split_decision.rs`). Afterwards it has
+//! The meta leader collects the members' reports and runs the timer (`worker/core/meta/split_decision.rs`). Afterwards it has
 //! the ring place the children, as it does when a node goes down ([`super::down`]).
 //!
 //! # Invariants

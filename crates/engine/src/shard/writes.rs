@@ -1,7 +1,7 @@
 //! The write path of a group. A write is queued, batched into one entry with the other writes of its turn, proposed,
 //! applied once committed, and answered.
 //!
-//! The worker drives these steps from `crates/engine/src/worker/core/rounds.rs`. `PartitionMachine::apply_entry` (`machine.rs`)
+//! The worker drives these steps from `crates/engine/src/worker/core/rounds/mod.rs`. `PartitionMachine::apply_entry` (`machine.rs`)
 //! executes the entry, and each reply goes through `Ports::reply` to the write's `Origin`, such as a proxy's link.
 //!
 //! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight, or more small ones to distant followers and under

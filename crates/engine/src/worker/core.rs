@@ -9,8 +9,8 @@
 //! A *peer* is another node, a *link* is a proxy's connection, and a *client* is connected to the node's own port. A
 //! *hub* serves the subscribers, caches and blocked clients of one worker of a proxy or a node.
 //!
-//! A proxy's write enters in `core/links.rs`, and is queued at its group at once (`crates/engine/src/shard/writes.rs`).
-//! `core/rounds.rs` proposes and applies it, and its reply leaves through `Core::link_output`.
+//! A proxy's write enters in `core/commands/links.rs`, and is queued at its group at once (`crates/engine/src/shard/writes.rs`).
+//! `core/rounds/mod.rs` proposes and applies it, and its reply leaves through `Core::link_output`.
 //!
 //! # The turn
 //! [`Core::turn`] has these steps:
@@ -28,91 +28,42 @@
 //!      meta group). Entries that waited only for this write, as all entries of a single replica do, are applied at once.
 //! 5. **Execute the reads that waited** for those rounds.
 //! 6. **Read the clock again**, and answer the executed reads that the lease still covers or that a ReadIndex round confirmed.
-//!    Then end the waits of the proxy port's reads (`core/local_reads.rs`), and ask the leaders on behalf of new ones.
-//! 7. **Serve the hubs** (`core/hubs.rs`): publications, blocked clients, and the probes by which a hub checks that its
+//!    Then end the waits of the proxy port's reads (`core/commands/local_reads.rs`), and ask the leaders on behalf of new ones.
+//! 7. **Serve the hubs** (`core/hubs/mod.rs`): publications, blocked clients, and the probes by which a hub checks that its
 //!    clients' caches have missed no invalidation.
-//! 8. **Do background work**: send large entries and catch-up (`core/bulk.rs`), announce the partitions that this worker
+//! 8. **Do background work**: send large entries and catch-up (`core/rounds/bulk.rs`), announce the partitions that this worker
 //!    leads, build a piece of a snapshot, and restart a group whose replicas are quarantined because they may have lost writes.
 //!
 //! The shell then sends one buffer to each peer, link and client.
 
-mod admission;
-mod announcements;
-mod backups;
-pub(crate) mod bulk;
-mod clients;
-mod clocks;
-mod commit_records;
-mod compaction;
-mod digests;
-mod disk_health;
-mod disk_space;
-mod diskless;
-mod durability;
-mod expiry;
-mod failure_detector;
-mod fast_path;
+mod commands;
+mod context;
 mod feeds;
-mod fence;
-mod finisher_log;
-mod flushes;
-mod groups;
-mod health;
 mod hubs;
 mod interface;
-mod jobs;
-mod kept_replies;
-mod largest_keys;
-mod leader_wait;
-mod leases;
-mod lifecycle;
-mod links;
-mod local_hub;
-mod local_reads;
-mod log_writer;
-mod long;
-mod lost_time;
-mod members;
 mod meta;
-mod partitions;
-mod quarantine;
-mod reads;
-mod reclaim;
-pub(crate) mod replay;
+mod replicas;
+mod reporting;
 mod rounds;
-mod run_queue;
-mod scans;
-mod script_memory;
-mod settings_report;
-mod snapshots;
-mod split;
-mod split_decision;
-mod split_ports;
-mod stalls;
-mod start;
-mod stats;
-mod time;
-mod timings;
-mod transactions;
-mod turn_budget;
+mod storage;
 
-pub use backups::{BackupPiece, BackupRead};
-pub use bulk::largest_window;
-pub use disk_space::RESERVE_END_DIVISOR;
-pub use flushes::FlushKeeper;
-use groups::Groups;
-pub use jobs::{Job, JobDone};
-use lifecycle::Lifecycle;
-use log_writer::LogWriter;
-use partitions::Partitions;
-pub use quarantine::check_diverged;
-use reads::ReadBatch;
-pub use replay::ReplayFailed;
+use commands::reads::ReadBatch;
+use context::groups::Groups;
+pub use context::jobs::{Job, JobDone};
+use context::run_queue::RunQueue;
+use replicas::lifecycle::Lifecycle;
+use replicas::partitions::Partitions;
+pub use replicas::quarantine::check_diverged;
+pub use replicas::split::inherit::{InheritJob, Inherited};
 use ringfort_wire::FrameKind;
-use run_queue::RunQueue;
-use snapshots::Snapshots;
-pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
-pub use split::inherit::{InheritJob, Inherited};
+pub use rounds::bulk::largest_window;
+pub use rounds::replay::ReplayFailed;
+pub use storage::backups::{BackupPiece, BackupRead};
+pub use storage::disk_space::RESERVE_END_DIVISOR;
+pub use storage::flushes::FlushKeeper;
+use storage::log_writer::LogWriter;
+use storage::snapshots::Snapshots;
+pub use storage::snapshots::{Restore, SnapshotReceive, SnapshotSend};
 
 use super::hubs::HubService;
 use super::meta_vote::MetaVote;
@@ -195,7 +146,7 @@ struct LogReader {
 impl EntryReader for LogReader {
     fn read(&self, _: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String> {
         let read = self.log.borrow().read(self.stored_id, lo, hi, bytes_max);
-        read.map_err(|error| snapshots::cause(&error))
+        read.map_err(|error| storage::snapshots::cause(&error))
     }
 
     fn bytes(&self, _: u16) -> u64 {
@@ -211,31 +162,31 @@ pub struct Core {
     /// Buffers towards peers, proxies, clients and the node's other workers.
     ports: PortTable,
     random: Random,
-    time: time::Time,
-    clocks: clocks::Clocks,
+    time: context::time::Time,
+    clocks: meta::clocks::Clocks,
 
     // Replicas.
     groups: Groups,
     run_queue: RunQueue,
     partitions: Partitions,
     lifecycle: Lifecycle,
-    failure_detector: failure_detector::FailureDetector,
+    failure_detector: meta::failure_detector::FailureDetector,
     lease: NodeLease,
     lease_requests: LeaseRequests,
-    split_decision: split_decision::SplitDecision,
-    fence_timer: fence::FenceTimer,
+    split_decision: meta::split_decision::SplitDecision,
+    fence_timer: meta::fence::FenceTimer,
     /// `Some` while the node is about to stop, and is handing its leaderships over.
-    leaving: Option<commit_records::CommitWait>,
+    leaving: Option<storage::commit_records::CommitWait>,
 
     // The disk.
     log: Rc<RefCell<Log>>,
     log_writer: LogWriter,
-    health: health::Health,
-    disk_space: disk_space::DiskSpace,
-    compaction: compaction::Compaction,
-    durability: durability::Durability,
+    health: reporting::health::Health,
+    disk_space: storage::disk_space::DiskSpace,
+    compaction: storage::compaction::Compaction,
+    durability: storage::durability::Durability,
     snapshots: Snapshots,
-    backups: backups::Backups,
+    backups: storage::backups::Backups,
     feeds: feeds::Feeds,
     /// Blocking work that the shell has not taken yet.
     jobs: Vec<Job>,
@@ -244,11 +195,11 @@ pub struct Core {
     clients: WorkerClients,
     /// Clients whose next command waits for the end of CLIENT PAUSE.
     paused_clients: Vec<u64>,
-    split_pause: split_ports::SplitPause,
-    fast_path: fast_path::FastPath,
+    split_pause: commands::split_ports::SplitPause,
+    fast_path: commands::fast_path::FastPath,
     batch: ReadBatch,
     executed: ExecutedReads,
-    local_reads: local_reads::LocalReads,
+    local_reads: commands::local_reads::LocalReads,
     /// The setting `replica-max-staleness-ms`, in µs.
     read_age_us_max: u64,
     meta_requests: MetaRequests,
@@ -256,7 +207,7 @@ pub struct Core {
     scratch: Vec<u8>,
 
     // Time and memory that all partitions share.
-    kept_replies: kept_replies::KeptReplies,
+    kept_replies: rounds::kept_replies::KeptReplies,
     budget: Rc<memory::budget::Budget>,
     libraries_allowance: crate::shard::functions::Allowance,
 
@@ -264,12 +215,12 @@ pub struct Core {
     /// Serves the hubs of proxies and nodes. `None` until the first hub attaches.
     hub_service: Option<Box<HubService>>,
     /// The hub of this worker's own clients.
-    local_hub: local_hub::LocalHub,
-    scans: scans::Scans,
+    local_hub: hubs::local_hub::LocalHub,
+    scans: commands::scans::Scans,
 
     // Reporting.
-    announcements: announcements::Announcements,
-    stats: stats::Stats,
+    announcements: reporting::announcements::Announcements,
+    stats: reporting::stats::Stats,
 }
 
 impl Core {
@@ -644,7 +595,7 @@ impl Core {
         }
         self.health.disk.set_append_pending(self.is_append_late());
         let lacks_space = self.disk_space.is_low() || self.log_writer.is_failing();
-        let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
+        let write_refusal = self.is_disk_full().then_some(commands::links::DISK_FULL);
         let by_speed = self.update_health(ticks, now);
         let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed.min(by_clock) };
         self.partitions.reclaim.tick(self.time.is_every(EXPIRE_TICKS));
@@ -673,7 +624,7 @@ impl Core {
                     self.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map));
                 }
                 if fitness.can_write() {
-                    scans::follow_level(group, self.shared.level(), &mut self.ports);
+                    commands::scans::follow_level(group, self.shared.level(), &mut self.ports);
                 }
                 is_busy |= group.has_proposable();
             }
@@ -825,7 +776,7 @@ impl Core {
 
     /// Starts transferring every leadership, for a planned stop. Ticks retry until [`Self::has_left`].
     pub fn leave(&mut self) {
-        self.leaving = Some(commit_records::CommitWait::start(self.time.ticks()));
+        self.leaving = Some(storage::commit_records::CommitWait::start(self.time.ticks()));
         self.local_hub.hub.stop_claims();
         self.hand_over();
     }

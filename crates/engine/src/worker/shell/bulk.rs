@@ -1,4 +1,4 @@
-//! The second Raft connection to a peer's worker, for large entries and catch-up (`core/bulk.rs`).
+//! The second Raft connection to a peer's worker, for large entries and catch-up (`core/rounds/bulk.rs`).
 //!
 //! It is opened when it is first needed. The peer reads it like the first one, so it may be of any version.
 

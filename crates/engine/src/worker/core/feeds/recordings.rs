@@ -8,7 +8,7 @@
 
 use crate::shard::Group;
 use crate::shard::recording::{Recording, RecordingAccount};
-use crate::worker::core::groups::Groups;
+use crate::worker::core::context::groups::Groups;
 use crate::worker::shared::Shared;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{History, Position};

@@ -1,7 +1,7 @@
 //! Disks that fill up. All sizes are a thousandth of the real ones, and no partition's own log becomes due for compaction.
 
 use super::*;
-use crate::worker::core::disk_space::DiskSpace;
+use crate::worker::core::storage::disk_space::DiskSpace;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::request::CommandBody;
 

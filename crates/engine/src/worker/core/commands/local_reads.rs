@@ -1,0 +1,391 @@
+//! Answers the reads of the node's proxy port from the node's own replicas.
+//!
+//! The proxy hands over a client's reads as a batch ([`LocalReplicas`]). A read of a partition that this worker leads
+//! needs only the lease. For a partition that it follows, the batch waits for the leader's [index](read_index). The reads
+//! of other workers' partitions [cross](crossing) to those workers, where they wait as batches of their own.
+//!
+//! An MGET or EXISTS is [one read for each key](several_keys).
+//!
+//! A read is tried once. If it is declined, the proxy sends it to the leader, so no failure needs handling here beyond a
+//! bound on the wait.
+
+mod crossing;
+mod read_index;
+mod several_keys;
+
+use crate::clock::Now;
+use crate::shard::Group;
+use crate::shard::fast_path::FastRead;
+use crate::shard::machine::fetch_records;
+use crate::shard::reads::ExecutedReads;
+use crate::worker::core::Core;
+use crate::worker::ports::worker_of;
+use ringfort_proxy::LocalReplicas;
+use ringfort_resp::{Command, CommandSpec, ReplyWriter};
+use ringfort_ring::{NodeId, PartitionId, Slot};
+use ringfort_session::{Args, ClientCommand, OUTPUT_PAUSE_BYTES, Slots};
+use ringfort_store::{KeyLocation, Name, PrefetchStage, Store};
+use ringfort_wire::{ClusterMap, GroupId};
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// Longest wait of a batch, µs. Only a stalled worker of this node makes it wait longer than for a ReadIndex reply.
+const WAIT_US: u64 = 2 * read_index::TIMEOUT_US;
+/// Reads that are prefetched together.
+const FETCH_READS: usize = 32;
+/// Most finished batches that are kept for their allocations.
+const SPARES_MAX: usize = 64;
+
+/// The batches of one worker.
+#[derive(Debug, Default)]
+pub(crate) struct LocalReads {
+    /// The batch that is being filled.
+    open: Batch,
+    /// Ordered by id.
+    waiting: Vec<Batch>,
+    /// The proxy's batches that wait no more. The first is being answered if `is_answering`.
+    ready: VecDeque<Batch>,
+    is_answering: bool,
+    spares: Vec<Batch>,
+    last_id: u64,
+    /// Whether a batch may have become ready since the last turn.
+    has_news: bool,
+    /// The time of the last turn, which is after the reads of all ready batches had arrived.
+    now: Now,
+    /// Whether this node has a replica of each partition, in the map of `seats_epoch`.
+    seats: Vec<bool>,
+    seats_epoch: u64,
+    /// Counts the work of one turn's local reads, apart from that of other reads, which they must not starve.
+    work: ExecutedReads,
+    requests: read_index::Requests,
+    crossing: crossing::Crossing,
+}
+
+/// Some reads of one client.
+#[derive(Debug, Default)]
+struct Batch {
+    id: u64,
+    /// The worker whose proxy has the client, if that is another one.
+    sender: Option<u16>,
+    /// The proxy's tag for the batch, or the id that it has on `sender`.
+    tag: u64,
+    /// When a turn first saw the batch, µs; 0 before.
+    since_us: u64,
+    /// A ReadIndex request with this number or a higher one is sent after the reads have arrived.
+    request: u64,
+    reads: Vec<Read>,
+    /// The groups whose leader may not have answered yet.
+    awaited_groups: Vec<u16>,
+    /// Number of other workers that have not answered yet.
+    awaited_workers: usize,
+    /// Number of leading `reads` whose records are prefetched.
+    fetched: usize,
+    /// The replies of other workers or, in a batch from another worker, the encoded reads.
+    bytes: Vec<u8>,
+}
+
+#[derive(Debug, Clone)]
+enum Read {
+    Here(OwnRead),
+    /// A read of another worker's partition, with the range of its reply in [`Batch::bytes`] once there is one.
+    Elsewhere(Option<Range<usize>>),
+}
+
+/// A read of one of this worker's partitions.
+#[derive(Debug, Clone, Copy)]
+struct OwnRead {
+    group: u16,
+    command: Command,
+    database: u8,
+    location: KeyLocation,
+}
+
+impl LocalReads {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { requests: read_index::Requests::new(seed), ..Self::default() }
+    }
+
+    pub(crate) fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    /// Declines the reads that have a place in a local store, because a split gives their groups' ids to others.
+    pub(crate) fn decline_all(&mut self) {
+        for batch in self.waiting.iter_mut().chain(&mut self.ready).chain([&mut self.open]) {
+            batch.awaited_groups.clear();
+            for read in batch.reads.iter_mut().filter(|read| matches!(read, Read::Here(_))) {
+                *read = Read::Elsewhere(None);
+            }
+        }
+        self.has_news = true;
+    }
+
+    /// A count that rises by one with each ReadIndex request.
+    #[cfg(test)]
+    pub(crate) fn requests_sent(&self) -> u64 {
+        self.requests.next_number()
+    }
+
+    /// Whether `node` has a replica of a partition.
+    #[inline]
+    fn is_seated(&mut self, partition: PartitionId, map: &ClusterMap, node: &NodeId) -> bool {
+        if self.seats_epoch != map.epoch {
+            self.seats_epoch = map.epoch;
+            self.seats = map.groups.iter().map(|group| group.replica_on(node).is_some()).collect();
+        }
+        self.seats.get(usize::from(partition.0)) == Some(&true)
+    }
+
+    /// Lets the open batch wait, and opens the next.
+    fn submit(&mut self, sender: Option<u16>, tag: u64) {
+        let batch = std::mem::replace(&mut self.open, self.spares.pop().unwrap_or_default());
+        self.last_id += 1;
+        self.waiting.push(Batch {
+            id: self.last_id,
+            sender,
+            tag,
+            request: self.requests.next_number(),
+            ..batch
+        });
+        self.has_news = true;
+    }
+
+    fn reuse(&mut self, batch: Batch) {
+        let Batch { mut reads, mut awaited_groups, bytes, sender, .. } = batch;
+        if sender.is_none() {
+            self.crossing.free_replies(bytes.len());
+        }
+        if self.spares.len() < SPARES_MAX {
+            reads.clear();
+            awaited_groups.clear();
+            self.spares.push(Batch { reads, awaited_groups, ..Batch::default() });
+        }
+    }
+}
+
+impl Batch {
+    fn is_ready(&mut self, requests: &read_index::Requests, now_us: u64) -> bool {
+        while self.awaited_groups.pop_if(|group| requests.is_settled(*group, self.request)).is_some() {}
+        if self.since_us == 0 {
+            self.since_us = now_us;
+        }
+        self.awaited_groups.is_empty() && self.awaited_workers == 0 || self.since_us + WAIT_US <= now_us
+    }
+}
+
+impl LocalReplicas for Core {
+    fn add_read(&mut self, read: &ClientCommand<'_>) -> bool {
+        let Slots::One(slot) = read.slots else { return false };
+        let name = Name { key: read.args.get(1), database: read.database() };
+        match self.other_owner(slot) {
+            None => self.add_own_read(read.spec, slot, name),
+            Some(owner) => {
+                let is_added = self.add_other_read(slot);
+                if is_added {
+                    let LocalReads { crossing, open, .. } = &mut self.local_reads;
+                    crossing.add(owner, open.reads.len() - 1, |out| read.encode(out));
+                }
+                is_added
+            }
+        }
+    }
+
+    fn submit_reads(&mut self, tag: u64) {
+        self.time.mark_active();
+        self.local_reads.submit(None, tag);
+        self.send_crossing_reads();
+    }
+
+    fn take_ready(&mut self) -> Option<u64> {
+        let local = &mut self.local_reads;
+        if local.is_answering
+            && let Some(answered) = local.ready.pop_front()
+        {
+            local.reuse(answered);
+        }
+        local.is_answering = !local.ready.is_empty();
+        local.ready.front().map(|batch| batch.tag)
+    }
+
+    fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool {
+        self.answer_ready_read(index, args.rest(), reply)
+    }
+
+    fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {
+        self.add_several_keys(read, slots)
+    }
+
+    fn answer_keys(
+        &mut self,
+        first: usize,
+        command: Command,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        self.answer_several_keys(first, command, args, reply)
+    }
+}
+
+impl Core {
+    /// The worker that owns the partition of `slot`, unless that is this one.
+    #[inline]
+    fn other_owner(&self, slot: Slot) -> Option<u16> {
+        let partition = self.ports.map.as_ref()?.partitions.of(slot);
+        Some(worker_of(GroupId::of(partition), self.shared.workers))
+            .filter(|owner| *owner != self.options.worker)
+    }
+
+    /// Adds the place for another worker's reply to the open batch, unless this node has no replica for `slot`.
+    #[inline]
+    fn add_other_read(&mut self, slot: Slot) -> bool {
+        let Some(map) = &self.ports.map else { return false };
+        let is_seated = self.local_reads.is_seated(map.partitions.of(slot), map, &self.options.node);
+        if is_seated {
+            self.local_reads.open.reads.push(Read::Elsewhere(None));
+        }
+        is_seated
+    }
+
+    /// Answers the read with this index in the first ready batch. `args` lacks the command's name.
+    #[inline(always)]
+    fn answer_ready_read<'a>(
+        &mut self,
+        index: usize,
+        args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        let Some(batch) = self.local_reads.ready.front() else { return false };
+        match batch.reads.get(index) {
+            Some(&Read::Here(read)) => {
+                let request = batch.request;
+                if batch.fetched <= index {
+                    fetch_ahead(self.local_reads.ready.iter_mut(), index, |group| self.groups.get(group));
+                }
+                self.execute_local_read(read, request, args, reply)
+            }
+            Some(Read::Elsewhere(Some(range))) => {
+                reply.raw(&batch.bytes[range.clone()]);
+                true
+            }
+            Some(Read::Elsewhere(None)) | None => false,
+        }
+    }
+
+    /// Adds a read of one of this worker's partitions to the open batch, unless it is better sent to the leader.
+    #[inline]
+    fn add_own_read(&mut self, spec: &CommandSpec, slot: Slot, name: Name<'_>) -> bool {
+        let Some(map) = self.ports.map.as_ref().filter(|map| spec.feature_level <= map.feature_level) else {
+            return false;
+        };
+        let id = GroupId::of(map.partitions.of(slot)).0;
+        let Some(group) = self.groups.get(id) else { return false };
+        let Some(location) = group.store().and_then(|store| store.key_location_in(slot.0, name)) else {
+            return false;
+        };
+        let LocalReads { open, requests, now, .. } = &mut self.local_reads;
+        if !group.raft().is_leader() {
+            // A replica applies only what it has written, so asking for the leader's index would waste a round trip.
+            if self.log.borrow().is_append_late() || !requests.want(group, &self.ports, now.boot_us) {
+                return false;
+            }
+            open.awaited_groups.push(id);
+        }
+        open.reads.push(Read::Here(OwnRead {
+            group: id,
+            command: spec.command,
+            database: name.database,
+            location,
+        }));
+        true
+    }
+
+    /// Ends the waits that are over, and asks the leaders for the new reads. Must run after the turn has applied what the
+    /// leaders' replies have committed.
+    #[inline]
+    pub(crate) fn serve_local_reads(&mut self, now: Now) {
+        (self.local_reads.now, self.local_reads.has_news) = (now, false);
+        if !self.local_reads.waiting.is_empty() || !self.local_reads.requests.is_idle() {
+            self.end_local_waits(now);
+        }
+    }
+
+    fn end_local_waits(&mut self, now: Now) {
+        let local = &mut self.local_reads;
+        local.work = ExecutedReads::default();
+        local.requests.expire(now.boot_us);
+        local.requests.send(&self.options, &mut self.ports, now.boot_us);
+        let mut crossed = Vec::new();
+        for batch in local.waiting.extract_if(.., |batch| batch.is_ready(&local.requests, now.boot_us)) {
+            match batch.sender {
+                None => local.ready.push_back(batch),
+                Some(_) => crossed.push(batch),
+            }
+        }
+        self.answer_crossing_reads(crossed);
+    }
+
+    /// Answers a read of a ready batch, whose number of a ReadIndex request is `request`.
+    #[inline]
+    fn execute_local_read<'a>(
+        &mut self,
+        read: OwnRead,
+        request: u64,
+        args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        let Some(group) = self.groups.get_mut(read.group).filter(|_| self.local_reads.work.has_room()) else {
+            return false;
+        };
+        let LocalReads { requests, now, work, .. } = &mut self.local_reads;
+        let fast = FastRead {
+            command: read.command,
+            args: args.clone(),
+            spot: read.location,
+            room: OUTPUT_PAUSE_BYTES,
+        };
+        if group.raft().is_leader() {
+            let is_answered = group.read_fast_path(fast, *now, reply, work);
+            if group.must_renew(*now) {
+                self.run_queue.push(read.group);
+            }
+            return is_answered;
+        }
+        let Some(answer) = requests.answer(read.group, request) else { return false };
+        // Decide on the report first: the read itself marks the key as used.
+        if let (Some(store), Some(key)) = (group.store(), args.clone().next()) {
+            requests.sample_use(&read, key, store, answer.time_ms);
+        }
+        group.read_as_follower(fast, &answer, reply, work)
+    }
+}
+
+/// Prefetches the records of the next reads, from `index` of the first batch on, so that their cache misses overlap even
+/// if each client has one read.
+fn fetch_ahead<'a, 'b>(
+    batches: impl Iterator<Item = &'b mut Batch>,
+    mut index: usize,
+    group: impl Fn(u16) -> Option<&'a Group>,
+) {
+    let mut locations: SmallVec<[(&Store, KeyLocation); FETCH_READS]> = SmallVec::new();
+    let mut room = FETCH_READS;
+    for batch in batches {
+        batch.fetched = batch.reads.len().min(index + room);
+        for read in &batch.reads[index..batch.fetched] {
+            if let Read::Here(read) = read
+                && let Some(store) = group(read.group).and_then(Group::store)
+            {
+                store.prefetch(read.location, PrefetchStage::Slot);
+                locations.push((store, read.location));
+            }
+        }
+        (room, index) = (room - (batch.fetched - index), 0);
+        if room == 0 {
+            break;
+        }
+    }
+    // A single prefetch has nothing to overlap with.
+    if locations.len() > 1 {
+        fetch_records(locations.iter().copied());
+    }
+}

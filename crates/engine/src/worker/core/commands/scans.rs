@@ -1,0 +1,107 @@
+//! Runs a client's [`Scan`] over the partitions that this node leads, and keeps the partitions' cursors short.
+
+use crate::clock::Now;
+use crate::shard::{Access, Group, Origin, Submission};
+use crate::worker::core::Core;
+use crate::worker::deferred::Destination;
+use crate::worker::ports::{LOADING, PortTable, count_part, is_not_led};
+use crate::worker::shared::View;
+use ringfort_proxy::scan::{Scan, ScanStep};
+use ringfort_resp::Cursor;
+use ringfort_ring::Slot;
+use ringfort_session::clients::HeldBytes;
+use ringfort_session::slab::Slab;
+use ringfort_session::{ClientCommand, Host as _, Ticket};
+use ringfort_wire::entry::OpKind;
+use ringfort_wire::{GroupId, level};
+
+/// The unanswered SCAN commands of this worker's clients. A client has at most one.
+pub(crate) type Scans = Slab<ClientScan>;
+
+#[derive(Debug)]
+pub(crate) struct ClientScan {
+    client: u64,
+    ticket: Ticket,
+    scan: Scan,
+    /// The number of splits before the call started. It goes on naming the partitions of that count.
+    splits: u8,
+    held: HeldBytes,
+}
+
+/// Starts a SCAN over the partitions that the client's port serves. Returns `None` without a cluster map.
+pub(crate) fn start(command: &ClientCommand<'_>, view: &View) -> Option<(Scan, ScanStep)> {
+    Some(Scan::start(command, view.map()?, |partition| {
+        view.leads(partition) || view.has_leaderless(GroupId::of(partition))
+    }))
+}
+
+/// The reply to SCAN of a partition that has no more keys up to its `last` slot.
+pub(crate) fn empty_batch(last: Slot) -> Vec<u8> {
+    let cursor = Cursor::slot_start(last.0 + 1).number().to_string();
+    format!("*2\r\n${}\r\n{cursor}\r\n*0\r\n", cursor.len()).into_bytes()
+}
+
+/// Makes a leader with keys log an entry without effect if its log has not reached [`level::SCAN_BOUNDS`], which the map has.
+///
+/// The format of a partition's cursors follows the level of its log, and only an entry raises that level. A partition
+/// that nobody writes to would otherwise keep its long cursors.
+pub(crate) fn follow_level(group: &mut Group, map_level: u16, ports: &mut PortTable) {
+    let is_behind = group.machine().level() < level::SCAN_BOUNDS && level::SCAN_BOUNDS <= map_level;
+    if is_behind && group.takes_writes() && group.store().is_some_and(|store| store.logical_bytes() != 0) {
+        let nothing = Submission::without_session(Origin::None, &[]);
+        group.write(OpKind::Expire, nothing, ports);
+    }
+}
+
+impl Core {
+    /// Starts the reads of a client's SCAN. Nothing more of the client is decoded until the call is answered.
+    #[cold]
+    pub(crate) fn start_scan(
+        &mut self,
+        client: u64,
+        ticket: Ticket,
+        (scan, step): (Scan, ScanStep),
+        now: Now,
+    ) {
+        // The scan leaves out what this node does not lead, so it would miss keys that return after the replay.
+        if self.shared.leaders.is_any_loading() {
+            return self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
+        }
+        let splits = self.splits();
+        let Some(state) = self.ports.clients.get_mut(client) else { return };
+        state.session.await_reply(ticket);
+        let key = self.scans.insert(ClientScan { client, ticket, scan, splits, held: HeldBytes::default() });
+        self.take_scan_step(key, step, now);
+    }
+
+    /// Passes the partitions' replies to their scans, and starts the steps that follow.
+    #[cold]
+    pub(crate) fn continue_scans(&mut self, now: Now) {
+        for (key, part, reply) in std::mem::take(&mut self.ports.scan_replies) {
+            let Some(state) = self.scans.get_mut(key) else { continue };
+            // A scan is never redirected. It leaves out a partition that another node has taken over.
+            let reply =
+                (!is_not_led(&reply)).then(|| count_part(&mut state.held, self.clients.all(), &reply));
+            if let Some(step) = state.scan.answer(part, reply) {
+                self.take_scan_step(key, step, now);
+            }
+        }
+    }
+
+    fn take_scan_step(&mut self, key: u64, step: ScanStep, now: Now) {
+        let reads = match step {
+            ScanStep::Read(reads) => reads,
+            ScanStep::Reply(reply) => {
+                let Some(ClientScan { client, ticket, .. }) = self.scans.remove(key) else { return };
+                return self.ports.client_reply(client, ticket, &reply);
+            }
+        };
+        let Some(&ClientScan { splits, .. }) = self.scans.get(key) else { return };
+        for (part, (partition, body)) in reads.into_iter().enumerate() {
+            let origin = self.ports.scan_part(key, part);
+            let to = Destination { splits, group: GroupId::of(partition) };
+            // Each read waits for the partition's queued writes, because the client's own may be among them.
+            self.execute_at(origin, to, Access::Read, true, &body, now);
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Announcements: what a worker sends unasked. It sends the partitions that it [leads](ringfort_wire::leads) to every
+//! node and proxy, and its [worker stats](ringfort_wire::worker_stats) to proxies.
+//!
+//! Both are sent when they change, and on each new link. Nodes also get a repeat with some of the heartbeats, so that
+//! they notice silence. An idle proxy gets nothing.
+
+use super::finisher_log::FinisherLog;
+use crate::clock::Now;
+use crate::shard::Group;
+use crate::shard::raft::TICK_MS;
+use crate::worker::Shared;
+use crate::worker::core::WorkerOptions;
+use crate::worker::core::context::groups::Groups;
+use crate::worker::ports::PortTable;
+use crate::worker::totals::Totals;
+use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use ringfort_wire::request::DATABASES;
+use ringfort_wire::worker_stats::{WorkerReport, WorkerStats};
+
+/// Time after which the announcement is repeated along with the next heartbeats, µs.
+const REPEAT_US: u64 = 450_000;
+/// Resident memory is rounded up to this step. Otherwise the stats would change every second.
+const RESIDENT_STEP_BYTES: u64 = 1 << 20;
+
+/// The last announcement and worker stats, and who has yet to receive them.
+#[derive(Debug, Default)]
+pub(crate) struct Announcements {
+    /// The announced term, indexed by group; 0 if none.
+    terms: Vec<u64>,
+    /// The last announcement, encoded.
+    frame: Vec<u8>,
+    announced_us: u64,
+    /// Whether the next turn must announce.
+    is_due: bool,
+    /// Proxy links that lack the latest announcement or worker stats.
+    stale_links: Vec<u64>,
+    report: WorkerReport,
+    /// The counters of replicas that have been removed.
+    past: Totals,
+    finisher_log: FinisherLog,
+}
+
+impl Announcements {
+    /// Keeps the counters of a replica that ends.
+    pub(crate) fn keep_counters(&mut self, group: &Group) {
+        self.past.add(&Totals::of(group));
+    }
+
+    /// Forgets the sizes of partitions that have split, which a proxy would take for those of children.
+    pub(crate) fn forget_sizes(&mut self) {
+        self.report.stats.led_bytes.clear();
+    }
+
+    /// Schedules an announcement if a replica has gained or lost leadership.
+    #[inline]
+    pub(crate) fn check_leadership(&mut self, group: &Group) {
+        let announced = self.terms.get(usize::from(group.id().0)).copied().unwrap_or(0);
+        let term = if group.raft().is_leader() { group.raft().term() } else { 0 };
+        if term != announced {
+            // Announce a loss at once, but a new leader only when it has applied an entry of its own term.
+            self.is_due |= announced != 0 || announced_term(group).is_some();
+        }
+    }
+
+    /// Makes the next turn announce.
+    pub(crate) fn request(&mut self) {
+        self.is_due = true;
+    }
+
+    pub(crate) fn add_link(&mut self, link: u64) {
+        self.stale_links.push(link);
+    }
+
+    #[inline]
+    pub(crate) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    pub(crate) fn is_repeat_due(&self, now: Now) -> bool {
+        self.announced_us + REPEAT_US <= now.boot_us
+    }
+
+    #[inline]
+    pub(crate) fn has_stale_links(&self) -> bool {
+        !self.stale_links.is_empty()
+    }
+
+    /// Tells all nodes which partitions this worker leads.
+    #[cold]
+    pub(crate) fn announce(
+        &mut self,
+        now: Now,
+        groups: &Groups,
+        ports: &mut PortTable,
+        shared: &Shared,
+        options: &WorkerOptions,
+        splits: u8,
+    ) {
+        (self.is_due, self.announced_us) = (false, now.boot_us);
+        self.terms.clear();
+        let mut led = Vec::new();
+        for (id, leader_term) in groups.iter().filter_map(|group| Some((group.id(), announced_term(group)?)))
+        {
+            self.terms.resize(id.0.into(), 0);
+            self.terms.push(leader_term.term);
+            led.extend(id.partition().map(|partition| (partition, leader_term)));
+        }
+        let (node, worker) = (options.node.clone(), options.worker);
+        let leads = Leads { node, worker, workers: shared.workers, leader_terms: led };
+        shared.leaders.receive(&leads, splits);
+        if options.limits.feature_level < leads::LEVEL {
+            return;
+        }
+        let mut frame = Vec::new();
+        leads.encode(splits, &mut frame);
+        let is_changed = frame != self.frame;
+        // A worker that leads nothing says so once, and does not repeat it.
+        if is_changed || !leads.leader_terms.is_empty() {
+            ports.peers.send_to_nodes(leads::LEVEL, &frame);
+        }
+        if is_changed {
+            self.frame = frame;
+            self.stale_links = ports.links.keys();
+        }
+    }
+
+    /// Sends the announcement and worker stats to the proxies that lack them. A link without room gets only the latest,
+    /// later.
+    #[cold]
+    pub(crate) fn send_to_proxies(&mut self, ports: &mut PortTable, options: &WorkerOptions) {
+        let limits = &options.limits;
+        self.stale_links.retain(|&id| {
+            let link = ports.links.get_mut(id);
+            let Some(link) = link.filter(|link| leads::LEVEL <= link.level.min(limits.feature_level)) else {
+                return false;
+            };
+            let has_room = link.replies.room(limits) != 0;
+            if has_room {
+                link.replies.put_frames(|out| {
+                    out.extend_from_slice(&self.frame);
+                    self.report.encode(out);
+                });
+                ports.touched_links.push(id);
+            }
+            !has_room
+        });
+    }
+
+    /// Sums the replicas' sizes and counters, publishes them to the node, and updates the worker stats for proxies.
+    pub(crate) fn publish_totals(&mut self, groups: &Groups, ports: &PortTable, shared: &Shared, ticks: u64) {
+        let (mut totals, mut replica_bytes, mut led_bytes) = (self.past, 0, Vec::new());
+        for group in groups.iter() {
+            let (Some(partition), Some(store)) = (group.id().partition(), group.store()) else { continue };
+            totals.add(&Totals::of(group));
+            totals.transactions.add(group.transaction_gauges());
+            replica_bytes += store.logical_bytes();
+            led_bytes.extend(group.raft().is_leader().then(|| (partition, store.logical_bytes())));
+        }
+        totals.led_bytes_max = totals.led_bytes_max.max(led_bytes.iter().map(|(_, bytes)| bytes).sum());
+        self.past.led_bytes_max = totals.led_bytes_max;
+        // A replica's counts fall when it undoes a run of several turns, and Prometheus would take that for a restart.
+        totals.events = totals.events.zip(self.report.stats.events, u64::max);
+        totals.evicted_misses = totals.evicted_misses.max(self.report.evicted_misses);
+        shared.publish_totals(ports.worker, totals);
+        self.finisher_log.follow(&totals.transactions, ticks * TICK_MS);
+        let resident_bytes = shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
+        let scripts = groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
+        let [scripts, script_bytes] = scripts.unwrap_or_default();
+        let stats = WorkerStats {
+            run: shared.run_id as u64,
+            events: totals.events,
+            resident_bytes: resident_bytes / u64::from(shared.workers.max(1)),
+            replica_bytes,
+            led_bytes,
+        };
+        let PartitionStats { held_slots, waiting_writes, decisions, .. } = totals.transactions;
+        let led = groups.iter().filter(|group| announced_term(group).is_some());
+        let key_counts = led.filter_map(|group| {
+            let store = group.store()?;
+            let counts =
+                (0..DATABASES).map(|database| (database, store.lens_in(database).map(|len| len as u64)));
+            Some((group.id().partition()?, counts.filter(|(_, [keys, _])| *keys != 0).collect()))
+        });
+        let report = WorkerReport {
+            key_counts: key_counts.collect(),
+            stats,
+            evicted_misses: totals.evicted_misses,
+            scripts,
+            script_bytes,
+            held_slots,
+            waiting_writes,
+            decisions,
+        };
+        if report != self.report {
+            self.report = report;
+            self.stale_links = ports.links.keys();
+        }
+    }
+}
+
+fn announced_term(group: &Group) -> Option<LeaderTerm> {
+    let raft = group.raft();
+    (raft.is_leader() && raft.is_own_term_applied())
+        .then(|| LeaderTerm { incarnation: group.incarnation(), term: raft.term() })
+}

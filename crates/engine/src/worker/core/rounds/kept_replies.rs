@@ -1,0 +1,55 @@
+//! One bound on the replies that all partitions of a worker keep for their sessions.
+//!
+//! Each partition has a bound of its own, but a large reply in each of many partitions would still exhaust a node. A worker
+//! that holds too much drops the replies of the partitions that have held theirs longest. That changes no replicated state, and
+//! shows only if such a write is sent again and this replica has to answer it.
+
+use crate::shard::Group;
+use crate::worker::core::context::groups::Groups;
+
+/// Most bytes of kept replies of one worker: a reply of some megabytes in each of 64 partitions.
+const BYTES_MAX: usize = 384 << 20;
+/// A partition that holds no more than this is not counted, so that ordinary writes pay only for a comparison.
+const UNCOUNTED_BYTES: usize = 64 << 10;
+
+/// The groups that hold many bytes of replies.
+#[derive(Debug)]
+pub(crate) struct KeptReplies {
+    /// Group ids, in the order in which they came to hold their replies.
+    holders: Vec<u16>,
+    pub(crate) bytes_max: usize,
+}
+
+impl Default for KeptReplies {
+    fn default() -> Self {
+        Self { holders: Vec::new(), bytes_max: BYTES_MAX }
+    }
+}
+
+impl KeptReplies {
+    /// Whether [`Self::bound`] must follow what a group has just applied.
+    #[inline]
+    pub(crate) fn counts(group: &Group) -> bool {
+        group.held_reply_bytes() > UNCOUNTED_BYTES
+    }
+
+    /// Adds group `id` as the newest holder, and drops the replies of older ones while the worker holds too much.
+    #[cold]
+    pub(crate) fn bound(&mut self, id: u16, groups: &mut Groups) {
+        self.holders.retain(|&other| other != id && groups.get(other).is_some_and(Self::counts));
+        let mut bytes: usize = self
+            .holders
+            .iter()
+            .chain([&id])
+            .filter_map(|&id| groups.get(id))
+            .map(Group::held_reply_bytes)
+            .sum();
+        for &oldest in &self.holders {
+            if bytes <= self.bytes_max {
+                break;
+            }
+            bytes -= groups.get_mut(oldest).map_or(0, Group::drop_replies);
+        }
+        self.holders.push(id);
+    }
+}

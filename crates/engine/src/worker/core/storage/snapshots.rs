@@ -1,0 +1,658 @@
+//! A worker's snapshots: built to compact the log, sent to followers, and received from leaders.
+//!
+//! A snapshot is built one piece per turn, and the snapshot thread writes and syncs it, so commands continue meanwhile.
+//! A received snapshot is restored and synced first, and only then offered to Raft, which installs or rejects it.
+//!
+//! # Invariants
+//! - The log drops entries only after the snapshot that covers them is durable.
+//! - A worker builds one snapshot at a time, and each group has at most one received snapshot that waits for Raft.
+
+use crate::failpoint::{self, Point};
+use crate::log::{
+    IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint, SnapshotReader,
+    SnapshotWriter, WRITE_OUT, parse_stored_id,
+};
+use crate::shard::machine::MachineRestorer;
+use crate::shard::membership::Membership;
+use crate::shard::raft::Message;
+use crate::shard::{Group, Machine};
+use crate::worker::core::context::groups::Groups;
+use crate::worker::core::{Core, Job, WorkerOptions, ignore_disk_full};
+use ringfort_cluster::meta::MetaMachine;
+use ringfort_ring::NodeId;
+use ringfort_wire::GroupId;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// Number of waiting groups from which snapshots are built without pauses, because the log grows meanwhile.
+const PRESSING_GROUPS: usize = 4;
+/// Bytes that a snapshot may hold in memory because of writes, before it is built without pauses.
+const PRESSING_AHEAD_BYTES: usize = 16 << 20;
+/// A piece of a snapshot has one [step](crate::shard::Limits::snapshot_step_bytes) for each such time since the last piece,
+/// in µs. So a snapshot keeps its speed when turns are long, or when threads wait for a CPU.
+const STEP_US: u64 = 1000;
+/// Most steps in one piece. Commands wait while it is encoded.
+const PIECE_STEPS_MAX: usize = 8;
+
+/// A snapshot to send to another node. The shell opens a connection and copies the bytes.
+#[derive(Debug)]
+pub struct SnapshotSend {
+    /// The receiving node.
+    pub to: NodeId,
+    /// The group whose state the snapshot holds.
+    pub group: GroupId,
+    /// The group's incarnation.
+    pub incarnation: u32,
+    /// The Raft message that announces the snapshot.
+    pub message: Message,
+    /// Reads the snapshot's file.
+    pub reader: SnapshotReader,
+}
+
+/// A snapshot that is being received. It is written to a file and, if a permit was free, also restored into fresh state
+/// as it arrives.
+#[derive(Debug)]
+pub struct SnapshotReceive {
+    group: u16,
+    incarnation: u32,
+    message: Message,
+    file: IncomingSnapshot,
+    restore: Option<(Restore, RestorePermit)>,
+    /// Why the bytes so far are no valid state.
+    invalid: Option<anyhow::Error>,
+}
+
+/// One of the [`restores_at_once`](crate::shard::Limits::restores_at_once) permits. Dropping it frees the permit.
+pub(crate) type RestorePermit = Arc<()>;
+
+impl SnapshotReceive {
+    /// Consumes the next bytes of the snapshot.
+    ///
+    /// # Errors
+    /// The bytes are damaged, or the file cannot be written. The caller aborts the transfer.
+    pub fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        // An invalid state does not end the transfer. If the sender's file is damaged, the sender learns that only at
+        // the end of the chunk, and it would otherwise send the same file again and again.
+        self.file.write(bytes, |content| {
+            if let (Some((restore, _)), None) = (&mut self.restore, &self.invalid) {
+                self.invalid = restore.push(content).err();
+            }
+        })?;
+        Ok(())
+    }
+}
+
+/// A received snapshot's header, and the state restored from it.
+#[derive(Debug)]
+pub(crate) struct Received {
+    header: SnapshotHeader,
+    machine: Machine,
+}
+
+/// A snapshot of a local replica that is being built. Turns encode the state in small pieces, and the snapshot thread
+/// writes them, because a file write may block on memory or the disk.
+#[derive(Debug)]
+struct Building {
+    group: u16,
+    /// `None` while the snapshot thread is writing a piece.
+    writer: Option<SnapshotWriter>,
+    /// The buffer for the next piece. Empty between steps.
+    piece: Vec<u8>,
+    /// When the turn started that encoded the last piece, in µs since boot.
+    encoded_us: u64,
+    /// Whether the whole state has been encoded.
+    is_read: bool,
+    /// Whether the snapshot is dropped once the write in flight finishes.
+    is_given_up: bool,
+}
+
+/// The snapshots of one worker: the files on disk, the one that is being built, and those that have been received.
+pub(crate) struct Snapshots {
+    files: SnapshotFiles,
+    /// Groups that wait for a snapshot, oldest request first. Snapshots are built one at a time.
+    wanted: VecDeque<u16>,
+    building: Option<Building>,
+    /// The buffer for the next snapshot. Touching fresh memory would cost a turn more than reading the state into it.
+    spare_piece: Vec<u8>,
+    /// The source of restore permits: each incoming snapshot that is restored as its bytes arrive holds a clone.
+    restoring: RestorePermit,
+    /// By group, a received snapshot that Raft has neither installed nor rejected. `None` while it is being synced.
+    received: BTreeMap<u16, Option<Received>>,
+}
+
+impl Snapshots {
+    pub(crate) fn new(files: SnapshotFiles) -> Self {
+        Self {
+            files,
+            wanted: VecDeque::new(),
+            building: None,
+            spare_piece: Vec::new(),
+            restoring: Arc::default(),
+            received: BTreeMap::new(),
+        }
+    }
+
+    /// The snapshots on disk.
+    pub(crate) fn files(&self) -> &SnapshotFiles {
+        &self.files
+    }
+
+    /// The snapshots on disk, for creating and deleting them.
+    pub(crate) fn files_mut(&mut self) -> &mut SnapshotFiles {
+        &mut self.files
+    }
+
+    /// Queues a snapshot of a group, unless one is queued already.
+    pub(crate) fn request(&mut self, group: u16) {
+        if !self.wanted.contains(&group) {
+            self.wanted.push_back(group);
+        }
+    }
+
+    /// Whether a snapshot of a group is queued.
+    pub(crate) fn is_requested(&self, group: u16) -> bool {
+        self.wanted.contains(&group)
+    }
+
+    /// Whether a turn could start a snapshot or read its next piece. `is_paused` says whether a group waits for a link
+    /// or the disk: such a group cannot start a snapshot, and turns that ask it again and again would only burn CPU time.
+    #[inline]
+    fn has_work(&self, is_paused: impl Fn(u16) -> bool) -> bool {
+        match &self.building {
+            Some(building) => building.writer.is_some(),
+            None => self.wanted.iter().any(|&id| !is_paused(id)),
+        }
+    }
+
+    /// Whether a received snapshot waits for its sync or for Raft.
+    pub(crate) fn has_received(&self) -> bool {
+        !self.received.is_empty()
+    }
+
+    /// Takes the received snapshot of a group if it has been offered to Raft. One that is still being synced stays.
+    #[inline]
+    pub(crate) fn take_offered(&mut self, group: u16) -> Option<Received> {
+        self.received.get(&group)?.as_ref()?;
+        self.received.remove(&group).flatten()
+    }
+
+    /// Drops the work for a replica that has ended. Returns its received snapshot, which the caller frees on another thread.
+    pub(crate) fn forget_group(&mut self, group: u16) -> Option<Received> {
+        self.wanted.retain(|&wanted| wanted != group);
+        self.give_up_building(group);
+        self.take_offered(group)
+    }
+
+    /// Abandons the snapshot that is being built, if it is this group's.
+    fn give_up_building(&mut self, group: u16) {
+        if let Some(building) = self.building.as_mut().filter(|building| building.group == group) {
+            building.is_given_up = true;
+            // While a piece is being written, keep the state: the next snapshot must not receive the result of that write.
+            if building.writer.is_some() {
+                self.building = None;
+            }
+        }
+    }
+
+    fn whole_snapshot(
+        &mut self,
+        group: u16,
+        message: &Message,
+        file: IncomingSnapshot,
+    ) -> anyhow::Result<SnapshotJob> {
+        failpoint::hit(Point::SnapshotReceived)?;
+        let job = self.files.finish_incoming(file)?;
+        let header = job.header();
+        anyhow::ensure!(
+            Some(header.index) == message.snapshot_index()
+                && parse_stored_id(header.group).0 == group
+                && (header.conf.is_empty() || header.conf == message.snapshot_members()),
+            "the snapshot is not the one that was announced"
+        );
+        Ok(job)
+    }
+
+    /// Handles the result of writing one piece of the snapshot being built.
+    pub(crate) fn piece_written(
+        &mut self,
+        result: Result<(SnapshotWriter, Vec<u8>), LogError>,
+        groups: &mut Groups,
+        jobs: &mut Vec<Job>,
+        options: &WorkerOptions,
+    ) -> Result<(), LogError> {
+        let Some(mut building) = self.building.take() else { return Ok(()) };
+        if building.is_given_up {
+            return Ok(());
+        }
+        let finished = result.and_then(|(writer, piece)| {
+            if building.is_read {
+                // Keep the buffer for the next snapshot, unless a large value has inflated it.
+                if piece.capacity() <= 2 * PIECE_STEPS_MAX * options.limits.snapshot_step_bytes {
+                    self.spare_piece = piece;
+                }
+                return writer.finish().map(Some);
+            }
+            (building.writer, building.piece) = (Some(writer), piece);
+            Ok(None)
+        });
+        match finished {
+            Ok(Some(job)) => jobs.push(Job::Snapshot { job, group: building.group }),
+            Ok(None) => self.building = Some(building),
+            Err(error) => {
+                if let Some(group) = groups.get_mut(building.group) {
+                    group.snapshot_abort();
+                }
+                // As after a failure of the file's last sync, the log is still complete.
+                if matches!(error, LogError::Io { action: WRITE_OUT, .. }) {
+                    let (group, error) = (building.group, cause(&error));
+                    ringfort_net::event!(WARN, group, error, "a snapshot could not be made durable");
+                    return Ok(());
+                }
+                return ignore_disk_full(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Frees a received snapshot that Raft has not installed, and deletes its file.
+    pub(crate) fn discard_received(&mut self, Received { header, machine }: Received, jobs: &mut Vec<Job>) {
+        jobs.push(Job::Free(Box::new(machine)));
+        self.discard(&header);
+    }
+
+    /// Deletes a snapshot that is not needed. Its file may be missing, because its sync has failed or its replica's files
+    /// have been removed. One that stays does no more harm than after a crash at this point.
+    fn discard(&mut self, header: &SnapshotHeader) {
+        if let Err(error) = self.files.discard(header.group, header.index) {
+            ringfort_net::event!(
+                WARN,
+                error = cause(&error),
+                "a snapshot that is not needed was not removed"
+            );
+        }
+    }
+}
+
+impl Core {
+    /// Takes the snapshots to send. The caller reports the outcome of each with [`Self::snapshot_sent`].
+    pub fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend> {
+        let mut out = Vec::new();
+        for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
+            // Opening the file could block the worker. Raft asks again after the next heartbeat.
+            if self.is_disk_stalled() {
+                self.snapshot_sent(group, message.to(), false);
+                continue;
+            }
+            let incarnation = self.groups.get(group.0).map_or(0, Group::incarnation);
+            match self.snapshots.files.open(self.stored_id(group.0)) {
+                Ok(Some(reader)) if Some(reader.header().index) == message.snapshot_index() => {
+                    out.push(SnapshotSend { to, group, incarnation, message, reader });
+                }
+                Err(error) => {
+                    self.snapshot_unreadable(group, message.snapshot_index().unwrap_or(0), &error);
+                    self.snapshot_sent(group, message.to(), false);
+                }
+                // The snapshot is missing or has been replaced. Raft will ask again, for whichever is current then.
+                _ => {
+                    self.snapshot_sent(group, message.to(), false);
+                    self.snapshots.request(group.0);
+                }
+            }
+        }
+        out
+    }
+
+    /// Reports to Raft whether a snapshot was delivered to `replica`.
+    pub fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
+        self.stats.counters().snapshots_sent += u64::from(is_delivered);
+        if let Some(state) = self.groups.get_mut(group.0) {
+            state.snapshot_sent(replica, is_delivered);
+            self.schedule(group.0);
+        }
+    }
+
+    /// Handles a snapshot file at `index` that is unreadable or damaged, by building a new snapshot of the group.
+    pub(crate) fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
+        let Some(state) = self.groups.get_mut(group.0) else { return };
+        if self.snapshots.files.index_of(self.partitions.split.stored_id(group.0)) != index {
+            return; // a newer snapshot has replaced it already
+        }
+        let error = cause(error);
+        ringfort_net::event!(ERROR, %group, index, error, "a snapshot on disk is unusable: it will be rebuilt");
+        state.snapshot_lost();
+        self.snapshots.request(group.0);
+    }
+
+    /// Handles a failure to free old log segments. An unreadable entry cannot be copied out of its segment, so a
+    /// snapshot replaces it once it is applied.
+    pub(crate) fn handle_maintenance_error(&mut self, error: LogError) -> Result<(), LogError> {
+        let LogError::Unreadable { group, index, source } = error else { return ignore_disk_full(error) };
+
+        let (id, _) = parse_stored_id(group);
+        let state = self.groups.get(id).filter(|_| self.stored_id(id) == group);
+        if state.is_some_and(|state| index <= state.raft().applied_index()) {
+            self.snapshots.request(id);
+        }
+        // Log the error once per entry, not at every retry.
+        if self.log_writer.pause_maintenance(group, index, self.time.ticks()) {
+            let error = cause(&source);
+            ringfort_net::event!(ERROR,
+                group = %GroupId(id), index, error,
+                "an entry cannot be read back from the log: its segment is kept until a snapshot has taken its place"
+            );
+        }
+        Ok(())
+    }
+
+    /// Starts receiving a snapshot. `None` if it is not for a replica on this worker, or another snapshot of the group
+    /// still waits for Raft.
+    ///
+    /// # Errors
+    /// The message is malformed, or the file cannot be created.
+    pub fn receive_snapshot(
+        &mut self,
+        group: u16,
+        incarnation: u32,
+        message: &[u8],
+    ) -> anyhow::Result<Option<SnapshotReceive>> {
+        let message = Message::decode(message)?;
+        let Some(state) = self.receiver_of(group, incarnation, &message) else { return Ok(None) };
+        if message.snapshot_index().is_none() {
+            return Ok(None);
+        }
+        failpoint::hit(Point::SnapshotReceive)?;
+        // One reference is the worker's own, hence `<=`. Without a permit the snapshot is restored from its file
+        // afterwards.
+        let has_permit = Arc::strong_count(&self.snapshots.restoring) <= self.options.limits.restores_at_once;
+        let restore =
+            has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.snapshots.restoring)));
+        let file = self.snapshots.files.create_incoming(self.partitions.split.stored_id(group))?;
+        Ok(Some(SnapshotReceive { group, incarnation, message, file, restore, invalid: None }))
+    }
+
+    /// The replica that a snapshot is addressed to, if it runs here and no other snapshot of its group waits for Raft.
+    fn receiver_of(&self, group: u16, incarnation: u32, message: &Message) -> Option<&Group> {
+        let is_ours = |g: &&Group| g.incarnation() == incarnation && g.raft().replica() == message.to();
+        self.groups.get(group).filter(is_ours).filter(|_| !self.snapshots.received.contains_key(&group))
+    }
+
+    /// Finishes receiving a snapshot, and queues the job that restores and syncs it. Returns its group and index.
+    ///
+    /// Returns `None` if the replica is gone, or if another snapshot of the group arrived just before and Raft has not
+    /// decided on it yet. The two may share a file name, so discarding that one could delete this one's file.
+    ///
+    /// # Errors
+    /// The snapshot is incomplete, damaged or no valid state.
+    pub fn snapshot_received(&mut self, receive: SnapshotReceive) -> anyhow::Result<Option<(u16, u64)>> {
+        let SnapshotReceive { group, incarnation, message, file, restore, invalid } = receive;
+        let whole = invalid.map_or_else(|| self.snapshots.whole_snapshot(group, &message, file), Err);
+        // Check again: during the transfer the replica may have been removed, or another snapshot may have arrived.
+        let state = self.receiver_of(group, incarnation, &message);
+        let (Ok(job), Some(state)) = (&whole, state) else {
+            // Free the restored state on the snapshot thread, because dropping many keys takes long.
+            self.jobs.extend(restore.map(|restore| Job::Free(Box::new(restore))));
+            return whole.map(|_| None);
+        };
+        let id = (group, job.header().index);
+        let (restore, permit) = match restore {
+            Some((restore, permit)) => (restore, Some(permit)),
+            None => (Restore::of(state.machine()), None),
+        };
+        // Reserve the group, so that no other snapshot is accepted while this one is synced.
+        self.snapshots.received.insert(group, None);
+        self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, place: permit }));
+        Ok(Some(id))
+    }
+
+    /// Encodes the next piece of the snapshot being built, first starting one for the next waiting group if necessary.
+    pub(crate) fn build_snapshot(&mut self) -> Result<(), LogError> {
+        if self.snapshots.building.is_none() && !self.begin_snapshot()? {
+            return Ok(());
+        }
+        // A lack of disk space makes the snapshot urgent, because only a snapshot lets the log shrink.
+        let is_pressing = PRESSING_GROUPS <= self.snapshots.wanted.len()
+            || self.is_disk_full()
+            || !self.shared.has_disk
+            || self.compaction.is_running();
+        let Some(building) = &mut self.snapshots.building else { return Ok(()) };
+        let (Some(_), Some(group)) = (&building.writer, self.groups.get_mut(building.group)) else {
+            return Ok(());
+        };
+        let waited_us = self.ports.now_us.saturating_sub(building.encoded_us);
+        building.encoded_us = self.ports.now_us;
+        let steps = (waited_us / STEP_US).clamp(1, PIECE_STEPS_MAX as u64) as usize;
+        let piece_bytes = self.options.limits.snapshot_step_bytes.saturating_mul(steps);
+        building.is_read = group.snapshot_next(piece_bytes, &mut building.piece);
+        // A move or a repair waits for the snapshot of a group that is seeding a learner.
+        let is_pressing = is_pressing
+            || group.is_seeding()
+            || matches!(group.machine(), Machine::Partition(machine)
+                if machine.store().snapshot_ahead_bytes() > PRESSING_AHEAD_BYTES);
+        // The writer leaves with the job, so the next piece waits until this one is written. That frees the CPU between
+        // steps.
+        let bytes = std::mem::take(&mut building.piece);
+        self.jobs.extend(building.writer.take().map(|writer| Job::Write { writer, bytes, is_pressing }));
+        Ok(())
+    }
+
+    /// Starts a snapshot of the next waiting group. Returns whether one was started.
+    fn begin_snapshot(&mut self) -> Result<bool, LogError> {
+        // Creating the file would block the worker on a stalled disk.
+        if self.snapshots.wanted.is_empty() || self.is_disk_stalled() {
+            return Ok(false);
+        }
+        let Some(id) = self.snapshots.wanted.pop_front() else { return Ok(false) };
+        if !self.keep_flushed_files(id) {
+            self.snapshots.wanted.push_back(id);
+            return Ok(false);
+        }
+        let stored = self.stored_id(id);
+        let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
+        // A partly applied entry must not be captured, so the group goes to the back of the queue.
+        if group.is_busy() {
+            self.snapshots.wanted.push_back(id);
+        }
+        let incarnation = group.incarnation();
+        let Some((index, term)) = group.snapshot_begin() else { return Ok(false) };
+        let conf = group.raft().membership().encode().into();
+        let feature_level = group.machine().level();
+        let header = SnapshotHeader { group: stored, feature_level, incarnation, index, term, conf };
+        match self.snapshots.files.create(header) {
+            Ok(writer) => {
+                self.stats.counters().snapshots_written += 1;
+                self.snapshots.building = Some(Building {
+                    group: id,
+                    writer: Some(writer),
+                    piece: std::mem::take(&mut self.snapshots.spare_piece),
+                    encoded_us: self.ports.now_us,
+                    is_read: false,
+                    is_given_up: false,
+                });
+                Ok(true)
+            }
+            Err(error) => {
+                group.snapshot_abort();
+                ignore_disk_full(error).map(|()| false)
+            }
+        }
+    }
+
+    /// Handles the sync of a snapshot that this worker has built: makes it the group's current one, and truncates the log.
+    pub(crate) fn snapshot_synced(
+        &mut self,
+        id: u16,
+        header: SnapshotHeader,
+        result: Result<(), LogError>,
+    ) -> anyhow::Result<()> {
+        // The replica may have been removed during the sync, or have split.
+        let stored = self.stored_id(id);
+        let Some(group) = self.groups.get_mut(id).filter(|_| header.group == stored) else {
+            self.snapshots.discard(&header);
+            return Ok(());
+        };
+        // The log is still complete, so the group loses nothing by this failure.
+        if let Err(error) = result {
+            group.snapshot_abort();
+            let error = format!("{:#}", anyhow::Error::from(error));
+            ringfort_net::event!(WARN, group = id, error, "a snapshot could not be made durable");
+            return Ok(());
+        }
+        if !group.needs_snapshot(header.index) {
+            // A newer snapshot was received and installed meanwhile.
+            self.snapshots.discard(&header);
+            return Ok(());
+        }
+        self.snapshots.files.complete(stored, header.index)?;
+        failpoint::hit(Point::SnapshotMark)?;
+        // Truncate the log only now: a crash before the snapshot is durable would lose these entries.
+        let members = Membership::decode(&header.conf)?;
+        let mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
+        self.log.borrow_mut().stage_mark(stored, &mark, true)?;
+        let garbage = group.compacted(header.index, header.term, members.unwrap_or_default());
+        self.jobs.push(Job::Free(Box::new(garbage)));
+        self.schedule(id);
+        Ok(())
+    }
+
+    /// Handles the sync of a received snapshot: passes its message to Raft, which decides whether to install it.
+    pub(crate) fn received_synced(
+        &mut self,
+        id: u16,
+        header: SnapshotHeader,
+        message: Message,
+        result: anyhow::Result<Machine>,
+    ) -> anyhow::Result<()> {
+        self.snapshots.received.remove(&id);
+        let machine = match result {
+            Ok(machine) => machine,
+            Err(error) => {
+                let error = format!("{error:#}");
+                ringfort_net::event!(
+                    WARN,
+                    group = id,
+                    error,
+                    "a received snapshot could not be read or made durable"
+                );
+                return Ok(());
+            }
+        };
+        // The snapshot becomes current only if Raft accepts it. The group's next round installs or discards it.
+        if let Some(group) =
+            self.groups.get_mut(id).filter(|_| header.group == self.partitions.split.stored_id(id))
+        {
+            group.step(message, &mut self.ports);
+            self.snapshots.received.insert(id, Some(Received { header, machine }));
+            self.schedule(id);
+        } else {
+            self.snapshots.discard_received(Received { header, machine }, &mut self.jobs);
+        }
+        Ok(())
+    }
+
+    /// Whether a snapshot, a recovery or a digest needs further turns, even without input.
+    pub(crate) fn has_background_work(&self) -> bool {
+        let is_paused = |id| {
+            self.is_disk_stalled()
+                || self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports))
+        };
+        self.snapshots.has_work(is_paused) || self.can_recover() || self.partitions.digests.has_work()
+    }
+
+    /// Replaces a replica's state with the received snapshot that Raft has accepted, and drops its log entries.
+    pub(crate) fn install(&mut self, id: u16, index: u64, term: u64) -> anyhow::Result<()> {
+        self.stats.counters().snapshots_installed += 1;
+        failpoint::hit(Point::SnapshotInstall)?;
+        let stored = self.stored_id(id);
+        self.snapshots.files.complete(stored, index)?;
+        let received = self.snapshots.received.remove(&id).flatten();
+        let Received { header, machine } =
+            received.filter(|r| r.header.index == index && r.header.term == term).ok_or_else(|| {
+                anyhow::anyhow!("group {id}: the snapshot at {index} that Raft accepted is not here")
+            })?;
+        let conf = header.conf;
+        // A snapshot that is being built reads the state that is about to be replaced.
+        self.snapshots.give_up_building(id);
+        let splits = self.splits();
+        let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
+        group.snapshot_abort();
+        self.feeds.recordings.end(group, splits);
+        self.jobs.push(Job::Free(Box::new(group.install(machine))));
+        self.feeds.recordings.begin(group, index);
+        // The snapshot was synced before Raft saw it, so the log may drop its entries.
+        self.log.borrow_mut().stage_mark(stored, &SnapshotPoint { index, term, conf }, false)?;
+        failpoint::pass(Point::SnapshotInstalled);
+        Ok(())
+    }
+}
+
+/// Describes a file error, omitting the advice that a damaged file stops the node. That holds only at startup, when
+/// there is no other copy of the state.
+pub(crate) fn cause(error: &LogError) -> String {
+    match error {
+        LogError::Damaged { file, offset, what } => format!("{file} is damaged at byte {offset}: {what}"),
+        LogError::Io { action, file, source } => format!("cannot {action} {file}: {source}"),
+        other => other.to_string(),
+    }
+}
+
+/// Restores a snapshot into fresh state. Can run on any thread.
+#[derive(Debug)]
+pub enum Restore {
+    /// A partition's state, restored incrementally.
+    Partition(Box<MachineRestorer>),
+    /// The meta group's state. Its bytes are collected, and decoded at the end.
+    Meta(Vec<u8>),
+}
+
+impl Restore {
+    /// Creates a restorer for the same kind of state machine as `kind`.
+    pub(crate) fn of(kind: &Machine) -> Self {
+        match kind {
+            Machine::Partition(machine) => Self::Partition(Box::new(machine.restorer())),
+            Machine::Meta(_) => Self::Meta(Vec::new()),
+        }
+    }
+
+    /// Restores a whole snapshot from its file.
+    ///
+    /// # Errors
+    /// The file is damaged or holds no valid state.
+    pub(crate) fn run(mut self, mut reader: SnapshotReader) -> anyhow::Result<Machine> {
+        while let Some(chunk) = reader.next_chunk()? {
+            self.push(&chunk)?;
+        }
+        self.finish()
+    }
+
+    /// Consumes the next bytes, which may be split anywhere.
+    ///
+    /// # Errors
+    /// The bytes are no valid state.
+    fn push(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        match self {
+            Self::Partition(restorer) => restorer.push(bytes).map_err(anyhow::Error::msg),
+            Self::Meta(whole) => {
+                whole.extend_from_slice(bytes);
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns the restored state.
+    ///
+    /// # Errors
+    /// The snapshot is incomplete or holds no valid state.
+    pub(crate) fn finish(self) -> anyhow::Result<Machine> {
+        match self {
+            Self::Partition(restorer) => {
+                Ok(Machine::Partition(Box::new(restorer.finish().map_err(anyhow::Error::msg)?)))
+            }
+            Self::Meta(whole) => {
+                Ok(Machine::Meta(Box::new(MetaMachine::restore(&whole).map_err(anyhow::Error::msg)?)))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
