@@ -371,7 +371,7 @@ pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
             .iter()
             .any(|e| error.starts_with(e));
         return match () {
-            () if is_failed || error.contains("feature level of the cluster") => Ok(Outcome::Failed),
+            () if is_failed => Ok(Outcome::Failed),
             () if error.contains("Nothing was changed") => Ok(Outcome::Failed),
             () if ["NOGROUP", "BUSYGROUP", "ERR The XGROUP"].iter().any(|e| error.starts_with(e)) => {
                 Ok(Outcome::Failed)

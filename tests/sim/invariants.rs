@@ -4,11 +4,9 @@
 //! [`Invariants::check`] runs after every turn, on the replicas of the worker that took it.
 
 mod disk;
-mod memory;
 mod replies;
 
 pub(crate) use disk::recover;
-pub(crate) use memory::COMMAND_BYTES_MAX;
 
 use crate::distributed::logs::Logs;
 use crate::order::PrimaryOrder;
@@ -50,10 +48,6 @@ struct Known {
     digests: BTreeMap<u64, u64>,
     /// Hash of the reply of each (session, seq), as stored.
     replies: BTreeMap<(u64, u64), u64>,
-    /// Index from which every entry was proposed by a leader that knew the memory limit.
-    counted_from: Option<u64>,
-    /// First index from `counted_from` on at which a replica was within the limit.
-    within_from: Option<u64>,
     /// Each replica's state at its last check, by node.
     replicas: Vec<Option<Seen>>,
 }
@@ -268,7 +262,6 @@ impl Invariants {
             told(laws::growing_session(*session, before, *last))?;
         }
         seen.sessions = sessions;
-        // Sessions of older levels have no bound, but their replies here are far smaller than the default one.
         told(laws::bounded_replies(&machine.session_bytes()))?;
         for (session, seq, hash) in machine.reply_hashes() {
             let first = *known.replies.entry((session, seq)).or_insert(hash);

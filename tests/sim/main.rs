@@ -63,8 +63,7 @@ const MOVING_SEEDS_LEN: u64 = 10;
 const MOVING_FIRST: u64 = 30;
 /// Default number of seeds that mix two versions.
 const UPGRADE_SEEDS_LEN: u64 = 6;
-/// The first default seed that mixes two versions. The range includes a run with subscribers at level 6 while the level
-/// rises.
+/// The first default seed that mixes two versions.
 const UPGRADE_FIRST: u64 = 18;
 /// Default number of seeds with every queue at capacity 1.
 const CAPACITY_SEEDS_LEN: u64 = 3;
@@ -546,12 +545,10 @@ fn every_queue_at_capacity_one() {
 #[test]
 fn upgrades() {
     let events: [Event; 4] = [
-        ("a distributed transaction before and after its level", |report| {
-            report.distributed_too_early.min(report.distributed.commits)
-        }),
+        ("a distributed transaction", |report| report.distributed.commits),
         ("a version that took the place of another", |report| report.installs),
         ("a rise of the level", |report| report.raises),
-        ("a write to an unsharded database after the level rose", |report| report.unsharded_writes),
+        ("a write to an unsharded database", |report| report.unsharded_writes),
     ];
     run_until_seen(seeds_of_mode(options::UPGRADE_SEEDS, UPGRADE_FIRST), UPGRADE_SEEDS_LEN, &events);
 }

@@ -422,7 +422,6 @@ impl Options {
             link_bytes_per_ms: 4_000 << (seed % 7),
             has_large_values: false,
             is_liveness,
-            // Only these seeds with a memory limit have equal shares, until the level rises.
             is_upgrading: UPGRADE_SEEDS <= seed || has_memory_limit && seed.is_multiple_of(5),
             nodes,
             members,
@@ -607,19 +606,12 @@ impl Options {
             || (self.mix.crash > 0 && !self.fsync)
     }
 
-    /// The feature level with which the cluster forms. An upgrade starts from the level of one of the releases.
+    /// The feature level with which the cluster forms. An upgrade starts from that of the last release.
     pub(crate) fn first_level(&self) -> u16 {
-        match self.is_upgrading {
-            false => FEATURE_LEVEL,
-            // Derived with its own modulus, because other remainders of the seed select the workloads.
-            true if self.seed % 5 < 2 => level::SCRIPTS,
-            true if self.seed % 5 == 2 => level::SPLITS,
-            true if self.seed % 5 == 3 => level::BOUNDS,
-            true => level::FIRST,
-        }
+        if self.is_upgrading { level::OLDEST_SERVED } else { FEATURE_LEVEL }
     }
 
-    /// The cluster's implied tags. Half of the seeds that form at their level draw some.
+    /// The cluster's implied tags. Half of the seeds draw some.
     pub(crate) fn implied_tags(&self) -> ImpliedTags {
         // The first five gather the keys of a workload. The others are also tags of distributed transactions.
         let prefixes = [
@@ -635,7 +627,7 @@ impl Options {
             "q3",
         ];
         let mut rng = Rng::new(self.seed ^ 0x696d_706c);
-        let has_any = self.first_level() >= level::IMPLIED_TAGS && rng.one_in(2);
+        let has_any = rng.one_in(2);
         ImpliedTags::new(prefixes.into_iter().filter(|_| has_any && !rng.one_in(3))).unwrap()
     }
 

@@ -12,7 +12,6 @@ use crate::world::scripts;
 use ringfort_engine::shard::invariants as laws;
 use ringfort_resp::reply::Value;
 use ringfort_testing::Rng;
-use ringfort_wire::level;
 
 /// Number of pairs in each database.
 const PAIRS: u64 = 2;
@@ -31,7 +30,7 @@ const UNFINISHED: u64 = 1 << 60;
 /// The setting `script-units` of a seed whose scripts and transactions are sometimes cut by it.
 pub(crate) fn tiny_budget(options: &Options) -> Option<u64> {
     let has_pairs = is_in(options.seed) || unsharded::is_in(options.seed);
-    let is_free = !scripts::is_in(options.seed) && options.first_level() >= level::SCRIPTS;
+    let is_free = !scripts::is_in(options.seed);
     (has_pairs && is_free).then_some(1000 + options.seed % 1000 * 37 % 1000)
 }
 
@@ -163,17 +162,14 @@ pub(crate) struct Choices<'a> {
     pub(crate) is_proxy: bool,
     /// The highest database that the connection has selected.
     pub(crate) selected: u8,
-    /// Whether every node knows of the feature level from which WATCH is exact.
-    pub(crate) is_watch_exact: bool,
-    /// The setting `script-units`, if it is tiny. Runs are undone from the same level on.
+    /// The setting `script-units`, if it is tiny.
     pub(crate) budget: Option<u64>,
 }
 
 impl TransactionState {
     /// Draws the next step. `fresh` is a value that has never been written.
     pub(crate) fn draw(&mut self, rng: &mut Rng, choices: Choices<'_>, fresh: u64) -> Request {
-        let (Choices { pairs, is_proxy, selected, is_watch_exact, budget }, watched) =
-            (choices, self.watching.take());
+        let (Choices { pairs, is_proxy, selected, budget }, watched) = (choices, self.watching.take());
         let pair = watched.map_or_else(|| pairs[rng.index(pairs.len())], |(pair, _)| pair);
         // Below its feature level, SELECT is refused and the following commands run in database 0.
         let may_write = pair.database <= selected;
@@ -188,10 +184,10 @@ impl TransactionState {
         let step = match rng.below(8) {
             0 if may_write => Step::Note(fresh),
             1 | 2 if may_watch => Step::Watch,
-            3 if may_watch && is_watch_exact => Step::WatchUnwritten(fresh),
+            3 if may_watch => Step::WatchUnwritten(fresh),
             4 => Step::Exec { is_write, watch: Watch::Now },
             5 | 6 if may_write && is_unsharded => Step::Script { is_write },
-            7 if let Some(units) = budget.filter(|_| may_write && is_watch_exact) => Step::Limited {
+            7 if let Some(units) = budget.filter(|_| may_write) => Step::Limited {
                 is_exec: rng.one_in(2),
                 note: fresh,
                 // The larger offset is beyond the largest value.

@@ -3,7 +3,6 @@
 use super::moves::PoolAction;
 use super::script::Script;
 use super::{TAGS, Tags, untagged};
-use ringfort_wire::level;
 
 /// Number of the bank's accounts.
 pub(super) const ACCOUNTS: usize = TAGS + 2;
@@ -185,23 +184,5 @@ impl Request {
         }
         all.extend(self.is_transaction.then(|| ("EXEC".to_owned(), Role::Exec)));
         all
-    }
-
-    /// The feature level from which the request may span slots.
-    pub(crate) fn needed_level(&self) -> u16 {
-        let is_flush = |action: &Action| matches!(action, Action::Unchecked(command) if command == "FLUSHDB" || command.starts_with("SWAPDB"));
-        match self.actions.iter().any(is_flush) {
-            true => level::FLUSHES_IN_TRANSACTIONS,
-            false => level::BOUNDS,
-        }
-    }
-
-    /// Whether the request is a transaction that uses lists of several slots.
-    pub(crate) fn has_lists_of_several_slots(&self) -> bool {
-        let slot = |action: &Action| match action {
-            Action::Append { list, .. } | Action::Read(list) => Some(list.number % TAGS),
-            _ => None,
-        };
-        self.actions.iter().filter_map(slot).min() != self.actions.iter().filter_map(slot).max()
     }
 }

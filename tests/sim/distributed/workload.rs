@@ -71,7 +71,7 @@ pub(crate) struct Workload {
     /// The number of expiring keys so far in each slot.
     expiring: [usize; TAGS],
     pools: Pools,
-    /// The number of requests so far for [`moments`]; `None` if eviction or an older level would break their law.
+    /// The number of requests so far for [`moments`]; `None` if eviction would break their law.
     timed: Option<usize>,
     /// The number of scripts so far that may roam.
     scripts: u64,
@@ -89,7 +89,7 @@ impl Workload {
             appends: [0; LISTS],
             expiring: [0; TAGS],
             pools: Pools::default(),
-            timed: (!is_small && !options.is_upgrading).then_some(0),
+            timed: (!is_small).then_some(0),
             scripts: 0,
             round_trips: 0,
         }
@@ -103,9 +103,8 @@ impl Workload {
         self.round_trips = ROUND_TRIPS_MAX.min(LONG_SCRIPT_US.min(left_us) / (2 * options.latency_us.1));
     }
 
-    /// Draws a request for a proxy. `may_roam` says that the feature level lets scripts leave their slots. Below that level
-    /// they would fail halfway, and keep their writes.
-    pub(crate) fn draw(&mut self, rng: &mut Rng, may_roam: bool) -> Request {
+    /// Draws a request for a proxy.
+    pub(crate) fn draw(&mut self, rng: &mut Rng) -> Request {
         if rng.one_in(100) {
             let next = UNCHECKED_DATABASE + 1;
             let command = if rng.one_in(2) {
@@ -113,7 +112,7 @@ impl Workload {
             } else {
                 format!("SWAPDB {UNCHECKED_DATABASE} {next}")
             };
-            if !may_roam || rng.one_in(2) {
+            if rng.one_in(2) {
                 return Request::plain(Action::Unchecked(command));
             }
             // The checked keys are in other databases, and must come through the draft's mark unharmed.
@@ -126,7 +125,7 @@ impl Workload {
             let number = rng.index(LISTS);
             return Request::plain(self.draw_action(rng, number));
         }
-        let actions = match rng.one_in(3) && may_roam && !self.is_small {
+        let actions = match rng.one_in(3) && !self.is_small {
             true => self.pools.draw(rng).into_iter().map(Action::Pool).collect(),
             false if let Some(request) = self.timed.filter(|_| rng.one_in(4)) => {
                 self.timed = Some(request + 1);
@@ -135,18 +134,18 @@ impl Workload {
             false => self.draw_actions(rng),
         };
         match (rng.below(6), &actions[..]) {
-            (0..2, _) if may_roam && actions.iter().all(|action| self.can_be_called(action)) => {
+            (0..2, _) if actions.iter().all(|action| self.can_be_called(action)) => {
                 Request::plain(self.script(rng, actions, false))
             }
             (0..5, [Action::Pool(action)]) if !action.is_census() => Request::plain(Action::Pool(*action)),
-            _ => self.draw_transaction(rng, actions, may_roam),
+            _ => self.draw_transaction(rng, actions),
         }
     }
 
     /// Draws a transaction that executes `actions`, the last ones perhaps in a script.
-    fn draw_transaction(&mut self, rng: &mut Rng, mut actions: Vec<Action>, may_roam: bool) -> Request {
+    fn draw_transaction(&mut self, rng: &mut Rng, mut actions: Vec<Action>) -> Request {
         let first = rng.index(actions.len());
-        if may_roam && rng.one_in(5) && actions[first..].iter().all(|action| self.can_be_called(action)) {
+        if rng.one_in(5) && actions[first..].iter().all(|action| self.can_be_called(action)) {
             let calls = actions.split_off(first);
             actions.push(self.script(rng, calls, true));
         }

@@ -3,15 +3,13 @@
 //! - A subscriber receives one publisher's messages on a channel in order, and none twice.
 //! - It misses no acknowledged message that was published after its subscription was confirmed.
 //! - A message that was acknowledged before another was published on the same channel arrives first.
-//! - `publish_order`: once a publisher's process knows of [`level::BOUNDS`], both orders hold over all channels but the
-//!   shard channel.
+//! - `publish_order`: both orders hold over all channels but the shard channel.
 //! - After the last fault, every subscriber receives messages again.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{SECOND, has_memory_limit};
 use ringfort_resp::reply::Value;
-use ringfort_wire::level;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Remainder and modulus of the seeds that run this workload.
@@ -205,14 +203,13 @@ impl World {
             self.close_local_client(local);
             return Ok(None);
         }
-        let is_ordered = level::BOUNDS <= self.level_known_to(local);
         for _ in 0..(1 + self.rng.index(3)).min(DEPTH - publisher.unanswered.len()) {
             let (channel, number) = (self.rng.index(CHANNELS), self.channels.publications.len());
             let is_shard = channel == CHANNELS - 1;
             let previous = publisher.last[channel].replace(number);
             self.channels.publications.push(Publication {
                 channel,
-                ordered_in: (is_ordered && !is_shard).then_some(local),
+                ordered_in: (!is_shard).then_some(local),
                 previous,
                 sent_us: self.now,
                 acknowledged_us: None,

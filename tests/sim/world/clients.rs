@@ -8,7 +8,6 @@ use crate::transaction::{self, Choices, Pair, Step, Watch};
 use crate::unsharded;
 use ringfort_resp::reply::Value;
 use ringfort_session::clients::{Address, Clients};
-use ringfort_wire::level;
 
 /// Time after which a direct client abandons an operation.
 const CLIENT_TIMEOUT_US: u64 = 2 * SECOND;
@@ -49,11 +48,8 @@ impl World {
             None if self.options.is_cache() => self.draw_cache_request(client),
             None if has_transactions && self.rng.one_in(4) => {
                 let (c, fresh) = (&mut self.clients[client], self.workload.fresh());
-                let mut maps = self.nodes.iter().filter_map(|node| node.kept.as_ref());
-                let is_watch_exact = maps.all(|map| level::BOUNDS <= map.feature_level);
                 let budget = transaction::tiny_budget(&self.options);
-                let choices =
-                    Choices { pairs: &pairs, is_proxy, selected: c.selected, is_watch_exact, budget };
+                let choices = Choices { pairs: &pairs, is_proxy, selected: c.selected, budget };
                 c.transactions.draw(&mut self.rng, choices, fresh)
             }
             None if is_proxy && unsharded::is_in(self.options.seed) && self.rng.one_in(4) => {

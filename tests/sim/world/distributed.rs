@@ -10,7 +10,7 @@ use crate::options::{Options, SECOND};
 use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::distributed::{Step, step_of};
 use ringfort_wire::hello::Channel;
-use ringfort_wire::{FrameKind, GroupId, frame, level};
+use ringfort_wire::{FrameKind, GroupId, frame};
 use std::collections::VecDeque;
 
 const CLIENTS: usize = 5;
@@ -38,8 +38,7 @@ enum Stop {
 struct Client {
     local: LocalClient,
     connection: u64,
-    /// Each request with the feature level that the client's server knew when it was sent.
-    unanswered: VecDeque<(Sent, u16)>,
+    unanswered: VecDeque<Sent>,
 }
 
 pub(super) struct Transactions {
@@ -116,12 +115,11 @@ impl World {
         let (local, mut is_redirected) = (client.local, false);
         while let Some(reply) = self.local_clients.read(local)? {
             self.line(|| format!("{local:?} <- {reply:?}"));
-            let (sent, _) =
-                client.unanswered.front_mut().ok_or("transactions: a reply that nobody asked for")?;
+            let sent = client.unanswered.front_mut().ok_or("transactions: a reply that nobody asked for")?;
             sent.replies.push(reply);
-            if let Some((sent, level)) = client.unanswered.pop_front_if(|(sent, _)| sent.is_answered()) {
+            if let Some(sent) = client.unanswered.pop_front_if(|sent| sent.is_answered()) {
                 is_redirected |= sent.has_error("MOVED") || sent.has_error("ASK");
-                self.check_transaction(local, &sent, level)?;
+                self.check_transaction(&sent)?;
             }
         }
         let (is_idle, is_node) = (client.unanswered.is_empty(), matches!(local, LocalClient::Node { .. }));
@@ -142,39 +140,33 @@ impl World {
             self.close_local_client(local);
         }
         let Transactions { history, workload, .. } = &mut self.transactions;
-        for (sent, _) in &client.unanswered {
+        for sent in &client.unanswered {
             history.record(sent, &workload.tags)?;
         }
         Ok(None)
     }
 
-    /// Records an answered request, which was sent to a server that knew `level`.
-    fn check_transaction(&mut self, local: LocalClient, sent: &Sent, level: u16) -> Result<(), String> {
+    /// Records an answered request.
+    fn check_transaction(&mut self, sent: &Sent) -> Result<(), String> {
         let Transactions { history, workload, probes, .. } = &mut self.transactions;
         let is_done = history.record(sent, &workload.tags)?;
         if let Some(probes) = probes.as_mut().filter(|_| is_done || sent.has_error("OOM ")) {
             probes.pop();
         }
-        let is_refused = sent.has_error("CROSSSLOT");
         self.report.refused += u64::from(sent.has_error("OOM "));
-        self.report.distributed_too_early += u64::from(is_refused);
-        let is_too_early = is_done && self.level_of(local).is_some_and(|level| level < level::BOUNDS);
-        if is_refused && level >= sent.request.needed_level()
-            || is_too_early && sent.request.has_lists_of_several_slots()
-        {
-            return Err(format!("transactions: at level {level}, {sent:?}"));
+        if sent.has_error("CROSSSLOT") {
+            return Err(format!("transactions: refused for its slots: {sent:?}"));
         }
         Ok(())
     }
 
-    /// The feature level that a client's server knows.
-    fn level_of(&self, local: LocalClient) -> Option<u16> {
+    /// Whether a client's server runs, and has a map.
+    fn has_map(&self, local: LocalClient) -> bool {
         match local {
             LocalClient::Proxy { proxy, life, .. } => {
-                let proxy = Some(&self.proxies[proxy]).filter(|proxy| proxy.life == life)?;
-                Some(proxy.core.map()?.feature_level)
+                self.proxies[proxy].life == life && self.proxies[proxy].core.map().is_some()
             }
-            LocalClient::Node { node, .. } => Some(self.nodes[node].map()?.feature_level),
+            LocalClient::Node { node, .. } => self.nodes[node].map().is_some(),
         }
     }
 
@@ -188,9 +180,7 @@ impl World {
             return;
         };
         let (local, connection) = (*local, *connection);
-        let level = self.level_of(local).unwrap_or(0);
-        let is_ready =
-            unanswered.is_empty() && level >= level::SCRIPTS && !self.is_local_client_paused(local);
+        let is_ready = unanswered.is_empty() && self.has_map(local) && !self.is_local_client_paused(local);
         if !is_ready || !self.is_healed && !self.rng.one_in(2 + self.options.think_us / 4_000) {
             return;
         }
@@ -198,18 +188,18 @@ impl World {
             self.send_as(local, &request.commands(self.transactions.tags()).join("\r\n"));
             let Transactions { history, workload, clients, .. } = &mut self.transactions;
             let sent = history.send(request, connection, &workload.tags);
-            clients[c].as_mut().unwrap().unanswered.push_back((sent, level));
+            clients[c].as_mut().unwrap().unanswered.push_back(sent);
         }
     }
 
     fn draw_transactions(&mut self, local: LocalClient) -> Vec<Request> {
-        let (may_roam, count) = (self.may_roam(local), self.logs().count());
+        let count = self.logs().count();
         self.transactions.workload.fit_long_scripts(&self.options, self.now);
         let (Transactions { workload, probes, .. }, rng) = (&mut self.transactions, &mut self.rng);
         let len = rng.range(1, DEPTH);
         match (local, probes) {
             (LocalClient::Proxy { .. }, Some(probes)) => probes.last().cloned().into_iter().collect(),
-            (LocalClient::Proxy { .. }, None) => (0..len).map(|_| workload.draw(rng, may_roam)).collect(),
+            (LocalClient::Proxy { .. }, None) => (0..len).map(|_| workload.draw(rng)).collect(),
             (LocalClient::Node { .. }, Some(_)) => Vec::new(),
             (LocalClient::Node { node, .. }, None) => {
                 let cores = || self.nodes[node].workers.iter().flat_map(|worker| &worker.core);
@@ -220,15 +210,6 @@ impl World {
                 (0..len).map(|_| workload.draw_in_slot(rng, tag)).collect()
             }
         }
-    }
-
-    /// Whether a client's server and all partitions of the workload have the level at which scripts roam.
-    fn may_roam(&self, local: LocalClient) -> bool {
-        let Some(logs) = &self.invariants.logs else { return false };
-        let mut levels =
-            self.transactions.tags().partitions(logs.count()).map(|(_, p)| logs.machine(p).level());
-        self.level_of(local) >= Some(level::BOUNDS)
-            && (!self.options.is_upgrading || levels.all(|level| level >= level::BOUNDS))
     }
 
     /// Sends a proxy's output on one of its connections. Now and then the proxy stops just before a step of a transaction:

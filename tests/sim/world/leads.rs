@@ -8,7 +8,7 @@ use ringfort_engine::worker::{View, worker_of};
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::GroupId;
-use ringfort_wire::leads::{LEVEL, LeaderTerm};
+use ringfort_wire::leads::LeaderTerm;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -66,23 +66,22 @@ impl World {
         // Only a host with the newest count can know the leaders of its partitions.
         let splits = self.splits();
         let raft = node.replica(group, splits)?.raft();
-        let (is_named, level, what) = match host.checked_sub(self.nodes.len()) {
+        let (is_named, what) = match host.checked_sub(self.nodes.len()) {
             Some(proxy) => {
                 self.link_of(proxy, leader, worker)?;
                 let proxy = &self.proxies[proxy];
                 proxy.core.map().filter(|map| map.splits() == splits)?;
-                (proxy.core.leader_of(partition) == Some(&node.id), proxy.level, Use::Requests { worker })
+                (proxy.core.leader_of(partition) == Some(&node.id), Use::Requests { worker })
             }
             None => {
                 let core = self.nodes[host].cores().next().filter(|core| core.splits() == splits)?;
                 let view = View::new(Arc::clone(core.shared()));
                 view.map()?.node(&node.id)?;
-                (view.leader_of(partition) == Some(&node.id), self.nodes[host].level, Use::Peers)
+                (view.leader_of(partition) == Some(&node.id), Use::Peers)
             }
         };
         let is_excused = is_named
             || !(raft.is_leader() && raft.is_own_term_applied())
-            || level.min(node.level) < LEVEL
             || self.is_blocked(leader, host)
             || self.now < self.paused_until(host).max(node.paused_until) + CHECK_US
             || self.late.values().any(|late| late.to == host);

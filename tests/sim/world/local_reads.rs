@@ -64,7 +64,9 @@ impl CheckedReplicas<'_> {
         let is_led = |id| core.group(id).is_some_and(|group| group.raft().is_leader());
         if is_added {
             self.batches.open.extend(groups.map(|id| (id, self.commits[usize::from(id.0 - 1)])));
-        } else if read.spec.feature_level <= level::FIRST && !self.is_splitting && groups.clone().all(is_led)
+        } else if read.spec.feature_level <= level::OLDEST_SERVED
+            && !self.is_splitting
+            && groups.clone().all(is_led)
         {
             self.result =
                 Err(format!("{} of {slots:?} goes to the lanes on the leader itself", read.spec.name));

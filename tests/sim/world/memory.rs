@@ -1,4 +1,4 @@
-//! Checks the nodes' memory budgets, from [`level::BOUNDS`] on.
+//! Checks the nodes' memory budgets.
 //!
 //! - `within_budget`: the committed sizes of the partitions on a node stay near its budget.
 //! - An idle cluster that may evict any key ends within its budgets.
@@ -9,13 +9,15 @@
 //! gains meanwhile is tolerated until it is within its budget again.
 
 use super::World;
-use crate::invariants::COMMAND_BYTES_MAX;
 use crate::net::Use;
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::invariants as laws;
 use ringfort_engine::worker::worker_of;
-use ringfort_wire::{GroupId, budget, level};
+use ringfort_wire::{GroupId, budget};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Most logical bytes by which one command of the workload grows a partition: a set of ten members that becomes large.
+const COMMAND_BYTES_MAX: u64 = 32 + 9 + 8 + 128 + 10 * 9;
 
 /// Time between two looks at the contact between nodes and leaders.
 const CONTACT_EVERY_US: u64 = 20_000;
@@ -168,7 +170,7 @@ impl World {
             let state = &self.nodes[node];
             // Responses wait for the disk.
             let is_prompt = state.paused_until.max(state.slow_until) <= self.now && !state.is_full;
-            is_prompt && state.map().is_some_and(|map| level::BOUNDS <= map.feature_level)
+            is_prompt && state.map().is_some()
         };
         let is_linked = || {
             let between = [[node, leader], [leader, node]];
@@ -208,8 +210,7 @@ impl World {
     /// most of a budget. The other partitions count towards that: with distributed transactions they can hold a quarter of it.
     pub(super) fn check_hot_partition(&mut self) -> Result<(), String> {
         let Some((share, _)) = self.options.memory else { return Ok(()) };
-        if !self.options.is_hot || self.options.is_upgrading || self.report.evicted + self.report.refused == 0
-        {
+        if !self.options.is_hot || self.report.evicted + self.report.refused == 0 {
             return Ok(());
         }
         let smallest = self.budgets.nodes.iter().map(|node| node.bytes).filter(|bytes| *bytes != 0).min();

@@ -164,7 +164,7 @@ impl World {
         if let Some(ms) = options.read_age_ms {
             map.settings.insert(REPLICA_MAX_STALENESS_MS.to_owned(), ms.to_string());
         }
-        if scripts::is_in(options.seed) && options.first_level() >= ringfort_wire::level::SCRIPTS {
+        if scripts::is_in(options.seed) {
             map.settings.insert(SCRIPT_UNITS.to_owned(), scripts::UNITS.to_string());
         }
         if let Some(units) = transaction::tiny_budget(&options) {
@@ -354,18 +354,10 @@ impl World {
                 if self.options.growth.is_empty() { Event::Split } else { Event::Grow },
             );
         }
-        // A proxy learns from the map that channels, CLIENT ORDER and other databases may be used.
-        let has_channels = channels::is_in(self.options.seed);
-        let has_pipelines = pipelines::is_in(self.options.seed);
-        let has_databases = transaction::is_in(self.options.seed) || unsharded::is_in(self.options.seed);
-        let has_transactions = workload::is_in(self.options.seed);
-        let awaits_level =
-            self.options.is_upgrading && (has_transactions || has_channels || has_pipelines || has_databases);
-        let has_queues = queues::is_in(self.options.seed);
-        if has_queues {
+        if queues::is_in(self.options.seed) {
             self.after(0, Event::Queues);
         }
-        if self.options.changes_members() || awaits_level || self.options.is_upgrading && has_queues {
+        if self.options.changes_members() || self.options.is_upgrading {
             self.after(MAP_EVERY_US, Event::ProxyMaps);
         }
         if caches::is_in(self.options.seed) {
@@ -386,13 +378,13 @@ impl World {
         if self.feed.is_some() {
             self.after(0, Event::Feed);
         }
-        if has_channels {
+        if channels::is_in(self.options.seed) {
             self.after(0, Event::Channels);
         }
-        if has_pipelines {
+        if pipelines::is_in(self.options.seed) {
             self.after(0, Event::Pipelines);
         }
-        if has_transactions {
+        if workload::is_in(self.options.seed) {
             self.after(0, Event::Transactions);
         }
         if settings::is_in(self.options.seed) {

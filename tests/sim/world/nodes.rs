@@ -223,7 +223,6 @@ impl World {
             if self.invariants.check(node, group, core.splits())? {
                 self.check_leases(node, group, core.splits())?;
             }
-            self.invariants.check_equal_share(node, group, &self.options)?;
         }
         if self.turns.is_multiple_of(MATCHING_EVERY) {
             let id = GroupId(self.rng.below(u64::from(self.partitions().get()) + 1) as u16);

@@ -10,7 +10,7 @@ use super::local_clients::LocalClient;
 use crate::options::SECOND;
 use ringfort_engine::shard::invariants::{commit_order, no_unnoticed_loss};
 use ringfort_resp::reply::Value;
-use ringfort_wire::level::{MESSAGE_GAPS, MESSAGE_ORDER};
+use ringfort_wire::level::MESSAGE_GAPS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The counters. The first two share a slot.
@@ -30,8 +30,6 @@ struct Run {
     keys: Vec<usize>,
     /// The new value of each counter, once it is known.
     values: Vec<u64>,
-    /// Whether all processes knew the feature level when it was sent.
-    is_ordered: bool,
 }
 
 struct Writer {
@@ -49,7 +47,6 @@ pub(super) struct Numbered {
     received: BTreeMap<LocalClient, Vec<usize>>,
     /// The first run that was sent after each subscriber's confirmation.
     first_runs: BTreeMap<LocalClient, usize>,
-    has_level: bool,
 }
 
 impl Numbered {
@@ -58,9 +55,7 @@ impl Numbered {
         let mut checked = 0;
         for (reader, received) in &self.received {
             let (mut last_values, mut last_runs) = ([0; KEYS.len()], BTreeMap::new());
-            for (number, run) in
-                received.iter().map(|n| (*n, &self.runs[*n])).filter(|(_, run)| run.is_ordered)
-            {
+            for (number, run) in received.iter().map(|n| (*n, &self.runs[*n])) {
                 for (&key, &value) in run.keys.iter().zip(&run.values) {
                     commit_order(KEYS[key], std::mem::replace(&mut last_values[key], value), value)
                         .map_err(|violation| format!("{violation}: {reader:?}, run {number}"))?;
@@ -96,10 +91,6 @@ impl Numbered {
 impl World {
     /// Lets every subscriber read, and all writers that have their replies send at the same moment.
     pub(super) fn use_numbered_messages(&mut self) -> Result<(), String> {
-        self.numbered.has_level |= self.nodes.iter().all(|node| {
-            let map = node.workers[0].core.as_ref().and_then(|core| core.shared().map());
-            !self.options.is_upgrading || map.is_some_and(|map| map.feature_level >= MESSAGE_ORDER)
-        });
         for r in 0..READERS {
             self.numbered.readers[r] = match self.numbered.readers[r] {
                 Some(local) if self.is_local_client_paused(local) => Some(local),
@@ -181,7 +172,7 @@ impl World {
             self.close_local_client(local);
             return Ok(None);
         }
-        if is_idle && !self.is_healed && self.level_known_to(local) >= ringfort_wire::level::BOUNDS {
+        if is_idle && !self.is_healed && self.level_known_to(local) != 0 {
             let mut lines = Vec::new();
             for _ in 0..=self.rng.index(3) {
                 let run = self.numbered.runs.len();
@@ -201,8 +192,7 @@ impl World {
             keys.push((keys[0] + 1 + self.rng.index(KEYS.len() - 1)) % KEYS.len());
         }
         let names: Vec<_> = keys.iter().map(|key| KEYS[*key]).collect();
-        let is_ordered = self.numbered.has_level && self.level_known_to(writer) >= MESSAGE_ORDER;
-        self.numbered.runs.push(Run { writer, keys, values: Vec::new(), is_ordered });
+        self.numbered.runs.push(Run { writer, keys, values: Vec::new() });
         let declared = 1 + self.rng.index(names.len());
         // A script that roams gets a text of its own, because pipelines wait behind a text that has roamed.
         let script = format!(

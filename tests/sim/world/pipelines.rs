@@ -116,7 +116,7 @@ impl World {
             self.line(|| format!("{local:?} <- {reply:?}"));
             classify_reply(&reply)?;
             let Some(connection) = client.connection else {
-                // CLIENT ORDER CONNECTION is refused below its feature level.
+                // This is the reply to CLIENT ORDER CONNECTION.
                 goes |= reply.as_error().is_some();
                 client.connection = Some(self.pipelines.connections.len());
                 self.pipelines.connections.push(VecDeque::new());

@@ -64,7 +64,7 @@ impl World {
             self.proxies[p].core.link_up(
                 link,
                 self.nodes[node].workers_len(),
-                ringfort_wire::level::FIRST,
+                ringfort_wire::level::OLDEST_SERVED,
                 self.now,
             );
             self.proxies[p].core.link_down(link, self.now);

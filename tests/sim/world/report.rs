@@ -36,8 +36,6 @@ pub(crate) struct Report {
     pub(crate) conflicts: u64,
     /// What distributed transactions have done.
     pub(crate) distributed: Counts,
-    /// Transactions that were answered CROSSSLOT, because the feature level was too low.
-    pub(crate) distributed_too_early: u64,
     pub(crate) splits: SplitCounts,
     pub(crate) elections: u64,
     /// Faults drawn, by kind. Some have no effect, because there is nothing to break at that moment.
@@ -201,7 +199,6 @@ impl Report {
             ("distributed_announcements", self.distributed.announcements),
             ("distributed_moves", self.distributed.moves),
             ("distributed_searches", self.distributed.searches),
-            ("distributed_too_early", self.distributed_too_early),
             ("elections", self.elections),
             ("restarts", self.restarts),
             ("snapshots_sent", self.snapshots),
@@ -318,7 +315,6 @@ impl Report {
         self.distributed.announcements += other.distributed.announcements;
         self.distributed.moves += other.distributed.moves;
         self.distributed.searches += other.distributed.searches;
-        self.distributed_too_early += other.distributed_too_early;
         self.splits.add(&other.splits);
         self.elections += other.elections;
         for (&fault, count) in &other.faults {
