@@ -2,7 +2,7 @@
 # Sourced by scripts that restart three nodes and two proxies one by one, while the checker uses both proxies.
 # Processes start from the binaries in $bin. After a failure, the logs and data stay in $dir.
 . "$(dirname "${BASH_SOURCE[0]}")/cluster.sh"
-loadgen=$(realpath "${LOADGEN:-$bin/ringfort-loadgen}")
+loadgen=$bin/ringfort-loadgen
 dir=
 declare -A pids=() checks=()
 # How long one step may take.

@@ -22,7 +22,6 @@ cluster:
 
 # The config file's [settings], by the names of CONFIG SET. For example: {maxmemory: 2gb, notify-keyspace-events: Ex}
 # Each upgrade and rollback sets those listed, without asking, even if a lower maxmemory evicts. Others are left alone.
-# Keep it empty while a pod of version 0.3.0 runs, which would refuse the section when it restarts.
 settings: {}
 
 nodes:

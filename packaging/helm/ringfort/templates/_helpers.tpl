@@ -54,7 +54,7 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 name = {{ quote $name }}
 peer_secret_file = "/run/ringfort/peer-secret"
 password_file = "/run/ringfort/password"
-{{- /* An upgrade adds no list: the cluster keeps its own, and a pod of 0.3.0 that restarts would refuse the key. */}}
+{{- /* An upgrade adds no list, because the cluster keeps its own. */}}
 {{- if not (hasKey .Values.cluster "implied_tags") }}
 {{- if .Release.IsInstall }}
 implied_tags = ["bull:", "bq:", "rq:", "arq:", "dramatiq", "unacked"]
