@@ -10,6 +10,16 @@ permissions:
   contents: read
 
 jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: .ci/prepare
+      - run: scripts/checks/advisories
+
   linux:
     strategy:
       matrix:
@@ -71,9 +81,9 @@ jobs:
           path: target/dist/*.tar.gz
 
   release:
-    needs: [linux, image, macos]
+    needs: [advisories, linux, image, macos]
     # A failed macOS job holds back no other download.
-    if: ${{ !cancelled() && needs.image.result == 'success' }}
+    if: ${{ !cancelled() && needs.advisories.result == 'success' && needs.image.result == 'success' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -4,8 +4,8 @@
 . "$(dirname "${BASH_SOURCE[0]}")/paths.sh"
 revisions=$(cache_folder)/revisions-$(uname -m)
 
-# Prints the commits of the releases: RELEASED, or else all of tests/releases.txt.
-releases() { echo "${RELEASED:-$(awk '!/^#/ { print $1 }' "$top/tests/releases.txt")}"; }
+# Prints the commit of the last release.
+last_release() { awk '!/^#/ { print $1; exit }' "$top/tests/releases.txt"; }
 
 # Prints the folder with the release binaries of a git revision, which is built once; a folder that has them is taken as it is.
 binaries() { # REVISION_OR_FOLDER
@@ -37,8 +37,4 @@ binaries() { # REVISION_OR_FOLDER
   [ -x "$revisions/$commit/ringfort" ] && echo "$revisions/$commit"
 }
 
-last_release_binaries() {
-  local newest
-  read -r newest _ < <(releases)
-  binaries "$newest"
-}
+last_release_binaries() { binaries "$(last_release)"; }

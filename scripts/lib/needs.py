@@ -1,112 +1,125 @@
-"""What the release check builds, installs or looks for. Each need gives the variables by which a row finds the result."""
+"""What the steps of the release check need from outside the repository. Each need is installed if it can be, or else named."""
 
 import os
 import shutil
 import subprocess
-from collections.abc import Callable
+from collections.abc import Collection
 from pathlib import Path
+from typing import NamedTuple
 
-from lib.aarch64 import TRIPLE
-from lib.paths import build_release, cache_folder
-
-
-class UnmetNeedError(Exception):
-    """What was given or built is wrong, so the row fails."""
+from lib.paths import cache_folder
 
 
-class MissingInputError(Exception):
-    """Something from outside the repository is missing, so the row is not run. The message names it."""
+class MissingError(Exception):
+    """The message says what the operator must supply."""
 
 
-def require(is_there: object, what: str) -> dict[str, str]:
-    if not is_there:
-        raise MissingInputError(what)
-    return {}
+class Debian(NamedTuple):
+    """Packages that apt installs if the shell command `probe` fails and the check runs as root."""
 
+    packages: str
+    probe: str
 
-def succeeds(*command: str) -> bool:
-    return subprocess.call(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) == 0
-
-
-def installed(variable: str, name: str, program: str, packages: list[str]) -> Path:
-    """The folder that the variable names, or else that of the packages, which are installed from conda-forge once."""
-    if folder := os.environ.get(variable):
-        return Path(folder).resolve()
-    prefix = cache_folder() / name
-    if not (prefix / "bin" / program).exists():
-        require(shutil.which("micromamba"), f"{name}: set {variable} to the folder of its {program}, or install micromamba")
-        command = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels", "--channel", "conda-forge"]
-        require(succeeds(*command, *packages), f"{name}, which micromamba could not install")
-    return prefix / "bin"
-
-
-def server(variable: str, name: str, version: str) -> dict[str, str]:
-    program = f"{name}-server"
-    folder = installed(variable, f"{name}-{version}", program, [f"{program}={version}"])
-    if f" v={version}." not in subprocess.check_output([folder / program, "--version"], text=True):
-        raise UnmetNeedError(f"{folder / program} is not version {version}")
-    return {variable: str(folder)}
-
-
-def kubernetes() -> dict[str, str]:
-    packages = ["kubernetes-helm=4.2", "kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"]
-    return {"KUBERNETES_BIN": str(installed("KUBERNETES_BIN", "kubernetes-1.34", "helm", packages))}
-
-
-def macos_rust() -> dict[str, str]:
-    packages = ["rust=1.96.0", "rust-std-aarch64-apple-darwin=1.96.0"]
-    return {"MACOS_RUST_BIN": str(installed("MACOS_RUST_BIN", "macos-rust-1.96", "cargo", packages))}
-
-
-def actionlint() -> dict[str, str]:
-    return {"ACTIONLINT_BIN": str(installed("ACTIONLINT_BIN", "actionlint-1.7", "actionlint", ["actionlint=1.7"]))}
-
-
-def llvm() -> dict[str, str]:
-    version = subprocess.check_output(["rustc", "-vV"], text=True).partition("LLVM version: ")[2].partition(".")[0]
-    return {"LLVM_BIN": str(installed("LLVM_BIN", f"llvm-{version}", "llvm-profdata", [f"llvm-tools={version}"]))}
-
-
-def cargo_deny() -> dict[str, str]:
-    is_installed = shutil.which("cargo-deny") or succeeds("cargo", "install", "--locked", "cargo-deny@0.19.0")
-    return require(is_installed, "cargo-deny, which cargo could not install")
-
-
-def aarch64_rust() -> dict[str, str]:
-    folder = subprocess.check_output(["rustc", "--print", "target-libdir", "--target", TRIPLE], text=True).strip()
-    if Path(folder).is_dir():
+    def supply(self) -> dict[str, str]:
+        if not succeeds(self.probe) and os.geteuid() == 0:
+            install(f"apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends {self.packages}")
+        if not succeeds(self.probe):
+            raise MissingError(f"`apt-get install {self.packages}`")
         return {}
-    return {"ARM_RUST_BIN": str(installed("ARM_RUST_BIN", "aarch64-rust-1.95", "cargo", ["rust=1.95", "rust-src=1.95"]))}
 
 
-def releases() -> dict[str, str]:
-    is_shallow = subprocess.check_output(["git", "rev-parse", "--is-shallow-repository"]) == b"true\n"
-    return require(os.environ.get("RELEASED") or not is_shallow, "the commits of the releases: `git fetch --unshallow`")
+class Conda(NamedTuple):
+    """Packages of conda-forge, which micromamba installs once. `variable` names their folder to the step, or another one to us."""
+
+    packages: str
+    program: str
+    variable: str
+
+    def supply(self) -> dict[str, str]:
+        prefix = cache_folder() / "conda" / self.packages.replace("=", "-").replace(" ", "_")
+        folder = Path(os.environ.get(self.variable) or prefix / "bin").resolve()
+        if not (folder / self.program).exists() and not os.environ.get(self.variable) and shutil.which("micromamba"):
+            install(f"micromamba create --yes --quiet --prefix '{prefix}' --override-channels --channel conda-forge {self.packages}")
+        if not (folder / self.program).exists():
+            raise MissingError(f"{self.packages}: install micromamba, or set {self.variable} to the folder of {self.program}")
+        return {self.variable: str(folder)}
 
 
-def rdb_samples() -> dict[str, str]:
-    return require(os.environ.get("RINGFORT_SHARED") or Path("../shared/rdb").is_dir(), "a collection of RDB files in RINGFORT_SHARED")
+class Samples(NamedTuple):
+    """A folder of sample files, which are not part of the repository."""
+
+    name: str
+
+    def supply(self) -> dict[str, str]:
+        shared = Path(os.environ.get("RINGFORT_SHARED") or "../shared").resolve()
+        if not (shared / self.name).is_dir():
+            raise MissingError(f"the folder `{self.name}` in RINGFORT_SHARED")
+        return {"RINGFORT_SHARED": str(shared)}
 
 
-def module_files() -> Path:
-    return Path(os.environ.get("RINGFORT_SHARED") or "../shared", "modules").resolve()
+class Condition(NamedTuple):
+    """What cannot be installed. The shell command `probe` succeeds if it is there."""
+
+    what: str
+    probe: str
+
+    def supply(self) -> dict[str, str]:
+        if not succeeds(self.probe):
+            raise MissingError(self.what)
+        return {}
 
 
-NEEDS: dict[str, Callable[[], dict[str, str]]] = {
-    "binaries": lambda: {"RINGFORT_BIN": str(build_release())},
-    "redis-8": lambda: server("REDIS_8_BIN", "redis", "8.8"),
-    "valkey-9": lambda: server("VALKEY_9_BIN", "valkey", "9.1"),
-    "kubernetes": kubernetes,
-    "macos-rust": macos_rust,
-    "actionlint": actionlint,
-    "llvm": llvm,
-    "cargo-deny": cargo_deny,
-    "advisories": lambda: require(succeeds("cargo", "deny", "fetch", "db"), "the advisories, whose download has failed"),
-    "aarch64-rust": aarch64_rust,
-    "lua-suite": lambda: require(os.environ.get("LUA_TESTS"), "the Lua 5.1 test suite in LUA_TESTS"),
-    "rdb-samples": rdb_samples,
-    "module-files": lambda: require(module_files().is_dir(), "the folder `modules` in RINGFORT_SHARED"),
-    "releases": releases,
-    "chromium": lambda: require(os.environ.get("CHROMIUM") or shutil.which("chromium"), "the program chromium"),
-    "root": lambda: require(os.geteuid() == 0, "the rights of root"),
+NEEDS: dict[str, Debian | Conda | Samples | Condition] = {
+    "chromium": Debian("chromium", "hash chromium"),
+    "dpkg": Debian("dpkg-dev lintian", "hash dpkg-shlibdeps lintian"),
+    "ext4": Debian("e2fsprogs", "hash mkfs.ext4"),
+    "ip": Debian("iproute2", "hash ip"),
+    "lua": Debian("lua5.1 golang-github-yuin-gopher-lua-dev", "hash lua5.1 && dpkg -s golang-github-yuin-gopher-lua-dev"),
+    "npm": Debian("nodejs npm", "hash node npm"),
+    "openssl": Debian("openssl", "hash openssl"),
+    "pip": Debian("python3-pip python3-venv", "python3 -c 'import ensurepip, pip'"),
+    "prometheus": Debian("prometheus", "hash prometheus promtool"),
+    "redis": Debian("redis-server redis-tools", "hash redis-server redis-cli redis-benchmark"),
+    "ruby": Debian("ruby ruby-redis-actionpack ruby-sidekiq", """ruby -e 'gem "redis-actionpack"; gem "sidekiq"'"""),
+    "twemproxy": Debian("nutcracker", "hash nutcracker"),
+    "actionlint": Conda("actionlint=1.7", "actionlint", "ACTIONLINT_BIN"),
+    "cargo-deny": Conda("cargo-deny=0.19", "cargo-deny", "CARGO_DENY_BIN"),
+    "kubernetes": Conda("kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd", "helm", "KUBERNETES_BIN"),
+    # llvm-profdata must have the version of the LLVM in rustc.
+    "llvm": Conda("llvm-tools=22", "llvm-profdata", "LLVM_BIN"),
+    "macos-rust": Conda("rust=1.96.0 rust-std-aarch64-apple-darwin=1.96.0", "cargo", "MACOS_RUST_BIN"),
+    "redis-8": Conda("redis-server=8.8", "redis-server", "REDIS_8_BIN"),
+    "valkey-9": Conda("valkey-server=9.1", "valkey-server", "VALKEY_9_BIN"),
+    "module-files": Samples("modules"),
+    "rdb-files": Samples("rdb"),
+    "history": Condition("the commit of the last release: `git fetch --unshallow`", ". scripts/lib/build.sh; git show -s $(last_release)"),
+    "loop-devices": Condition("the rights of root, and a free loop device", 'test -w "$(losetup --find)"'),
+    "namespaces": Condition("the right to make namespaces", "unshare --map-root-user --net --pid --fork --mount-proc true"),
+    "root": Condition("the rights of root", "test $EUID = 0"),
 }
+
+
+class Supplies(NamedTuple):
+    # For each need that is met, the variables by which a step finds it.
+    variables: dict[str, dict[str, str]]
+    # For each other need, what the operator must supply.
+    missing: dict[str, str]
+
+
+def supply(names: Collection[str]) -> Supplies:
+    supplies = Supplies({}, {})
+    for name in sorted(names):
+        try:
+            supplies.variables[name] = NEEDS[name].supply()
+        except MissingError as error:
+            supplies.missing[name] = str(error)
+    return supplies
+
+
+def succeeds(command: str) -> bool:
+    return subprocess.run(["bash", "-c", command], stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode == 0
+
+
+def install(command: str) -> None:
+    print(f"$ {command}", flush=True)
+    subprocess.run(["bash", "-c", command], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=False)

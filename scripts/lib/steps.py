@@ -1,46 +1,51 @@
-"""Reads scripts/checks/steps.toml, whose form scripts/README.md describes."""
+"""Reads the steps of the release check. scripts/README.md describes their keys."""
 
-import shlex
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from lib.needs import NEEDS
 
+# Some machines take twice as long as those on which the steps were timed.
+LIMIT_FACTOR = 4
 
-class Row(NamedTuple):
-    """A command with a verdict of its own. Its name is STEP/ROW, or STEP if the step has only one."""
 
+class Step(NamedTuple):
     name: str
     about: str
+    minutes: float
     run: str
+    uses: Sequence[str] = ()
+    inputs: Sequence[str] = ()
     needs: Sequence[str] = ()
-    programs: Sequence[str] = ()
-    minutes: int | None = None
-    rounds: int = 1
-    concurrent: bool = False
+    output: str = ""
 
     @property
-    def step(self) -> str:
-        return self.name.partition("/")[0]
+    def limit_minutes(self) -> float:
+        return LIMIT_FACTOR * self.minutes
 
-    def command(self) -> list[str]:
-        text = self.run if self.minutes is None else f"with_seeds {self.minutes} {self.rounds} {shlex.quote(self.run)}"
-        return ["bash", "-euo", "pipefail", "-c", f". scripts/lib/rows.sh\n{text}"]
-
-
-def read_rows(file: Path) -> Iterator[Row]:
-    for step, common in tomllib.loads(file.read_text()).items():
-        for name, own in common.pop("rows", {"": {}}).items():
-            lists = {key: common.get(key, []) + own.get(key, []) for key in ("needs", "programs")}
-            row = Row(f"{step}/{name}" if name else step, **(common | own | lists))
-            if unknown := set(row.needs) - set(NEEDS):
-                raise SystemExit(f"{file}: {row.name} has the unknown need '{min(unknown)}'")
-            yield row
+    @property
+    def script(self) -> str:
+        return f". scripts/lib/steps.sh\n{self.run}"
 
 
-def select(rows: list[Row], word: str) -> list[Row]:
-    """The rows of STEP or STEP/ROW. Any other word selects the rows WORD and WORD-... of all steps."""
-    exact = [row for row in rows if word in (row.step, row.name)]
-    return exact or [row for row in rows if f"/{word}-" in f"{row.name}-"]
+def read_steps(file: Path) -> dict[str, Step]:
+    steps: dict[str, Step] = {}
+    for name, keys in tomllib.loads(file.read_text()).items():
+        step = Step(name, **keys)
+        if unknown := set(step.needs) - NEEDS.keys():
+            raise SystemExit(f"{file}: {name} has the unknown need '{min(unknown)}'")
+        if unknown := set(step.uses) - steps.keys():
+            raise SystemExit(f"{file}: {name} uses '{min(unknown)}', which is no earlier step")
+        steps[name] = step
+    return steps
+
+
+def with_builds(steps: Mapping[str, Step], wanted: Sequence[Step]) -> list[Step]:
+    """The wanted steps and all that they use, in the order of the file."""
+    names = {step.name for step in wanted}
+    for step in reversed(list(steps.values())):
+        if step.name in names:
+            names.update(step.uses)
+    return [step for step in steps.values() if step.name in names]

@@ -1,8 +1,8 @@
 //! Imports a `redis-server`, and then a Redis Cluster, while it executes random commands and one of our nodes is killed. After
 //! the cut-over both must hold the same data.
 //!
-//! `SEED=n` and `COMMANDS=n` work as in the other tests. `scripts/release-check live-import` runs this with the release build and with
-//! several servers.
+//! `SEED=n` and `COMMANDS=n` work as in the other tests. `scripts/release-check newer-servers` runs this with the release build
+//! and with Redis 8.8 and Valkey 9.1.
 
 use super::generator::{Generator, UNSHARDED, Words};
 use super::link::words;

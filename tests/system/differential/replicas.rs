@@ -1,7 +1,7 @@
 //! A `redis-server` replicates a cluster through `ringfort feed`, while the cluster executes random commands. Their keys must
 //! be equal after each round, and the replica must have refused no command.
 //!
-//! `SEED=n` and `COMMANDS=n` work as in the other tests. `scripts/release-check feed-replicas` runs this with three servers.
+//! `SEED=n` and `COMMANDS=n` work as in the other tests. `scripts/release-check newer-servers` runs this with Redis 8.8 and Valkey 9.1.
 
 use super::generator::{Generator, VERSION, Words};
 use super::link::words;

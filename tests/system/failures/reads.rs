@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// Interval between a reader's GETs. It does not wait for replies in between.
 const PACE: Duration = Duration::from_millis(2);
-/// Returns the extra time for which a process stays paused: `PAUSE_S` seconds, or 1. scripts/checks/pause-trials sets 30.
+/// Returns the extra time for which a process stays paused: `PAUSE_S` seconds, or 1.
 fn pause_s() -> Duration {
     let seconds = std::env::var("PAUSE_S").ok().and_then(|s| s.parse().ok());
     Duration::from_secs(seconds.unwrap_or(1))

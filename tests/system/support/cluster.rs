@@ -35,7 +35,7 @@ pub(crate) struct Options {
     pub(crate) replicas: u8,
     pub(crate) partitions: u16,
     pub(crate) durability: &'static str,
-    /// The key `leaders`. By default it is the variable LEADERS, with which the release check repeats some tests.
+    /// The key `leaders`. By default it is the variable LEADERS, with which a test can be repeated for gathered leaders.
     pub(crate) leaders: Option<String>,
     /// The key `implied_tags`, which the file lacks if this is empty.
     pub(crate) implied_tags: &'static [&'static str],

@@ -1,5 +1,5 @@
 //! Compares charges with CPU time. The results depend on the machine and are meaningful only in a release build, so
-//! this is a step of the release check instead of a test.
+//! `scripts/checks/work` runs this instead of a test.
 
 use super::SLICE_STEPS;
 use super::cases::Case;
