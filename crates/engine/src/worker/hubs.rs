@@ -25,9 +25,9 @@ use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use leader_state::LeaderState;
 use ringfort_session::slab::Slab;
+use ringfort_wire::WireError;
 use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, RECEIVERS, Topic, publish_partition};
 use ringfort_wire::settings::EventLetters;
-use ringfort_wire::{WireError, level};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -161,8 +161,6 @@ pub(super) struct HubService {
     /// The current leader term of each partition that this worker leads.
     leader_states: BTreeMap<u16, LeaderState>,
     publishing: publications::Publishing,
-    /// Whether PUBLISH goes only through the last partition, according to this node's map or to a hub.
-    has_one_publish_partition: bool,
     heartbeat_us: u64,
     next_loss_check_us: u64,
 }
@@ -205,7 +203,6 @@ impl HubService {
                 self.listen((hub_key, id), subscribers != 0 && topic.may_receive_events(name), ports);
             }
             HubRequest::Notify { epoch, letters } => {
-                self.has_one_publish_partition |= letters & ONE_PUBLISH_PARTITION != 0;
                 self.follow_letters(epoch, EventLetters(letters & !ONE_PUBLISH_PARTITION), ports);
             }
             HubRequest::Track { .. } | HubRequest::Untrack { .. } | HubRequest::Probe { .. } => {
@@ -239,19 +236,12 @@ impl HubService {
         Ok(())
     }
 
-    /// Adopts the feature level of this node's cluster map, and its setting for keyspace events if that is newer.
+    /// Adopts the setting for keyspace events of this node's cluster map, if that is newer.
     pub(super) fn follow_map(&mut self, ports: &mut PortTable) {
         let Some(map) = &ports.map else { return };
-        self.has_one_publish_partition |= level::PUBLISH_PARTITION <= map.feature_level;
         if self.events.is_older_than(map.epoch) {
             self.follow_letters(map.epoch, EventLetters::of(map), ports);
         }
-    }
-
-    /// The one partition through which a topic's messages go; `None` if they go by their channel's slot.
-    fn only_partition_of(&self, topic: Topic, ports: &PortTable) -> Option<u16> {
-        let map = ports.map.as_ref().filter(|_| self.has_one_publish_partition && topic == Topic::Channel)?;
-        Some(publish_partition(map.partitions))
     }
 
     fn attach(&mut self, route: HubRoute, hub: u64, serial: u64, is_foreign: bool, now_us: u64) {
@@ -353,4 +343,10 @@ impl HubService {
             );
         }
     }
+}
+
+/// The one partition through which a topic's messages go; `None` if they go by their channel's slot.
+fn only_partition_of(topic: Topic, ports: &PortTable) -> Option<u16> {
+    let map = ports.map.as_ref().filter(|_| topic == Topic::Channel)?;
+    Some(publish_partition(map.partitions))
 }

@@ -30,7 +30,7 @@ pub struct ImportStatus {
 impl ImportReports {
     /// The imports whose silence would be a problem.
     pub fn all(&self) -> Vec<ImportStatus> {
-        // Without a folder, an import of 0.4.0 never reports, so silence counts only after a first report.
+        // The silence of an import without a folder counts only after its first report.
         self.0
             .iter()
             .filter(|import| import.id.is_none() || import.reported_lag_ms.is_some())

@@ -7,7 +7,7 @@
 use parking_lot::RwLock;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use ringfort_wire::leads::{LeaderTerm, Leads};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// Lifetime of an announcement, in calls of [`Leaders::age`] (1.5 s).
@@ -36,7 +36,6 @@ struct Known {
     life: u8,
     /// Calls of [`Leaders::age`] since the last one that found a leader.
     leaderless_age: u8,
-    has_replica: bool,
     /// Whether the local replica is still replaying its log after a restart.
     is_replaying: bool,
     /// The leader that the local replica follows.
@@ -107,15 +106,8 @@ impl Leaders {
             // The partition has just split, and its preferred leader is about to lead the children.
             return Some(map.groups.get(usize::from(partition.0))?.wanted_leader());
         }
-        let known = all.get(usize::from(partition.0))?;
-        match known.leader() {
-            Some(node) => map.node(node).map(|node| &node.id),
-            // Older versions send no announcements, so the preferred leader is the best guess.
-            None if map.feature_level < leads::LEVEL && !known.has_replica => {
-                Some(map.groups.get(usize::from(partition.0))?.wanted_leader())
-            }
-            None => None,
-        }
+        let leader = all.get(usize::from(partition.0))?.leader()?;
+        map.node(leader).map(|node| &node.id)
     }
 
     /// The node to which a client is redirected: the partition's leader, unless that is unknown or this node.
@@ -137,7 +129,7 @@ impl Leaders {
             return true;
         };
         match known.latest() {
-            _ if known.is_replaying || map.feature_level < leads::LEVEL => false,
+            _ if known.is_replaying => false,
             // The leader of an earlier term would send the client straight back to its transferee.
             Some((term, node)) => *node == self.own || Some(*term) < own_term || map.node(node).is_none(),
             None => known.leaderless_age < CHANGE_AGE_MAX,
@@ -175,7 +167,7 @@ impl Leaders {
             if leader.is_none() && known.announced <= known.followed {
                 known.life = 0;
             }
-            (known.has_replica, known.followed) = (true, leader);
+            known.followed = leader;
         });
     }
 
@@ -202,7 +194,7 @@ impl Leaders {
 
     /// Records that the local replica was removed.
     pub(super) fn end_replica(&self, partition: PartitionId, splits: u8) {
-        self.update(partition, splits, |known| (known.has_replica, known.followed) = (false, None));
+        self.update(partition, splits, |known| known.followed = None);
     }
 
     /// Expires the announcements of a node that is unreachable.
@@ -294,13 +286,5 @@ mod tests {
             leaders.receive(&said, 0);
             assert_eq!(leaders.of(P, &map), Some(&said.node));
         }
-    }
-
-    #[test]
-    fn the_preferred_leader_is_guessed_only_among_older_versions() {
-        let (leaders, mut map) = leaders();
-        assert_eq!(leaders.of(P, &map), None);
-        map.feature_level = leads::LEVEL - 1;
-        assert_eq!(leaders.of(P, &map), Some(map.groups[1].wanted_leader()));
     }
 }

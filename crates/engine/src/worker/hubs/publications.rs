@@ -3,9 +3,9 @@
 //! A message waits until the leader knows that it still led after the message arrived, like a read. A deposed leader
 //! would not know the newest subscribers.
 
-use super::HubService;
 use super::order::Stamped;
 use super::topics::Subscription;
+use super::{HubService, only_partition_of};
 use crate::worker::ports::PortTable;
 use ringfort_wire::Stamp;
 use ringfort_wire::hub::{HubEvent, HubRequest, NAME_BYTES_MAX, Numbers, REFUSED, Topic};
@@ -192,8 +192,7 @@ impl HubService {
     fn deliver(&mut self, partition: u16, waiting: &QueuedPublication, bytes: &[u8], ports: &mut PortTable) {
         let QueuedPublication { hub_key, number, topic, channel_len, .. } = *waiting;
         let Some(publisher) = self.hubs.attached.get(hub_key).map(|attached| attached.hub) else { return };
-        // Refuse here and not on arrival: no message may go by slot after a hub's `Notify` has been confirmed.
-        if self.only_partition_of(topic, ports).is_some_and(|only| only != partition) {
+        if only_partition_of(topic, ports).is_some_and(|only| only != partition) {
             self.publishing.hubs.clear();
             return self.publishing.answer(hub_key, partition, number, REFUSED);
         }

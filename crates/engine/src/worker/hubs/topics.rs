@@ -1,6 +1,6 @@
 //! The subscription table: which hubs have subscribers for which channels, patterns and key prefixes.
 
-use super::{HubRoute, HubService};
+use super::{HubRoute, HubService, only_partition_of};
 use crate::worker::ports::PortTable;
 use ringfort_resp::Glob;
 use ringfort_ring::slot_of;
@@ -153,7 +153,7 @@ impl HubService {
         ports: &PortTable,
     ) -> (u64, Vec<u8>) {
         let (glob, mut count, mut names) = (Glob::new(pattern), 0, Vec::new());
-        let only_partition = self.only_partition_of(topic, ports);
+        let only_partition = only_partition_of(topic, ports);
         let is_led = |name: &[u8]| {
             let by_slot = || Some(ports.map.as_ref()?.partitions.of(slot_of(name)).0);
             only_partition

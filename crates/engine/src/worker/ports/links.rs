@@ -7,7 +7,6 @@ use bytes::Bytes;
 use ringfort_ring::PartitionId;
 use ringfort_store::REPLY_BYTES_MAX;
 use ringfort_wire::distributed::{HoldReport, WAITING_REQUESTS_MAX};
-use ringfort_wire::level;
 use ringfort_wire::request::{Reply, Status};
 use ringfort_wire::working::{Overdue, Working};
 use std::collections::VecDeque;
@@ -81,33 +80,22 @@ impl PortTable {
         overdue: Option<Overdue>,
         is_killable: bool,
     ) {
+        let working = match overdue {
+            Some(_) if !is_killable => Working::Unkillable(partition),
+            Some(overdue) => Working::Overdue(partition, overdue),
+            None => Working::Partition(partition),
+        };
+        // Report even to a link without requests: a lane that is between two attempts has none here, but its
+        // deadlines must be extended too.
         for link in self.links.keys() {
-            let Some(state) = self.links.get_mut(link) else { continue };
-            let working = match overdue {
-                Some(_) if !is_killable && level::LONG_HOLDS <= state.level => Working::Unkillable(partition),
-                Some(overdue) if level::WORK_REPORTS <= state.level => Working::Overdue(partition, overdue),
-                _ => Working::Partition(partition),
-            };
-            // Report even to a link without requests: a lane that is between two attempts has none here, but its
-            // deadlines must be extended too.
-            let is_wanted =
-                level::WORK_REPORTS <= state.level || state.unanswered != 0 && level::LISTS <= state.level;
-            if is_wanted && state.replies.put_working(working, &self.limits) {
-                self.touched_links.push(link);
-            }
+            self.report(link, working);
         }
     }
 
-    /// Reports to a proxy that its request `id` waits for a slot that a transaction holds.
-    pub(in crate::worker) fn report_waiting(&mut self, link: u64, id: u64) {
-        self.report(link, Working::Request(id));
-    }
-
-    /// Sends a report of held slots. Returns `false` if the link is congested, or its proxy too old.
+    /// Sends a report of held slots. Returns `false` if the link is congested.
     pub(in crate::worker) fn report_holds(&mut self, link: u64, report: &HoldReport) -> bool {
         let Some(state) = self.links.get_mut(link) else { return false };
-        let is_sent = level::LONG_HOLDS <= state.level
-            && state.replies.put_report(&self.limits, |out| report.encode(out));
+        let is_sent = state.replies.put_report(&self.limits, |out| report.encode(out));
         if is_sent {
             state.extra_credit = WAITING_REQUESTS_MAX.min(state.extra_credit + report.waiting.len());
             self.touched_links.push(link);
@@ -115,9 +103,9 @@ impl PortTable {
         is_sent
     }
 
-    /// Sends a report about one request, unless the link is congested. The request's reply follows in any case.
+    /// Sends a report, unless the link is congested. The replies that it concerns follow in any case.
     pub(in crate::worker) fn report(&mut self, link: u64, working: Working) {
-        if let Some(state) = self.links.get_mut(link).filter(|state| level::WORK_REPORTS <= state.level)
+        if let Some(state) = self.links.get_mut(link)
             && state.replies.put_working(working, &self.limits)
         {
             self.touched_links.push(link);
@@ -127,8 +115,7 @@ impl PortTable {
     /// Reports to the proxies which of their requests only wait for other replies to be sent.
     pub(in crate::worker) fn report_sending(&mut self) {
         for link in self.links.keys() {
-            let Some(state) = self.links.get_mut(link).filter(|state| level::WORK_REPORTS <= state.level)
-            else {
+            let Some(state) = self.links.get_mut(link) else {
                 continue;
             };
             for working in state.replies.delayed() {

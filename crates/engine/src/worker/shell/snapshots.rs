@@ -147,7 +147,7 @@ impl Shell {
         let shared = Arc::clone(&self.shared);
         let took = async move { take_bytes(stream.attach()?, body, receive, &shared).await };
         let (stream, receive) = self.transfers.run(took).await?;
-        // The cluster's level may have risen meanwhile, and the link of an older node is not encrypted.
+        // The cluster's level may have risen meanwhile.
         self.shared.admit("the sender", level).map_err(anyhow::Error::msg)?;
         let id = self.core.borrow_mut().snapshot_received(receive)?;
         let mut stream = stream.attach()?;

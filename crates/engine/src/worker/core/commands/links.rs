@@ -142,10 +142,7 @@ impl Core {
     /// one.
     fn open_session(&mut self, id: GroupId, submission: Submission<'_>) {
         let bound = u32::try_from(self.options.limits.reply_room_bytes / 4).unwrap_or(u32::MAX).to_le_bytes();
-        let has_bounds =
-            self.view.map().is_some_and(|map| ringfort_wire::level::REPLY_BOUNDS <= map.feature_level);
-        let body = if has_bounds { &bound[..] } else { &[] };
-        self.submit_write(id, OpKind::OpenSession, Submission { body, ..submission });
+        self.submit_write(id, OpKind::OpenSession, Submission { body: &bound, ..submission });
     }
 
     pub(crate) fn submit_read(
@@ -323,12 +320,7 @@ impl Core {
 /// which some replicas might execute and others not.
 pub(crate) fn level_of(body: &[u8]) -> u16 {
     let Ok(body) = CommandBody::decode(body) else { return u16::MAX };
-    let level = Command::from_u16(body.command).map_or(u16::MAX, |command| command.spec().feature_level);
-    match body.database() {
-        0 => level,
-        1..16 => level.max(ringfort_wire::level::TRANSACTIONS),
-        _ => level.max(ringfort_wire::level::UNSHARDED),
-    }
+    Command::from_u16(body.command).map_or(u16::MAX, |command| command.spec().feature_level)
 }
 
 #[cfg(test)]
@@ -336,16 +328,6 @@ mod tests {
     use super::*;
     use ringfort_resp::Protocol;
     use ringfort_wire::FEATURE_LEVEL;
-
-    #[test]
-    fn another_database_needs_its_level() {
-        let mut body = Vec::new();
-        CommandBody::encode(&mut body, Command::Incr as u16, Protocol::Resp2, [b"k"].iter());
-        CommandBody::mark_database(&mut body, 1);
-        assert_eq!(level_of(&body), ringfort_wire::level::TRANSACTIONS);
-        CommandBody::mark_database(&mut body, 16);
-        assert_eq!(level_of(&body), ringfort_wire::level::BOUNDS);
-    }
 
     #[test]
     fn no_level_is_enough_for_a_command_that_is_not_known() {

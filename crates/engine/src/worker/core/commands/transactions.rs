@@ -1,7 +1,6 @@
 //! Passes the unlogged steps of distributed transactions to their groups, and connects the groups'
 //! [finishers](crate::shard::transactions::finisher) to other partitions through the worker's forwarder.
 
-use super::links::LEVEL_TOO_LOW;
 use crate::clock::Now;
 use crate::shard::{Origin, Ports as _, Submission};
 use crate::worker::core::Core;
@@ -9,7 +8,8 @@ use ringfort_resp::Command;
 use ringfort_session::Host as _;
 use ringfort_wire::distributed::{Announcement, Step, step_of};
 use ringfort_wire::request::Status;
-use ringfort_wire::{GroupId, WireError, level};
+use ringfort_wire::working::Working;
+use ringfort_wire::{GroupId, WireError};
 
 impl Core {
     /// Handles a step that a proxy has sent as a read.
@@ -35,9 +35,7 @@ impl Core {
             return Ok(());
         }
         let Step::Try { exec, .. } = step else { return Err(WireError::Malformed("step of a transaction")) };
-        if self.view.map().is_none_or(|map| map.feature_level < level::DISTRIBUTED) {
-            self.ports.reply(origin, Status::Refused(LEVEL_TOO_LOW));
-        } else if let Some(is_after_queued) = self.provide_functions(id, origin, exec) {
+        if let Some(is_after_queued) = self.provide_functions(id, origin, exec) {
             match self.groups.get_mut(id.0) {
                 Some(group) => group.queue_try(origin, &step, is_after_queued, &mut self.ports),
                 None => self.ports.reply(origin, Status::NotHere(self.shared.epoch())),
@@ -76,7 +74,7 @@ impl Core {
                     && !links.contains(&link)
                 {
                     links.push(link);
-                    self.ports.report_waiting(link, id);
+                    self.ports.report(link, Working::Request(id));
                 }
             }
         }

@@ -9,7 +9,7 @@ use crate::shard::Group;
 use crate::worker::hubs::{HubRoute, HubService, WorkerLog};
 use ringfort_ring::PartitionId;
 use ringfort_wire::hub::HubRequest;
-use ringfort_wire::{GroupId, WireError, level};
+use ringfort_wire::{GroupId, WireError};
 
 fn group_of(partition: u16) -> u16 {
     GroupId::of(PartitionId(partition)).0
@@ -75,9 +75,7 @@ impl Core {
         let splits = self.splits();
         let Some(hub_service) = &mut self.hub_service else { return };
         // The children of a sealed partition may already serve. A new leader may have a seal among its unapplied entries.
-        let can_split = self.ports.map.as_ref().is_some_and(|map| map.feature_level >= level::SPLITS);
-        let may_be_sealed =
-            |group: &Group| group.is_sealed() || can_split && !group.raft().is_own_term_applied();
+        let may_be_sealed = |group: &Group| group.is_sealed() || !group.raft().is_own_term_applied();
         let proven = |partition, leader_term| {
             let group =
                 self.groups.get(group_of(partition)).filter(|group| group.leader_term() == Some(leader_term));

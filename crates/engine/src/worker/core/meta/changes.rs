@@ -32,14 +32,9 @@ impl Core {
         }
     }
 
-    /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows, and
-    /// to change the durability at a level whose nodes would not follow.
+    /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows.
     fn check_level(&self, write: MetaChange) -> Result<MetaChange, String> {
         let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
-        let is_durability = matches!(&write, MetaChange::Durability(_));
-        if leads && is_durability && self.shared.level() < level::DURABILITY_CHANGES {
-            return Err("ERR run `ringfort upgrade --finish` before you change the durability".to_owned());
-        }
         let (&MetaChange::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
         if !leads || level <= map.feature_level {
             return Ok(write);

@@ -13,8 +13,9 @@ use crate::worker::core::WorkerOptions;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::ports::PortTable;
 use crate::worker::totals::Totals;
+use ringfort_resp::level;
 use ringfort_session::transaction_stats::PartitionStats;
-use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::request::DATABASES;
 use ringfort_wire::worker_stats::{WorkerReport, WorkerStats};
 
@@ -109,15 +110,12 @@ impl Announcements {
         let (node, worker) = (options.node.clone(), options.worker);
         let leads = Leads { node, worker, workers: shared.workers, leader_terms: led };
         shared.leaders.receive(&leads, splits);
-        if options.limits.feature_level < leads::LEVEL {
-            return;
-        }
         let mut frame = Vec::new();
         leads.encode(splits, &mut frame);
         let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.leader_terms.is_empty() {
-            ports.peers.send_to_nodes(leads::LEVEL, &frame);
+            ports.peers.send_to_nodes(level::OLDEST_SERVED, &frame);
         }
         if is_changed {
             self.frame = frame;
@@ -131,10 +129,7 @@ impl Announcements {
     pub(crate) fn send_to_proxies(&mut self, ports: &mut PortTable, options: &WorkerOptions) {
         let limits = &options.limits;
         self.stale_links.retain(|&id| {
-            let link = ports.links.get_mut(id);
-            let Some(link) = link.filter(|link| leads::LEVEL <= link.level.min(limits.feature_level)) else {
-                return false;
-            };
+            let Some(link) = ports.links.get_mut(id) else { return false };
             let has_room = link.replies.room(limits) != 0;
             if has_room {
                 link.replies.put_frames(|out| {

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::shard::invariants::{CheckResult, synced_under_fsync};
-use ringfort_wire::level;
 use ringfort_wire::map::DurabilityStep;
 use std::sync::Arc;
 
@@ -17,8 +16,8 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn new(fsync: bool, feature_level: u16) -> Self {
-        let mut map = ClusterMap { fsync, feature_level, ..sample_map() };
+    fn new(fsync: bool) -> Self {
+        let mut map = ClusterMap { fsync, ..sample_map() };
         map.partitions = ringfort_ring::PartitionCount::new(16).unwrap();
         map.groups.truncate(16);
         let disks: [MemDisk; 3] = std::array::from_fn(|_| MemDisk::new());
@@ -100,7 +99,7 @@ impl Nodes {
 
 #[test]
 fn a_node_waits_for_syncs_until_it_has_stored_the_change_to_buffered() {
-    let mut nodes = Nodes::new(true, level::BOUNDS);
+    let mut nodes = Nodes::new(true);
     assert!(matches!(nodes.request(false), MetaAnswer::Done(_)));
     assert!(!nodes.cluster.nodes[2].shared.map().unwrap().fsync);
     nodes.write_with_stalled_disk();
@@ -114,7 +113,7 @@ fn a_node_waits_for_syncs_until_it_has_stored_the_change_to_buffered() {
 
 #[test]
 fn fsync_is_promised_only_once_every_node_has_stored_the_request_and_synced() {
-    let mut nodes = Nodes::new(false, level::BOUNDS);
+    let mut nodes = Nodes::new(false);
     nodes.write_with_stalled_disk();
     nodes.request(true);
     nodes.poll_map();
@@ -132,9 +131,8 @@ fn fsync_is_promised_only_once_every_node_has_stored_the_request_and_synced() {
 }
 
 #[test]
-fn an_old_feature_level_refuses_the_change_and_no_client_reports_for_a_node() {
-    let mut nodes = Nodes::new(false, level::SCRIPTS);
-    assert!(matches!(nodes.request(true), MetaAnswer::Refused(error) if error.contains("upgrade --finish")));
+fn no_client_reports_for_a_node() {
+    let mut nodes = Nodes::new(false);
     let report = DurabilityStep::Synced { node: NodeId("n2".into()), epoch: 1 };
     assert!(matches!(nodes.submit(&report), MetaAnswer::Refused(_)));
     assert_eq!(nodes.map().epoch, 1);

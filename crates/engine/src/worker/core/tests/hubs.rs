@@ -3,9 +3,9 @@
 mod blocking;
 
 use super::*;
+use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, REFUSED, Topic};
-use ringfort_wire::{frame, level};
+use ringfort_wire::hub::{HubEvent, HubRequest, REFUSED, Topic};
 
 const SUBSCRIBE: HubRequest<'static> =
     HubRequest::Subscribe { id: 1, topic: Topic::Shard, subscribers: 3, name: b"c" };
@@ -19,11 +19,7 @@ struct HubLinks {
 
 impl HubLinks {
     fn new() -> Self {
-        Self::at_level(FEATURE_LEVEL)
-    }
-
-    fn at_level(feature_level: u16) -> Self {
-        let mut cluster = Cluster::new(&ClusterMap { feature_level, ..sample_map() }, 1_000_000);
+        let mut cluster = Cluster::new(&sample_map(), 1_000_000);
         cluster.run(200_000, |_| false);
         let mut hubs = Self { cluster, publisher: 0, subscriber: 0 };
         (hubs.publisher, hubs.subscriber) = (hubs.attach(1, 5), hubs.attach(2, 5));
@@ -115,23 +111,13 @@ fn a_leader_publishes_when_it_knows_that_it_leads_and_answers_afterwards() {
 }
 
 #[test]
-fn a_leader_stops_publishing_by_slot_when_its_map_or_a_hub_reports_the_level() {
-    let table = [
-        (level::SCRIPTS, 0, ["message", "1 at 1 hubs"]),
-        (level::SCRIPTS, ONE_PUBLISH_PARTITION, ["", "refused"]),
-        (level::BOUNDS, 0, ["", "refused"]),
-    ];
-    for (feature_level, letters, expected) in table {
-        let mut hubs = HubLinks::at_level(feature_level);
-        let subscribe = HubRequest::Subscribe { id: 2, topic: Topic::Channel, subscribers: 1, name: b"c" };
-        hubs.send(hubs.subscriber, subscribe);
-        // Without a lease the message waits, so the hub's report arrives between its arrival and its delivery.
-        hubs.cluster.run(400_000, |_| false);
-        hubs.publish_to(Topic::Channel, b"by slot");
-        hubs.send(hubs.subscriber, HubRequest::Notify { epoch: 0, letters });
-        hubs.run();
-        assert_eq!(hubs.read_both(), expected, "level {feature_level}, letters {letters}");
-    }
+fn only_the_last_partition_publishes_to_plain_channels() {
+    let mut hubs = HubLinks::new();
+    let subscribe = HubRequest::Subscribe { id: 2, topic: Topic::Channel, subscribers: 1, name: b"c" };
+    hubs.send(hubs.subscriber, subscribe);
+    hubs.publish_to(Topic::Channel, b"by slot");
+    hubs.run();
+    assert_eq!(hubs.read_both(), ["", "refused"]);
 }
 
 #[test]

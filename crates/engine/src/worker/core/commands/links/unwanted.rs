@@ -7,7 +7,6 @@
 use crate::shard::{Origin, Ports as _};
 use crate::worker::core::Core;
 use ringfort_session::TOO_MANY_LARGE;
-use ringfort_wire::level;
 use ringfort_wire::request::{Status, connection_of};
 
 impl Core {
@@ -24,10 +23,6 @@ impl Core {
         let (Some(state), Some(connection)) = (self.ports.links.get_mut(link), connection_of(id)) else {
             return;
         };
-        // An older proxy would pass the refusal on to its client.
-        if state.level < level::DEFERRED_READS {
-            return;
-        }
         let (groups, refusal) =
             (state.replies.delayed_groups_of(connection), Status::Refused(TOO_MANY_LARGE));
         for id in state.replies.take_parked_large_of(connection) {

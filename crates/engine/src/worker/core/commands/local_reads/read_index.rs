@@ -17,9 +17,9 @@ use crate::worker::ports::{PortTable, worker_of};
 use ringfort_ring::NodeId;
 use ringfort_session::random::Random;
 use ringfort_store::{DATABASES, Name, PrefetchStage, Store};
+use ringfort_wire::GroupId;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::read_index::{ReadIndex, ReadIndexRequest, put_use};
-use ringfort_wire::{GroupId, level};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 
@@ -139,8 +139,7 @@ impl Requests {
             self.groups.resize(at + 1, Followed::default());
         }
         let last_read_us = std::mem::replace(&mut self.groups[at].last_read_us, now_us);
-        let has_level = ports.map.as_ref().is_some_and(|map| level::FOLLOWER_READS <= map.feature_level);
-        if !has_level || last_read_us + UNUSED_US < now_us || group.is_replaying() {
+        if last_read_us + UNUSED_US < now_us || group.is_replaying() {
             return false;
         }
         let Some(index) = self.find_leader(group, ports) else { return false };

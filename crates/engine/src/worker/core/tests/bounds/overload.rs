@@ -257,11 +257,10 @@ fn parked_reads_keep_their_order_while_the_lease_is_renewed() {
     assert_eq!(leader.replies.iter().map(|(id, _)| *id).collect::<Vec<_>>(), ids);
 }
 
-/// The sorted replies to two connections that each read three large values in two partitions, if a proxy of this level
-/// cancels the first reply.
-fn replies_after_a_cancellation(level: u16) -> Vec<String> {
+/// Two connections each read three large values in two partitions, and the proxy cancels the first reply.
+#[test]
+fn a_cancelled_reply_ends_the_reads_behind_it() {
     let (mut leader, mut cancellation) = (Leader::new(&sample_map()), Vec::new());
-    leader.link = leader.node().link_open(level);
     let keys = leader.led_keys();
     keys[..2].iter().for_each(|key| leader.set(&[key, &"v".repeat(100_000)]));
     for connection in 1..=2 {
@@ -279,12 +278,6 @@ fn replies_after_a_cancellation(level: u16) -> Vec<String> {
     }
     assert_eq!(leader.node().ports.links.get(link).unwrap().unanswered, 0);
     leader.replies.sort();
-    leader.replies.into_iter().map(|(_, reply)| reply).collect()
-}
-
-#[test]
-fn a_cancelled_reply_ends_the_reads_behind_it_if_the_proxy_can_repeat_them() {
-    let level = ringfort_wire::level::DEFERRED_READS;
-    assert_eq!(replies_after_a_cancellation(level), [&["refused"; 5][..], &["large"; 6]].concat());
-    assert_eq!(replies_after_a_cancellation(level - 1), ["large"; 11]);
+    let replies: Vec<_> = leader.replies.into_iter().map(|(_, reply)| reply).collect();
+    assert_eq!(replies, [&["refused"; 5][..], &["large"; 6]].concat());
 }
