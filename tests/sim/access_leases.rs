@@ -3,8 +3,8 @@
 //! The leases run in the shells, beside the workers of the [world](crate::world). So their cores get a small world of their
 //! own, in which a change is an epoch that reaches each node by chance.
 
+use crate::laws::answered_change_holds;
 use ringfort_cluster::samples::{five_nodes, sample_map};
-use ringfort_engine::shard::invariants::answered_change_holds;
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{
     AccessLease, AccessReport, Grant, Grants, LEASE_US, LeaseRequest, RENEW_US, holds_everywhere,

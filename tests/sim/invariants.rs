@@ -1,4 +1,4 @@
-//! Checks the invariants of [`ringfort_engine::shard::invariants`] during a run, and keeps the earlier state that they compare
+//! Checks the invariants of [`crate::laws`] during a run, and keeps the earlier state that they compare
 //! against.
 //!
 //! [`Invariants::check`] runs after every turn, on the replicas of the worker that took it.
@@ -9,8 +9,8 @@ mod replies;
 pub(crate) use disk::recover;
 
 use crate::distributed::logs::Logs;
+use crate::laws::{self, Committed, View};
 use crate::order::PrimaryOrder;
-use ringfort_engine::shard::invariants::{self as laws, Committed, View};
 use ringfort_engine::shard::membership::{Change, Membership};
 use ringfort_engine::shard::raft::ENTRY_CHANGE;
 use ringfort_engine::shard::{Group, Machine};

@@ -12,7 +12,7 @@
 //! at the end. In *liveness mode* (the test `liveness`), only a majority is healed, and every client must still be
 //! served. The network misbehaves only in ways that TCP allows ([`net`]).
 //!
-//! A run checks Raft's safety properties ([`invariants`]), that the clients' histories are linearizable ([`check`]),
+//! A run checks Raft's safety properties ([`laws`]), that the clients' histories are linearizable ([`check`]),
 //! that replicas are equal, and that the cluster serves again soon after the last fault.
 #![expect(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr, reason = "a test")]
 
@@ -24,6 +24,7 @@ mod damage;
 mod distributed;
 mod history;
 mod invariants;
+mod laws;
 mod net;
 mod node;
 mod options;

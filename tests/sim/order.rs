@@ -1,8 +1,8 @@
 //! Follows what the leaders of one group propose, and checks ZAB's primary order as their entries are committed.
 
+use crate::laws::{self, CheckResult, Proposal, View};
 use ringfort_engine::log::LogEntry;
 use ringfort_engine::shard::Group;
-use ringfort_engine::shard::invariants::{self as laws, CheckResult, Proposal, View};
 use ringfort_engine::shard::raft::ENTRY_NORMAL;
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;

@@ -6,10 +6,10 @@
 
 use crate::client::classify_reply;
 use crate::history::{Answer, Key, Outcome, Request};
+use crate::laws;
 use crate::options::Options;
 use crate::unsharded;
 use crate::world::scripts;
-use ringfort_engine::shard::invariants as laws;
 use ringfort_resp::reply::Value;
 use ringfort_testing::Rng;
 

@@ -16,4 +16,16 @@ pub mod segments;
 pub mod shard;
 pub mod worker;
 
+// The unit tests check the simulator's laws too. The laws name this crate as the simulator does.
+#[cfg(test)]
+extern crate self as ringfort_engine;
+#[cfg(test)]
+#[path = "../../../tests/sim/laws/mod.rs"]
+#[expect(
+    clippy::allow_attributes,
+    reason = "the compiler never sees an expectation of dead code fulfilled here"
+)]
+#[allow(dead_code, unused_imports, reason = "only the simulator checks all laws")]
+mod laws;
+
 pub use platform::{memory_file, preallocate};

@@ -2,7 +2,7 @@
 //! which fixes the order of all observed operations. That order must agree with real time.
 
 use super::{NEVER, Span};
-use ringfort_engine::shard::invariants as laws;
+use crate::laws;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The history of a value that starts empty and grows by one with each addition.

@@ -5,10 +5,10 @@
 
 mod source;
 
+use crate::laws;
 use anyhow::{Result, ensure};
 use ringfort_engine::replication::Info;
 use ringfort_engine::replication::cut_over::*;
-use ringfort_engine::shard::invariants as laws;
 use ringfort_testing::Rng;
 use source::{ADDRESSES, ReplicaSet, Server};
 use std::collections::BTreeMap;

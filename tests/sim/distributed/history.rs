@@ -5,7 +5,7 @@ use super::moments::Expiries;
 use super::moves::{Elements, NO_SUCH_KEY, View};
 use super::request::{ACCOUNTS, Action, List, Request, Role};
 use crate::client::classify_reply;
-use ringfort_engine::shard::invariants as laws;
+use crate::laws;
 use ringfort_loadgen::serial::{self, Operation, Outcome, Step};
 use ringfort_resp::reply::Value;
 use std::collections::{BTreeMap, BTreeSet};

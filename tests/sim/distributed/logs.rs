@@ -6,9 +6,9 @@
 
 mod splits;
 
+use crate::laws;
 use ringfort_engine::shard::backup::StoredCut;
-use ringfort_engine::shard::invariants::{self as laws, HoldView};
-use ringfort_engine::shard::machine::{PartitionMachine, Turns};
+use ringfort_engine::shard::machine::{HoldView, PartitionMachine, Turns};
 use ringfort_resp::Command;
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
@@ -400,7 +400,8 @@ impl Partition {
             let Some(granted_ms) = hold.granted_ms else { continue };
             // A hold does not cover the unsharded databases, but the digest of their slots does.
             let may_change = |slot| unsharded.contains(&slot) || self.may_expire(slot, granted_ms, ops);
-            let slots: Vec<_> = hold.slots.iter().copied().filter(|slot| !may_change(*slot)).collect();
+            let slots: Vec<_> =
+                laws::held_slots(&hold).into_iter().filter(|slot| !may_change(*slot)).collect();
             let digest = self.digest_of(&hold, &slots);
             resting.push((hold, digest, slots));
         }
@@ -417,7 +418,7 @@ impl Partition {
                 break;
             }
         }
-        (self.index, self.holds) = (index, HoldView::all(&self.machine));
+        (self.index, self.holds) = (index, self.machine.holds());
         self.held_at.extend((!self.holds.is_empty()).then_some(index));
         for (hold, before, slots) in resting.iter().filter(|(hold, ..)| self.holds.contains(hold)) {
             laws::held_slots_rest(hold, *before, self.digest_of(hold, slots))?;
@@ -462,7 +463,7 @@ impl Partition {
     fn has_shared_slot(&self) -> bool {
         let granted = self.holds.iter().filter(|hold| hold.granted_ms.is_some());
         let mut slots = BTreeSet::new();
-        granted.flat_map(|hold| &hold.slots).any(|slot| !slots.insert(slot))
+        granted.flat_map(laws::held_slots).any(|slot| !slots.insert(slot))
     }
 
     fn digest_of(&self, hold: &HoldView, slots: &[u16]) -> u64 {

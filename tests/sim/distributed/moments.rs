@@ -5,7 +5,7 @@
 
 use super::TAGS;
 use super::request::Action;
-use ringfort_engine::shard::invariants::{CheckResult, nothing_returns, one_moment};
+use crate::laws::{CheckResult, nothing_returns, one_moment};
 use ringfort_resp::reply::Value;
 use ringfort_testing::Rng;
 use std::collections::BTreeMap;

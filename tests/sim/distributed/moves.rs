@@ -5,7 +5,7 @@
 
 use super::history::{number, numbers};
 use super::{TAGS, Tags};
-use ringfort_engine::shard::invariants as laws;
+use crate::laws;
 use ringfort_resp::reply::Value;
 use ringfort_testing::Rng;
 use std::collections::BTreeMap;

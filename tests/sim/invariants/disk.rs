@@ -1,9 +1,10 @@
 //! Checks that a replica's votes and acknowledgements would survive a crash.
 
 use super::Invariants;
+use crate::laws;
 use ringfort_engine::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored_id};
-use ringfort_engine::shard::invariants as laws;
 use ringfort_engine::shard::raft::Message;
+use ringfort_engine::shard::raft::Promise;
 use ringfort_engine::worker::Core;
 use ringfort_wire::frame::{self, Reader};
 use ringfort_wire::hello::Channel;
@@ -58,7 +59,7 @@ impl Invariants {
                 let found = image
                     .get(&stored_id(id, core.splits()))
                     .ok_or_else(|| format!("group {id} is not on disk at all"))?;
-                laws::kept_promise(&laws::Promise { index_term, ..promise }, found)
+                laws::kept_promise(&Promise { index_term, ..promise }, found)
                     .map_err(|v| format!("group {id}: {v}"))?;
             }
         }

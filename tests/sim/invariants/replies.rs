@@ -1,7 +1,7 @@
 //! Matches the requests of proxies with their replies, and checks that the reply to a write never changes.
 
 use super::Invariants;
-use ringfort_engine::shard::invariants as laws;
+use crate::laws;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::{Request, RequestKind, Status};
 use ringfort_wire::{FrameKind, GroupId, Reply, frame};

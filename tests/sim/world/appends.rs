@@ -4,9 +4,9 @@
 
 use super::World;
 use crate::invariants::recover;
+use crate::laws::written_before_acknowledged;
 use crate::options::SECOND;
 use ringfort_engine::log::{AppendThread, stored_id};
-use ringfort_engine::shard::invariants::written_before_acknowledged;
 use ringfort_testing::Rng;
 use std::sync::{Arc, Mutex};
 

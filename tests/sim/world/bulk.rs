@@ -3,9 +3,9 @@
 use super::local_clients::LocalClient;
 use super::network::peers_conn;
 use super::{Event, World};
+use crate::laws::{steady_terms, within_window};
 use crate::node::Node;
 use crate::options::SECOND;
-use ringfort_engine::shard::invariants::{steady_terms, within_window};
 use ringfort_engine::worker::core::largest_window;
 use ringfort_resp::reply::Value;
 use ringfort_wire::frame;

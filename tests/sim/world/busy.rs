@@ -1,7 +1,8 @@
 //! Checks the replies BUSY. A script passes `busy-reply-threshold` only in a few runs, when a fault holds it up.
 
 use super::World;
-use ringfort_engine::shard::invariants::{busy_behind_a_script, has_overdue_script};
+use crate::laws::busy_behind_a_script;
+use ringfort_engine::shard::Group;
 use ringfort_resp::Value;
 
 /// The BUSY replies that are not checked yet, as the times at which their requests were sent.
@@ -29,7 +30,11 @@ impl World {
             true => vec![&self.nodes[node].workers[worker]],
             false => self.nodes.iter().flat_map(|node| &node.workers).collect(),
         };
-        if workers.iter().flat_map(|worker| &worker.core).any(|core| core.groups().any(has_overdue_script)) {
+        if workers
+            .iter()
+            .flat_map(|worker| &worker.core)
+            .any(|core| core.groups().any(Group::has_overdue_script))
+        {
             self.scripts.overdue_us = Some(self.now);
         }
         let check = |sent_us| busy_behind_a_script(sent_us, self.scripts.overdue_us);

@@ -4,12 +4,10 @@
 //! returns is checked in every seed, by `check/ephemeral.rs`.
 
 use super::{Event, World};
+use crate::laws::{CheckResult, View, no_early_expiry, right_time, wrong_clock_leads_nothing};
 use crate::node::Clocks;
 use crate::options::{FaultMix, Options, SECOND, WRONG_CLOCKS_BIT};
 use ringfort_engine::clock::Trust;
-use ringfort_engine::shard::invariants::{
-    CheckResult, View, no_early_expiry, right_time, wrong_clock_leads_nothing,
-};
 use ringfort_wire::GroupId;
 
 const STEP_US: u64 = SECOND / 20;

@@ -7,11 +7,11 @@
 use super::{Event, World};
 use crate::distributed;
 use crate::invariants::recover;
+use crate::laws::synced_under_fsync;
 use crate::node::Death;
 use crate::options::SECOND;
 use crate::transaction::Pair;
 use ringfort_engine::log::stored_id;
-use ringfort_engine::shard::invariants::synced_under_fsync;
 use ringfort_wire::MetaChange;
 use ringfort_wire::map::DurabilityStep;
 

@@ -19,13 +19,13 @@ mod reader;
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
+use crate::laws::known_history;
 use crate::node::{Clocks, Death};
 use crate::options::{Options, SECOND};
 use losses::Losses;
 use reader::{Contents, DATABASE, Reader};
 use ringfort_engine::feed::{Backlog, Batch, Checkpoint, Dialect, Feed, QUEUED_BYTES_MAX, Server, WAIT_MS};
 use ringfort_engine::log::MemDisk;
-use ringfort_engine::shard::invariants::known_history;
 use ringfort_resp::{Value, write_command};
 use ringfort_testing::Rng;
 use ringfort_wire::ClusterMap;

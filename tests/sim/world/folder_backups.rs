@@ -3,9 +3,9 @@
 //! The node may be behind, or a deposed leader with entries that are never committed.
 
 use super::World;
+use crate::laws;
 use ringfort_engine::log::LastStop;
 use ringfort_engine::shard::backup::{LogPlace, StoredLog, StoredPartitions, StoredReplica};
-use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::GroupId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

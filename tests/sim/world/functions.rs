@@ -5,7 +5,7 @@
 use super::{World, scripts};
 use crate::client::Via;
 use crate::history::Request;
-use ringfort_engine::shard::invariants as laws;
+use crate::laws;
 use ringfort_resp::commands;
 use ringfort_session::functions::{examine, named};
 use ringfort_wire::functions::{Action, Change};

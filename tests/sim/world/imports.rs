@@ -9,8 +9,8 @@
 
 use super::local_clients::LocalClient;
 use super::{Event, World, restores};
+use crate::laws::{changed_by_import_alone, keeps_its_databases};
 use crate::options::{Options, has_memory_limit};
-use ringfort_engine::shard::invariants::{changed_by_import_alone, keeps_its_databases};
 use ringfort_resp::reply::Value;
 use ringfort_wire::MetaChange;
 use ringfort_wire::following::{Change, Completed};

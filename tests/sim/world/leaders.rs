@@ -4,10 +4,10 @@
 //! killed for good, and they must do so again.
 
 use super::{Event, World};
+use crate::laws::{lowest_tier_leads, transfers_end};
 use crate::node::Death;
 use crate::options::SECOND;
 use ringfort_engine::shard::Group;
-use ringfort_engine::shard::invariants::{lowest_tier_leads, transfers_end};
 use ringfort_wire::map::MapNode;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 

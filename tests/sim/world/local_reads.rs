@@ -5,7 +5,7 @@
 //! reads are declined.
 
 use super::World;
-use ringfort_engine::shard::invariants::current_read;
+use crate::laws::current_read;
 use ringfort_engine::worker::Core;
 use ringfort_proxy::LocalReplicas;
 use ringfort_resp::{Command, ReplyWriter};

@@ -6,8 +6,8 @@
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
+use crate::laws::{TokenUse, growing_token};
 use crate::options::has_memory_limit;
-use ringfort_engine::shard::invariants::{TokenUse, growing_token};
 use ringfort_resp::reply::Value;
 
 /// The first seed that runs this workload, and the distance to the next. The default seeds of other tests are lower.

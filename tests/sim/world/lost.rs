@@ -7,13 +7,13 @@ use super::{Event, World, accepted, caches, channels, imports, locks, pipelines,
 use crate::check::{NEVER, Span};
 use crate::client::Via;
 use crate::history::{Answer, Key, Outcome, Request};
+use crate::laws::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
 use crate::node::Death;
 use crate::options::{FaultMix, LOST_BIT, Options, SECOND};
 use crate::{distributed, settings, transaction, unsharded};
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::log::{LastStop, MemDisk};
 use ringfort_engine::shard::Machine;
-use ringfort_engine::shard::invariants::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
 use ringfort_loadgen::linear::Op;
 use ringfort_testing::Rng;
 use ringfort_wire::map::LeaseStep;

@@ -9,9 +9,9 @@
 //! gains meanwhile is tolerated until it is within its budget again.
 
 use super::World;
+use crate::laws;
 use crate::net::Use;
 use ringfort_engine::shard::Group;
-use ringfort_engine::shard::invariants as laws;
 use ringfort_engine::worker::worker_of;
 use ringfort_wire::{GroupId, budget};
 use std::collections::{BTreeMap, BTreeSet};

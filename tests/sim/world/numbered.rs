@@ -7,8 +7,8 @@
 
 use super::World;
 use super::local_clients::LocalClient;
+use crate::laws::{commit_order, no_unnoticed_loss};
 use crate::options::SECOND;
-use ringfort_engine::shard::invariants::{commit_order, no_unnoticed_loss};
 use ringfort_resp::reply::Value;
 use ringfort_wire::level::MESSAGE_GAPS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -6,11 +6,11 @@
 use super::{Event, World};
 use crate::damage::last_write;
 use crate::invariants::recover;
+use crate::laws::{no_forgotten_replica, own_folder};
 use crate::node::{Death, Node};
 use crate::options::{FaultMix, Options, SECOND};
 use ringfort_cluster::folders::{FolderState, Progress, RepairStep, Survey, shares_an_address};
 use ringfort_engine::log::MemDisk;
-use ringfort_engine::shard::invariants::{no_forgotten_replica, own_folder};
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
 

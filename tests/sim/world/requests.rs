@@ -1,8 +1,8 @@
 //! Checks that nodes answer every request of a proxy or a hub.
 
 use super::World;
+use crate::laws::answered_request;
 use crate::net::Use;
-use ringfort_engine::shard::invariants::answered_request;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{FrameKind, Reply, Request, frame};

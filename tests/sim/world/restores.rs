@@ -4,7 +4,7 @@
 //! The requests are a part of the [import's workload](super::imports).
 
 use super::World;
-use ringfort_engine::shard::invariants::whole_restore;
+use crate::laws::whole_restore;
 use ringfort_engine::shard::{Group, Machine};
 use ringfort_resp::reply::Value;
 use ringfort_wire::GroupId;

@@ -4,8 +4,8 @@
 use super::World;
 use crate::client::{Via, classify_reply};
 use crate::history::{Key, Outcome, Request};
+use crate::laws;
 use crate::options::{SECOND, has_memory_limit};
-use ringfort_engine::shard::invariants as laws;
 use ringfort_lua::Sha;
 use ringfort_resp::{Value, commands, write_command};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,11 +4,9 @@
 //! cause transfers at any moment.
 
 use super::{Event, World};
+use crate::laws::{few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing};
 use crate::node::Death;
 use crate::options::{Options, SECOND, SLOW_NODES_BIT};
-use ringfort_engine::shard::invariants::{
-    few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing,
-};
 use ringfort_engine::shard::raft::Message;
 use ringfort_engine::worker::Core;
 use ringfort_wire::{FrameKind, GroupId};

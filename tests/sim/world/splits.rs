@@ -5,10 +5,10 @@
 
 use super::{Event, World};
 use crate::invariants::recover;
+use crate::laws::{durable_child, split_ends};
 use crate::node::Node;
 use crate::options::{Fault, Options, SECOND};
 use ringfort_engine::log::{Disk as _, MemDisk, parse_stored_id, stored_id};
-use ringfort_engine::shard::invariants::{durable_child, split_ends};
 use ringfort_ring::PartitionCount;
 use ringfort_testing::Rng;
 use ringfort_wire::map::split::{SplitStep, parent_of};

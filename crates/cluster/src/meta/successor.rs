@@ -70,6 +70,18 @@ pub fn first_map(
     Some(map)
 }
 
+/// Whether `new`, the first map of a successor, shares no id, data folder or running group with the lost nodes.
+/// Otherwise a lost node that returns could take part in the new cluster, or a group could go on with its old voters.
+pub fn is_separate(old: &ClusterMap, new: &ClusterMap, survivors: &BTreeSet<NodeId>) -> bool {
+    new.cluster_id != old.cluster_id
+        && succession::replaces(new, old)
+        && new.nodes.iter().all(|node| node.store_id == 0 || survivors.contains(&node.id))
+        && new.all_groups().zip(old.all_groups()).all(|((_, group), (_, before))| {
+            (succession::is_stopped(group) || group.incarnation > before.incarnation)
+                && group.peers().all(|seat| survivors.contains(&seat.node))
+        })
+}
+
 /// The replicas of a group whose logs the survivors have.
 fn surviving_seats<'a>(
     group: &'a MapGroup,

@@ -73,7 +73,7 @@ struct IgnoredLeader {
 
 impl Group {
     /// Whether another replica has ever contradicted this one.
-    pub(crate) fn was_contradicted(&self) -> bool {
+    pub fn was_contradicted(&self) -> bool {
         self.divergence.was_contradicted
     }
 

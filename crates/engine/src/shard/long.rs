@@ -109,7 +109,12 @@ impl Long {
 impl Group {
     /// Whether an entry is partly applied, or a `Try` is not yet undone. The state must not be observed meanwhile.
     pub fn is_busy(&self) -> bool {
-        self.long.turns.is_stopped() || self.is_trying()
+        self.is_inside_entry() || self.is_trying()
+    }
+
+    /// Whether an entry is partly applied.
+    pub fn is_inside_entry(&self) -> bool {
+        self.long.turns.is_stopped()
     }
 
     /// Whether an entry that is committed now must wait.

@@ -28,11 +28,11 @@ mod unconfirmed_runs;
 mod undo;
 mod units;
 
+pub use distributed::HoldView;
 pub use prefetch::fetch_records;
 pub(crate) use prefetch::{has_further_keys, prefetch_further_keys, prefetch_keys};
 pub use read::ReadOutcome;
-pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
-pub use sessions::SessionBytes;
+pub use sessions::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 pub use snapshot::MachineRestorer;
 pub(super) use split::SealStep;
 pub(super) use transaction::{LongTry, TryRequest};
@@ -314,7 +314,7 @@ impl PartitionMachine {
     }
 
     /// The clock that measures how long sessions are idle: log time without its jumps.
-    pub(crate) fn idle_clock_ms(&self) -> u64 {
+    pub fn idle_clock_ms(&self) -> u64 {
         self.log_time_ms.wrapping_sub(self.clock_jumps_ms)
     }
 

@@ -120,6 +120,25 @@ impl Membership {
         !self.outgoing.is_empty()
     }
 
+    /// Whether `change`, made from the map of `epoch`, may follow this membership. Changes happen one at a time, and
+    /// never come from an older map than the last one did.
+    pub fn allows(&self, change: &Change, epoch: u64) -> bool {
+        let fits = match change {
+            Change::AddLearner(id) => !self.is_joint() && !self.contains(*id),
+            Change::RemoveLearner(id) => !self.is_joint() && self.learners.contains(id),
+            Change::Enter { add, remove } => {
+                let stays = self.voters.iter().filter(|id| !remove.contains(id)).count();
+                !self.is_joint()
+                    && add.iter().all(|id| self.learners.contains(id))
+                    && remove.iter().all(|id| self.voters.contains(id))
+                    && stays + add.len() > 0
+            }
+            Change::Leave => self.is_joint(),
+            Change::Fence => !self.is_joint(),
+        };
+        fits && self.epoch <= epoch
+    }
+
     /// Encodes the membership: epoch (8 bytes), then voters, outgoing and learners, each as a count (4) and ids (8
     /// each).
     pub fn encode(&self) -> Vec<u8> {

@@ -28,7 +28,6 @@ mod following;
 pub(crate) mod functions;
 mod handover;
 mod hubs;
-pub mod invariants;
 pub mod lease;
 pub mod limits;
 pub mod long;

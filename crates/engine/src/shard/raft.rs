@@ -41,7 +41,7 @@ use std::rc::Rc;
 pub(crate) use bulk::BulkProgress;
 pub(super) use divergence::Fingerprint;
 pub use fast_path::FastMessage;
-pub use message::Message;
+pub use message::{Message, Promise};
 pub use rounds::Ready;
 pub(crate) use rounds::{Committed, Round};
 pub use state::Follower;

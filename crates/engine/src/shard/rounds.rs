@@ -89,10 +89,10 @@ impl Group {
     pub(crate) fn take_round(&mut self, ports: &mut impl Ports) -> Option<Round> {
         self.check_role(ports);
         let round = self.raft.take_round(&mut self.taken.committed, &mut self.taken.reads)?;
-        #[cfg(debug_assertions)]
-        if let Err(violation) = super::invariants::ordered_indices(&super::invariants::View::of(self)) {
-            panic!("{violation}");
-        }
+        debug_assert!(
+            [self.raft.applied_index(), self.raft.commit_index(), self.raft.last_index()].is_sorted(),
+            "applied <= commit <= last"
+        );
         self.check_role(ports);
         // Record this before sending: no response may promise a term that is not yet durable. A new commit index must
         // not hold heartbeat responses back, or followers with full disks would make their leader step down.

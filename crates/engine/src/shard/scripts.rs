@@ -136,6 +136,11 @@ impl Group {
         }
     }
 
+    /// Whether a script was past `busy-reply-threshold` at the last tick.
+    pub fn has_overdue_script(&self) -> bool {
+        self.scripts.is_overdue
+    }
+
     /// Advances the age of the suspended script, and checks it against `busy-reply-threshold`.
     pub(super) fn age_script(&mut self, ticks: u64) {
         let was_overdue = std::mem::take(&mut self.scripts.is_overdue);

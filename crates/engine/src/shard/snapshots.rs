@@ -83,6 +83,11 @@ impl Group {
         self.snapshots.index_in_progress().is_some()
     }
 
+    /// The index of the snapshot that is being written or synced.
+    pub fn snapshot_in_progress(&self) -> Option<u64> {
+        self.snapshots.index_in_progress()
+    }
+
     pub(crate) fn next_snapshot(&self) -> NextSnapshot {
         self.snapshots.next(&self.machine)
     }

@@ -134,7 +134,7 @@ impl Group {
     }
 
     /// What this replica has counted since its start.
-    pub(crate) fn counts(&self) -> (&Activity, KeyEvents) {
+    pub fn counts(&self) -> (&Activity, KeyEvents) {
         let Lookups { hits, misses, .. } = self.lookups();
         (
             &self.activity,

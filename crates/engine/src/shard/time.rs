@@ -69,7 +69,7 @@ impl Group {
 
     /// The time of the last applied entry, in ms since 1970; 0 for the meta group.
     #[inline]
-    pub(crate) fn log_time_ms(&self) -> u64 {
+    pub fn log_time_ms(&self) -> u64 {
         match &self.machine {
             Machine::Partition(machine) => machine.log_time_ms(),
             Machine::Meta(_) => 0,

@@ -85,7 +85,7 @@ impl<P: Ports> Answers for Recipients<'_, P> {
 impl Group {
     /// Whether the partition has holds or decisions, or this replica owes an answer because of a transaction.
     #[inline]
-    pub(crate) fn has_transactions(&self) -> bool {
+    pub fn has_transactions(&self) -> bool {
         matches!(&self.machine, Machine::Partition(machine) if machine.has_transactions())
             || !self.transactions.waiting.is_empty()
             || self.has_waiting_tries()

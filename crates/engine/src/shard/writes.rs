@@ -82,6 +82,14 @@ impl Group {
         }
     }
 
+    /// The number that the writes of `entry` had in the queue, if this replica has proposed and not yet applied them.
+    pub fn batch_of(&self, entry: &LogEntry) -> Option<u64> {
+        self.inflight
+            .iter()
+            .find(|own| (own.index, own.term) == (entry.index, entry.term))
+            .map(|own| own.batch)
+    }
+
     /// Whether [`Group::write_with`] may be called.
     #[inline]
     pub fn takes_writes(&self) -> bool {

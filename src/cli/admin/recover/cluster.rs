@@ -20,7 +20,6 @@ use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::partitions_named;
 use ringfort_cluster::meta::successor::{self, Remains};
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_engine::shard::invariants::separate_successor;
 
 /// Time between two looks at the recovery's progress.
 const POLL: Duration = Duration::from_millis(200);
@@ -73,7 +72,13 @@ pub(super) fn run(target: &Target, status: &Status, consent: Option<Consent>) ->
     let (cluster_id, now_ms) = (crate::node::random()?, SystemClock.now().wall_ms);
     let first =
         successor::first_map(&loss.map, &loss.survivors, cluster_id, now_ms).context("no node is left")?;
-    separate_successor(&loss.map, &first, &loss.survivors)?;
+    anyhow::ensure!(
+        successor::is_separate(&loss.map, &first, &loss.survivors),
+        "a recovered cluster shares nothing with its lost nodes: epoch {} -> {}, with the survivors {:?}",
+        loss.map.epoch,
+        first.epoch,
+        loss.survivors
+    );
     meta_group.found_successor(&loss.founder_address, &first)?;
     out("the cluster has a new identity, and its partitions are restarting");
     let map = wait(&meta_group, &config, first, &loss.survivors).context(

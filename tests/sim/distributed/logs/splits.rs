@@ -3,8 +3,8 @@
 //! The children come from a restored snapshot, and most replicas divide in memory. Their digests show that both ways agree.
 
 use super::Logs;
+use crate::laws::{self, CheckResult};
 use ringfort_cluster::meta::recover::first_index;
-use ringfort_engine::shard::invariants::{self as laws, CheckResult};
 use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_engine::shard::split::Division;
 use ringfort_ring::{PartitionCount, PartitionId};
@@ -57,7 +57,7 @@ impl Logs {
         }
         for attempt in self.attempts.values().filter(|attempt| attempt.is_committed) {
             let ran = attempt.run_at.len();
-            ringfort_engine::shard::invariants::undivided_transactions(ran, attempt.runs.len())?;
+            laws::undivided_transactions(ran, attempt.runs.len())?;
         }
         self.divided_by = Some(number);
         let children = Self::of_machines(machines.into_iter(), first_index(incarnation));

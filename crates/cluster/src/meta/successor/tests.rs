@@ -15,6 +15,16 @@ fn source(map: &ClusterMap) -> Option<NodeId> {
 }
 
 #[test]
+fn the_successor_of_any_survivors_is_separate() {
+    let old = five_nodes();
+    for chosen in 1..32 {
+        let survivors = (1..=5).filter(|n| chosen >> (n - 1) & 1 == 1).map(node).collect();
+        let map = ClusterMap::from_json(&first_map(&old, &survivors, 2, 0).unwrap().to_json()).unwrap();
+        assert!(is_separate(&old, &map, &survivors), "{survivors:?}");
+    }
+}
+
+#[test]
 fn any_survivors_restart_every_group_and_get_the_placement_back() {
     let old = five_nodes();
     for chosen in 1..32 {

@@ -31,6 +31,7 @@ pub(super) use conditions::Conditions;
 pub(super) use decisions::Decisions;
 pub(in crate::shard) use drafts::DraftAccount;
 pub(super) use drafts::{DRAFT_BYTES_MAX, HoldDraft};
+pub use queues::HoldView;
 pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, PATIENCE_MS, Queues};
 pub(in crate::shard) use slots::slots_of;
@@ -231,6 +232,21 @@ impl PartitionMachine {
     #[inline]
     pub(crate) fn queues(&self) -> &Queues {
         &self.queues
+    }
+
+    /// Every hold, in the order of the log.
+    pub fn holds(&self) -> Vec<HoldView> {
+        self.queues.hold_views().collect()
+    }
+
+    /// The number of waiting writes and holds.
+    pub fn waiting_len(&self) -> usize {
+        self.queues.waiting_len()
+    }
+
+    /// Whether a hold of `attempt` would be stuck before a `Renew` that follows the last entry is overdue.
+    pub fn is_stuck_before_renewal(&self, attempt: AttemptId) -> bool {
+        self.queues.is_attempt_stuck(attempt, self.log_time_ms() + PATIENCE_MS - 1)
     }
 
     /// The committed attempts that this partition keeps as their home, each with the writes of its other partitions.

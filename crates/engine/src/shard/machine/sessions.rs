@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 const SESSION_BYTES: u32 = 2 << 20;
 
 /// Most bytes of replies that a replica holds for one partition, beyond those of the session that it has just answered.
-pub(crate) const PARTITION_REPLY_BYTES_MAX: usize = 64 << 20;
+pub const PARTITION_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of replies beyond its bound at which a session's writes that have waited for a slot may return no more data. They
 /// have used their seqs, so the session cannot hold them back, and an unanswered one keeps the proxy from acknowledging.
@@ -416,7 +416,7 @@ impl Sessions {
     }
 }
 
-/// One session's reply sizes, as checked by [`bounded_replies`](crate::shard::invariants::bounded_replies).
+/// One session's reply sizes, as checked by the simulator's law `bounded_replies`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionBytes {
     /// The session's id.

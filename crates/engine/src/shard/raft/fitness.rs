@@ -5,7 +5,7 @@ use super::{Fitness, Message, Raft};
 impl Raft {
     /// Whether this replica must not campaign, even if its leader tells it to.
     #[inline]
-    pub(in crate::shard) fn ignores_transfers(&self) -> bool {
+    pub fn ignores_transfers(&self) -> bool {
         self.silent_ticks > 0 || self.installing.is_some() || self.is_replaying
     }
 

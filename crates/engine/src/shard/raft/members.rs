@@ -2,7 +2,6 @@
 
 use super::convert::{conf_change, membership_of};
 use super::{Change, Membership, ProposeError, Raft};
-use crate::shard::invariants;
 use raft::eraftpb;
 
 impl Raft {
@@ -30,7 +29,7 @@ impl Raft {
         if self.is_changing() || is_leave != self.membership.is_joint() || epoch < self.membership.epoch {
             return Err(ProposeError::Changing);
         }
-        debug_assert_eq!(invariants::legal_change(&self.membership, change, epoch), Ok(()));
+        debug_assert!(self.membership.allows(change, epoch), "{change:?} after {:?}", self.membership);
         let mut entry = eraftpb::Entry::default();
         entry.set_entry_type(eraftpb::EntryType::EntryConfChangeV2);
         entry.data = change.encode(epoch).into();

@@ -4,7 +4,6 @@ use super::convert::{conf_state, entry_kind, to_raft};
 use super::divergence::{Fingerprint, has_fingerprint};
 use super::{Fitness, Membership};
 use crate::log::LogEntry;
-use crate::shard::invariants::Promise;
 use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
@@ -12,6 +11,19 @@ use ringfort_wire::frame::{Reader, WireError, put_bytes};
 /// A message of the Raft engine; opaque outside its modules.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Message(pub(super) eraftpb::Message);
+
+/// What a message promises about its sender's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Promise {
+    /// The sender will never act in an earlier term.
+    pub term: u64,
+    /// It will vote for nobody else in this term; 0 = it did not vote.
+    pub vote: u64,
+    /// It holds the leader's log up to this index; 0 = it says nothing of its log.
+    pub index: u64,
+    /// Term of that entry, when it is known.
+    pub index_term: Option<u64>,
+}
 
 /// The encoding of a message, a fixed part followed by variable ones:
 ///
@@ -62,7 +74,7 @@ impl Message {
     }
 
     /// Whether the message tells its receiver to campaign, because the leader transfers its leadership.
-    pub(crate) fn is_timeout_now(&self) -> bool {
+    pub fn is_timeout_now(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgTimeoutNow
     }
 

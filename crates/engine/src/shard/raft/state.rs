@@ -82,7 +82,7 @@ impl Raft {
     }
 
     /// Last entry that is as durable as the mode requires, and that this replica therefore counts or acknowledges.
-    pub(in crate::shard) fn persisted_index(&self) -> u64 {
+    pub fn persisted_index(&self) -> u64 {
         self.engine.raft_log.persisted
     }
 

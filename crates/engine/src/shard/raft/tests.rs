@@ -34,7 +34,7 @@ pub(in crate::shard) fn start(replica: u64, voters: &[u64]) -> Start {
 
 #[test]
 fn a_transfer_to_a_restarted_voter_is_a_violation() {
-    use crate::shard::invariants::no_ignored_transfer;
+    use crate::laws::no_ignored_transfer;
     let transfer = Message(eraftpb::Message { msg_type: MessageType::MsgTimeoutNow, ..Default::default() });
     for is_restart in [false, true] {
         let raft = Raft::new(Start { is_restart, ..start(1, &[1, 2]) }, Rc::new(NoDisk)).unwrap();

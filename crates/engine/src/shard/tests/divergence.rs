@@ -2,7 +2,7 @@
 
 use super::read_paths::Path;
 use super::*;
-use crate::shard::invariants::no_false_divergence;
+use crate::laws::no_false_divergence;
 
 /// A group in which `leader` and replica 3 have committed an entry for each of `values`, in the given term.
 fn branch(leader: usize, term: u64, values: &[&[u8]]) -> Trio {

@@ -1,8 +1,8 @@
 //! The laws of `invariants/order.rs`, each in a situation that would break it without its safeguard.
 
 use super::*;
+use crate::laws::{self, Proposal, View};
 use crate::log::LogEntry;
-use crate::shard::invariants::{self as laws, Proposal, View};
 
 fn last_entry(group: &Group) -> LogEntry {
     group.raft().entry(group.raft().last_index()).unwrap()

@@ -16,7 +16,6 @@ use super::decisions::{put_body, take_body};
 use super::name_index::NameIndex;
 use super::slots::slots_among;
 use super::{Conditions, HoldDraft};
-use crate::shard::invariants::HoldView;
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{AttemptId, HoldName};
@@ -35,6 +34,19 @@ pub(crate) const WAITING_BYTES_MAX: usize = 16 << 20;
 const NAME_BYTES: usize = 32;
 /// Added to the count of a member's names in a snapshot, if some are those of keys.
 const HAS_KEYS: u16 = 1 << 15;
+
+/// A hold in the queues of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HoldView {
+    /// The attempt that has asked for the hold.
+    pub attempt: AttemptId,
+    /// The hold's number among those of its attempt in this partition.
+    pub number: u8,
+    /// The hold's slots and keys, ascending.
+    pub names: Vec<HoldName>,
+    /// The log time of the grant; `None` while the hold waits.
+    pub granted_ms: Option<u64>,
+}
 /// Marks a renewed hold in a snapshot.
 const RENEWED: u8 = 0x7f;
 /// The number with which a `Try` or a write names the first granted hold of its attempt.
@@ -295,16 +307,17 @@ impl Queues {
         stuck.filter_map(|member| Some((member.grant()?.time_ms, member.hold()?.home, &member.names[..])))
     }
 
-    /// Every hold, as the invariants see it.
+    /// Every hold, in the order of the log.
     pub(in crate::shard) fn hold_views(&self) -> impl Iterator<Item = HoldView> {
         self.members.values().filter_map(|member| {
             let hold = member.hold()?;
-            Some(HoldView::new(
-                hold.attempt,
-                hold.number,
-                &member.names,
-                hold.grant.map(|grant| grant.time_ms),
-            ))
+            let granted_ms = hold.grant.map(|grant| grant.time_ms);
+            Some(HoldView {
+                attempt: hold.attempt,
+                number: hold.number,
+                names: member.names.to_vec(),
+                granted_ms,
+            })
         })
     }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::shard::invariants::bounded_replies;
+use crate::laws::bounded_replies;
 use crate::shard::machine::PartitionMachine;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};

@@ -4,7 +4,7 @@ mod driver;
 mod transactions;
 
 use super::*;
-use crate::shard::invariants::within_budget;
+use crate::laws::within_budget;
 use crate::shard::memory::budget::Budget;
 use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::transaction::put_command;

@@ -1,7 +1,7 @@
 //! Large entries and catch-up, on a second connection that the tests control.
 
 use super::*;
-use crate::shard::invariants::{steady_terms, within_window};
+use crate::laws::{steady_terms, within_window};
 
 /// The smallest window, with messages of 1 KiB.
 const WINDOW: usize = 32 << 10;

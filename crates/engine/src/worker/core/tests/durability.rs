@@ -1,7 +1,7 @@
 //! Changes of `durability`, with a power loss imagined between the steps.
 
 use super::*;
-use crate::shard::invariants::{CheckResult, synced_under_fsync};
+use crate::laws::{CheckResult, synced_under_fsync};
 use ringfort_wire::map::DurabilityStep;
 use std::sync::Arc;
 

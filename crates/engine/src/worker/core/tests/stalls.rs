@@ -1,8 +1,8 @@
 //! Disks whose syncs and appends hang, and snapshots that could keep all disks busy at once.
 
 use super::*;
+use crate::laws::written_before_acknowledged;
 use crate::log::append::tests::ManualThread;
-use crate::shard::invariants::written_before_acknowledged;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::request::CommandBody;
 use std::sync::Arc;

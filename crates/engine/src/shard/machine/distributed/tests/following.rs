@@ -1,7 +1,7 @@
 //! Following databases in the state machine: who may write, by which path, and when the set changes.
 
 use super::*;
-use crate::shard::invariants::changed_by_import_alone;
+use crate::laws::changed_by_import_alone;
 
 fn follow(version: u64, databases: u32) -> Vec<u8> {
     follow_for(version, databases, 1)

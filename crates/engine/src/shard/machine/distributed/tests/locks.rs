@@ -1,7 +1,7 @@
 //! Locks in the state machine: their tokens in snapshots, and LOCK.FENCE in transactions and scripts.
 
 use super::*;
-use crate::shard::invariants::{TokenUse, growing_token};
+use crate::laws::{TokenUse, growing_token};
 
 const FENCED: &str = "-EXECABORT Transaction discarded because of: FENCED The token does not hold the lock";
 

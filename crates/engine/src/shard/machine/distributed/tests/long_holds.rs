@@ -1,7 +1,7 @@
 //! Renewed holds, and the writes that wait for them.
 
 use super::*;
-use crate::shard::invariants::renewed_holds_live;
+use crate::laws::renewed_holds_live;
 
 #[test]
 fn a_renewed_hold_is_not_stuck_and_keeps_its_time() {

@@ -8,7 +8,7 @@ use ringfort_wire::{ClusterMap, GroupId};
 ///
 /// # Errors
 /// They contradict each other.
-pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
+pub(crate) fn growing_map(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
     let keeps = |g: GroupId| match (before.group(g), now.group(g)) {
         (Some(a), Some(b)) => a.incarnation <= b.incarnation,
         _ => false,
@@ -28,7 +28,7 @@ pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
 ///
 /// # Errors
 /// An id was assigned twice.
-pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
+pub(crate) fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
     let seats = |map: &ClusterMap| -> Vec<(u64, GroupId, String)> {
         let of = |(id, group): (GroupId, &ringfort_wire::map::MapGroup)| {
             group.peers().map(|s| (s.replica, id, s.node.0.clone())).collect::<Vec<_>>()
@@ -50,7 +50,17 @@ pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
 mod tests {
     use super::super::tests::refuses;
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_cluster::meta::successor::first_map;
+    use ringfort_cluster::samples::{five_nodes, node, sample_map};
+
+    #[test]
+    fn the_successor_of_any_survivors_gives_no_id_twice() {
+        let old = five_nodes();
+        for chosen in 1..32 {
+            let survivors = (1..=5).filter(|n| chosen >> (n - 1) & 1 == 1).map(node).collect();
+            minted_once(&old, &first_map(&old, &survivors, 2, 0).unwrap()).unwrap();
+        }
+    }
 
     #[test]
     fn growing_map_refuses_what_goes_back_and_two_maps_of_one_epoch() {

@@ -1,14 +1,14 @@
 //! The invariants of sessions, by which each request is answered and each write is executed once.
 
 use super::{CheckResult, require};
-use crate::shard::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
+use ringfort_engine::shard::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 
 /// A write of a session has exactly one reply, on every replica and forever. `first` and `now` are hashes of replies
 /// that were stored or sent.
 ///
 /// # Errors
 /// The replies differ.
-pub fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> CheckResult {
+pub(crate) fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> CheckResult {
     require("a write has one reply (RIFL §3)", first == now, || {
         format!("write {seq} of session {session} was answered in two ways: {first:016x} and {now:016x}")
     })
@@ -19,7 +19,7 @@ pub fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> CheckResult
 ///
 /// # Errors
 /// The request has waited for all that time, so its sender never gets the credit back.
-pub fn answered_request(waited_us: u64, healthy_us: u64) -> CheckResult {
+pub(crate) fn answered_request(waited_us: u64, healthy_us: u64) -> CheckResult {
     require("every request is answered", waited_us < healthy_us, || format!("one has waited {waited_us} µs"))
 }
 
@@ -27,7 +27,7 @@ pub fn answered_request(waited_us: u64, healthy_us: u64) -> CheckResult {
 ///
 /// # Errors
 /// It went back: writes would be executed again.
-pub fn growing_session(session: u64, before: u64, now: u64) -> CheckResult {
+pub(crate) fn growing_session(session: u64, before: u64, now: u64) -> CheckResult {
     require("the numbers of a session only grow (RIFL §3)", before <= now, || {
         format!("session {session}: {before} -> {now}")
     })
@@ -38,7 +38,7 @@ pub fn growing_session(session: u64, before: u64, now: u64) -> CheckResult {
 ///
 /// # Errors
 /// A session or the partition keeps more.
-pub fn bounded_replies(sessions: &[SessionBytes]) -> CheckResult {
+pub(crate) fn bounded_replies(sessions: &[SessionBytes]) -> CheckResult {
     let held = || sessions.iter().map(|session| session.held);
     let holds = sessions.iter().all(|session| session.before_newest < session.bound)
         && held().sum::<usize>() - held().max().unwrap_or(0) <= PARTITION_REPLY_BYTES_MAX;

@@ -9,7 +9,7 @@ const ERROR_MS_MAX: u64 = 1_000;
 ///
 /// # Errors
 /// The log time is ahead.
-pub fn no_early_expiry(log_time_ms: u64, right_ms: u64) -> CheckResult {
+pub(crate) fn no_early_expiry(log_time_ms: u64, right_ms: u64) -> CheckResult {
     require("one wrong clock ends no key early", log_time_ms <= right_ms + ERROR_MS_MAX, || {
         format!("the log time is {} ms ahead", log_time_ms - right_ms)
     })
@@ -19,7 +19,7 @@ pub fn no_early_expiry(log_time_ms: u64, right_ms: u64) -> CheckResult {
 ///
 /// # Errors
 /// The leader's `time_ms` is more than `ERROR_MS_MAX` ahead of `right_ms`, or behind it.
-pub fn right_time(time_ms: u64, right_ms: u64) -> CheckResult {
+pub(crate) fn right_time(time_ms: u64, right_ms: u64) -> CheckResult {
     require("a leader has the time of the majority", time_ms.abs_diff(right_ms) <= ERROR_MS_MAX, || {
         format!("it has {time_ms} at {right_ms}")
     })
@@ -29,7 +29,7 @@ pub fn right_time(time_ms: u64, right_ms: u64) -> CheckResult {
 ///
 /// # Errors
 /// It still leads, or leads again.
-pub fn wrong_clock_leads_nothing(wrong_for_us: u64, led_groups: usize) -> CheckResult {
+pub(crate) fn wrong_clock_leads_nothing(wrong_for_us: u64, led_groups: usize) -> CheckResult {
     require("a node with a wrong clock leads nothing", wrong_for_us < 3_000_000 || led_groups == 0, || {
         format!("it leads {led_groups} groups after {wrong_for_us} µs")
     })

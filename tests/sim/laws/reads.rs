@@ -7,7 +7,7 @@ use ringfort_wire::GroupId;
 ///
 /// # Errors
 /// The replica has answered from an older state.
-pub fn current_read(group: GroupId, applied: u64, committed_at_arrival: u64) -> CheckResult {
+pub(crate) fn current_read(group: GroupId, applied: u64, committed_at_arrival: u64) -> CheckResult {
     require(
         "a read sees all that was committed before it (Ongaro's thesis, 6.4)",
         committed_at_arrival <= applied,

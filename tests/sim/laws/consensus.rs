@@ -1,15 +1,16 @@
 //! Raft's invariants among the replicas of a group: elections, logs, leases and changes of the members.
 
 use super::{CheckResult, View, require};
-use crate::log::{LogEntry, Recovered};
-use crate::shard::membership::{Change, Membership};
+use ringfort_engine::log::{LogEntry, Recovered};
+use ringfort_engine::shard::membership::{Change, Membership};
+use ringfort_engine::shard::raft::Promise;
 use std::collections::BTreeMap;
 
 /// At most one replica leads a group in each term. `first` is the first replica that was seen to lead in `v`'s term.
 ///
 /// # Errors
 /// The term has two leaders.
-pub fn election_safety(v: &View, first: u64) -> CheckResult {
+pub(crate) fn election_safety(v: &View, first: u64) -> CheckResult {
     let holds = !v.is_leader || v.replica == first;
     require("Election Safety (Raft figure 3)", holds, || {
         format!("replica {first} leads this term, too: {v:?}")
@@ -23,7 +24,12 @@ pub fn election_safety(v: &View, first: u64) -> CheckResult {
 ///
 /// # Errors
 /// It replaced or removed an entry.
-pub fn leader_append_only(before: &View, before_term: u64, now: &View, now_term: Option<u64>) -> CheckResult {
+pub(crate) fn leader_append_only(
+    before: &View,
+    before_term: u64,
+    now: &View,
+    now_term: Option<u64>,
+) -> CheckResult {
     let leads_on = before.is_leader && now.is_leader && before.term == now.term;
     let holds = !leads_on || (before.last <= now.last && now_term.is_none_or(|term| term == before_term));
     require("Leader Append-Only (Raft figure 3)", holds, || {
@@ -36,7 +42,7 @@ pub fn leader_append_only(before: &View, before_term: u64, now: &View, now_term:
 ///
 /// # Errors
 /// The entries or their predecessors differ.
-pub fn log_matching(a: (&LogEntry, Option<u64>), b: (&LogEntry, Option<u64>)) -> CheckResult {
+pub(crate) fn log_matching(a: (&LogEntry, Option<u64>), b: (&LogEntry, Option<u64>)) -> CheckResult {
     let is_same_position = a.0.index == b.0.index && a.0.term == b.0.term;
     let is_same_before = a.1.is_none() || b.1.is_none() || a.1 == b.1;
     require("Log Matching (Raft figure 3)", !is_same_position || (a.0 == b.0 && is_same_before), || {
@@ -46,15 +52,15 @@ pub fn log_matching(a: (&LogEntry, Option<u64>), b: (&LogEntry, Option<u64>)) ->
 
 /// An entry that some replica knew to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Committed {
+pub(crate) struct Committed {
     /// The entry's index.
-    pub index: u64,
+    pub(crate) index: u64,
     /// The entry's term.
-    pub term: u64,
+    pub(crate) term: u64,
     /// Hash of the entry's data.
-    pub hash: u64,
+    pub(crate) hash: u64,
     /// The lowest term in which a replica knew it to be committed; it was committed in that term or before.
-    pub known_in: u64,
+    pub(crate) known_in: u64,
 }
 
 /// A committed entry is in the log of every leader of a later term. `own_term` is the term at that index in `v`'s log,
@@ -62,7 +68,7 @@ pub struct Committed {
 ///
 /// # Errors
 /// The leader lacks the entry.
-pub fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64>) -> CheckResult {
+pub(crate) fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64>) -> CheckResult {
     let must_hold = v.is_leader && committed.known_in < v.term;
     let holds = committed.index <= v.last && own_term.is_none_or(|term| term == committed.term);
     require("Leader Completeness (Raft figure 3)", !must_hold || holds, || {
@@ -74,7 +80,7 @@ pub fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64
 ///
 /// # Errors
 /// Two different entries were committed at one index.
-pub fn state_machine_safety(theirs: &Committed, mine: &Committed) -> CheckResult {
+pub(crate) fn state_machine_safety(theirs: &Committed, mine: &Committed) -> CheckResult {
     let holds = theirs.index != mine.index || (theirs.term, theirs.hash) == (mine.term, mine.hash);
     require("State Machine Safety (Raft figure 3)", holds, || format!("{theirs:?} and {mine:?}"))
 }
@@ -83,7 +89,7 @@ pub fn state_machine_safety(theirs: &Committed, mine: &Committed) -> CheckResult
 ///
 /// # Errors
 /// The digests differ.
-pub fn equal_states(applied: u64, theirs: u64, mine: u64) -> CheckResult {
+pub(crate) fn equal_states(applied: u64, theirs: u64, mine: u64) -> CheckResult {
     require("State Machine Safety (Raft figure 3), equal states", theirs == mine, || {
         format!("digests {theirs:016x} and {mine:016x} at entry {applied}")
     })
@@ -96,7 +102,7 @@ pub fn equal_states(applied: u64, theirs: u64, mine: u64) -> CheckResult {
 ///
 /// # Errors
 /// A read under the lease may be stale.
-pub fn exclusive_lease(
+pub(crate) fn exclusive_lease(
     holder: &View,
     other: &View,
     is_other_covering: bool,
@@ -109,25 +115,12 @@ pub fn exclusive_lease(
     })
 }
 
-/// What a message promises about its sender's disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Promise {
-    /// The sender will never act in an earlier term.
-    pub term: u64,
-    /// It will vote for nobody else in this term; 0 = it did not vote.
-    pub vote: u64,
-    /// It holds the leader's log up to this index; 0 = it says nothing of its log.
-    pub index: u64,
-    /// Term of that entry, when it is known.
-    pub index_term: Option<u64>,
-}
-
 /// A vote or acknowledgement is sent only when what it promises is on disk. `disk` is what a restart would find after
 /// the worst failure that the durability mode tolerates.
 ///
 /// # Errors
 /// A crash would break the promise.
-pub fn kept_promise(promise: &Promise, disk: &Recovered) -> CheckResult {
+pub(crate) fn kept_promise(promise: &Promise, disk: &Recovered) -> CheckResult {
     let hard = &disk.hard_state;
     let keeps_term = promise.term <= hard.term;
     let keeps_vote = promise.vote == 0 || hard.term > promise.term || hard.vote == promise.vote;
@@ -156,7 +149,7 @@ pub(super) fn term_in(disk: &Recovered, index: u64) -> Option<u64> {
 ///
 /// # Errors
 /// There is no such majority.
-pub fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u64) -> CheckResult {
+pub(crate) fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u64) -> CheckResult {
     let has_majority = |voters: &[u64]| {
         let holds = |id: &&u64| held.get(id).is_some_and(|&index| commit <= index);
         voters.is_empty() || voters.iter().filter(holds).count() * 2 > voters.len()
@@ -172,21 +165,8 @@ pub fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u6
 ///
 /// # Errors
 /// The change is not allowed after `before`.
-pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> CheckResult {
-    let fits = match change {
-        Change::AddLearner(id) => !before.is_joint() && !before.contains(*id),
-        Change::RemoveLearner(id) => !before.is_joint() && before.learners.contains(id),
-        Change::Enter { add, remove } => {
-            let stays = before.voters.iter().filter(|id| !remove.contains(id)).count();
-            !before.is_joint()
-                && add.iter().all(|id| before.learners.contains(id))
-                && remove.iter().all(|id| before.voters.contains(id))
-                && stays + add.len() > 0
-        }
-        Change::Leave => before.is_joint(),
-        Change::Fence => !before.is_joint(),
-    };
-    require("one change of the members at a time (thesis 4.3)", fits && before.epoch <= epoch, || {
+pub(crate) fn legal_change(before: &Membership, change: &Change, epoch: u64) -> CheckResult {
+    require("one change of the members at a time (thesis 4.3)", before.allows(change, epoch), || {
         format!("{change:?} of the map at {epoch} after {before:?}")
     })
 }
@@ -195,8 +175,8 @@ pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> CheckRe
 mod tests {
     use super::super::tests::{SEEN, refuses};
     use super::*;
-    use crate::log::HardState;
     use bytes::Bytes;
+    use ringfort_engine::log::HardState;
 
     #[test]
     fn election_safety_refuses_two_leaders_of_one_term() {
@@ -267,9 +247,9 @@ mod tests {
     fn kept_promise_refuses_what_a_crash_would_take_back() {
         let disk = Recovered {
             group: 1,
-            identity: crate::log::Identity::default(),
+            identity: ringfort_engine::log::Identity::default(),
             hard_state: HardState { term: 5, vote: 2, commit: 0 },
-            mark: crate::log::SnapshotPoint { index: 10, term: 2, conf: Bytes::new() },
+            mark: ringfort_engine::log::SnapshotPoint { index: 10, term: 2, conf: Bytes::new() },
             last_index: 20,
             terms: vec![(11, 3), (18, 5)],
         };

@@ -1,9 +1,9 @@
-//! The invariants of replicas, as functions. Each takes observations, and reports whether and how its invariant is
-//! violated.
+//! The laws: the invariants of a cluster, as functions. Each takes observations, and reports whether and how its
+//! invariant is violated.
 //!
-//! They are pure and stateless. The simulator (`tests/sim/invariants.rs`) calls them on production replicas after every
-//! step, and keeps the history that they need. Some are also debug assertions in [`Group`]. Each has a test that
-//! violates it.
+//! The laws are pure and stateless, and each has a test that violates it. The simulator (`tests/sim/invariants.rs`)
+//! calls them on production replicas after every step, and keeps the history that they need. The engine's unit tests
+//! include this module too, so it may use nothing else of the simulator.
 //!
 //! | invariant | source |
 //! | --- | --- |
@@ -12,11 +12,11 @@
 //! | [`kept_promise`], `written_before_acknowledged` | Raft, figure 2: "updated on stable storage before responding to RPCs" |
 //! | [`synced_under_fsync`] | our own: `docs/internals/durability.md` |
 //! | [`commit_quorum`] | Raft §5.3, §5.4.2; of a joint configuration: Ongaro's thesis, 4.3 |
-//! | [`legal_change`] | Ongaro's thesis, 4.1 and 4.3; our own rule of epochs ([`super::membership`]) |
-//! | [`exclusive_lease`] | Ongaro's thesis, 6.4.1; [`super::lease`] |
+//! | [`legal_change`] | Ongaro's thesis, 4.1 and 4.3; our own rule of epochs ([`ringfort_engine::shard::membership`]) |
+//! | [`exclusive_lease`] | Ongaro's thesis, 6.4.1; [`ringfort_engine::shard::lease`] |
 //! | [`current_read`] | Ongaro's thesis, 6.4: reads on a follower |
 //! | [`growing_log_time`] | our own: sessions age by a time that never falls |
-//! | [`whole_entries`] | our own: [`super::long`] |
+//! | [`whole_entries`] | our own: [`ringfort_engine::shard::long`] |
 //! | [`replay_before_leading`] | our own: a leader that replays would hold writes that another replica can serve |
 //! | [`expired_keys_removed`] | our own: expired keys go although nobody reads them |
 //! | [`known_level`] | our own: [`ringfort_wire::level`] |
@@ -38,7 +38,7 @@
 //! | `complete_import`, `one_side_writes`, `whole_batches`, `source_resumes` | our own: `docs/internals/following.md` |
 //! | `steady_terms`, `within_window` | our own: `docs/internals/bulk.md` |
 //! | `known_history`, `no_false_divergence` | our own: `docs/internals/histories.md` |
-//! | [`growing_map`], [`minted_once`], `separate_successor` | our own: the meta group's map |
+//! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | `no_early_expiry`, `right_time`, `wrong_clock_leads_nothing` | our own: `docs/internals/clocks.md` |
@@ -74,64 +74,62 @@ mod reads;
 mod replica;
 mod sessions;
 mod splits;
-pub(crate) mod succession;
 
-pub use acceptance::{Assurance, kept_acceptance};
-pub use access::answered_change_holds;
-pub use backups::{exact_backup, undivided_transactions};
-pub use bulk::{steady_terms, within_window};
-pub use clocks::{no_early_expiry, right_time, wrong_clock_leads_nothing};
-pub use commands::{
-    busy_behind_a_script, connection_order, current_functions, has_overdue_script, kept_scripts,
-    needless_abort, unchanged_watch, undone_runs, whole_transactions,
+pub(crate) use acceptance::{Assurance, kept_acceptance};
+pub(crate) use access::answered_change_holds;
+pub(crate) use backups::{exact_backup, undivided_transactions};
+pub(crate) use bulk::{steady_terms, within_window};
+pub(crate) use clocks::{no_early_expiry, right_time, wrong_clock_leads_nothing};
+pub(crate) use commands::{
+    busy_behind_a_script, connection_order, current_functions, kept_scripts, needless_abort, unchanged_watch,
+    undone_runs, whole_transactions,
 };
-pub use consensus::{
-    Committed, Promise, commit_quorum, election_safety, equal_states, exclusive_lease, kept_promise,
+pub(crate) use consensus::{
+    Committed, commit_quorum, election_safety, equal_states, exclusive_lease, kept_promise,
     leader_append_only, leader_completeness, legal_change, log_matching, state_machine_safety,
 };
-pub use distributed::{
-    HoldView, ascending_waits, held_digest, held_slots_rest, nothing_left, nothing_returns, one_moment,
+pub(crate) use distributed::{
+    ascending_waits, held_digest, held_slots, held_slots_rest, nothing_left, nothing_returns, one_moment,
     one_outcome, one_place, renewed_holds_live, run_as_tried, unchanged_elsewhere, waiting_writes,
 };
-pub use durability::{synced_under_fsync, written_before_acknowledged};
-pub use fitness::{few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing};
-pub use folders::{no_forgotten_replica, own_folder};
-pub use following::{
+pub(crate) use durability::{synced_under_fsync, written_before_acknowledged};
+pub(crate) use fitness::{few_useless_moves, no_ignored_transfer, rarer_relapses, slow_node_leads_nothing};
+pub(crate) use folders::{no_forgotten_replica, own_folder};
+pub(crate) use following::{
     changed_by_import_alone, complete_import, follows_as_mapped, keeps_its_databases, known_history,
     one_side_writes, source_resumes, whole_batches, whole_restore,
 };
-pub use leaders::{lowest_tier_leads, transfers_end};
-pub use locks::{TokenUse, growing_token};
-pub use lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
-pub use map::{growing_map, minted_once};
-pub use messages::{commit_order, no_unnoticed_loss};
-pub use order::{
+pub(crate) use leaders::{lowest_tier_leads, transfers_end};
+pub(crate) use locks::{TokenUse, growing_token};
+pub(crate) use lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
+pub(crate) use map::{growing_map, minted_once};
+pub(crate) use messages::{commit_order, no_unnoticed_loss};
+pub(crate) use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,
 };
-pub use reads::current_read;
-pub use replica::{
+pub(crate) use reads::current_read;
+pub(crate) use replica::{
     expired_keys_removed, growing_log_time, growing_state, known_level, no_false_divergence, one_vote,
     ordered_indices, replay_before_leading, whole_entries, within_budget,
 };
-pub use sessions::{answered_request, bounded_replies, growing_session, stable_reply};
-pub use splits::{durable_child, one_owner, split_ends, whole_children};
-pub use succession::separate_successor;
+pub(crate) use sessions::{answered_request, bounded_replies, growing_session, stable_reply};
+pub(crate) use splits::{durable_child, one_owner, split_ends, whole_children};
 
-use super::{Group, Machine};
+use ringfort_engine::shard::{Group, Machine};
 use ringfort_wire::GroupId;
 
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{law}: {what}")]
-pub struct Violation {
+pub(crate) struct Violation {
     /// The invariant's name and source.
-    pub law: &'static str,
+    pub(crate) law: &'static str,
     /// What was observed.
-    pub what: String,
+    pub(crate) what: String,
 }
 
 /// The result of checking an invariant.
-pub type CheckResult = Result<(), Violation>;
+pub(crate) type CheckResult = Result<(), Violation>;
 
 fn require(law: &'static str, holds: bool, what: impl FnOnce() -> String) -> CheckResult {
     if holds { Ok(()) } else { Err(Violation { law, what: what() }) }
@@ -139,40 +137,40 @@ fn require(law: &'static str, holds: bool, what: impl FnOnce() -> String) -> Che
 
 /// The observable state of one replica at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct View {
+pub(crate) struct View {
     /// The group.
-    pub group: GroupId,
+    pub(crate) group: GroupId,
     /// The group's incarnation.
-    pub incarnation: u32,
+    pub(crate) incarnation: u32,
     /// The replica.
-    pub replica: u64,
+    pub(crate) replica: u64,
     /// Current term.
-    pub term: u64,
+    pub(crate) term: u64,
     /// The replica that it voted for in this term; 0 if none.
-    pub vote: u64,
+    pub(crate) vote: u64,
     /// Whether it leads.
-    pub is_leader: bool,
+    pub(crate) is_leader: bool,
     /// Last committed entry.
-    pub commit: u64,
+    pub(crate) commit: u64,
     /// Last applied entry.
-    pub applied: u64,
+    pub(crate) applied: u64,
     /// Last entry.
-    pub last: u64,
+    pub(crate) last: u64,
     /// Time of the last applied entry, ms since 1970.
-    pub log_time_ms: u64,
+    pub(crate) log_time_ms: u64,
     /// The clock by which sessions age, ms.
-    pub idle_clock_ms: u64,
+    pub(crate) idle_clock_ms: u64,
     /// Feature level of the state, and the newest that the process knows.
-    pub levels: (u16, u16),
+    pub(crate) levels: (u16, u16),
     /// Whether the entry after `applied` is partly applied.
-    pub is_busy: bool,
+    pub(crate) is_busy: bool,
     /// Index of the snapshot that is being written.
-    pub snapshot: Option<u64>,
+    pub(crate) snapshot: Option<u64>,
 }
 
 impl View {
     /// The current view of `group`.
-    pub fn of(group: &Group) -> Self {
+    pub(crate) fn of(group: &Group) -> Self {
         let raft = group.raft();
         Self {
             group: group.id(),
@@ -190,8 +188,8 @@ impl View {
                 Machine::Meta(_) => 0,
             },
             levels: (group.machine().level(), group.known_level()),
-            is_busy: group.long.turns.is_stopped(),
-            snapshot: group.snapshots.index_in_progress(),
+            is_busy: group.is_inside_entry(),
+            snapshot: group.snapshot_in_progress(),
         }
     }
 }

@@ -8,7 +8,7 @@ use super::{CheckResult, require};
 ///
 /// # Errors
 /// The message has come after that of a later run.
-pub fn commit_order(key: &str, last_write: u64, write: u64) -> CheckResult {
+pub(crate) fn commit_order(key: &str, last_write: u64, write: u64) -> CheckResult {
     require("messages follow the order of the commits", last_write <= write, || {
         format!("the message of write {write} of {key} comes after that of write {last_write}")
     })
@@ -20,7 +20,7 @@ pub fn commit_order(key: &str, last_write: u64, write: u64) -> CheckResult {
 ///
 /// # Errors
 /// A message is missing.
-pub fn no_unnoticed_loss(key: &str, writes: u64, received: u64) -> CheckResult {
+pub(crate) fn no_unnoticed_loss(key: &str, writes: u64, received: u64) -> CheckResult {
     require("a subscriber that misses a message is disconnected", received >= writes, || {
         format!("it has the messages of {received} of the {writes} writes of {key}")
     })

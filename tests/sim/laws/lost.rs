@@ -6,7 +6,7 @@ use super::{CheckResult, require};
 ///
 /// # Errors
 /// The incarnation `serving` has outlived the start of the incarnation `started`.
-pub fn one_incarnation_serves(serving: u32, started: u32) -> CheckResult {
+pub(crate) fn one_incarnation_serves(serving: u32, started: u32) -> CheckResult {
     require("a replacement outwaits the lease", serving >= started, || {
         format!("incarnation {serving} may still serve, and incarnation {started} has started")
     })
@@ -19,7 +19,7 @@ pub fn one_incarnation_serves(serving: u32, started: u32) -> CheckResult {
 ///
 /// # Errors
 /// The read has returned an old value.
-pub fn no_old_value(written_us: u64, replaced_us: u64) -> CheckResult {
+pub(crate) fn no_old_value(written_us: u64, replaced_us: u64) -> CheckResult {
     require("nobody reads an old value", written_us >= replaced_us, || {
         format!("the value was written by {written_us}, and replaced by a write from {replaced_us}")
     })
@@ -29,7 +29,7 @@ pub fn no_old_value(written_us: u64, replaced_us: u64) -> CheckResult {
 ///
 /// # Errors
 /// The new tokens begin at the time `first_ms`, and the old ones had reached `reached_ms`.
-pub fn tokens_outlast_a_loss(first_ms: u64, reached_ms: u64) -> CheckResult {
+pub(crate) fn tokens_outlast_a_loss(first_ms: u64, reached_ms: u64) -> CheckResult {
     require("tokens rise across a loss", first_ms > reached_ms, || {
         format!("the tokens begin at {first_ms}, and had reached {reached_ms}")
     })

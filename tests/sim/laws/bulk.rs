@@ -6,7 +6,7 @@ use super::{CheckResult, require};
 ///
 /// # Errors
 /// A group has had an election in between.
-pub fn steady_terms(before: &[u64], now: &[u64]) -> CheckResult {
+pub(crate) fn steady_terms(before: &[u64], now: &[u64]) -> CheckResult {
     require("bulk causes no election", before == now, || format!("the terms went from {before:?} to {now:?}"))
 }
 
@@ -14,7 +14,7 @@ pub fn steady_terms(before: &[u64], now: &[u64]) -> CheckResult {
 ///
 /// # Errors
 /// A frame was built although the window was full.
-pub fn within_window(frame_bytes: &[usize], window: usize) -> CheckResult {
+pub(crate) fn within_window(frame_bytes: &[usize], window: usize) -> CheckResult {
     let bytes: usize = frame_bytes.iter().rev().skip(1).sum();
     require("bulk stays within its window", bytes < window, || {
         format!("a frame follows {bytes} bytes in a window of {window}")

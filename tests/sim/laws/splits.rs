@@ -6,7 +6,7 @@ use super::{CheckResult, require};
 ///
 /// # Errors
 /// The parent may serve the slots of its children.
-pub fn one_owner(attempt: u64, parent_seal: Option<u64>) -> CheckResult {
+pub(crate) fn one_owner(attempt: u64, parent_seal: Option<u64>) -> CheckResult {
     require("one group serves a slot", parent_seal == Some(attempt), || {
         format!("attempt {attempt} is decided, but a parent has the seal {parent_seal:?}")
     })
@@ -16,7 +16,7 @@ pub fn one_owner(attempt: u64, parent_seal: Option<u64>) -> CheckResult {
 ///
 /// # Errors
 /// A key was lost, doubled or changed.
-pub fn whole_children(parent: u64, children: impl Iterator<Item = u64>) -> CheckResult {
+pub(crate) fn whole_children(parent: u64, children: impl Iterator<Item = u64>) -> CheckResult {
     let sum = children.fold(0, u64::wrapping_add);
     require("the children have their parent's keys", sum == parent, || {
         format!("their digests add up to {sum:x}, not to {parent:x}")
@@ -28,7 +28,11 @@ pub fn whole_children(parent: u64, children: impl Iterator<Item = u64>) -> Check
 ///
 /// # Errors
 /// A power loss would lose the child's state.
-pub fn durable_child(is_in_stored_map: bool, has_snapshot: bool, has_sealed_parent: bool) -> CheckResult {
+pub(crate) fn durable_child(
+    is_in_stored_map: bool,
+    has_snapshot: bool,
+    has_sealed_parent: bool,
+) -> CheckResult {
     require("durable files rebuild a child", is_in_stored_map && (has_snapshot || has_sealed_parent), || {
         format!("map: {is_in_stored_map}, snapshot: {has_snapshot}, sealed parent: {has_sealed_parent}")
     })
@@ -38,7 +42,7 @@ pub fn durable_child(is_in_stored_map: bool, has_snapshot: bool, has_sealed_pare
 ///
 /// # Errors
 /// A split has neither finished nor been cancelled.
-pub fn split_ends(sealed_replicas: usize, parent_files: usize) -> CheckResult {
+pub(crate) fn split_ends(sealed_replicas: usize, parent_files: usize) -> CheckResult {
     require("a split ends", sealed_replicas == 0 && parent_files == 0, || {
         format!(
             "{sealed_replicas} replicas are sealed, and {parent_files} logs or snapshots of parents are left"

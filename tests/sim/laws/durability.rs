@@ -1,8 +1,9 @@
 //! The invariants of what is on disk when a replica acknowledges an entry.
 
 use super::consensus::term_in;
-use super::{CheckResult, Group, require};
-use crate::log::Recovered;
+use super::{CheckResult, require};
+use ringfort_engine::log::Recovered;
+use ringfort_engine::shard::Group;
 use ringfort_wire::ClusterMap;
 
 /// A map says `fsync` only while a power loss would take nothing that one of its replicas has acknowledged.
@@ -12,7 +13,7 @@ use ringfort_wire::ClusterMap;
 ///
 /// # Errors
 /// The replica would run on without an entry that it has acknowledged.
-pub fn synced_under_fsync(map: &ClusterMap, replica: &Group, disk: Option<&Recovered>) -> CheckResult {
+pub(crate) fn synced_under_fsync(map: &ClusterMap, replica: &Group, disk: Option<&Recovered>) -> CheckResult {
     let (id, raft) = (replica.id(), replica.raft());
     let is_listed = map.group(id).is_some_and(|group| group.node_of(raft.replica()).is_some());
     let index = raft.persisted_index();
@@ -33,7 +34,7 @@ pub fn synced_under_fsync(map: &ClusterMap, replica: &Group, disk: Option<&Recov
 ///
 /// # Errors
 /// The file lacks an entry that the replica has acknowledged.
-pub fn written_before_acknowledged(replica: &Group, disk: Option<&Recovered>) -> CheckResult {
+pub(crate) fn written_before_acknowledged(replica: &Group, disk: Option<&Recovered>) -> CheckResult {
     require("what is acknowledged is written", has_acknowledged_entries(disk, replica), || {
         let (id, index) = (replica.id(), replica.raft().persisted_index());
         format!("{id} has acknowledged entry {index}, and its file holds {disk:?}")

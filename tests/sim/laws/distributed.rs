@@ -1,55 +1,29 @@
 //! The invariants of distributed transactions, and the observations that they need.
 
 use super::{CheckResult, require};
-use crate::shard::machine::PartitionMachine;
-use crate::shard::{Group, Machine};
+use ringfort_engine::shard::machine::{HoldView, PartitionMachine};
+use ringfort_engine::shard::{Group, Machine};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{AttemptId, HoldName};
 
-/// A hold in the queues of a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HoldView {
-    /// The attempt that has asked for the hold.
-    pub attempt: AttemptId,
-    /// The hold's number among those of its attempt in this partition.
-    pub number: u8,
-    /// The slots that it has whole or in part, ascending.
-    pub slots: Vec<u16>,
-    /// The log time of the grant; `None` while the hold waits.
-    pub granted_ms: Option<u64>,
-    names: Vec<HoldName>,
+/// The slots that `hold` has whole or in part, ascending.
+pub(crate) fn held_slots(hold: &HoldView) -> Vec<u16> {
+    let mut slots: Vec<u16> = hold.names.iter().map(|name| name.slot()).collect();
+    slots.dedup();
+    slots
 }
 
-impl HoldView {
-    pub(in crate::shard) fn new(
-        attempt: AttemptId,
-        number: u8,
-        names: &[HoldName],
-        granted_ms: Option<u64>,
-    ) -> Self {
-        let mut slots: Vec<u16> = names.iter().map(|name| name.slot()).collect();
-        slots.dedup();
-        Self { attempt, number, slots, granted_ms, names: names.to_vec() }
-    }
-
-    /// All holds of a partition, in the order of its log.
-    pub fn all(machine: &PartitionMachine) -> Vec<Self> {
-        machine.queues().hold_views().collect()
-    }
+/// The number of writes that wait for held slots.
+pub(crate) fn waiting_writes(machine: &PartitionMachine) -> usize {
+    machine.waiting_len() - machine.holds().iter().filter(|hold| hold.granted_ms.is_none()).count()
 }
 
 /// The digest of the keys that a hold has in `slot`, in all databases.
-pub fn held_digest(machine: &PartitionMachine, hold: &HoldView, slot: u16) -> u64 {
+pub(crate) fn held_digest(machine: &PartitionMachine, hold: &HoldView, slot: u16) -> u64 {
     let has = |name| hold.names.binary_search(&name).is_ok();
     machine
         .store()
         .digest_keys(slot, |key| has(HoldName::of_slot(slot)) || has(HoldName::of_key(Slot(slot), key)))
-}
-
-/// The number of writes that wait for held slots.
-pub fn waiting_writes(machine: &PartitionMachine) -> usize {
-    let queues = machine.queues();
-    queues.waiting_len() - queues.hold_views().filter(|hold| hold.granted_ms.is_none()).count()
 }
 
 /// While a hold is granted, only its `Run` changes its keys and slots. `before` and `now` are their digests. The deletion
@@ -57,7 +31,7 @@ pub fn waiting_writes(machine: &PartitionMachine) -> usize {
 ///
 /// # Errors
 /// A slot has changed.
-pub fn held_slots_rest(hold: &HoldView, before: u64, now: u64) -> CheckResult {
+pub(crate) fn held_slots_rest(hold: &HoldView, before: u64, now: u64) -> CheckResult {
     require("only its Run changes a held slot", before == now, || {
         format!("digests {before:016x} and {now:016x} under hold {} of {}", hold.number, hold.attempt)
     })
@@ -69,7 +43,7 @@ pub fn held_slots_rest(hold: &HoldView, before: u64, now: u64) -> CheckResult {
 ///
 /// # Errors
 /// The attempt has both outcomes, or the partition has not followed its outcome.
-pub fn one_outcome(is_committed: bool, is_aborted: bool, runs: u32, is_held: bool) -> CheckResult {
+pub(crate) fn one_outcome(is_committed: bool, is_aborted: bool, runs: u32, is_held: bool) -> CheckResult {
     let holds = if is_committed { !is_aborted && runs + u32::from(is_held) == 1 } else { runs == 0 };
     require("an attempt runs once everywhere, or nowhere", holds, || {
         format!("committed: {is_committed}, aborted: {is_aborted}, runs: {runs}, held: {is_held}")
@@ -80,7 +54,7 @@ pub fn one_outcome(is_committed: bool, is_aborted: bool, runs: u32, is_held: boo
 ///
 /// # Errors
 /// A client got a reply that is not that of the executed write.
-pub fn run_as_tried(differing_writes: u64) -> CheckResult {
+pub(crate) fn run_as_tried(differing_writes: u64) -> CheckResult {
     require("a Run does what its Try did", differing_writes == 0, || {
         format!("{differing_writes} writes have replied differently")
     })
@@ -91,7 +65,7 @@ pub fn run_as_tried(differing_writes: u64) -> CheckResult {
 ///
 /// # Errors
 /// A write of the script has stayed.
-pub fn unchanged_elsewhere(before: u64, now: u64) -> CheckResult {
+pub(crate) fn unchanged_elsewhere(before: u64, now: u64) -> CheckResult {
     require("a script that roams leaves its partition unchanged", before == now, || {
         format!("digests {before:016x} and {now:016x}")
     })
@@ -102,7 +76,7 @@ pub fn unchanged_elsewhere(before: u64, now: u64) -> CheckResult {
 ///
 /// # Errors
 /// The element was doubled or lost.
-pub fn one_place(places: usize, may_be_absent: bool) -> CheckResult {
+pub(crate) fn one_place(places: usize, may_be_absent: bool) -> CheckResult {
     require("a moved element is in one place", places == 1 || places == 0 && may_be_absent, || {
         format!("it is in {places}")
     })
@@ -113,7 +87,7 @@ pub fn one_place(places: usize, may_be_absent: bool) -> CheckResult {
 ///
 /// # Errors
 /// The attempt has waited beside or below a hold that it did not release.
-pub fn ascending_waits(kept: PartitionId, waited: Option<PartitionId>) -> CheckResult {
+pub(crate) fn ascending_waits(kept: PartitionId, waited: Option<PartitionId>) -> CheckResult {
     require("an attempt waits only above its holds", waited.is_none_or(|waited| waited > kept), || {
         format!("it has waited in {waited:?} and kept {kept:?}")
     })
@@ -123,10 +97,9 @@ pub fn ascending_waits(kept: PartitionId, waited: Option<PartitionId>) -> CheckR
 ///
 /// # Errors
 /// A hold of the attempt would be stuck before the next `Renew` is overdue.
-pub fn renewed_holds_live(machine: &PartitionMachine, attempt: AttemptId) -> CheckResult {
-    let last_ms = machine.log_time_ms() + crate::shard::machine::distributed::PATIENCE_MS - 1;
-    require("a renewed hold is not stuck", !machine.queues().is_attempt_stuck(attempt, last_ms), || {
-        format!("a hold of {attempt} is stuck at {last_ms}")
+pub(crate) fn renewed_holds_live(machine: &PartitionMachine, attempt: AttemptId) -> CheckResult {
+    require("a renewed hold is not stuck", !machine.is_stuck_before_renewal(attempt), || {
+        format!("a hold of {attempt} was renewed in vain at {}", machine.log_time_ms())
     })
 }
 
@@ -135,11 +108,10 @@ pub fn renewed_holds_live(machine: &PartitionMachine, attempt: AttemptId) -> Che
 ///
 /// # Errors
 /// Something is left.
-pub fn nothing_left(group: &Group) -> CheckResult {
+pub(crate) fn nothing_left(group: &Group) -> CheckResult {
     let Machine::Partition(machine) = group.machine() else { return Ok(()) };
     require("every transaction ends", !group.has_transactions(), || {
-        let (holds, decisions) = (HoldView::all(machine), machine.decisions().count());
-        format!("{} has {decisions} decisions and the holds {holds:?}", group.id())
+        format!("{} has a decision, or the holds {:?}", group.id(), machine.holds())
     })
 }
 
@@ -147,7 +119,7 @@ pub fn nothing_left(group: &Group) -> CheckResult {
 ///
 /// # Errors
 /// The key `was_gone` and `is_there`, although nobody has written it again.
-pub fn nothing_returns(was_gone: bool, is_there: bool) -> CheckResult {
+pub(crate) fn nothing_returns(was_gone: bool, is_there: bool) -> CheckResult {
     require("an expired key does not return", !(was_gone && is_there), || "it is there again".to_owned())
 }
 
@@ -156,7 +128,7 @@ pub fn nothing_returns(was_gone: bool, is_there: bool) -> CheckResult {
 ///
 /// # Errors
 /// No moment lies between the two.
-pub fn one_moment(last_gone_ms: u64, first_alive_ms: u64) -> CheckResult {
+pub(crate) fn one_moment(last_gone_ms: u64, first_alive_ms: u64) -> CheckResult {
     require("a transaction sees one moment", last_gone_ms < first_alive_ms, || {
         format!(
             "a key that expires at {first_alive_ms} is alive, and one that expires at {last_gone_ms} is gone"
@@ -171,7 +143,12 @@ mod tests {
 
     #[test]
     fn held_slots_rest_refuses_a_change() {
-        let hold = HoldView::new(AttemptId::new(1, 2), 1, &[HoldName::of_slot(3)], Some(4));
+        let hold = HoldView {
+            attempt: AttemptId::new(1, 2),
+            number: 1,
+            names: vec![HoldName::of_slot(3)],
+            granted_ms: Some(4),
+        };
         refuses(held_slots_rest(&hold, 5, 5), &[held_slots_rest(&hold, 5, 6)]);
     }
 

@@ -1,13 +1,13 @@
 //! The invariants that clients can observe of transactions, scripts and pipelines.
 
-use super::{CheckResult, Group, require};
+use super::{CheckResult, require};
 
 /// Transactions are atomic: two counters that are only ever incremented together in a transaction are equal inside
 /// every EXEC.
 ///
 /// # Errors
 /// The counters differ.
-pub fn whole_transactions(one: u64, other: u64) -> CheckResult {
+pub(crate) fn whole_transactions(one: u64, other: u64) -> CheckResult {
     require("a transaction is executed whole or not at all", one == other, || format!("{one} beside {other}"))
 }
 
@@ -16,7 +16,7 @@ pub fn whole_transactions(one: u64, other: u64) -> CheckResult {
 ///
 /// # Errors
 /// The value was read.
-pub fn undone_runs(is_seen: bool) -> CheckResult {
+pub(crate) fn undone_runs(is_seen: bool) -> CheckResult {
     require("a run that meets a limit changes nothing", !is_seen, || "a client has read its write".to_owned())
 }
 
@@ -25,21 +25,16 @@ pub fn undone_runs(is_seen: bool) -> CheckResult {
 ///
 /// # Errors
 /// The script had been acknowledged.
-pub fn kept_scripts(was_acknowledged: bool) -> CheckResult {
+pub(crate) fn kept_scripts(was_acknowledged: bool) -> CheckResult {
     require("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
 }
 
-/// Whether `group` had a script past `busy-reply-threshold` at its last tick.
-pub fn has_overdue_script(group: &Group) -> bool {
-    group.scripts.is_overdue
-}
-
 /// Only a request that waits while a script is past `busy-reply-threshold` gets BUSY. Call this on such a reply, with the
-/// time at which the request was sent and the last time at which a replica [had such a script](has_overdue_script).
+/// time at which the request was sent and the last time at which a replica [had such a script](ringfort_engine::shard::Group::has_overdue_script).
 ///
 /// # Errors
 /// No script was past the threshold since then.
-pub fn busy_behind_a_script(sent_us: u64, overdue_us: Option<u64>) -> CheckResult {
+pub(crate) fn busy_behind_a_script(sent_us: u64, overdue_us: Option<u64>) -> CheckResult {
     require("only an overdue script causes BUSY", overdue_us >= Some(sent_us), || {
         format!("the request was sent at {sent_us}, and the last script was overdue at {overdue_us:?}")
     })
@@ -49,7 +44,7 @@ pub fn busy_behind_a_script(sent_us: u64, overdue_us: Option<u64>) -> CheckResul
 ///
 /// # Errors
 /// Older code was seen.
-pub fn current_functions(is_current: bool) -> CheckResult {
+pub(crate) fn current_functions(is_current: bool) -> CheckResult {
     require("replaced functions stay replaced", is_current, || "older code".to_owned())
 }
 
@@ -57,7 +52,7 @@ pub fn current_functions(is_current: bool) -> CheckResult {
 ///
 /// # Errors
 /// The EXEC found other values.
-pub fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
+pub(crate) fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
     require("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
 }
 
@@ -66,7 +61,7 @@ pub fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
 ///
 /// # Errors
 /// No write can have changed a watched key.
-pub fn needless_abort(may_have_changed: bool) -> CheckResult {
+pub(crate) fn needless_abort(may_have_changed: bool) -> CheckResult {
     require("only a change of a watched key aborts EXEC", may_have_changed, || "nil".to_owned())
 }
 
@@ -76,7 +71,7 @@ pub fn needless_abort(may_have_changed: bool) -> CheckResult {
 ///
 /// # Errors
 /// The command cannot come next. If that is so for every connection, some command overtook an earlier one.
-pub fn connection_order(position: u64, least: u64, most: u64) -> CheckResult {
+pub(crate) fn connection_order(position: u64, least: u64, most: u64) -> CheckResult {
     require("a connection's commands take effect in its order", (least..=most).contains(&position), || {
         format!("position {position} is outside {least}..={most}")
     })

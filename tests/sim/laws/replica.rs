@@ -1,13 +1,13 @@
 //! The invariants of one replica: its state only advances, by whole entries, and stays within its memory.
 
 use super::{CheckResult, View, require};
-use crate::shard::Group;
+use ringfort_engine::shard::Group;
 
 /// `applied <= commit <= last`.
 ///
 /// # Errors
 /// The indexes are out of order.
-pub fn ordered_indices(v: &View) -> CheckResult {
+pub(crate) fn ordered_indices(v: &View) -> CheckResult {
     let holds = v.applied <= v.commit && v.commit <= v.last;
     require("applied <= commit <= last (Raft figure 2)", holds, || format!("{v:?}"))
 }
@@ -16,7 +16,7 @@ pub fn ordered_indices(v: &View) -> CheckResult {
 ///
 /// # Errors
 /// One of them decreased.
-pub fn growing_state(before: &View, now: &View) -> CheckResult {
+pub(crate) fn growing_state(before: &View, now: &View) -> CheckResult {
     let holds = before.term <= now.term
         && before.commit <= now.commit
         && before.applied <= now.applied
@@ -30,7 +30,7 @@ pub fn growing_state(before: &View, now: &View) -> CheckResult {
 ///
 /// # Errors
 /// It changed its vote, or forgot it.
-pub fn one_vote(before: &View, now: &View) -> CheckResult {
+pub(crate) fn one_vote(before: &View, now: &View) -> CheckResult {
     let holds = before.term != now.term || before.vote == 0 || before.vote == now.vote;
     require("one vote in each term (Raft figure 2, votedFor)", holds, || format!("{before:?} -> {now:?}"))
 }
@@ -39,7 +39,7 @@ pub fn one_vote(before: &View, now: &View) -> CheckResult {
 ///
 /// # Errors
 /// One of them decreased.
-pub fn growing_log_time(before: &View, now: &View) -> CheckResult {
+pub(crate) fn growing_log_time(before: &View, now: &View) -> CheckResult {
     let may_return = now.levels.0 >= ringfort_wire::level::MAJORITY_CLOCK;
     let holds =
         before.idle_clock_ms <= now.idle_clock_ms && (may_return || before.log_time_ms <= now.log_time_ms);
@@ -50,7 +50,7 @@ pub fn growing_log_time(before: &View, now: &View) -> CheckResult {
 ///
 /// # Errors
 /// It fell, or entries were executed that this version does not know.
-pub fn known_level(before: &View, now: &View) -> CheckResult {
+pub(crate) fn known_level(before: &View, now: &View) -> CheckResult {
     let (level, known) = now.levels;
     require(
         "a state's feature level only rises, and is known",
@@ -64,7 +64,7 @@ pub fn known_level(before: &View, now: &View) -> CheckResult {
 ///
 /// # Errors
 /// A partly applied entry was treated as a complete state.
-pub fn whole_entries(before: &View, now: &View) -> CheckResult {
+pub(crate) fn whole_entries(before: &View, now: &View) -> CheckResult {
     let is_same_entry = before.is_busy && before.applied == now.applied;
     let has_begun = now.snapshot.is_some() && now.snapshot != before.snapshot;
     let holds = !now.is_busy || (now.applied < now.commit && !(is_same_entry && has_begun));
@@ -75,7 +75,7 @@ pub fn whole_entries(before: &View, now: &View) -> CheckResult {
 ///
 /// # Errors
 /// The replica leads during its replay.
-pub fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
+pub(crate) fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
     require("a replica leads only after its replay", !(is_replaying && v.is_leader), || format!("{v:?}"))
 }
 
@@ -83,7 +83,7 @@ pub fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
 ///
 /// # Errors
 /// The replica has dropped a message for that reason.
-pub fn no_false_divergence(group: &Group) -> CheckResult {
+pub(crate) fn no_false_divergence(group: &Group) -> CheckResult {
     require("replicas diverge only if one forgets", !group.was_contradicted(), || {
         format!("{:?}", View::of(group))
     })
@@ -93,7 +93,7 @@ pub fn no_false_divergence(group: &Group) -> CheckResult {
 ///
 /// # Errors
 /// The partition still holds `expired` such keys or fields.
-pub fn expired_keys_removed(v: &View, expired: usize) -> CheckResult {
+pub(crate) fn expired_keys_removed(v: &View, expired: usize) -> CheckResult {
     require("expired keys are removed", expired == 0, || format!("{expired} in {v:?}"))
 }
 
@@ -102,7 +102,7 @@ pub fn expired_keys_removed(v: &View, expired: usize) -> CheckResult {
 ///
 /// # Errors
 /// They hold more.
-pub fn within_budget(bytes: u64, budget: u64, values_bytes: u64) -> CheckResult {
+pub(crate) fn within_budget(bytes: u64, budget: u64, values_bytes: u64) -> CheckResult {
     require("a node stays near its memory budget", bytes <= budget + budget / 10 + values_bytes, || {
         format!("{bytes} bytes with a budget of {budget} and values of {values_bytes}")
     })

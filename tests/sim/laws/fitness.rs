@@ -1,13 +1,13 @@
 //! The invariants of leaders on slow nodes.
 
 use super::{CheckResult, require};
-use crate::shard::raft::{Message, Raft};
+use ringfort_engine::shard::raft::{Message, Raft};
 
 /// Beside a fit majority, a node that stays slow leads nothing after 5 s.
 ///
 /// # Errors
 /// It still leads, or leads again.
-pub fn slow_node_leads_nothing(slow_for_us: u64, led_groups: usize) -> CheckResult {
+pub(crate) fn slow_node_leads_nothing(slow_for_us: u64, led_groups: usize) -> CheckResult {
     require("a slow node leads nothing", slow_for_us < 5_000_000 || led_groups == 0, || {
         format!("it leads {led_groups} groups after {slow_for_us} µs")
     })
@@ -17,7 +17,7 @@ pub fn slow_node_leads_nothing(slow_for_us: u64, led_groups: usize) -> CheckResu
 ///
 /// # Errors
 /// A group has had more terms in between.
-pub fn few_useless_moves(before: &[u64], now: &[u64], moves_max: u64) -> CheckResult {
+pub(crate) fn few_useless_moves(before: &[u64], now: &[u64], moves_max: u64) -> CheckResult {
     let holds = before.iter().zip(now).all(|(before, now)| *now <= before + moves_max);
     require("leaders stay where no move helps", holds, || {
         format!("the terms went from {before:?} to {now:?}")
@@ -28,7 +28,7 @@ pub fn few_useless_moves(before: &[u64], now: &[u64], moves_max: u64) -> CheckRe
 ///
 /// # Errors
 /// An interval was not clearly longer than the one before it.
-pub fn rarer_relapses(left_us: &[u64]) -> CheckResult {
+pub(crate) fn rarer_relapses(left_us: &[u64]) -> CheckResult {
     let holds = left_us.windows(3).all(|times| 2 * (times[2] - times[1]) > 3 * (times[1] - times[0]));
     require("relapses cause ever rarer transfers", holds, || format!("the leaders left at {left_us:?} µs"))
 }
@@ -37,7 +37,7 @@ pub fn rarer_relapses(left_us: &[u64]) -> CheckResult {
 ///
 /// # Errors
 /// `message` is such a transfer.
-pub fn no_ignored_transfer(recipient: &Raft, message: &Message) -> CheckResult {
+pub(crate) fn no_ignored_transfer(recipient: &Raft, message: &Message) -> CheckResult {
     let is_ignored = message.is_timeout_now() && recipient.ignores_transfers();
     require("no transfer is ignored", !is_ignored, || format!("{recipient:?} cannot campaign yet"))
 }

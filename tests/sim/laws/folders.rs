@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 ///
 /// # Errors
 /// The running `replica` is among those that were `forgotten`.
-pub fn no_forgotten_replica(replica: u64, forgotten: &BTreeSet<u64>) -> CheckResult {
+pub(crate) fn no_forgotten_replica(replica: u64, forgotten: &BTreeSet<u64>) -> CheckResult {
     require("a replica that has gone back never runs", !forgotten.contains(&replica), || {
         format!("replica {replica} runs, although its folder was put back")
     })
@@ -17,7 +17,7 @@ pub fn no_forgotten_replica(replica: u64, forgotten: &BTreeSet<u64>) -> CheckRes
 ///
 /// # Errors
 /// The node starts on a folder of the cluster `of_folder`, and its file is that of the cluster `of_file`.
-pub fn own_folder(of_folder: u128, of_file: u128) -> CheckResult {
+pub(crate) fn own_folder(of_folder: u128, of_file: u128) -> CheckResult {
     require("a node runs on a folder of its cluster", of_folder == of_file, || {
         format!("the folder is of cluster {of_folder:x}, and the file of cluster {of_file:x}")
     })

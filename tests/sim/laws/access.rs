@@ -6,7 +6,7 @@ use super::{CheckResult, require};
 ///
 /// # Errors
 /// The process may serve with the map of `epoch`, after the change of `answered_epoch`.
-pub fn answered_change_holds(epoch: u64, answered_epoch: u64) -> CheckResult {
+pub(crate) fn answered_change_holds(epoch: u64, answered_epoch: u64) -> CheckResult {
     require("an answered change holds everywhere", answered_epoch <= epoch, || {
         format!(
             "a process serves with the map of epoch {epoch}, and the change of {answered_epoch} is answered"

@@ -1,9 +1,9 @@
 //! The invariants of databases that follow an import.
 
 use super::{CheckResult, require};
-use crate::shard::{Group, Machine};
 use core::ops::RangeInclusive;
 use core::time::Duration;
+use ringfort_engine::shard::{Group, Machine};
 use ringfort_wire::following::Following;
 
 /// Only its import changes a following database. A counter that is long past its expiry therefore has a value in
@@ -11,7 +11,7 @@ use ringfort_wire::following::Following;
 ///
 /// # Errors
 /// The counter has expired, or a client has changed it.
-pub fn changed_by_import_alone(counter: u64, increments: RangeInclusive<u64>) -> CheckResult {
+pub(crate) fn changed_by_import_alone(counter: u64, increments: RangeInclusive<u64>) -> CheckResult {
     require("only its import changes a following database", increments.contains(&counter), || {
         format!("the counter is {counter} after {increments:?} increments")
     })
@@ -21,7 +21,7 @@ pub fn changed_by_import_alone(counter: u64, increments: RangeInclusive<u64>) ->
 ///
 /// # Errors
 /// The partition has another set.
-pub fn follows_as_mapped(group: &Group, mapped: &Following) -> CheckResult {
+pub(crate) fn follows_as_mapped(group: &Group, mapped: &Following) -> CheckResult {
     let Machine::Partition(machine) = group.machine() else { return Ok(()) };
     let logged = (machine.following_version(), machine.store().following());
     require("partitions follow as the map says", logged == (mapped.version(), mapped.databases()), || {
@@ -33,7 +33,7 @@ pub fn follows_as_mapped(group: &Group, mapped: &Following) -> CheckResult {
 ///
 /// # Errors
 /// The import with this id is not listed with `databases`, or may not write.
-pub fn keeps_its_databases(mapped: &Following, id: u32, databases: u32) -> CheckResult {
+pub(crate) fn keeps_its_databases(mapped: &Following, id: u32, databases: u32) -> CheckResult {
     let is_kept =
         mapped.import(id).is_some_and(|import| import.databases == databases && !import.is_replaced);
     require("a running import keeps its databases", is_kept, || format!("import {id} in {mapped:?}"))
@@ -44,7 +44,7 @@ pub fn keeps_its_databases(mapped: &Following, id: u32, databases: u32) -> Check
 ///
 /// # Errors
 /// The values are those of several restores, or some are missing.
-pub fn whole_restore(values: &[Option<&[u8]>]) -> CheckResult {
+pub(crate) fn whole_restore(values: &[Option<&[u8]>]) -> CheckResult {
     let is_whole = values.windows(2).all(|pair| pair[0] == pair[1]);
     require("clients see a restore whole", is_whole, || format!("one has read {values:?}"))
 }
@@ -53,7 +53,7 @@ pub fn whole_restore(values: &[Option<&[u8]>]) -> CheckResult {
 ///
 /// # Errors
 /// The feed would give that offset other bytes, or doubts a reader without a cause.
-pub fn known_history(reader_offset: u64, folder_offset: u64, is_noticed: bool) -> CheckResult {
+pub(crate) fn known_history(reader_offset: u64, folder_offset: u64, is_noticed: bool) -> CheckResult {
     require(
         "a feed knows a reader that is ahead of it",
         is_noticed == (reader_offset > folder_offset),
@@ -66,7 +66,7 @@ pub fn known_history(reader_offset: u64, folder_offset: u64, is_noticed: bool) -
 ///
 /// # Errors
 /// Writes are `missing` in the cluster.
-pub fn complete_import(missing: usize) -> CheckResult {
+pub(crate) fn complete_import(missing: usize) -> CheckResult {
     require("an import succeeds only with every write", missing == 0, || format!("{missing} are missing"))
 }
 
@@ -74,7 +74,7 @@ pub fn complete_import(missing: usize) -> CheckResult {
 ///
 /// # Errors
 /// Some servers are `writable`.
-pub fn one_side_writes(writable: usize) -> CheckResult {
+pub(crate) fn one_side_writes(writable: usize) -> CheckResult {
     require("only one side takes writes", writable == 0, || format!("{writable} servers of the source do"))
 }
 
@@ -82,7 +82,7 @@ pub fn one_side_writes(writable: usize) -> CheckResult {
 ///
 /// # Errors
 /// Some batches are `unfinished`.
-pub fn whole_batches(unfinished: usize) -> CheckResult {
+pub(crate) fn whole_batches(unfinished: usize) -> CheckResult {
     require("an import promotes between batches", unfinished == 0, || format!("{unfinished} are unfinished"))
 }
 
@@ -90,7 +90,7 @@ pub fn whole_batches(unfinished: usize) -> CheckResult {
 ///
 /// # Errors
 /// More of a pause is `left` than is `allowed`.
-pub fn source_resumes(left: Duration, allowed: Duration) -> CheckResult {
+pub(crate) fn source_resumes(left: Duration, allowed: Duration) -> CheckResult {
     require("the source goes on without a cut-over", left <= allowed, || format!("it waits for {left:?}"))
 }
 

@@ -7,7 +7,7 @@ use std::fmt::Debug;
 ///
 /// # Errors
 /// Another voter should lead.
-pub fn lowest_tier_leads<T: Ord + Debug>(leader: Option<&T>, living_voters: &[T]) -> CheckResult {
+pub(crate) fn lowest_tier_leads<T: Ord + Debug>(leader: Option<&T>, living_voters: &[T]) -> CheckResult {
     require("the lowest living tier leads", leader == living_voters.iter().min(), || {
         format!("the leader's tier is {leader:?}, among {living_voters:?}")
     })
@@ -17,7 +17,7 @@ pub fn lowest_tier_leads<T: Ord + Debug>(leader: Option<&T>, living_voters: &[T]
 ///
 /// # Errors
 /// A group has changed its leader in between.
-pub fn transfers_end(before: &[u64], now: &[u64]) -> CheckResult {
+pub(crate) fn transfers_end(before: &[u64], now: &[u64]) -> CheckResult {
     require("transfers of leadership end", before == now, || {
         format!("the terms went from {before:?} to {now:?}")
     })

@@ -5,31 +5,30 @@
 //! before it answers from its state.
 
 use super::{CheckResult, View, require};
-use crate::log::LogEntry;
-use crate::shard::Group;
+use ringfort_engine::log::LogEntry;
+use ringfort_engine::shard::Group;
 
 /// The place of an entry among those that leaders have proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Proposal {
+pub(crate) struct Proposal {
     /// The term of the leader that proposed the entry.
-    pub term: u64,
+    pub(crate) term: u64,
     /// The entry's index in that leader's log.
-    pub index: u64,
+    pub(crate) index: u64,
     /// Whether this is the empty entry with which a leader starts its term.
-    pub is_first: bool,
+    pub(crate) is_first: bool,
     /// The number of the entry's writes in the leader's queue. Only the leader knows it, and only until it applies them.
-    pub batch: Option<u64>,
+    pub(crate) batch: Option<u64>,
 }
 
 impl Proposal {
     /// What `group` knows about an entry of its log.
-    pub fn of(group: &Group, entry: &LogEntry) -> Self {
-        let own = group.inflight.iter().find(|own| (own.index, own.term) == (entry.index, entry.term));
+    pub(crate) fn of(group: &Group, entry: &LogEntry) -> Self {
         Self {
             term: entry.term,
             index: entry.index,
             is_first: entry.data.is_empty(),
-            batch: own.map(|own| own.batch),
+            batch: group.batch_of(entry),
         }
     }
 }
@@ -39,7 +38,7 @@ impl Proposal {
 ///
 /// # Errors
 /// A proposal was left out, or has overtaken another.
-pub fn local_primary_order(earlier: &Proposal, later: &Proposal) -> CheckResult {
+pub(crate) fn local_primary_order(earlier: &Proposal, later: &Proposal) -> CheckResult {
     let holds = if earlier.term == later.term {
         later.index == earlier.index + 1 && earlier.batch.zip(later.batch).is_none_or(|(a, b)| a <= b)
     } else {
@@ -52,15 +51,16 @@ pub fn local_primary_order(earlier: &Proposal, later: &Proposal) -> CheckResult 
 ///
 /// # Errors
 /// A deposed leader's proposal follows that of a successor.
-pub fn global_primary_order(earlier: &Proposal, later: &Proposal) -> CheckResult {
+pub(crate) fn global_primary_order(earlier: &Proposal, later: &Proposal) -> CheckResult {
     require("global primary order (ZAB)", earlier.term <= later.term, || {
         format!("{later:?} follows {earlier:?}")
     })
 }
 
 /// How many reads `group` has answered as a leader, under its lease or after a round.
-pub fn leader_reads(group: &Group) -> u64 {
-    group.activity.lease_reads + group.activity.round_reads
+pub(crate) fn leader_reads(group: &Group) -> u64 {
+    let (activity, _) = group.counts();
+    activity.lease_reads + activity.round_reads
 }
 
 /// A leader answers from its state only after it has applied all that its predecessors committed. Call this when
@@ -68,7 +68,7 @@ pub fn leader_reads(group: &Group) -> u64 {
 ///
 /// # Errors
 /// The leader has answered from a state that lacks a committed entry.
-pub fn primary_integrity(v: &View, inherited_index: u64) -> CheckResult {
+pub(crate) fn primary_integrity(v: &View, inherited_index: u64) -> CheckResult {
     require("primary integrity (ZAB)", !v.is_leader || v.applied >= inherited_index, || {
         format!("a read was answered before entry {inherited_index} was applied: {v:?}")
     })
@@ -79,7 +79,7 @@ pub fn primary_integrity(v: &View, inherited_index: u64) -> CheckResult {
 ///
 /// # Errors
 /// The later command has overtaken the earlier one.
-pub fn client_order(earlier: usize, later: usize) -> CheckResult {
+pub(crate) fn client_order(earlier: usize, later: usize) -> CheckResult {
     require("client order: a connection's commands on a key keep their order", earlier <= later, || {
         format!("a list has {earlier} elements, and then {later}")
     })

@@ -4,7 +4,7 @@ use super::{CheckResult, require};
 
 /// What a client has done with a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TokenUse {
+pub(crate) enum TokenUse {
     /// A new owner has got the token.
     Granted(u64),
     /// A write has passed a fence with the token.
@@ -16,7 +16,7 @@ pub enum TokenUse {
 ///
 /// # Errors
 /// The token is an old one.
-pub fn growing_token(newest: u64, used: TokenUse) -> CheckResult {
+pub(crate) fn growing_token(newest: u64, used: TokenUse) -> CheckResult {
     let holds = match used {
         TokenUse::Granted(token) => token > newest,
         TokenUse::Fenced(token) => token >= newest,

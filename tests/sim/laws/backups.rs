@@ -7,7 +7,7 @@ use super::{CheckResult, require};
 ///
 /// # Errors
 /// The cut divides the transaction.
-pub fn undivided_transactions(included: usize, partitions: usize) -> CheckResult {
+pub(crate) fn undivided_transactions(included: usize, partitions: usize) -> CheckResult {
     require("a backup never holds half a transaction", included == 0 || included == partitions, || {
         format!("it has {included} of {partitions} partitions")
     })
@@ -19,7 +19,7 @@ pub fn undivided_transactions(included: usize, partitions: usize) -> CheckResult
 ///
 /// # Errors
 /// An acknowledged write may be missing, or the state is wrong.
-pub fn exact_backup(committed_before: u64, index: u64, digests: Option<(u64, u64)>) -> CheckResult {
+pub(crate) fn exact_backup(committed_before: u64, index: u64, digests: Option<(u64, u64)>) -> CheckResult {
     let holds = index >= committed_before && digests.is_none_or(|(rebuilt, real)| rebuilt == real);
     require("a backup has each partition as it was after the backup began", holds, || {
         format!("it is at {index} after {committed_before}, with the digests {digests:x?}")

@@ -4,7 +4,7 @@ use super::{CheckResult, require};
 
 /// Why a command must see a write that was acknowledged before it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Assurance {
+pub(crate) enum Assurance {
     /// No other replica has led since the write was sent.
     LeaderLives,
     /// The command comes from the write's own connection, through a proxy.
@@ -21,7 +21,7 @@ pub enum Assurance {
 ///
 /// # Errors
 /// The command has missed the write.
-pub fn kept_acceptance(written: u64, assurance: Assurance, seen: u64) -> CheckResult {
+pub(crate) fn kept_acceptance(written: u64, assurance: Assurance, seen: u64) -> CheckResult {
     let holds = seen >= written || assurance == Assurance::None;
     require("an accepted write is kept while its proxy lives, and seen while its leader lives", holds, || {
         format!("{seen} after {written} ({assurance:?})")
