@@ -3,14 +3,15 @@
 use crate::targets::frames;
 use bytes::Bytes;
 use ringfort_cluster::meta::{Change as MapChange, MetaMachine};
+use ringfort_disk::Disk;
 use ringfort_engine::log::{
-    Disk, HardState, Identity, Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader,
-    SnapshotPoint,
+    HardState, Identity, Log, LogEntry, LogOptions, SnapshotFiles, SnapshotHeader, SnapshotPoint,
 };
 use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_engine::shard::membership::{Change, Membership};
 use ringfort_resp::{Command, Keys, Protocol, ReplyWriter, Value, write_command};
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_testing::MemDisk;
 use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, put_bytes};

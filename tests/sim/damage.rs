@@ -3,8 +3,9 @@
 //! It injects only damage that a restart can prove. Damage to a log's last write would look like an ordinary torn
 //! write.
 
-use ringfort_engine::log::{Disk, LastStop, MemDisk};
-use ringfort_testing::Rng;
+use ringfort_disk::Disk;
+use ringfort_engine::log::LastStop;
+use ringfort_testing::{MemDisk, Rng};
 
 /// Sizes of a segment's header and of a write's header; see the tables in `crates/engine/src/log/mod.rs`.
 const SEGMENT_HEADER_BYTES: usize = 48;

@@ -3,7 +3,7 @@
 use crate::options::Options;
 use crate::world::{Appends, Step};
 use ringfort_engine::clock::{Clock, Now};
-use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
+use ringfort_engine::log::{LastStop, LogOptions};
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::shard::raft::TICK_MS;
@@ -11,6 +11,7 @@ use ringfort_engine::worker::{
     Core, Job, JobDone, MetaVote, Shared, WorkerMessage, WorkerOptions, worker_of,
 };
 use ringfort_ring::NodeId;
+use ringfort_testing::MemDisk;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};

@@ -6,9 +6,10 @@
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ringfort_engine::log::{Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader};
+use ringfort_engine::log::{Log, LogEntry, LogOptions, SnapshotFiles, SnapshotHeader};
 use ringfort_measure::requests::{PIPELINE, Pipelines, Spread};
 use ringfort_measure::{Direct, Proxied};
+use ringfort_testing::MemDisk;
 use std::sync::Arc;
 use std::time::Duration;
 

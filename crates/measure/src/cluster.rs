@@ -3,13 +3,14 @@
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::form::first_map;
 use ringfort_engine::clock::{Clock, Now};
-use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
+use ringfort_engine::log::{LastStop, LogOptions};
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::worker::{Core, Shared, WorkerOptions};
 use ringfort_proxy::{ClientId, Proxy};
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
+use ringfort_testing::MemDisk;
 use ringfort_wire::acl::Request;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::Reply;

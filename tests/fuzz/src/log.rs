@@ -6,10 +6,11 @@
 //!   process crash that is the last write. After a machine crash it is the last synced write or a later one.
 
 use bytes::Bytes;
+use ringfort_disk::Disk;
 use ringfort_engine::log::{
-    Disk, HardState, Identity, LastStop, Log, LogEntry, LogError, LogOptions, MemDisk, Recovered, RewriteJob,
-    SnapshotPoint,
+    HardState, Identity, LastStop, Log, LogEntry, LogError, LogOptions, Recovered, RewriteJob, SnapshotPoint,
 };
+use ringfort_testing::MemDisk;
 use std::sync::Arc;
 
 use super::input::Input;

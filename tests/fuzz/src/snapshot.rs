@@ -7,8 +7,10 @@
 
 use bytes::Bytes;
 use ringfort_cluster::meta::MetaMachine;
-use ringfort_engine::log::{Disk, LogError, MemDisk, SnapshotFiles, SnapshotHeader};
+use ringfort_disk::Disk;
+use ringfort_engine::log::{LogError, SnapshotFiles, SnapshotHeader};
 use ringfort_engine::shard::machine::PartitionMachine;
+use ringfort_testing::MemDisk;
 use std::sync::Arc;
 
 use super::input::{Input, pieces};

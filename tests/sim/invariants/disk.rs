@@ -2,10 +2,11 @@
 
 use super::Invariants;
 use crate::laws;
-use ringfort_engine::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored_id};
+use ringfort_engine::log::{LastStop, Log, LogOptions, Recovered, stored_id};
 use ringfort_engine::shard::raft::Message;
 use ringfort_engine::shard::raft::Promise;
 use ringfort_engine::worker::Core;
+use ringfort_testing::MemDisk;
 use ringfort_wire::frame::{self, Reader};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{FrameKind, GroupId};

@@ -10,7 +10,7 @@ use crate::laws::{no_forgotten_replica, own_folder};
 use crate::node::{Death, Node};
 use crate::options::{FaultMix, Options, SECOND};
 use ringfort_cluster::folders::{FolderState, Progress, RepairStep, Survey, shares_an_address};
-use ringfort_engine::log::MemDisk;
+use ringfort_testing::MemDisk;
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,10 @@
-//! What the tests of several crates share. It is only a dev-dependency, and is not offered to users.
+//! What the tests of several crates share. The product does not depend on this crate.
 
 pub mod client;
 mod folder;
 pub mod generator;
 mod host;
+mod mem_disk;
 mod mutator;
 pub mod redis;
 mod require;
@@ -12,6 +13,7 @@ pub mod wait;
 
 pub use folder::{TempFolder, without_temp_folders};
 pub use host::own_host;
+pub use mem_disk::{CrashImage, MemDisk};
 pub use mutator::Mutator;
 pub use require::{require, require_program, sample_files};
 pub use rng::Rng;

@@ -16,8 +16,8 @@ use std::io;
 use std::sync::Arc;
 
 use super::{Batch, Checkpoint};
-use crate::log::{Disk, DiskFile};
 use crate::segments::{Extent, Queue, Reader, Storage};
+use ringfort_disk::{Disk, DiskFile};
 
 const HEADER_BYTES: u64 = 16;
 /// Most bytes of the stream in a record. A reader keeps one record in memory.

@@ -10,9 +10,10 @@
 //! - Records stay staged until their append has succeeded. A late append thus looks like one that found the disk full.
 
 use super::record::{SEGMENT_HEADER_BYTES, WRITE_HEADER_BYTES};
-use super::{Disk, DiskFile, Log, LogError, Segment, segment_name};
+use super::{Log, LogError, Segment, segment_name};
 use crate::failpoint::{self, Point};
 use parking_lot::Mutex;
+use ringfort_disk::{Disk, DiskFile};
 use std::sync::Arc;
 
 /// Time after which a sync is overdue, or an append has blocked, µs. A shorter wait costs clients less than a hand-over.

@@ -7,6 +7,7 @@
 
 use super::tests::{Model, entry, maintain, options};
 use super::*;
+use ringfort_testing::{CrashImage, MemDisk};
 use std::sync::Arc;
 
 /// Number of groups in the script.

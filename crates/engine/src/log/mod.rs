@@ -86,7 +86,6 @@ mod crash_tests;
 mod disk;
 mod error;
 mod index;
-mod mem_disk;
 pub mod names;
 mod offline;
 mod pinned;
@@ -106,11 +105,11 @@ use std::sync::Arc;
 
 use crate::failpoint::{self, Point};
 use bytes::{Bytes, BytesMut};
+use ringfort_disk::{Disk, DiskFile};
 
 pub use append::AppendThread;
-pub use disk::{Disk, DiskFile, FsDisk};
+pub use disk::FsDisk;
 pub use error::LogError;
-pub use mem_disk::{CrashImage, MemDisk};
 pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
 pub use read_only::ReadOnlyDisk;

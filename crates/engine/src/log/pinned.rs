@@ -16,7 +16,8 @@ use super::index::Location;
 use super::names::segment_name;
 use super::record::{self, RECORD_HEADER_BYTES, Record};
 use super::snapshot::Verifier;
-use super::{DiskFile, Log, LogError, SnapshotReader, WRITE_BYTES_MAX};
+use super::{Log, LogError, SnapshotReader, WRITE_BYTES_MAX};
+use ringfort_disk::DiskFile;
 
 /// The files and locations of a group's state at one index. Reading blocks on the disk.
 #[derive(Debug)]
@@ -209,9 +210,10 @@ impl PinnedDecoder {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{entry, maintain, open, put, sync};
-    use super::super::{MemDisk, SnapshotFiles, SnapshotHeader, SnapshotPoint};
+    use super::super::{SnapshotFiles, SnapshotHeader, SnapshotPoint};
     use super::*;
     use bytes::Bytes;
+    use ringfort_testing::MemDisk;
 
     /// Gives group 1 a snapshot at `index` that holds `state`, and drops the entries up to there.
     fn compact(log: &mut Log, files: &mut SnapshotFiles, index: u64, state: &[u8]) {

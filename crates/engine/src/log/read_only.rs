@@ -3,8 +3,9 @@
 //! Opening a log or its snapshots repairs them: it cuts off a torn tail, writes the last bytes again, and removes obsolete
 //! files. None of that alters what is read afterwards, so this [`Disk`] ignores those repairs.
 
-use super::{Disk, DiskFile, LastStop, LogError, Recovered, names, recover};
+use super::{LastStop, LogError, Recovered, names, recover};
 use crate::files::{self, PathContext as _};
+use ringfort_disk::{Disk, DiskFile};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::disk::{Disk, DiskFile};
 use super::index::{Index, Location, Replay};
 use super::record::{
     self, HeaderFault, RecordFault, SEGMENT_HEADER_BYTES, SegmentHeader, WRITE_HEADER_BYTES, WRITE_MAGIC,
@@ -11,6 +10,7 @@ use super::record::{
 };
 use super::{LastStop, LogError, Segment, segment_name, segment_sequence};
 use crate::failpoint::{self, Point};
+use ringfort_disk::{Disk, DiskFile};
 
 /// Size of the pieces in which the tail of the log is rewritten.
 const COPY_BYTES: usize = 1 << 20;

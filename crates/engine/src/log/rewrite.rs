@@ -8,8 +8,9 @@
 mod tests;
 
 use super::index::Location;
-use super::{DiskFile, Log, LogEntry, LogError, read_run, record};
+use super::{Log, LogEntry, LogError, read_run, record};
 use crate::failpoint::{self, Point};
+use ringfort_disk::DiskFile;
 use std::sync::Arc;
 
 /// Maximum bytes of live entries that one [`Log::maintain`] copies out of an old segment. The last record may exceed

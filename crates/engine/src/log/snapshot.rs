@@ -46,10 +46,10 @@ use bytes::{Bytes, BytesMut};
 use ringfort_wire::level;
 
 use super::LogError;
-use super::disk::{Disk, DiskFile};
 use super::names::{is_temporary, parse_snapshot_name, snapshot_name, temporary_name};
 use super::record::Fields;
 use crate::failpoint::{self, Point};
+use ringfort_disk::{Disk, DiskFile};
 
 /// Maximum size of one chunk.
 pub const CHUNK_BYTES_MAX: usize = 1 << 30;

@@ -5,9 +5,9 @@ use std::io;
 
 use parking_lot::Mutex;
 
-use super::disk::{Disk, DiskFile};
 use super::{LogError, segment_name};
 use crate::failpoint::{self, Point};
+use ringfort_disk::{Disk, DiskFile};
 use std::sync::Arc;
 
 /// A job preallocates one part in this many of a segment, for the writes until the next job. Otherwise those writes

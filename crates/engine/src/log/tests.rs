@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use ringfort_testing::{TempFolder, repetitions};
 
-use super::mem_disk::Rng;
 use super::*;
+use ringfort_testing::{MemDisk, Rng};
 
 pub(super) fn entry(index: u64, term: u64, data: &str) -> LogEntry {
     LogEntry { index, term, kind: 7, data: Bytes::copy_from_slice(data.as_bytes()) }
@@ -445,7 +445,7 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let options = options([400, 1000, 5000][rng.below(3)]);
+        let options = options([400, 1000, 5000][rng.index(3)]);
         let disk = MemDisk::new();
         let (log, _) = Log::open(Arc::new(disk.clone()), options).expect("an empty disk");
         Self {
@@ -467,14 +467,14 @@ impl Simulation {
     }
 
     fn step(&mut self) {
-        match self.rng.below(100) {
+        match self.rng.index(100) {
             0..50 => self.stage(),
             50..75 => self.write(),
             75..85 => self.sync(),
             85..90 => self.maintain(),
             90..93 => self.read_rewrite(),
             93..95 => self.fill_disk(),
-            95 => self.disk.power_off_after(self.rng.next() % 6),
+            95 => self.disk.power_off_after(self.rng.next_u64() % 6),
             96 => self.disk.fail_next(),
             97 => self.crash(false),
             98 => self.crash(true),
@@ -483,32 +483,40 @@ impl Simulation {
     }
 
     fn stage(&mut self) {
-        let id = u16::try_from(self.rng.below(6)).expect("small") + 1;
+        let id = u16::try_from(self.rng.index(6)).expect("small") + 1;
         let mut group = self.staged.get(&id).cloned().unwrap_or_default();
-        let result = match self.rng.below(20) {
+        let result = match self.rng.index(20) {
             0 => {
-                group.identity = Identity { replica: self.rng.next(), incarnation: 3, ..Identity::default() };
+                group.identity =
+                    Identity { replica: self.rng.next_u64(), incarnation: 3, ..Identity::default() };
                 self.log.stage_identity(id, &group.identity)
             }
             1..5 => {
-                group.hard_state = HardState { term: self.rng.next(), vote: 1, commit: self.rng.next() };
+                group.hard_state =
+                    HardState { term: self.rng.next_u64(), vote: 1, commit: self.rng.next_u64() };
                 self.log.stage_hard_state(id, &group.hard_state)
             }
             5..7 => {
-                let index = group.mark.index + self.rng.next() % (group.last() - group.mark.index + 2);
-                group.mark =
-                    SnapshotPoint { index, term: self.rng.next(), conf: Bytes::from_static(b"compacted") };
+                let index = group.mark.index + self.rng.next_u64() % (group.last() - group.mark.index + 2);
+                group.mark = SnapshotPoint {
+                    index,
+                    term: self.rng.next_u64(),
+                    conf: Bytes::from_static(b"compacted"),
+                };
                 group.entries = group.entries.split_off(&(index + 1));
                 self.log.stage_mark(id, &group.mark, true)
             }
             7 => {
-                let index = self.rng.next() % 100;
-                group.mark =
-                    SnapshotPoint { index, term: self.rng.next(), conf: Bytes::from_static(b"installed") };
+                let index = self.rng.next_u64() % 100;
+                group.mark = SnapshotPoint {
+                    index,
+                    term: self.rng.next_u64(),
+                    conf: Bytes::from_static(b"installed"),
+                };
                 group.entries.clear();
                 self.log.stage_mark(id, &group.mark, false)
             }
-            8 if self.rng.below(3) == 0 => {
+            8 if self.rng.index(3) == 0 => {
                 let result = self.log.stage_remove_group(id);
                 if result.is_ok() {
                     self.staged.remove(&id);
@@ -517,13 +525,13 @@ impl Simulation {
             }
             _ => {
                 let mut first = group.last() + 1;
-                if self.rng.below(4) == 0 {
-                    first -= self.rng.next() % (first - group.mark.index);
+                if self.rng.index(4) == 0 {
+                    first -= self.rng.next_u64() % (first - group.mark.index);
                 }
-                let entries: Vec<LogEntry> = (first..first + 1 + self.rng.next() % 4)
+                let entries: Vec<LogEntry> = (first..first + 1 + self.rng.next_u64() % 4)
                     .map(|index| {
-                        let data = vec![self.rng.next().to_le_bytes()[0]; self.rng.below(120)];
-                        let term = 1 + self.rng.next() % 3;
+                        let data = vec![self.rng.next_u64().to_le_bytes()[0]; self.rng.index(120)];
+                        let term = 1 + self.rng.next_u64() % 3;
                         LogEntry { index, term, kind: data.len().to_le_bytes()[0], data: data.into() }
                     })
                     .collect();
@@ -550,7 +558,7 @@ impl Simulation {
             }
             Err(_) => {
                 assert_eq!(self.log.written(), before);
-                if self.rng.below(2) == 0 {
+                if self.rng.index(2) == 0 {
                     self.log.drop_staged();
                     self.staged = self.history[self.history.len() - 1].clone();
                 }
@@ -561,9 +569,9 @@ impl Simulation {
     /// Takes a job and runs it now, later or never.
     fn sync(&mut self) {
         self.jobs.extend(self.log.sync_job());
-        while !self.jobs.is_empty() && self.rng.below(4) != 0 {
-            let job = self.jobs.remove(self.rng.below(self.jobs.len()));
-            if self.rng.below(8) == 0 {
+        while !self.jobs.is_empty() && self.rng.index(4) != 0 {
+            let job = self.jobs.remove(self.rng.index(self.jobs.len()));
+            if self.rng.index(8) == 0 {
                 continue;
             }
             let through = job.through();
@@ -605,7 +613,7 @@ impl Simulation {
     }
 
     fn fill_disk(&mut self) {
-        self.disk.set_capacity(Some(self.disk.used_bytes() + self.rng.next() % 200));
+        self.disk.set_capacity(Some(self.disk.used_bytes() + self.rng.next_u64() % 200));
         self.stage();
         self.write();
         self.maintain();
@@ -618,16 +626,16 @@ impl Simulation {
         self.jobs.clear();
         self.rewrite = None;
         if is_machine {
-            self.disk.crash(self.rng.next());
+            self.disk.crash(self.rng.next_u64());
         } else {
             self.disk.kill();
         }
         let mut is_lossy = is_machine;
         // Sometimes recovery itself is interrupted, at any step.
-        while self.rng.below(3) == 0 {
-            self.disk.power_off_after(self.rng.next() % 5);
+        while self.rng.index(3) == 0 {
+            self.disk.power_off_after(self.rng.next_u64() % 5);
             let _ = Log::open(Arc::new(self.disk.clone()), self.options);
-            self.disk.crash(self.rng.next());
+            self.disk.crash(self.rng.next_u64());
             is_lossy = true;
         }
         self.options.last_stop = if is_lossy { LastStop::Machine } else { LastStop::Process };
@@ -662,7 +670,7 @@ impl Simulation {
         let written = &self.history[self.history.len() - 1];
         for (&id, group) in written {
             assert_eq!(self.log.group(id), Some(group.recovered(id)), "seed {}", self.seed);
-            let bytes_max = self.rng.below(400);
+            let bytes_max = self.rng.index(400);
             let mut next = group.mark.index + 1;
             while next <= group.last() {
                 let entries =
@@ -724,10 +732,10 @@ fn survives_any_bytes() {
     let mut rng = Rng::new(7);
     for _ in 0..2000 {
         let mut bytes = bytes.clone();
-        for _ in 0..=rng.below(4) {
-            let at = rng.below(bytes.len());
-            match rng.below(3) {
-                0 => bytes[at] = rng.next().to_le_bytes()[0],
+        for _ in 0..=rng.index(4) {
+            let at = rng.index(bytes.len());
+            match rng.index(3) {
+                0 => bytes[at] = rng.next_u64().to_le_bytes()[0],
                 1 => bytes.truncate(at + 1),
                 _ => bytes[at..].rotate_left(1),
             }

@@ -3,7 +3,7 @@
 //! A worker runs many groups on one thread. If each group wrote and sent for itself, the cost of I/O would grow with
 //! the number of partitions. So inputs are only queued as they arrive ([`Core::link_data`],
 //! [`Core::client_data`], [`Core::handle_peer_frame`]), and a *turn* then does the work of all groups together.
-//! The core opens no socket and starts no thread. It reaches files only through [`Disk`](crate::log::Disk), and hands syncs and other
+//! The core opens no socket and starts no thread. It reaches files only through [`Disk`](ringfort_disk::Disk), and hands syncs and other
 //! slow work to the *shell* (`shell.rs`, which owns the sockets and threads) as [`Job`]s.
 //!
 //! A *peer* is another node, a *link* is a proxy's connection, and a *client* is connected to the node's own port. A

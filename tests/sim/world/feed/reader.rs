@@ -1,13 +1,12 @@
 //! A replica of the feed: one store for all slots, in which nothing expires by itself.
 
 use ringfort_engine::feed::{BacklogReader, Extent};
-use ringfort_engine::log::MemDisk;
 use ringfort_rdb::write::file::{self, Format};
 use ringfort_rdb::{Dialect, FileError, FileLimits, FileReader, Record, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Exported, Store};
-use ringfort_testing::Rng;
+use ringfort_testing::{MemDisk, Rng};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use ringfort_testing::Rng;
 
 use super::*;
-use crate::log::{Disk as _, MemDisk};
+use ringfort_disk::Disk as _;
+use ringfort_testing::MemDisk;
 
 /// A batch whose bytes and checkpoint follow from its offsets.
 fn batch(start: u64, len: u64) -> Batch {

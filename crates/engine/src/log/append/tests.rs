@@ -1,6 +1,7 @@
 use super::*;
+use crate::log::HardState;
 use crate::log::tests::{entry, open, put};
-use crate::log::{CrashImage, HardState, MemDisk};
+use ringfort_testing::{CrashImage, MemDisk};
 
 /// An append thread with a clock, both of which the test drives.
 #[derive(Clone, Default)]

@@ -3,6 +3,7 @@
 
 use super::super::tests::{entry, maintain, open, put, segments, sync};
 use super::super::*;
+use ringfort_testing::MemDisk;
 
 /// Fills several segments with a group, compacts that group, and lets the log search the first segment for live
 /// records.

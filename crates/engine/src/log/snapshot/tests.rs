@@ -1,5 +1,6 @@
-use super::super::{FsDisk, MemDisk};
+use super::super::FsDisk;
 use super::*;
+use ringfort_testing::MemDisk;
 use std::sync::Arc;
 
 fn header(group: u16, index: u64) -> SnapshotHeader {

@@ -22,10 +22,12 @@ mod stalls;
 
 use super::*;
 use crate::clock::Clock;
-use crate::log::{Disk, LastStop, LogOptions, MemDisk};
+use crate::log::{LastStop, LogOptions};
 use crate::shard::limits::Limits;
 use crate::shard::{Origin, Submission};
 use ringfort_cluster::samples::sample_map;
+use ringfort_disk::Disk;
+use ringfort_testing::MemDisk;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame};

@@ -1,6 +1,6 @@
 //! Reads the snapshot and the log entries of a replica that does not run.
 
-use crate::log::{Disk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
+use crate::log::{Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
 use crate::shard::backup::replay::{RECLAIM_STEPS, check_level};
 use crate::shard::machine::{PartitionMachine, SealStep};
 use crate::shard::raft::ENTRY_NORMAL;
@@ -8,6 +8,7 @@ use crate::shard::skip::{self, Skip};
 use crate::shard::split::Division;
 use ringfort_cluster::meta::MetaMachine;
 use ringfort_cluster::meta::recover::first_index;
+use ringfort_disk::Disk;
 use ringfort_resp::Command;
 use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId};
 use ringfort_wire::distributed::step_of;

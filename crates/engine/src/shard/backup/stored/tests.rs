@@ -1,10 +1,10 @@
 //! Two logs that end, start and are known to be committed anywhere within their transactions.
 
 use super::*;
-use crate::log::{HardState, LastStop, Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader};
+use crate::log::{HardState, LastStop, Log, LogEntry, LogOptions, SnapshotFiles, SnapshotHeader};
 use crate::shard::machine::distributed::testing::{attempt, command, commit, release, run};
 use crate::shard::raft::ENTRY_NORMAL;
-use ringfort_testing::slot_of;
+use ringfort_testing::{MemDisk, slot_of};
 use ringfort_wire::distributed::{Decision, Write, WriteSource};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::{FlushReach, FlushTime, GroupId, level};

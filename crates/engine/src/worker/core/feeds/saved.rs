@@ -15,11 +15,11 @@
 
 use super::recordings::Ended;
 use crate::log::names::{is_recordings, recordings_name};
-use crate::log::{Disk, DiskFile};
 use crate::shard::recording::{Recording, RecordingAccount};
 use crate::worker::core::Core;
 use crate::worker::worker_of;
 use anyhow::Context as _;
+use ringfort_disk::{Disk, DiskFile};
 use ringfort_wire::feed::{History, Position, RecordedEntry};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::{ClusterMap, GroupId};

@@ -363,10 +363,10 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use crate::clock::Clock as _;
-    use crate::log::MemDisk;
     use crate::worker::core::tests::{Still, start};
     use ringfort_cluster::samples::sample_map;
     use ringfort_ring::PartitionId;
+    use ringfort_testing::MemDisk;
     use ringfort_wire::distributed::{AttemptId, Step};
 
     #[test]

@@ -3,7 +3,7 @@
 use super::lifecycle::Lifecycle;
 use super::members::{ReplicaState, classify_replica, has_left};
 use crate::log::{
-    Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing, parse_stored_id,
+    HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing, parse_stored_id,
 };
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
@@ -26,6 +26,7 @@ use crate::worker::node_lease::NodeLease;
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::{Shared, View};
 use ringfort_cluster::meta::leaders::{Tier, Tiers};
+use ringfort_disk::Disk;
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
 use ringfort_wire::map::{MapGroup, MapSeat};

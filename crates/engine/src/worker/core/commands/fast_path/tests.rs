@@ -1,12 +1,11 @@
 use super::*;
 use crate::clock::Clock;
-use crate::log::MemDisk;
 use crate::worker::Core;
 use crate::worker::core::tests::start;
 use ringfort_cluster::samples::sample_map;
 use ringfort_resp::write_command;
 use ringfort_session::clients::Address;
-use ringfort_testing::slot_of;
+use ringfort_testing::{MemDisk, slot_of};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
 

@@ -1,11 +1,12 @@
 use super::*;
 use crate::clock::{Clock, ClusterTime, Trust};
-use crate::log::{LogOptions, MemDisk};
+use crate::log::LogOptions;
 use crate::worker::core::tests::Still;
 use crate::worker::shared::Shared;
 use crate::worker::{Core, WorkerOptions};
 use ringfort_cluster::samples::sample_map;
 use ringfort_ring::NodeId;
+use ringfort_testing::MemDisk;
 use ringfort_wire::map::{MapGroup, MapNode, MapRecovery, MapSeat};
 use std::sync::Arc;
 

@@ -4,12 +4,14 @@ mod backups;
 
 use super::*;
 use crate::clock::Clock;
-use crate::log::{Disk as _, LastStop, LogOptions, MemDisk};
+use crate::log::{LastStop, LogOptions};
 use crate::shard::limits::Limits;
 use crate::worker::{Core, Job, Shared, WorkerOptions};
 use ringfort_cluster::config::Config;
+use ringfort_disk::Disk as _;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_session::clients::Address;
+use ringfort_testing::MemDisk;
 use std::sync::Arc;
 
 /// With three workers, most children have another worker than their parent.

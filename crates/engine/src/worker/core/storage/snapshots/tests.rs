@@ -1,11 +1,12 @@
 use super::*;
 use crate::clock::{Clock, Now};
-use crate::log::{Disk as _, MemDisk};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Submission};
 use crate::worker::Core;
 use ringfort_cluster::samples::sample_map;
+use ringfort_disk::Disk as _;
 use ringfort_resp::{Command, Protocol};
+use ringfort_testing::MemDisk;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::CommandBody;

@@ -15,40 +15,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use ringfort_disk::{Disk, DiskFile};
 
-use super::disk::{Disk, DiskFile};
+use crate::Rng;
 
 /// The unit in which unsynced data is torn.
 const SECTOR_BYTES: usize = 512;
 
 /// Size of a disk whose capacity has not been set, in bytes.
 const CAPACITY_DEFAULT: u64 = 1 << 40;
-
-/// SplitMix64 (Steele et al. 2014): the generator behind crash images.
-#[derive(Clone, Debug)]
-pub(crate) struct Rng(u64);
-
-impl Rng {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    /// Returns a number below `bound` (0 when `bound` is 0).
-    pub(crate) fn below(&mut self, bound: usize) -> usize {
-        if bound == 0 {
-            return 0;
-        }
-        usize::try_from(self.next() % bound as u64).unwrap_or(0)
-    }
-}
 
 /// A folder in memory. A clone is another handle to the same folder.
 #[derive(Clone, Debug)]
@@ -284,7 +259,7 @@ impl MemDisk {
     }
 
     /// Lets `syncs` more syncs succeed, then fails one.
-    pub(crate) fn fail_sync_after(&self, syncs: u64) {
+    pub fn fail_sync_after(&self, syncs: u64) {
         self.shared.lock().syncs_left = Some(syncs);
     }
 
@@ -401,7 +376,7 @@ impl Folder {
     }
 
     fn lose_unsynced(&mut self, rng: &mut Rng) {
-        self.keep_names(|| rng.below(2) != 0);
+        self.keep_names(|| rng.index(2) != 0);
         for inode in self.inodes.values_mut() {
             inode.lose_unsynced(rng);
         }
@@ -478,7 +453,7 @@ impl Inode {
     fn lose_unsynced(&mut self, rng: &mut Rng) {
         self.lose_dropped();
         if let Some(before) = self.before_truncate.take()
-            && rng.below(2) == 0
+            && rng.index(2) == 0
         {
             self.synced = before.len();
             self.data = before;
@@ -486,24 +461,24 @@ impl Inode {
         }
         let unsynced = self.data.len() - self.synced;
         // Make keeping all, nothing and a part each likely, so that each case is tested.
-        let kept = match rng.below(4) {
+        let kept = match rng.index(4) {
             0 => unsynced,
             1 => 0,
-            _ => rng.below(unsynced + 1),
+            _ => rng.index(unsynced + 1),
         };
         self.data.truncate(self.synced + kept);
         let tail = &mut self.data[self.synced..];
-        if rng.below(2) == 0 {
-            let garbled = rng.below(tail.len().min(2 * SECTOR_BYTES) + 1);
+        if rng.index(2) == 0 {
+            let garbled = rng.index(tail.len().min(2 * SECTOR_BYTES) + 1);
             let start = tail.len() - garbled;
-            let zeros = rng.below(2) == 0;
+            let zeros = rng.index(2) == 0;
             for byte in &mut tail[start..] {
-                *byte = if zeros { 0 } else { rng.next().to_le_bytes()[0] };
+                *byte = if zeros { 0 } else { rng.next_u64().to_le_bytes()[0] };
             }
         }
         // Blocks reach the disk in any order, so sometimes one in the middle is missing.
-        if rng.below(4) == 0 && !tail.is_empty() {
-            let start = rng.below(tail.len());
+        if rng.index(4) == 0 && !tail.is_empty() {
+            let start = rng.index(tail.len());
             let end = (start + SECTOR_BYTES).min(tail.len());
             tail[start..end].fill(0);
         }
