@@ -44,7 +44,6 @@ use ringfort_net::stream::ClientSocket;
 use ringfort_net::system::{boot_us, random};
 use ringfort_net::tls::{self, Tls};
 use ringfort_net::{LeaderContact, Registration, serve_cluster_queries};
-use ringfort_session::advertised::Advertised;
 use ringfort_session::clients::{Clients, ConnectionPermit, SentinelRole};
 use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::{ClusterMap, PeerSecret};
@@ -79,17 +78,6 @@ pub struct ProxyOptions {
     pub client_connections_max: usize,
     /// The HTTP address for metrics and health checks.
     pub metrics: Option<SocketAddr>,
-}
-
-/// How clients find a proxy, beyond the addresses of its [`ProxyOptions`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Front {
-    /// Further addresses for clients.
-    pub more_listen: Vec<SocketAddr>,
-    /// Further addresses for TLS clients.
-    pub more_tls_listen: Vec<SocketAddr>,
-    /// How the proxy presents itself in replies to CLUSTER commands.
-    pub face: Advertised,
 }
 
 /// A proxy's TLS port.

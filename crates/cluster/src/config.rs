@@ -40,10 +40,10 @@ pub use worker_ports::PortRoom;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use ringfort_net::front::Front;
 use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
-use ringfort_proxy::server::Front;
 use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount};
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;

@@ -7,6 +7,7 @@
 //!
 //! - [`turns`]: a worker's event loop. [`sockets`]: reading and writing all of its clients in each turn.
 //! - [`stream`], [`tls`]: one client's connection, with or without TLS.
+//! - [`front`]: the addresses at which clients find a proxy.
 //! - [`pace`]: keeping large replies from delaying small ones.
 //! - [`http`]: the server for metrics and health checks. [`page`]: what a process offers to the page there.
 //!
@@ -28,6 +29,7 @@ pub mod current_map;
 pub mod directory;
 mod events;
 pub mod faults;
+pub mod front;
 pub mod http;
 mod leader_contact;
 pub mod link;

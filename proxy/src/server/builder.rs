@@ -5,10 +5,11 @@ use super::link::hello;
 use super::listen::listen;
 use super::stop_check::StopCheck;
 use super::{
-    Front, NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls,
-    serve_metrics, stay_registered,
+    NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls, serve_metrics,
+    stay_registered,
 };
 use ringfort_net::directory::Directory;
+use ringfort_net::front::Front;
 use ringfort_net::page::Page;
 use ringfort_net::system::{boot_us, random, runtime, wall_us};
 use ringfort_net::{EventPublisher, LeaderContact, host_name};

@@ -1,7 +1,7 @@
 //! The addresses on which a config's proxies listen, and those that they advertise to cluster-aware clients.
 
 use super::{Config, NodeConfig, ProxyConfig};
-use ringfort_proxy::server::Front;
+use ringfort_net::front::Front;
 use ringfort_session::advertised::Advertised;
 use std::net::SocketAddr;
 

@@ -5,10 +5,10 @@ mod node;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use ringfort_net::front::Front;
 use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
-use ringfort_proxy::server::Front;
 use ringfort_ring::PartitionCount;
 use ringfort_session::advertised::Advertised;
 use ringfort_store::Policy;
