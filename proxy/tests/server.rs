@@ -12,8 +12,7 @@ use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
 use ringfort_wire::{
-    ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, PeerSecret, Reply, Request, RequestKind, Status, frame,
-    level,
+    ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, Reply, Request, RequestKind, Status, frame,
 };
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -30,8 +29,6 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// How long the fake node takes to change the map. This is longer than the timeout of a handshake.
 const SLOW_CHANGE: Duration = Duration::from_millis(1200);
 const NODE_WORKERS: u16 = 2;
-/// The first byte of a TLS connection.
-const TLS_HANDSHAKE: u8 = 22;
 
 #[derive(Default)]
 struct Session {
@@ -59,31 +56,6 @@ struct Node {
     is_silent: AtomicBool,
     data: Mutex<Data>,
     moved: OnceLock<Moved>,
-    old: OnceLock<Old>,
-}
-
-/// The state of a node that has a peer secret and knows no TLS, like version 0.2.0. Like a relay before such a node, it
-/// never closes a link.
-struct Old {
-    secret: PeerSecret,
-    /// Whether the map has the newest feature level.
-    is_upgraded: AtomicBool,
-    /// The number of open links.
-    links: Mutex<usize>,
-    closed: Condvar,
-}
-
-impl Old {
-    fn serve(&self, node: &Node, stream: TcpStream) {
-        let mut first = [0];
-        if stream.peek(&mut first).is_err() || first == [TLS_HANDSHAKE] {
-            return;
-        }
-        *self.links.lock().unwrap() += 1;
-        node.serve(stream);
-        *self.links.lock().unwrap() -= 1;
-        self.closed.notify_all();
-    }
 }
 
 /// The state of a node that has lost all its partitions, and rejects requests faster than it serves the new map.
@@ -118,23 +90,19 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let node = Arc::new(Self {
             id,
-            epoch,
+            epoch: self.epoch,
             addr: listener.local_addr().unwrap(),
             requests_per_connection: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
             data: Mutex::default(),
             moved: OnceLock::new(),
-            old: OnceLock::new(),
         });
         let accepting = Arc::clone(&node);
         // The threads end with the test's process.
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let node = Arc::clone(&accepting);
-                std::thread::spawn(move || match node.old.get() {
-                    Some(old) => old.serve(&node, stream.unwrap()),
-                    None => node.serve(stream.unwrap()),
-                });
+                std::thread::spawn(move || node.serve(stream.unwrap()));
             }
         });
         node
@@ -143,11 +111,6 @@ impl Node {
     fn map(&self) -> ClusterMap {
         let id = NodeId(self.id.to_owned());
         let group = || MapGroup::new(vec![MapSeat { node: id.clone(), replica: 1 }], id.clone());
-        let (epoch, feature_level) = match self.old.get().map(|old| old.is_upgraded.load(Ordering::Relaxed)) {
-            None => (self.epoch, FEATURE_LEVEL),
-            Some(false) => (self.epoch, level::SCRIPTS),
-            Some(true) => (self.epoch + 1, FEATURE_LEVEL),
-        };
         ClusterMap {
             cluster_id: 9,
             name: "test".to_owned(),
@@ -170,7 +133,7 @@ impl Node {
             meta: group(),
             groups: (0..16).map(|_| group()).collect(),
             next_replica: 2,
-            feature_level,
+            feature_level: FEATURE_LEVEL,
             settings: Default::default(),
             moving: Default::default(),
             former_nodes: Default::default(),
@@ -189,7 +152,7 @@ impl Node {
     fn serve(&self, mut stream: TcpStream) {
         let mut input = Vec::new();
         let mut channel = None;
-        let mut responder = Responder::new(self.old.get().map(|old| &old.secret), [0; NONCE_BYTES]);
+        let mut responder = Responder::new(None, [0; NONCE_BYTES]);
         let mut served = 0;
         loop {
             let mut out = Vec::new();
@@ -224,7 +187,7 @@ impl Node {
                         assert!(hello.to_worker < NODE_WORKERS);
                         channel = Some((hello.channel, hello.to_worker));
                         let ack = HelloAck {
-                            feature_level: self.old.get().map_or(FEATURE_LEVEL, |_| level::SCRIPTS),
+                            feature_level: FEATURE_LEVEL,
                             cluster_id: 9,
                             store_id: 1,
                             workers: NODE_WORKERS,
@@ -418,27 +381,6 @@ fn time_is_that_of_the_nodes_from_the_first_command_on() {
     let reply = Client::connect(running.addr()).call("TIME");
     let seconds: u64 = reply.lines().nth(2).unwrap().parse().unwrap();
     assert!(seconds.abs_diff(CLUSTER_TIME_S) < 3_600, "{reply}");
-}
-
-#[test]
-fn plain_links_end_when_the_feature_level_rises() {
-    let (node, secret) = (Node::start(), PeerSecret::new(b"0123456789abcdef").unwrap());
-    let old = node.old.get_or_init(|| Old {
-        secret: secret.clone(),
-        is_upgraded: AtomicBool::new(false),
-        links: Mutex::new(0),
-        closed: Condvar::new(),
-    });
-    let running = start(ProxyOptions { secret: Some(secret), ..options(node.addr) }).unwrap();
-    wait_until_ready(&running);
-    assert_eq!(Client::connect(running.addr()).call_raw("SET a 1\r\n"), "+OK\r\n");
-    assert_ne!(*old.links.lock().unwrap(), 0);
-
-    old.is_upgraded.store(true, Ordering::Relaxed);
-    let open =
-        *old.closed.wait_timeout_while(old.links.lock().unwrap(), PATIENCE, |open| *open > 0).unwrap().0;
-    assert_eq!(open, 0);
-    running.stop();
 }
 
 #[test]

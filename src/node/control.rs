@@ -16,8 +16,8 @@ use ringfort_engine::worker::WorkerMessage;
 use ringfort_engine::worker::shared::{LINKS_MAX, Links, Shared};
 use ringfort_engine::worker::shell::refusals::STARTING;
 use ringfort_engine::worker::shell::{AcceptedLink, Inbox, Input};
-use ringfort_net::link::{self, Link, PlainLimits};
-use ringfort_net::{ProxyRegistry, decode_events, faults, meta, peer, system};
+use ringfort_net::link::{self, Link};
+use ringfort_net::{ProxyRegistry, decode_events, faults, meta, peer};
 use ringfort_ring::NodeId;
 use ringfort_session::{journal, open_files};
 use ringfort_wire::frame::clock::ClockRequest;
@@ -171,11 +171,11 @@ impl Control {
             workers: self.shared.workers,
             node: self.node.0.clone(),
         };
-        let link = incoming.accept(&ack).await?;
+        let link = incoming.accept(&ack).await.inspect_err(|error| self.log_refusal(from, error))?;
         if hello.channel == Channel::Control {
             let outcome = tokio::select! {
                 outcome = self.answer_queries(link, &hello, from) => outcome,
-                // The link of an older process is not encrypted, and must not outlast the upgrade.
+                // The link of an older process must not outlast the upgrade.
                 () = self.shared.outgrows(hello.feature_level) => Ok(()),
             };
             drop(permit);
@@ -202,7 +202,7 @@ impl Control {
     }
 
     /// The cluster's feature level; 0 if this node has never had a map. The peer port opens before the stored map is
-    /// published, and must not accept plain links meanwhile.
+    /// published, and must not accept older processes meanwhile.
     fn level(&self) -> u16 {
         self.shared.level().max(self.stored_level)
     }
@@ -455,8 +455,7 @@ impl Control {
     ) -> anyhow::Result<(FrameKind, HelloAck)> {
         let check = |ack: &HelloAck| peer::expect_node(ack, node);
         let (mut stream, ack) =
-            link::connect_within(time, address, &self.hello(), self.secret.as_ref(), self.level(), check)
-                .await?;
+            link::connect_within(time, address, &self.hello(), self.secret.as_ref(), check).await?;
         let answered = async {
             stream.write_all(question).await?;
             stream.read_frame(answer).await
@@ -638,8 +637,7 @@ impl Control {
         }
     }
 
-    /// Fetches newer maps from one node, until it has had none for [`MAP_WAIT`], or a plain link reaches its
-    /// [limits](PlainLimits).
+    /// Fetches newer maps from one node, until it has had none for [`MAP_WAIT`].
     ///
     /// A member of the meta group gets maps through its replica anyway. It only checks for missed ones,
     /// [`MEMBER_QUERIES`] times per link.
@@ -648,8 +646,7 @@ impl Control {
         let mut queries_left = if is_member { MEMBER_QUERIES } else { 1 };
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
         let connected = directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await;
-        let (mut stream, ack) = connected.inspect_err(|error| self.shared.link_failed(error))?;
-        let plain = PlainLimits::of(&stream, &ack, secret);
+        let (mut stream, _) = connected.inspect_err(|error| self.shared.link_failed(error))?;
         let (mut question, mut answer) = (Vec::new(), Vec::new());
         while let Some(known) = self.shared.map() {
             question.clear();
@@ -657,10 +654,6 @@ impl Control {
             stream.write_all(&question).await?;
             let answered = stream.read_frame(&mut answer);
             let kind = tokio::time::timeout(wait + PROBE_TIMEOUT, answered).await??;
-            // Check after the wait, so that no map is taken from a plain link once the level has risen.
-            if plain.is_some_and(|plain| plain.ends_map_link(self.shared.level(), system::now())) {
-                break;
-            }
             anyhow::ensure!(kind == FrameKind::Map, "a question for the map was answered by something else");
             if answer.is_empty() {
                 queries_left -= 1;

@@ -54,8 +54,6 @@ impl Presence {
 pub(crate) struct Prober<'a> {
     pub(crate) hello: Hello,
     pub(crate) secret: Option<&'a PeerSecret>,
-    /// The cluster's feature level, which decides whether a link may be plain; 0 if it is not known.
-    pub(crate) level: u16,
     /// Timeout of each step: the lookup of a name, the handshake and the answer.
     pub(crate) timeout: Duration,
 }
@@ -94,7 +92,7 @@ impl Prober<'_> {
 
     /// Opens a control link to whichever node is at `address`.
     pub(crate) async fn connect(&self, address: &str) -> io::Result<(Link, HelloAck)> {
-        link::connect_within(self.timeout, address, &self.hello, self.secret, self.level, |_| Ok(())).await
+        link::connect_within(self.timeout, address, &self.hello, self.secret, |_| Ok(())).await
     }
 
     /// Fetches the map of the node at the other end of `link`.

@@ -56,7 +56,7 @@ impl Control {
         };
         let mut addresses = PeerAddress::all(&self.config, &own);
         addresses.retain(|at| lost_store(&at.node).is_some());
-        for (PeerAddress { node, address }, presence) in self.prober(&own).probe_all(addresses).await {
+        for (PeerAddress { node, address }, presence) in self.prober().probe_all(addresses).await {
             let is_running = lost_store(&node).is_some_and(|store_id| presence.may_have(store_id));
             anyhow::ensure!(!is_running, "it still reaches node {node} at {address}");
         }
@@ -113,7 +113,7 @@ impl Control {
     /// # Errors
     /// The other nodes of the config file are of an unrelated cluster, which expects this node at its address.
     async fn find_successor(&self, own: &ClusterMap) -> anyhow::Result<Option<ClusterMap>> {
-        let prober = &self.prober(own);
+        let prober = &self.prober();
         let ask = |at: PeerAddress| async move {
             let connected = prober.connect(&at.address).await.ok();
             let (mut link, ack) = connected.filter(|(_, ack)| ack.cluster_id != own.cluster_id)?;
@@ -170,8 +170,7 @@ impl Control {
         Ok(())
     }
 
-    pub(super) fn prober(&self, map: &ClusterMap) -> Prober<'_> {
-        let secret = self.secret.as_ref();
-        Prober { hello: self.hello(), secret, level: map.feature_level, timeout: PROBE_TIMEOUT }
+    pub(super) fn prober(&self) -> Prober<'_> {
+        Prober { hello: self.hello(), secret: self.secret.as_ref(), timeout: PROBE_TIMEOUT }
     }
 }

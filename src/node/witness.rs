@@ -89,7 +89,7 @@ impl Control {
     }
 
     async fn exchange_reports(&self, map: &ClusterMap, at: &PeerAddress) -> anyhow::Result<(NodeId, Answer)> {
-        let prober = self.prober(map);
+        let prober = self.prober();
         let (mut link, ack) = prober.connect(&at.address).await?;
         let node = NodeId(ack.node);
         anyhow::ensure!(node != self.node, "this is the own process");

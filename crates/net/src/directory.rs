@@ -47,9 +47,8 @@ impl Directory {
             }
             Ok(())
         };
-        let at = |address: String| async move {
-            link::connect_within(time, &address, hello, secret, map.feature_level, check).await
-        };
+        let at =
+            |address: String| async move { link::connect_within(time, &address, hello, secret, check).await };
         let mapped = map.node(node).ok_or_else(|| invalid("the node has left the cluster"))?.peer.clone();
         let recorded = self.0.lock().get(node).filter(|recorded| **recorded != mapped).cloned();
         let Some(recorded) = recorded else { return at(mapped).await };

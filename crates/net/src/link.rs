@@ -11,12 +11,10 @@
 
 mod handshake;
 mod outgoing;
-mod plain;
 mod tls;
 
 pub use handshake::{Incoming, accept, connect_within};
 pub use outgoing::{LinkHandler, OutgoingLink};
-pub use plain::PlainLimits;
 
 use crate::peer::read_frame;
 use crate::stream::{ClientSocket, ClientStream, Writer};

@@ -1,13 +1,12 @@
 //! What every [link](mod@crate::link) of the peer port needs: socket options, checks of the node's answer, and reading single frames.
-//! Also the handshake on a bare socket.
 
 use core::time::Duration;
 use ringfort_ring::NodeId;
-use ringfort_wire::hello::{Channel, HANDSHAKE_BYTES_MAX, Hello, HelloAck, Responder};
+use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::secret::{NONCE_BYTES, Nonce};
 use ringfort_wire::{FrameKind, frame, level};
 use std::io;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::TcpStream;
 
 /// How long a link may be silent before TCP keepalive probes start.
@@ -58,27 +57,6 @@ pub fn prepare(stream: &TcpStream) -> io::Result<()> {
 /// Whether a link was refused, rather than not answered.
 pub fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied
-}
-
-/// The node's side of a link without TLS. Returns the peer's hello once it is authenticated. The caller then checks it, and
-/// accepts or refuses the link. [`accept`](crate::link::accept) also knows TLS.
-///
-/// # Errors
-/// The connection ended, or the link was [refused](is_refusal) and the peer has been sent the reason.
-pub async fn greet(stream: &mut TcpStream, responder: &mut Responder<'_>) -> io::Result<Hello> {
-    let (mut body, mut out) = (Vec::new(), Vec::new());
-    loop {
-        let kind = read_frame(HANDSHAKE_BYTES_MAX, stream, &mut body).await?;
-        let outcome = responder.take(kind, &body, &mut out);
-        // Write before looking at the outcome: after an error, `out` holds the refusal.
-        stream.write_all(&out).await?;
-        out.clear();
-        match outcome {
-            Ok(Some(hello)) => return Ok(hello),
-            Ok(None) => {}
-            Err(why) => return Err(io::Error::new(io::ErrorKind::PermissionDenied, why)),
-        }
-    }
 }
 
 /// An unpredictable nonce for one handshake.

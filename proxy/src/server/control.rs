@@ -4,9 +4,7 @@ use super::identity::SeedAnswer;
 use super::link::hello;
 use super::{Shared, clock, first_map};
 use core::time::Duration;
-use ringfort_net::link::{self, PlainLimits};
-use ringfort_net::system::now;
-use ringfort_net::{peer, resolver};
+use ringfort_net::{link, peer, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::map::succession::{replaces, succeeds};
@@ -115,7 +113,6 @@ pub(super) async fn fetch_whole(
     shared: &Shared,
     unwanted: Option<u128>,
 ) -> io::Result<SeedAnswer> {
-    let level = shared.maps.borrow().as_ref().map_or(0, |map| map.feature_level);
     let hello = hello(Channel::Control, 0, 0, 0);
     let secret = shared.options.secret.as_ref();
     let check = |ack: &HelloAck| match ack.cluster_id {
@@ -123,7 +120,7 @@ pub(super) async fn fetch_whole(
         id if Some(id) == unwanted => Err(io::Error::other(OtherCluster)),
         _ => Ok(()),
     };
-    let (mut stream, ack) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, level, check).await?;
+    let (mut stream, ack) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, check).await?;
     let mut bytes = Vec::new();
     frame::put_map_get(&mut bytes, 0, 0);
     stream.write_all(&bytes).await?;
@@ -134,8 +131,7 @@ pub(super) async fn fetch_whole(
 }
 
 async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::convert::Infallible> {
-    let (cluster_id, level) =
-        shared.maps.borrow().as_ref().map_or((0, 0), |map| (map.cluster_id, map.feature_level));
+    let cluster_id = shared.maps.borrow().as_ref().map_or(0, |map| map.cluster_id);
     let hello = hello(Channel::Control, cluster_id, 0, 0);
     let secret = shared.options.secret.as_ref();
     // A host name may also resolve to a node that is in no cluster, or in another one.
@@ -144,8 +140,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         id if id != cluster_id => Err(io::Error::other(OtherCluster)),
         _ => Ok(()),
     };
-    let (mut stream, ack) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, level, check).await?;
-    let plain = PlainLimits::of(&stream, &ack, secret);
+    let (mut stream, ack) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, check).await?;
     let mut body = Vec::new();
     // The first request does not wait, and `map_wanted` cannot interrupt it. That signal repeats for as long as the map
     // is stale, so no request would ever finish.
@@ -166,11 +161,6 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
                 return Err(io::Error::other("another node has a newer cluster map than this one"));
             }
         };
-        // Check after the wait, so that no map is taken from a plain link once the level has risen.
-        let level = shared.maps.borrow().as_ref().map_or(0, |map| map.feature_level);
-        if plain.is_some_and(|plain| plain.ends_map_link(level, now())) {
-            return Err(io::Error::other("the link is not encrypted, and must be opened again"));
-        }
         if kind != FrameKind::Map {
             return Err(io::Error::other("the node did not answer with a map"));
         }

@@ -4,7 +4,7 @@ use super::worker::Worker;
 use crate::{LinkId, WantedLink};
 use core::time::Duration;
 use ringfort_net::limit_unacknowledged;
-use ringfort_net::link::{Link, LinkHandler, OutgoingLink, PlainLimits, connect_within};
+use ringfort_net::link::{Link, LinkHandler, OutgoingLink, connect_within};
 use ringfort_net::peer::{self, invalid};
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
@@ -69,15 +69,11 @@ impl LinkHandler for Handler<'_> {
         self.worker.core.borrow_mut().link_data(id, bytes, self.worker.shared.now_us()).map_err(invalid)
     }
 
-    async fn outgrown(&self, stream: &Link, ack: &HelloAck) {
-        let shared = &self.worker.shared;
-        let Some(limits) = PlainLimits::of(stream, ack, shared.options.secret.as_ref()) else {
-            return core::future::pending().await;
-        };
-        let mut maps = shared.maps.subscribe();
+    async fn outgrown(&self, ack: &HelloAck) {
+        let mut maps = self.worker.shared.maps.subscribe();
         // This cannot fail, because the worker holds the sender.
         let _ =
-            maps.wait_for(|map| map.as_ref().is_some_and(|map| limits.is_outgrown(map.feature_level))).await;
+            maps.wait_for(|map| map.as_ref().is_some_and(|map| map.feature_level > ack.feature_level)).await;
     }
 
     fn down(&self, id: LinkId, error: &io::Error) {
@@ -93,7 +89,7 @@ async fn connect(worker: &Worker, wanted: &WantedLink) -> io::Result<(Link, Hell
     let hello = hello(Channel::Requests, cluster_id, worker.number, wanted.link.worker);
     let secret = worker.shared.options.secret.as_ref();
     let check = |ack: &HelloAck| peer::expect_node(ack, &wanted.node);
-    let (stream, ack) = connect_within(CONNECT_TIMEOUT, &wanted.peer, &hello, secret, level, check).await?;
+    let (stream, ack) = connect_within(CONNECT_TIMEOUT, &wanted.peer, &hello, secret, check).await?;
     peer::expect_level(&ack, level)?;
     limit_unacknowledged(stream.tcp(), UNACKNOWLEDGED_MAX)?;
     socket2::SockRef::from(stream.tcp()).set_recv_buffer_size(REPLY_BUFFER_BYTES)?;

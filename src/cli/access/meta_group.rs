@@ -11,7 +11,7 @@ use ringfort_net::meta_request::wait_until_everywhere;
 use ringfort_net::{meta, peer};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::map::ACCESS_SETTINGS;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, PeerSecret, level};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, PeerSecret};
 
 use super::find::{Answer, choose, in_parallel};
 use crate::node::presence::{PeerAddress, Presence, Prober};
@@ -85,19 +85,14 @@ impl MetaGroup {
     }
 
     async fn map_at(&self, address: &str) -> anyhow::Result<ClusterMap> {
-        // A cluster whose links may still be plain has no users.
-        let prober = self.prober(level::ENCRYPTED_LINKS);
+        let prober = self.prober();
         let (mut link, _) = prober.connect(address).await?;
         prober.map(&mut link).await?.context("it has no map yet")
     }
 
-    /// Finds out what runs at each of the peer addresses of a cluster at feature level `level`.
-    pub(in crate::cli) fn probe_all(
-        &self,
-        addresses: BTreeSet<PeerAddress>,
-        level: u16,
-    ) -> Vec<(PeerAddress, Presence)> {
-        self.runtime.block_on(self.prober(level).probe_all(addresses))
+    /// Finds out what runs at each of the peer addresses.
+    pub(in crate::cli) fn probe_all(&self, addresses: BTreeSet<PeerAddress>) -> Vec<(PeerAddress, Presence)> {
+        self.runtime.block_on(self.prober().probe_all(addresses))
     }
 
     /// Asks the node at `address` to restart the meta group with `map`, the first map of a recovered cluster.
@@ -105,7 +100,7 @@ impl MetaGroup {
     /// # Errors
     /// The node has refused, or the outcome is unknown. The message says which.
     pub(in crate::cli) fn found_successor(&self, address: &str, map: &ClusterMap) -> anyhow::Result<()> {
-        let prober = Prober { timeout: FOUNDING_TIMEOUT, ..self.prober(map.feature_level) };
+        let prober = Prober { timeout: FOUNDING_TIMEOUT, ..self.prober() };
         let answer = self.runtime.block_on(async {
             let (mut link, _) = prober.connect(address).await?;
             let body =
@@ -120,8 +115,8 @@ impl MetaGroup {
         }
     }
 
-    fn prober(&self, level: u16) -> Prober<'_> {
-        Prober { hello: self.hello.clone(), secret: self.secret.as_ref(), level, timeout: REQUEST_TIMEOUT }
+    fn prober(&self) -> Prober<'_> {
+        Prober { hello: self.hello.clone(), secret: self.secret.as_ref(), timeout: REQUEST_TIMEOUT }
     }
 
     /// Submits a change, and returns a map that includes it. A change of who is admitted then holds everywhere.

@@ -63,7 +63,7 @@ pub(super) async fn check_folder(
         return Ok(false);
     }
     let hello = control_hello(&node.id, folder.store_id);
-    let prober = Prober { hello, secret, level: stored.feature_level, timeout: PROBE_TIMEOUT };
+    let prober = Prober { hello, secret, timeout: PROBE_TIMEOUT };
     let answers = ask_others(&prober, config, &stored).await;
     if age == FolderAge::Older {
         anyhow::ensure!(
@@ -117,7 +117,7 @@ pub(super) async fn wait_for_voters(
         return Ok((stored, true));
     }
     loop {
-        let answers = ask_others(&control.prober(&stored), &control.config, &stored).await;
+        let answers = ask_others(&control.prober(), &control.config, &stored).await;
         let newest = newest_map(&stored, &answers);
         let voters = &newest.meta.seats;
         let heard =

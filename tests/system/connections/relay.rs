@@ -233,7 +233,7 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
     processes.clear();
     let _n1 = named.start("n1");
     for (feature_level, why) in
-        [(level::SCRIPTS, "install the version of Ringfort"), (FEATURE_LEVEL, "both sides can encrypt")]
+        [(level::SCRIPTS, "install the version of Ringfort"), (FEATURE_LEVEL, "not encrypted")]
     {
         eventually(why, START, || {
             let hello = Hello { feature_level, ..proxy_hello(Channel::Control) };
@@ -267,7 +267,7 @@ async fn read_map_over_links(address: SocketAddr, secret: &PeerSecret) -> io::Re
         ClusterMap::from_json(&bytes).map_err(peer::invalid)
     };
     let hello = proxy_hello(Channel::Control);
-    let (link, _) = connect_within(START, &address.to_string(), &hello, Some(secret), 0, |_| Ok(())).await?;
+    let (link, _) = connect_within(START, &address.to_string(), &hello, Some(secret), |_| Ok(())).await?;
     let mut map = read_map(link).await?;
     // Only the processes of the cluster can resolve the names in its map.
     map.nodes[0].peer = address.to_string();

@@ -35,7 +35,7 @@ pub(crate) fn wait_for_part(client: &mut Client, line: &str, part: &str) {
 
 /// Opens a link to the peer port of a node without a peer secret.
 pub(crate) async fn open_link(address: &str, hello: Hello) -> std::io::Result<(Link, HelloAck)> {
-    connect_within(LOOKUP_WAIT_MAX, address, &hello, None, 0, |_| Ok(())).await
+    connect_within(LOOKUP_WAIT_MAX, address, &hello, None, |_| Ok(())).await
 }
 
 /// Returns the handshake of a proxy that does not know the cluster yet, for worker 0 of a node without a peer secret.

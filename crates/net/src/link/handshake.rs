@@ -1,10 +1,4 @@
 //! Opens a link from either end: TLS if there is a peer secret, and then the handshake of [`ringfort_wire::hello`].
-//!
-//! Versions before 0.3.0 know no TLS, so a rolling upgrade needs plain links too. Two rules keep somebody in the middle
-//! from forcing one:
-//!
-//! - Each end refuses a plain link with a process that can encrypt. The proofs cover the feature levels that say so.
-//! - Once the cluster's level requires TLS, nobody tries a plain link, and older processes are refused by their level.
 
 use super::{Link, tls};
 use crate::peer::{nonce, prepare, read_frame};
@@ -12,38 +6,16 @@ use crate::tls::HANDSHAKE_RECORD;
 use crate::{faults, resolver};
 use core::net::SocketAddr;
 use core::time::Duration;
+use ringfort_wire::PeerSecret;
 use ringfort_wire::hello::{self, HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
-use ringfort_wire::{PeerSecret, level};
 use std::io::{self, ErrorKind};
 use tokio::net::TcpStream;
 
-/// The feature level from which every process can encrypt its links.
-const TLS_LEVEL: u16 = level::ENCRYPTED_LINKS;
-
 const NO_TLS: &str =
     "the node closed the link instead of answering TLS: it is stopping, or runs a version before 0.3.0";
-const DOWNGRADED: &str = "the link is not encrypted, although both sides can encrypt: if this repeats, something \
-                          between the two machines blocks TLS";
-
-/// Whether the side that connects uses TLS.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encryption {
-    Required,
-    /// TLS comes first, but the node may be too old for it.
-    Preferred,
-    /// There is no peer secret.
-    Off,
-}
-
-impl Encryption {
-    /// What a cluster at this feature level needs.
-    fn at(level: u16) -> Self {
-        if level >= TLS_LEVEL { Self::Required } else { Self::Preferred }
-    }
-}
+const NOT_ENCRYPTED: &str = "the link is not encrypted, although there is a peer secret";
 
 /// Connects to the first address of a node's name at which the handshake succeeds and `check` accepts the answer.
-/// `level` is the cluster's feature level, or 0 if the caller has no map yet.
 ///
 /// Each address gets its own timeout of `time`, and so does the first lookup of the name. A slower lookup continues in
 /// the background, and a later call uses its result.
@@ -56,48 +28,31 @@ pub async fn connect_within(
     address: &str,
     hello: &Hello,
     secret: Option<&PeerSecret>,
-    level: u16,
     check: impl Fn(&HelloAck) -> io::Result<()>,
 ) -> io::Result<(Link, HelloAck)> {
-    connect_with(time, address, hello, secret, Encryption::at(level), check).await
-}
-
-pub(super) async fn connect_with(
-    time: Duration,
-    address: &str,
-    hello: &Hello,
-    secret: Option<&PeerSecret>,
-    encryption: Encryption,
-    check: impl Fn(&HelloAck) -> io::Result<()>,
-) -> io::Result<(Link, HelloAck)> {
-    let (check, encryption) = (&check, if secret.is_some() { encryption } else { Encryption::Off });
+    let check = &check;
     let attempt = |address| async move {
-        let mut link = open(address, encryption).await?;
+        let mut link = match secret {
+            Some(_) => open_with_tls(address).await?,
+            None => Link::new(dial(address).await?, None),
+        };
         let ack = initiate(&mut link, hello.clone(), secret).await?;
-        if secret.is_some() && !link.is_tls() && ack.feature_level >= TLS_LEVEL {
-            return Err(refusal(DOWNGRADED.to_owned()));
-        }
         check(&ack)?;
         Ok((link, ack))
     };
     resolver().connect(address, time, time, attempt).await
 }
 
-/// Opens a connection, and finds out whether the node answers TLS.
-pub(super) async fn open(address: SocketAddr, encryption: Encryption) -> io::Result<Link> {
-    if encryption != Encryption::Off {
-        let mut link = Link::new(dial(address).await?, Some(tls::client(address.ip())?));
-        link.write_all(&[]).await?;
-        // An older node reads the ClientHello as a frame that is too long, and closes without a word. After any answer,
-        // a failure is final.
-        match link.0.tcp.peek(&mut [0]).await {
-            Ok(1..) => return Ok(link),
-            Err(error) if error.kind() != ErrorKind::ConnectionReset => return Err(error),
-            _ if encryption == Encryption::Required => return Err(io::Error::other(NO_TLS)),
-            _ => {}
-        }
+/// Opens a connection, and waits for the node's first answer to TLS.
+pub(super) async fn open_with_tls(address: SocketAddr) -> io::Result<Link> {
+    let mut link = Link::new(dial(address).await?, Some(tls::client(address.ip())?));
+    link.write_all(&[]).await?;
+    // A node without TLS reads the ClientHello as a frame that is too long, and closes without a word.
+    match link.0.tcp.peek(&mut [0]).await {
+        Ok(1..) => Ok(link),
+        Err(error) if error.kind() != ErrorKind::ConnectionReset => Err(error),
+        _ => Err(io::Error::other(NO_TLS)),
     }
-    Ok(Link::new(dial(address).await?, None))
 }
 
 async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
@@ -106,7 +61,11 @@ async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(tcp)
 }
 
-async fn initiate(link: &mut Link, hello: Hello, secret: Option<&PeerSecret>) -> io::Result<HelloAck> {
+pub(super) async fn initiate(
+    link: &mut Link,
+    hello: Hello,
+    secret: Option<&PeerSecret>,
+) -> io::Result<HelloAck> {
     let binding = tls::channel_binding(link).await?;
     let (mut body, mut out) = (Vec::new(), Vec::new());
     let mut initiator = Initiator::new(hello, secret, nonce()?, &mut out).bound_to(binding);
@@ -145,12 +104,8 @@ pub async fn accept(tcp: TcpStream, secret: Option<&PeerSecret>) -> io::Result<(
             break hello;
         }
     };
-    let incoming = Incoming { link, responder };
-    if secret.is_some() && binding.is_none() && hello.feature_level >= TLS_LEVEL {
-        incoming.refuse(DOWNGRADED).await?;
-        return Err(refusal(DOWNGRADED.to_owned()));
-    }
-    Ok((incoming, hello))
+    let lacks_tls = secret.is_some() && !link.is_tls();
+    Ok((Incoming { link, responder, lacks_tls }, hello))
 }
 
 /// A link whose peer is authenticated, and waits for the node's answer.
@@ -158,6 +113,9 @@ pub async fn accept(tcp: TcpStream, secret: Option<&PeerSecret>) -> io::Result<(
 pub struct Incoming<'a> {
     link: Link,
     responder: Responder<'a>,
+    /// Whether the link is plain although there is a peer secret. The handshake of such a link serves only to tell a version
+    /// without TLS why it is refused.
+    lacks_tls: bool,
 }
 
 impl Incoming<'_> {
@@ -169,8 +127,12 @@ impl Incoming<'_> {
     /// Sends the answer that opens the link.
     ///
     /// # Errors
-    /// The link is broken.
+    /// The link is broken, or was [refused](crate::peer::is_refusal) because it lacks TLS.
     pub async fn accept(mut self, ack: &HelloAck) -> io::Result<Link> {
+        if self.lacks_tls {
+            self.refuse(NOT_ENCRYPTED).await?;
+            return Err(refusal(NOT_ENCRYPTED.to_owned()));
+        }
         let mut out = Vec::new();
         self.responder.accept(ack, &mut out);
         self.link.write_all(&out).await?;

@@ -51,7 +51,7 @@ pub trait LinkHandler {
     fn receive(&self, id: Self::Id, bytes: &[u8]) -> io::Result<usize>;
 
     /// Waits until the cluster's feature level rules out this connection.
-    fn outgrown(&self, stream: &Link, ack: &HelloAck) -> impl Future<Output = ()>;
+    fn outgrown(&self, ack: &HelloAck) -> impl Future<Output = ()>;
 
     /// Handles the end of a registered connection.
     fn down(&self, id: Self::Id, error: &io::Error);
@@ -168,7 +168,7 @@ impl OutgoingLink {
                     Connection { link: self, stream: &stream, handler: &handler, id, read_buffer };
                 let error = tokio::select! {
                     biased;
-                    () = handler.outgrown(&stream, &ack) => {
+                    () = handler.outgrown(&ack) => {
                         io::Error::other("the cluster's feature level has risen above the node's")
                     }
                     error = connection.serve() => error,

@@ -1,17 +1,14 @@
 mod outgoing;
 
-use super::handshake::{Encryption, connect_with};
 use super::*;
 use crate::peer;
 use core::net::SocketAddr;
 use core::time::Duration;
-use ringfort_wire::hello::{Channel, Hello, HelloAck, Responder};
-use ringfort_wire::{FEATURE_LEVEL, PeerSecret, frame, level};
+use ringfort_wire::hello::{Channel, Hello, HelloAck};
+use ringfort_wire::{FEATURE_LEVEL, PeerSecret, frame};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
-/// The feature level of version 0.2.0, which has no TLS.
-const OLD: u16 = level::SCRIPTS;
 /// Only a failing test waits this long.
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -54,10 +51,10 @@ async fn next(listener: &TcpListener) -> TcpStream {
     tcp
 }
 
-/// Connects as a process of this version that knows its cluster to be at `level`.
-async fn call(address: SocketAddr, level: u16) -> Opened {
+/// Connects as a process of this version.
+async fn call(address: SocketAddr) -> Opened {
     let (address, hello) = (address.to_string(), hello(FEATURE_LEVEL));
-    Ok(connect_within(DEADLINE, &address, &hello, Some(&secret()), level, |_| Ok(())).await?.0)
+    Ok(connect_within(DEADLINE, &address, &hello, Some(&secret()), |_| Ok(())).await?.0)
 }
 
 /// Answers the next connection as a node of this version.
@@ -67,24 +64,9 @@ async fn answer(listener: &TcpListener) -> Opened {
     incoming.accept(&ack(FEATURE_LEVEL)).await
 }
 
-/// Answers the next connection as version 0.2.0 does.
-async fn answer_as_old(listener: &TcpListener) -> io::Result<TcpStream> {
-    answer_without_tls(listener, OLD).await
-}
-
-/// Answers the next connection without TLS, as a node that supports `level`.
-async fn answer_without_tls(listener: &TcpListener, level: u16) -> io::Result<TcpStream> {
-    let (mut tcp, secret, mut out) = (next(listener).await, secret(), Vec::new());
-    let mut responder = Responder::new(Some(&secret), peer::nonce()?);
-    peer::greet(&mut tcp, &mut responder).await?;
-    responder.accept(&ack(level), &mut out);
-    tcp.write_all(&out).await?;
-    Ok(tcp)
-}
-
 async fn pair() -> (Link, Link) {
     let (listener, address) = listen().await;
-    let (caller, node) = tokio::join!(call(address, 0), answer(&listener));
+    let (caller, node) = tokio::join!(call(address), answer(&listener));
     (caller.unwrap(), node.unwrap())
 }
 
@@ -104,7 +86,7 @@ fn assert_refused(opened: Opened, why: &str) {
 fn frames_of_any_size_pass_both_ways_across_threads_and_key_updates() {
     run(async {
         let (mut from, mut to) = pair().await;
-        assert!(from.is_tls() && to.is_tls(), "also before the cluster's level requires it");
+        assert!(from.is_tls() && to.is_tls());
         for len in [0, 1, 16_379, 16_380, 100_000, 3 << 20] {
             let sent: Vec<u8> = (0..len).map(|n| (n % 251) as u8).collect();
             let (frames, mut body) = ([chunk(&sent), chunk(b"next")].concat(), Vec::new());
@@ -132,7 +114,7 @@ fn a_relay_with_tls_of_its_own_cannot_pass_the_proofs_on() {
         let pass_on = async {
             let mut near = Link::new(next(&relay).await, Some(tls::server().unwrap()));
             tls::channel_binding(&mut near).await.unwrap();
-            let mut far = handshake::open(node_address, Encryption::Required).await.unwrap();
+            let mut far = handshake::open_with_tls(node_address).await.unwrap();
             tls::channel_binding(&mut far).await.unwrap();
             // Hello, Challenge, Proof and the node's answer, all unchanged.
             for _ in 0..4 {
@@ -143,73 +125,33 @@ fn a_relay_with_tls_of_its_own_cannot_pass_the_proofs_on() {
                 core::mem::swap(&mut near, &mut far);
             }
         };
-        let (caller, node, ()) = tokio::join!(call(relay_address, 0), answer(&node), pass_on);
+        let (caller, node, ()) = tokio::join!(call(relay_address), answer(&node), pass_on);
         assert_refused(caller, "another peer secret");
         assert_refused(node, "another peer secret");
     });
 }
 
 #[test]
-fn a_relay_that_blocks_tls_gets_no_plain_link() {
+fn a_caller_whose_tls_is_blocked_tries_no_plain_link() {
     run(async {
-        let ((relay, relay_address), (node, node_address)) = (listen().await, listen().await);
-        let block = async {
-            drop(next(&relay).await);
-            let (mut near, mut far) = (next(&relay).await, TcpStream::connect(node_address).await.unwrap());
-            let _ = tokio::io::copy_bidirectional(&mut near, &mut far).await;
-        };
-        // The caller knows no level, like a proxy after a restart.
-        let outcomes = async {
-            let (caller, node) = tokio::join!(call(relay_address, 0), answer(&node));
-            assert_refused(caller, "although both sides can encrypt");
-            assert_refused(node, "although both sides can encrypt");
-        };
-        tokio::join!(outcomes, block);
-    });
-}
-
-#[test]
-fn the_caller_refuses_a_plain_link_with_a_node_that_can_encrypt() {
-    run(async {
-        let (listener, address) = listen().await;
-        let node = async {
-            drop(next(&listener).await);
-            answer_without_tls(&listener, FEATURE_LEVEL).await.unwrap()
-        };
-        let (caller, _tcp) = tokio::join!(call(address, 0), node);
-        assert_refused(caller, "although both sides can encrypt");
-    });
-}
-
-#[test]
-fn an_older_process_has_plain_links_until_the_level_is_raised() {
-    run(async {
-        let (listener, address) = listen().await;
-        let (text, secret) = (address.to_string(), secret());
-        let hello = hello(OLD);
-        let plain = connect_with(DEADLINE, &text, &hello, Some(&secret), Encryption::Off, |_| Ok(()));
-        let (caller, node) = tokio::join!(plain, answer(&listener));
-        assert!(!node.unwrap().is_tls());
-        // Version 0.2.0 would keep this link, but the caller here is of this version.
-        assert!(caller.unwrap_err().to_string().contains("although both sides can encrypt"));
-
-        let old_node = async {
-            answer_as_old(&listener).await.expect_err("a ClientHello is no frame");
-            answer_as_old(&listener).await.unwrap()
-        };
-        let (caller, _tcp) = tokio::join!(call(address, OLD), old_node);
-        let link = caller.unwrap();
-        assert!(!link.is_tls());
-        let before = crate::system::now();
-        let limits = PlainLimits::of(&link, &ack(OLD), Some(&secret)).unwrap();
-        assert!(!limits.ends_map_link(OLD, before) && limits.ends_map_link(level::BOUNDS, before));
-        assert!(limits.ends_map_link(OLD, crate::system::now() + plain::MAP_LINK_AGE_MAX));
-        assert!(PlainLimits::of(&link, &ack(OLD), None).is_none());
-        assert!(PlainLimits::of(&pair().await.0, &ack(FEATURE_LEVEL), Some(&secret)).is_none());
-
+        let (relay, address) = listen().await;
         // A second connection would get no answer, and the test would meet its deadline.
-        let (caller, _) = tokio::join!(call(address, FEATURE_LEVEL), answer_as_old(&listener));
+        let (caller, ()) = tokio::join!(call(address), async { drop(next(&relay).await) });
         assert!(caller.unwrap_err().to_string().contains("instead of answering TLS"));
+    });
+}
+
+#[test]
+fn a_node_refuses_a_plain_link_even_with_the_right_secret() {
+    run(async {
+        let (listener, address) = listen().await;
+        let call_without_tls = async {
+            let (mut link, secret) = (Link::new(TcpStream::connect(address).await?, None), secret());
+            handshake::initiate(&mut link, hello(FEATURE_LEVEL), Some(&secret)).await.map(|_| link)
+        };
+        let (caller, node) = tokio::join!(call_without_tls, answer(&listener));
+        assert_refused(caller, "not encrypted");
+        assert_refused(node, "not encrypted");
     });
 }
 

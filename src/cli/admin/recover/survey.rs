@@ -34,7 +34,7 @@ impl Survey {
         let mut addresses = PeerAddress::all(config, known);
         // A member without a data folder has nothing to say, and its silence would cost a timeout.
         addresses.retain(|at| known.node(&at.node).is_none_or(|member| member.store_id != 0));
-        let answers = meta_group.probe_all(addresses, known.feature_level);
+        let answers = meta_group.probe_all(addresses);
         let maps = answers.iter().filter_map(|(_, presence)| match presence {
             Presence::Answered(_, Some(map)) if map.cluster_id == known.cluster_id => Some(&**map),
             _ => None,

@@ -105,7 +105,7 @@ impl LinkHandler for BulkHandler<'_> {
         Ok(bytes.len())
     }
 
-    async fn outgrown(&self, _: &Link, ack: &HelloAck) {
+    async fn outgrown(&self, ack: &HelloAck) {
         self.shell.shared.outgrows(ack.feature_level).await;
     }
 

@@ -82,7 +82,7 @@ impl LinkHandler for HubHandler<'_> {
             .map_err(io::Error::other)
     }
 
-    async fn outgrown(&self, _: &Link, ack: &HelloAck) {
+    async fn outgrown(&self, ack: &HelloAck) {
         self.shell.shared.outgrows(ack.feature_level).await;
     }
 

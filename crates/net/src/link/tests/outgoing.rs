@@ -41,7 +41,7 @@ impl LinkHandler for Recorder {
         Ok(consumed)
     }
 
-    async fn outgrown(&self, _: &Link, _: &HelloAck) {
+    async fn outgrown(&self, _: &HelloAck) {
         core::future::pending().await
     }
 
