@@ -17,7 +17,7 @@ use ringfort_engine::worker::shared::{LINKS_MAX, Links, Shared};
 use ringfort_engine::worker::shell::refusals::STARTING;
 use ringfort_engine::worker::shell::{AcceptedLink, Inbox, Input};
 use ringfort_net::link::{self, Link};
-use ringfort_net::{ProxyRegistry, decode_events, faults, meta, peer};
+use ringfort_net::{ProxyRegistry, decode_events, faults, gate, meta, peer};
 use ringfort_ring::NodeId;
 use ringfort_session::{journal, open_files};
 use ringfort_wire::frame::clock::ClockRequest;
@@ -157,6 +157,13 @@ impl Control {
         let (incoming, hello) = greeted.inspect_err(|error| self.log_refusal(from, error))?;
         is_greeted.set(true);
         faults::greeted(incoming.tcp(), &hello.node).await;
+        if let Err(reason) = self.check_version(&hello) {
+            self.log_refusal(
+                from,
+                &std::io::Error::new(std::io::ErrorKind::PermissionDenied, reason.clone()),
+            );
+            return Ok(incoming.refuse(&reason).await?);
+        }
         let admitted = self.check_hello(&hello).and_then(|()| {
             self.links.admit(LINKS_MAX).ok_or_else(|| format!("{LINKS_MAX} links are open here"))
         });
@@ -201,18 +208,29 @@ impl Control {
         }
     }
 
-    /// The cluster's feature level; 0 if this node has never had a map. The peer port opens before the stored map is
-    /// published, and must not accept older processes meanwhile.
-    fn level(&self) -> u16 {
-        self.shared.level().max(self.stored_level)
+    /// Checks that a peer is recent enough for this version and for the cluster. Both ends log the error text.
+    fn check_version(&self, hello: &Hello) -> Result<(), String> {
+        let who = match hello.store_id {
+            0 => "the process that connects".to_owned(),
+            _ => format!("node {}", hello.node),
+        };
+        // The peer port opens before the stored map is published.
+        let needed = self.shared.level().max(self.stored_level);
+        if needed >= level::OLDEST_SERVED && hello.feature_level < needed {
+            return Err(level::too_old(&who, hello.feature_level, needed));
+        }
+        gate::check_version(&who, hello.feature_level).map_err(|error| {
+            let map = self.shared.map();
+            let member = map.as_ref().and_then(|map| map.node(&NodeId(hello.node.clone())));
+            if member.is_some_and(|member| member.store_id == hello.store_id) {
+                self.shared.note_older_node(SystemClock.now());
+            }
+            error.to_string()
+        })
     }
 
     /// Checks whether a link may be opened. The error text is sent to the peer.
     fn check_hello(&self, hello: &Hello) -> Result<(), String> {
-        let needed = self.level();
-        if hello.feature_level < needed {
-            return Err(level::too_old("this process", hello.feature_level, needed));
-        }
         // Control links must work before there is a map, because nodes use them to form and join the cluster.
         if hello.channel == Channel::Control {
             return Ok(());
@@ -225,6 +243,9 @@ impl Control {
         }
         if usize::from(hello.to_worker) >= self.inboxes.borrow().len() {
             return Err(format!("worker {} does not run here", hello.to_worker));
+        }
+        if hello.channel == Channel::Requests {
+            gate::check_level(map.feature_level).map_err(|error| format!("{STARTING}: {error}"))?;
         }
         // Replication links come only from members. A node with another data folder must not speak for the old
         // replicas.

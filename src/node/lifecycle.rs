@@ -1,5 +1,6 @@
 //! The four phases of a node's run: open, join, serve and stop.
 
+mod gate;
 mod join;
 mod open;
 mod put_back;

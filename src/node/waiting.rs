@@ -17,27 +17,26 @@ use std::sync::Arc;
 use std::task::Poll;
 use tokio::task::JoinSet;
 
-/// The error for a command that cannot be served or redirected yet.
-const LOADING: &str = "LOADING Ringfort is starting: it reads its data";
-/// Maximum number of clients during startup. Further ones get [`LOADING`] and are disconnected.
+/// Maximum number of clients during startup. Further ones get the error and are disconnected.
 const WAITING_MAX: usize = 1000;
 
 /// Serves clients for as long as it is polled. Dropping it closes their connections, so that they reconnect to the
-/// running node.
+/// running node. `loading` is the error for a command that cannot be served or redirected yet.
 pub(super) async fn serve(
     listeners: &[Listener],
     tls_listeners: &[Listener],
     tls: Option<&Tls>,
     shared: &Arc<Shared>,
+    loading: &'static str,
 ) -> Infallible {
     let clients = RefCell::new(JoinSet::new());
     let admit = |socket: ClientSocket, address| {
         let mut clients = clients.borrow_mut();
         while clients.try_join_next().is_some() {}
         if clients.len() < WAITING_MAX {
-            clients.spawn_local(answer(socket, address, Arc::clone(shared)));
+            clients.spawn_local(answer(socket, address, Arc::clone(shared), loading));
         } else {
-            socket.turn_away(format!("-{LOADING}\r\n").as_bytes());
+            socket.turn_away(format!("-{loading}\r\n").as_bytes());
         }
     };
     let plain = listeners.iter().map(|listener| (listener, None));
@@ -51,7 +50,12 @@ pub(super) async fn serve(
 }
 
 /// Serves one client until it disconnects or its socket fails.
-async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) -> io::Result<()> {
+async fn answer(
+    socket: ClientSocket,
+    address: SocketAddr,
+    shared: Arc<Shared>,
+    loading: &str,
+) -> io::Result<()> {
     // No limit here: `serve` already enforces `WAITING_MAX`.
     let Some(permit) = shared.clients.accept_socket(&socket, u64::MAX) else { return Ok(()) };
     let (stream, worker) = (ClientStream::new(socket)?, shared.clients.worker(usize::from(shared.workers)));
@@ -68,10 +72,10 @@ async fn answer(socket: ClientSocket, address: SocketAddr, shared: Arc<Shared>) 
         worker.set_wall(now.wall_ms.saturating_mul(1000));
         while let Some(ask) = session.next(&view) {
             let (ticket, moved) = (ask.ticket, moved(&ask, &shared, stream.is_tls()));
-            session.answer_error(ticket, moved.as_deref().unwrap_or(LOADING));
+            session.answer_error(ticket, moved.as_deref().unwrap_or(loading));
         }
         if let Some((ticket, _)) = session.take_meta_request() {
-            session.answer_error(ticket, LOADING);
+            session.answer_error(ticket, loading);
         }
         while !session.output().is_empty() {
             stream.ready(false, true).await?;
@@ -132,9 +136,9 @@ mod tests {
         let mut client = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(b"GET a\r\nGET b\r\nQUIT\r\n").await.unwrap();
         let (stream, address) = listener.accept().await.unwrap();
-        answer(ClientSocket::plain(stream.into_std().unwrap()), address, shared).await.unwrap();
+        answer(ClientSocket::plain(stream.into_std().unwrap()), address, shared, "LOADING").await.unwrap();
         let mut replies = String::new();
         client.read_to_string(&mut replies).await.unwrap();
-        assert_eq!(replies, format!("-MOVED {} {}\r\n-{LOADING}\r\n+OK\r\n", slot.0, map.nodes[1].client));
+        assert_eq!(replies, format!("-MOVED {} {}\r\n-LOADING\r\n+OK\r\n", slot.0, map.nodes[1].client));
     }
 }

@@ -15,6 +15,7 @@
 //!
 //! - [`link`](mod@link), [`peer`]: a connection to a node's peer port, with or without TLS, and its checks. Host names go through
 //!   the process's [`resolver()`].
+//! - [`gate`]: refusing versions and feature levels that are too old.
 //! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
 //! - [`meta`], [`meta_request`]: sending a change of the cluster map to the meta group's leader.
 //! - [`access_lease`]: making sure that a port has missed no change of the users or functions.
@@ -30,6 +31,7 @@ pub mod directory;
 mod events;
 pub mod faults;
 pub mod front;
+pub mod gate;
 pub mod http;
 mod leader_contact;
 pub mod link;

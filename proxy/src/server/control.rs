@@ -4,7 +4,7 @@ use super::identity::SeedAnswer;
 use super::link::hello;
 use super::{Shared, clock, first_map};
 use core::time::Duration;
-use ringfort_net::{link, peer, resolver};
+use ringfort_net::{gate, link, peer, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::map::succession::{replaces, succeeds};
@@ -126,6 +126,8 @@ pub(super) async fn fetch_whole(
     stream.write_all(&bytes).await?;
     timeout(MAP_TIMEOUT, stream.read_frame(&mut bytes)).await??;
     let map = ClusterMap::from_json(&bytes).map_err(io::Error::other)?;
+    // Later maps need no check, because a cluster's level never falls.
+    gate::check_level(map.feature_level).map_err(io::Error::other)?;
     clock::read_first(&mut stream, &map, shared).await?;
     Ok(SeedAnswer { address: address.to_owned(), node: NodeId(ack.node), map })
 }

@@ -8,10 +8,11 @@ use ringfort_cluster::folders::FolderState;
 use ringfort_engine::failpoint::{self, Point};
 use ringfort_engine::log::LastStop;
 use ringfort_engine::worker::MetaVote;
-use ringfort_wire::level::TLS_ONLY;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use tokio::task::spawn_local;
+
+const LOADING: &str = "LOADING Ringfort is starting: it reads its data";
 
 /// Returns the running workers, and a future that waits until clients may be admitted. Returns `None` if a stop is
 /// requested before the workers start.
@@ -23,7 +24,8 @@ pub(super) async fn join(
     let control = &node.control;
     let shared = &control.shared;
     // Until the workers run, clients get LOADING or a redirect.
-    let mut waiting = Box::pin(waiting::serve(&ports.plain, &ports.tls, node.tls.as_deref(), shared));
+    let mut waiting =
+        Box::pin(waiting::serve(&ports.plain, &ports.tls, node.tls.as_deref(), shared, LOADING));
     let joined = async {
         let mut map = control.join_cluster(random()?).await?;
         control.refuse_duplicate(&map, &node.config.advertised_peer()).await?;
@@ -38,11 +40,6 @@ pub(super) async fn join(
         never = &mut waiting => match never {},
         () = signals.requested() => return Ok(None),
     };
-    // Older nodes and tools would take the TLS port for a plain one.
-    anyhow::ensure!(
-        node.config.has_plain_client() || map.feature_level >= TLS_ONLY,
-        "a node without a plain `client` port needs feature level {TLS_ONLY}: start it with one until `ringfort upgrade --finish`"
-    );
     if let Some(note) = control.config.sharded_note(&map) {
         tracing::warn!("{note}");
     }

@@ -2,7 +2,7 @@
 
 use super::stop::StopSignals;
 use super::workers::{Ended, Workers, end_error};
-use super::{ClientPorts, Node, put_back};
+use super::{ClientPorts, Node, gate, put_back};
 use crate::node::control::Control;
 use crate::node::{listeners, memory};
 use anyhow::Context as _;
@@ -29,7 +29,7 @@ const TIME_WAIT: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct Services {
     pub(super) proxy: Option<Running>,
-    _tls_thread: Option<oneshot::Sender<Infallible>>,
+    tls_thread: Option<oneshot::Sender<Infallible>>,
 }
 
 /// Serves clients, and returns when a stop is requested or the folder turns out to be behind. They are still served then.
@@ -44,28 +44,30 @@ pub(super) async fn serve(
     signals: &mut StopSignals,
 ) -> anyhow::Result<Services> {
     let control = &node.control;
+    // A node that has moved may be needed for the majority that raises the level.
     spawn_local(Rc::clone(control).report_addresses());
-    spawn_local(Rc::clone(control).watch_readiness());
-    spawn_local(Rc::clone(control).report_worker_ports());
-    spawn_local(Rc::clone(control).report_sentinel());
-    spawn_local(Rc::clone(control).await_level_of_leases());
-    control.start_access_lease();
-    let services = Services {
-        _tls_thread: accept_clients(node, ports, &workers.inboxes)?,
-        proxy: start_proxy(node, &workers.inboxes)?,
-    };
+    let Workers { inboxes, ended } = workers;
+    let mut services = Services { proxy: start_proxy(node, inboxes)?, tls_thread: None };
     let serve = async {
+        gate::wait_for_level(node, &ports).await;
+        spawn_local(Rc::clone(control).watch_readiness());
+        spawn_local(Rc::clone(control).report_worker_ports());
+        spawn_local(Rc::clone(control).report_sentinel());
+        spawn_local(Rc::clone(control).await_level_of_leases());
+        control.start_access_lease();
+        services.tls_thread = accept_clients(node, ports, inboxes)?;
         tokio::join!(access_confirmed, give_proxy_its_map(control, services.proxy.as_ref()));
         report_ready(node);
-        std::future::pending::<Infallible>().await
+        std::future::pending::<anyhow::Result<Infallible>>().await
     };
     tokio::select! {
-        never = serve => match never {},
-        Err(error) = control.follow_successors() => Err(error),
-        behind = put_back::confirm(control, &node.found) => behind.map(|()| services),
-        end = workers.ended.recv() => Err(worker_failure(control, end)),
-        () = signals.requested() => Ok(services),
+        Err(error) = serve => return Err(error),
+        Err(error) = control.follow_successors() => return Err(error),
+        behind = put_back::confirm(control, &node.found) => behind?,
+        end = ended.recv() => return Err(worker_failure(control, end)),
+        () = signals.requested() => {}
     }
+    Ok(services)
 }
 
 /// Records that a worker has ended unasked, and returns the error with which the node stops.

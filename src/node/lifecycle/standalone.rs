@@ -9,7 +9,7 @@ mod saves;
 use super::serve::{self, Services};
 use super::stop::{self, StopSignals};
 use super::workers::Workers;
-use super::{ClientPorts, Node, join, open};
+use super::{ClientPorts, Node, gate, join, open};
 use crate::node::control::Control;
 use crate::node::{ACCEPT_PAUSE, NodeOptions};
 use anyhow::Context as _;
@@ -104,6 +104,7 @@ pub(crate) fn run_standalone(
         let mut acceptors = JoinSet::new();
         let serve = async {
             access_confirmed.await;
+            gate::wait_for_level(&node, &no_ports).await;
             load(&node).await?;
             if let Some(load) = options.first_load.take() {
                 first_load::run(&node, &ports, inboxes, &options.settings, load).await?;

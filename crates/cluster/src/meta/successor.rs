@@ -34,7 +34,7 @@ pub fn first_map(
     let founder = survivors.iter().find(|id| old.node(id).is_some())?;
     let mut map = old.clone();
     succession::change_cluster_id(&mut map, cluster_id);
-    map.feature_level = old.feature_level.max(level::CLUSTER_RECOVERY);
+    map.feature_level = old.feature_level.max(level::OLDEST_SERVED);
     map.next_replica += JUMP;
     for node in &mut map.nodes {
         // A drained survivor may be the only node that can lead.

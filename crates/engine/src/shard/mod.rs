@@ -42,6 +42,7 @@ pub(crate) mod recording;
 mod replay;
 mod rounds;
 pub mod scripts;
+mod served_level;
 pub mod skip;
 mod snapshot_size;
 mod snapshots;
@@ -546,6 +547,7 @@ impl Group {
         self.raft.is_leader()
             && !self.is_sealed()
             && self.raft.is_own_term_applied()
+            && !self.lags_in_level()
             && self.lease.covers(self.raft.term(), now.boot_us)
     }
 
@@ -558,7 +560,7 @@ impl Group {
     }
 
     fn may_lead(&self, now_us: u64) -> bool {
-        self.lease.covers_node(now_us) && self.knows_time()
+        self.lease.covers_node(now_us) && self.knows_time() && self.has_level_to_lead()
     }
 
     /// Lets the replica of a partition log entries only before the time `limit_ms`, if that is `Some`.

@@ -367,7 +367,7 @@ impl Group {
         self.answer_read(origin, Status::NotLeader(self.leader_hint()), ports);
     }
 
-    /// Whether this replica leads and has applied an entry of its own term (Raft §8).
+    /// Whether this replica leads and has applied an entry of its own term (Raft §8) and of a level that is served.
     ///
     /// It has then applied every write that earlier leaders acknowledged. Its own acknowledged writes are applied too,
     /// because it replies only after applying.
@@ -378,7 +378,7 @@ impl Group {
         }
         // Cache the result: once true, it stays true for the rest of the term.
         let term = self.raft.term();
-        if self.reads.applied_term != term && self.raft.is_own_term_applied() {
+        if self.reads.applied_term != term && self.raft.is_own_term_applied() && !self.lags_in_level() {
             self.reads.applied_term = term;
         }
         self.reads.applied_term == term
@@ -409,6 +409,10 @@ impl Group {
     ) -> Attempt {
         // A partly applied entry must not be visible, and a client must see its own earlier writes.
         if self.is_busy() || !self.is_batch_done(read.after_batch) {
+            return Attempt::After(read.after_batch);
+        }
+        if self.lags_in_level() {
+            self.follow_level();
             return Attempt::After(read.after_batch);
         }
         let Machine::Partition(machine) = &self.machine else { return Attempt::After(u64::MAX) };

@@ -16,6 +16,7 @@ mod order;
 mod read_paths;
 mod reads;
 mod scripts;
+mod served_level;
 mod split;
 mod time;
 mod transactions;

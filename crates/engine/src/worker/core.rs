@@ -622,9 +622,7 @@ impl Core {
                 // A fence must begin and end on slow or nearly full disks too.
                 if !self.log_writer.is_failing() {
                     self.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map));
-                }
-                if fitness.can_write() {
-                    commands::scans::follow_level(group, self.shared.level(), &mut self.ports);
+                    group.follow_level();
                 }
                 is_busy |= group.has_proposable();
             }
@@ -674,6 +672,7 @@ impl Core {
         if self.time.is_every(PUBLISH_TICKS) {
             self.process_quarantined()?;
             self.supersede_diverged_map();
+            self.raise_old_level(now);
             self.record_commits()?;
             self.advance_durability();
             self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);

@@ -120,6 +120,8 @@ pub struct Shared {
     epochs: watch::Sender<u64>,
     /// The cluster's feature level; 0 without a map.
     level: AtomicU16,
+    /// When a member last showed that it runs an older version, in µs since boot; 0 if none has.
+    pub(super) older_node_seen_us: AtomicU64,
     /// Epoch of the map in the data folder. A restart never sees an older one.
     kept_epoch: AtomicU64,
     /// For each worker, the epoch of the last request for `fsync` for which it has synced its log.
@@ -241,6 +243,7 @@ impl Shared {
             epoch: AtomicU64::new(0),
             epochs: watch::Sender::new(0),
             level: AtomicU16::new(0),
+            older_node_seen_us: AtomicU64::new(0),
             kept_epoch: AtomicU64::new(0),
             compaction_needs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
             synced_epochs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
@@ -422,6 +425,11 @@ impl Shared {
     pub fn admit(&self, who: &str, known: u16) -> Result<(), String> {
         let level = self.level();
         if level <= known { Ok(()) } else { Err(level::too_old(who, known, level)) }
+    }
+
+    /// Records that a member runs an older version, which keeps the cluster from raising its level by itself.
+    pub fn note_older_node(&self, now: crate::clock::Now) {
+        self.older_node_seen_us.store(now.boot_us, Ordering::Relaxed);
     }
 
     /// Waits until the cluster's feature level rises above `known`.

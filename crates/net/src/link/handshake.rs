@@ -3,7 +3,7 @@
 use super::{Link, tls};
 use crate::peer::{nonce, prepare, read_frame};
 use crate::tls::HANDSHAKE_RECORD;
-use crate::{faults, resolver};
+use crate::{faults, gate, resolver};
 use core::net::SocketAddr;
 use core::time::Duration;
 use ringfort_wire::PeerSecret;
@@ -22,7 +22,7 @@ const NOT_ENCRYPTED: &str = "the link is not encrypted, although there is a peer
 ///
 /// # Errors
 /// The name has no known address, or no address works. A [refusal](crate::peer::is_refusal) takes precedence over other
-/// errors.
+/// errors. A node older than 0.5.0 counts as one.
 pub async fn connect_within(
     time: Duration,
     address: &str,
@@ -37,6 +37,8 @@ pub async fn connect_within(
             None => Link::new(dial(address).await?, None),
         };
         let ack = initiate(&mut link, hello.clone(), secret).await?;
+        gate::check_version(&format!("node {}", ack.node), ack.feature_level)
+            .map_err(|error| refusal(error.to_string()))?;
         check(&ack)?;
         Ok((link, ack))
     };

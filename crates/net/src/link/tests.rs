@@ -155,6 +155,19 @@ fn a_node_refuses_a_plain_link_even_with_the_right_secret() {
     });
 }
 
+#[test]
+fn a_caller_refuses_a_node_older_than_the_served_level() {
+    run(async {
+        let ((listener, address), secret) = (listen().await, secret());
+        let old_node = async {
+            let (incoming, _) = accept(next(&listener).await, Some(&secret)).await?;
+            incoming.accept(&ack(ringfort_resp::level::OLDEST_SERVED - 1)).await
+        };
+        let (caller, _link) = tokio::join!(call(address), old_node);
+        assert_refused(caller, "node n2 runs a version before 0.5.0");
+    });
+}
+
 /// Sends two equal frames as one record each, passes the records through `change`, and ends the stream. Returns the
 /// number of frames that arrive, and the error after them.
 async fn deliver(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> (usize, io::ErrorKind) {

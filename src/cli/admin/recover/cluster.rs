@@ -1,12 +1,12 @@
 //! Recovers a cluster whose meta group has lost its majority. [`ringfort_cluster::meta::successor`] describes the protocol.
 
+use ringfort_resp::level::OLDEST_SERVED;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::CLUSTER_RECOVERY;
 
 use super::survey::{Survey, names};
 use crate::cli::access::find::Target;
@@ -120,10 +120,7 @@ impl Loss {
              have started, or repair the links between them",
             names(&survivors)
         );
-        if let Some((id, _)) = survey.survivors.iter().find(|(_, node)| node.level < CLUSTER_RECOVERY) {
-            anyhow::bail!("node {} is too old for this recovery: restart it with this version", names([id]));
-        }
-        Ok(Self { map, survivors, lost, founder_address: founder.address.clone() })
+        Ok(Self { map, survivors, lost, founder_address: founder.clone() })
     }
 
     /// Says what may be lost, and what the operator must see to.
@@ -154,10 +151,9 @@ impl Loss {
             "the last changes of users, settings and functions may be lost, and the last transactions may survive in part"
                 .to_owned(),
         );
-        if self.map.feature_level < CLUSTER_RECOVERY {
+        if self.map.feature_level < OLDEST_SERVED {
             lines.push(format!(
-                "a recovery raises the feature level to {CLUSTER_RECOVERY}, so stop every older proxy; \
-                 a lost node of an older version would serve again even where it reaches the survivors"
+                "a recovery raises the feature level to {OLDEST_SERVED}, so stop every process older than 0.5.0"
             ));
         }
         lines.push(format!(

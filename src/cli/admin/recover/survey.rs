@@ -14,18 +14,10 @@ use ringfort_cluster::config::Config;
 pub(super) struct Survey {
     /// The newest map of any node, with its passwords and users. `None` if no node of the cluster has answered.
     pub(super) map: Option<ClusterMap>,
-    /// The members that answer with their data folder and a map of the cluster.
-    pub(super) survivors: BTreeMap<NodeId, Survivor>,
+    /// The members that answer with their data folder and a map of the cluster, each with the address of its peer port.
+    pub(super) survivors: BTreeMap<NodeId, String>,
     /// The other members that may be running, each with a sentence about what was found.
     pub(super) doubtful: BTreeMap<NodeId, String>,
-}
-
-/// A member that runs.
-pub(super) struct Survivor {
-    /// The address at which its peer port has answered.
-    pub(super) address: String,
-    /// The newest feature level that it knows.
-    pub(super) level: u16,
 }
 
 impl Survey {
@@ -45,8 +37,7 @@ impl Survey {
             for (at, presence) in answers.iter().filter(|(_, presence)| presence.may_have(member.store_id)) {
                 let why = match presence {
                     Presence::Answered(ack, _) if ack.cluster_id == known.cluster_id => {
-                        let survivor = Survivor { address: at.address.clone(), level: ack.feature_level };
-                        survivors.insert(member.id.clone(), survivor);
+                        survivors.insert(member.id.clone(), at.address.clone());
                         continue;
                     }
                     Presence::Answered(..) => "it is starting, or has another cluster id",

@@ -12,6 +12,7 @@ mod hubs;
 mod leader_wait;
 mod local_reads;
 mod many;
+mod raise;
 mod replay;
 mod scans;
 mod settings_report;
@@ -28,6 +29,7 @@ use crate::shard::{Origin, Submission};
 use ringfort_cluster::samples::sample_map;
 use ringfort_disk::Disk;
 use ringfort_testing::MemDisk;
+use ringfort_resp::level;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame};
@@ -422,13 +424,14 @@ fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
 
 #[test]
 fn the_level_rises_when_every_node_and_every_proxy_knows_it() {
-    let map = ClusterMap { feature_level: 1, ..sample_map() };
+    let (old_level, new_level) = (level::OLDEST_SERVED, level::OLDEST_SERVED + 1);
+    let map = ClusterMap { feature_level: old_level, ..sample_map() };
     let mut cluster = Cluster::new(&map, 1_000_000);
     cluster.run(5_000_000, |_| false);
     let leads = |n: &usize| cluster.nodes[*n].group(GroupId::META).unwrap().raft().is_leader();
     let leader = (0..3).find(leads).expect("somebody leads the meta group");
     let ask = |cluster: &mut Cluster| {
-        cluster.nodes[leader].meta_write(1, &MetaChange::Level(2).to_json());
+        cluster.nodes[leader].meta_write(1, &MetaChange::Level(new_level).to_json());
         cluster.run(1_000_000, |_| false);
         match &cluster.nodes[leader].take_meta_answers()[..] {
             [(1, MetaAnswer::Done(_))] => String::new(),
@@ -437,19 +440,19 @@ fn the_level_rises_when_every_node_and_every_proxy_knows_it() {
         }
     };
     let other = NodeId(format!("n{}", (leader + 1) % 3 + 1));
-    let link = cluster.nodes[leader].link_open(1);
-    let old = "knows feature levels up to 1";
+    let link = cluster.nodes[leader].link_open(old_level);
+    let old = format!("knows feature levels up to {old_level}");
     assert!(ask(&mut cluster).starts_with(&format!("ERR a proxy that is linked {old}")));
     cluster.nodes[leader].link_close(link);
     cluster.nodes[leader].peer_worker_down(&other, 0);
     assert!(ask(&mut cluster).starts_with(&format!("ERR node {other} cannot be reached")));
-    cluster.nodes[leader].peer_up(other.clone(), 1, 1);
+    cluster.nodes[leader].peer_up(other.clone(), 1, old_level);
     assert!(ask(&mut cluster).starts_with(&format!("ERR node {other} {old}")));
-    assert_eq!(cluster.nodes[leader].shared().admit("it", 1), Ok(()));
-    cluster.nodes[leader].peer_up(other, 1, 2);
+    assert_eq!(cluster.nodes[leader].shared().admit("it", old_level), Ok(()));
+    cluster.nodes[leader].peer_up(other, 1, new_level);
     assert_eq!(ask(&mut cluster), "");
     assert!(
-        cluster.nodes[leader].shared().admit("it", 1).is_err(),
+        cluster.nodes[leader].shared().admit("it", old_level).is_err(),
         "who does not know it takes part no more"
     );
 }

@@ -1,10 +1,10 @@
-//! Runs a client's [`Scan`] over the partitions that this node leads, and keeps the partitions' cursors short.
+//! Runs a client's [`Scan`] over the partitions that this node leads.
 
 use crate::clock::Now;
-use crate::shard::{Access, Group, Origin, Submission};
+use crate::shard::Access;
 use crate::worker::core::Core;
 use crate::worker::deferred::Destination;
-use crate::worker::ports::{LOADING, PortTable, count_part, is_not_led};
+use crate::worker::ports::{LOADING, count_part, is_not_led};
 use crate::worker::shared::View;
 use ringfort_proxy::scan::{Scan, ScanStep};
 use ringfort_resp::Cursor;
@@ -12,8 +12,7 @@ use ringfort_ring::Slot;
 use ringfort_session::clients::HeldBytes;
 use ringfort_session::slab::Slab;
 use ringfort_session::{ClientCommand, Host as _, Ticket};
-use ringfort_wire::entry::OpKind;
-use ringfort_wire::{GroupId, level};
+use ringfort_wire::GroupId;
 
 /// The unanswered SCAN commands of this worker's clients. A client has at most one.
 pub(crate) type Scans = Slab<ClientScan>;
@@ -39,18 +38,6 @@ pub(crate) fn start(command: &ClientCommand<'_>, view: &View) -> Option<(Scan, S
 pub(crate) fn empty_batch(last: Slot) -> Vec<u8> {
     let cursor = Cursor::slot_start(last.0 + 1).number().to_string();
     format!("*2\r\n${}\r\n{cursor}\r\n*0\r\n", cursor.len()).into_bytes()
-}
-
-/// Makes a leader with keys log an entry without effect if its log has not reached [`level::SCAN_BOUNDS`], which the map has.
-///
-/// The format of a partition's cursors follows the level of its log, and only an entry raises that level. A partition
-/// that nobody writes to would otherwise keep its long cursors.
-pub(crate) fn follow_level(group: &mut Group, map_level: u16, ports: &mut PortTable) {
-    let is_behind = group.machine().level() < level::SCAN_BOUNDS && level::SCAN_BOUNDS <= map_level;
-    if is_behind && group.takes_writes() && group.store().is_some_and(|store| store.logical_bytes() != 0) {
-        let nothing = Submission::without_session(Origin::None, &[]);
-        group.write(OpKind::Expire, nothing, ports);
-    }
 }
 
 impl Core {

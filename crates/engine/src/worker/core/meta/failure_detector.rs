@@ -7,6 +7,7 @@ use crate::worker::core::context::groups::Groups;
 use crate::worker::core::{HOUSEKEEPING_TICKS, WorkerOptions};
 use crate::worker::ports::PortTable;
 use ringfort_cluster::meta::down::{down_change, is_monitored};
+use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_ring::NodeId;
 use ringfort_wire::{GroupId, MetaChange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,7 +79,8 @@ impl FailureDetector {
         let group = groups.get(GroupId::META.0)?;
         let map = match group.machine() {
             Machine::Meta(meta) if group.raft().is_leader() && group.raft().is_own_term_applied() => {
-                meta.map()
+                // Below this level, a silent node may be an older one that runs, but whose links are refused.
+                meta.map().filter(|map| map.feature_level >= OLDEST_SERVED)
             }
             _ => None,
         };

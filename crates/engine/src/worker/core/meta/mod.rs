@@ -5,4 +5,5 @@ pub(super) mod clocks;
 pub(super) mod failure_detector;
 pub(super) mod fence;
 pub(super) mod leases;
+mod raise;
 pub(super) mod split_decision;
