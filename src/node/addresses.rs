@@ -8,7 +8,7 @@ use ringfort_cluster::meta::addresses::{is_from_member, next_write};
 use ringfort_cluster::meta::form::NOT_JOINED;
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::meta::Addresses;
-use ringfort_wire::{ClusterMap, MetaChange, level};
+use ringfort_wire::{ClusterMap, MetaChange};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,20 +29,15 @@ impl Control {
             tls_client: node.advertised_tls_client(),
             peer: node.advertised_peer(),
         };
-        let mut was_right = false;
         while let Some(map) = self.shared.map() {
-            let write = next_write(&map, &own);
-            was_right |= write.is_none() && map.change.is_none();
-            // In a small cluster of an older version, the new address must be applied before the node restarts there.
-            // So if the map was right earlier, an operator has changed it on purpose: do not revert that.
-            let Some(write) = write.filter(|_| !was_right || level::TRANSACTIONS <= map.feature_level) else {
+            let Some(write) = next_write(&map, &own) else {
                 self.shared.newer_than(map.epoch).await;
                 continue;
             };
             if self.has_duplicate(&map).await {
                 tracing::error!(node = %self.node, "this node also runs at its old address: stop one of the two");
             } else {
-                match self.report(&map, write, &own).await {
+                match self.change_map(&map, &write).await {
                     Ok(()) => {
                         tracing::info!(client = %own.client, peer = %own.peer, "the cluster has this node's addresses")
                     }
@@ -52,20 +47,6 @@ impl Control {
                 }
             }
             tokio::time::sleep(PAUSE).await;
-        }
-    }
-
-    async fn report(&self, map: &ClusterMap, write: MetaChange, own: &Addresses) -> Result<(), String> {
-        if !matches!(write, MetaChange::Apply(_)) {
-            return self.change_map(map, &write).await;
-        }
-        // An `Apply` repeats the whole placement, so it must not be built from a stale map. Send a no-op write first,
-        // whose reply brings the current map.
-        let tls = map.node(&self.node).and_then(|node| node.tls_client.as_deref()?.parse().ok());
-        self.change_map(map, &MetaChange::TlsClient(self.node.clone(), tls)).await?;
-        match self.shared.map().and_then(|map| Some((next_write(&map, own)?, map))) {
-            Some((write, map)) => self.change_map(&map, &write).await,
-            None => Err("the cluster is being changed".to_owned()),
         }
     }
 

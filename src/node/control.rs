@@ -290,13 +290,10 @@ impl Control {
                 FrameKind::PageReport => self.metrics.put_report(&mut out),
                 FrameKind::ProxyReady => {
                     let is_ready = self.metrics.proxy_not_ready().is_none();
-                    // Version 0.4.0 asks with an empty body, and would take any answer but a 1 for "not ready".
-                    let is_slow = is_ready && !body.is_empty() && self.shared.health.slow_reason().is_some();
+                    let is_slow = is_ready && self.shared.health.slow_reason().is_some();
                     frame::put(&mut out, FrameKind::ProxyReady, |o| {
                         o.push(if is_slow { 2 } else { is_ready.into() });
-                        if !body.is_empty() {
-                            o.extend(super::sentinel::reached_partitions(&self.shared).to_le_bytes());
-                        }
+                        o.extend(super::sentinel::reached_partitions(&self.shared).to_le_bytes());
                     });
                 }
                 FrameKind::ProxyHello => return Ok(self.proxies.register(stream, &body).await?),
@@ -577,10 +574,6 @@ impl Control {
             match form::step(&self.config, own, &answers)? {
                 Step::Form(mut map) => {
                     if let Some(password) = self.config.load_password()? {
-                        anyhow::ensure!(
-                            level >= level::USERS,
-                            "password_file needs this version on every node"
-                        );
                         map.set_first_password(password.as_bytes());
                     }
                     failpoint::hit(Point::ClusterFormed)?;
@@ -755,16 +748,12 @@ impl Control {
 
     /// Reports this process's worker ports to the meta group whenever the map has different ones.
     ///
-    /// It keeps running, because the map at startup may be stale, or at a feature level without worker ports.
+    /// It keeps running, because the map at startup may be stale.
     pub(super) async fn report_worker_ports(self: Rc<Self>) {
         let wanted = self.shared.worker_ports();
-        if wanted.is_some() && self.shared.level() < level::TRANSACTIONS {
-            tracing::info!("the workers' ports are advertised to clients after `ringfort upgrade --finish`");
-        }
         let write = MetaChange::WorkerPorts(self.node.clone(), wanted);
         while let Some(map) = self.shared.map() {
-            let may_report = level::TRANSACTIONS <= map.feature_level && map.node(&self.node).is_some();
-            if !may_report || map.worker_ports(&self.node) == wanted {
+            if map.node(&self.node).is_none() || map.worker_ports(&self.node) == wanted {
                 self.shared.newer_than(map.epoch).await;
                 continue;
             }

@@ -4,7 +4,7 @@
 use super::control::Control;
 use ringfort_engine::worker::shared::NodeState;
 use ringfort_ring::NodeId;
-use ringfort_wire::leads::{self, Leads};
+use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::rc::Rc;
 use std::time::Duration;
@@ -36,14 +36,10 @@ async fn keep_querying(control: Rc<Control>, node: NodeId) {
     }
 }
 
-/// Asks a node which partitions it leads, and after how many splits. Returns `None` if it does not answer, is too old,
-/// or belongs to another cluster.
+/// Asks a node which partitions it leads, and after how many splits. Returns `None` if it does not answer.
 async fn query(control: &Control, node: &NodeId) -> Option<(Leads, u8)> {
     let map = control.shared.map()?;
-    let (mut stream, ack) = control.connect(&map, node).await.ok()?;
-    if ack.feature_level < leads::LEVEL || ack.cluster_id != map.cluster_id {
-        return None;
-    }
+    let (mut stream, _) = control.connect(&map, node).await.ok()?;
     let mut bytes = Vec::new();
     frame::put(&mut bytes, FrameKind::Leads, |_| {});
     stream.write_all(&bytes).await.ok()?;

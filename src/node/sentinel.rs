@@ -30,7 +30,6 @@ use ringfort_net::stream::{ClientSocket, ClientStream};
 use ringfort_net::tls::Tls;
 use ringfort_session::clients::SentinelRole;
 use ringfort_session::open_files;
-use ringfort_wire::level::SENTINEL_REPLICAS;
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
@@ -128,9 +127,7 @@ async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
             },
             now_us,
         );
-        if map.feature_level >= SENTINEL_REPLICAS {
-            peers.follow(&view.others, &control);
-        }
+        peers.follow(&view.others, &control);
         if let Some(clients) = metrics.proxy.get() {
             // Repeating this also closes a connection that was on its way to a worker the last time.
             let role = if metrics.contact.is_cut_off() { SentinelRole::CutOff } else { view.own_role() };

@@ -7,7 +7,7 @@ use super::control::Control;
 use parking_lot::Mutex;
 use ringfort_engine::shard::GroupStatus;
 use ringfort_ring::NodeId;
-use ringfort_wire::{ClusterMap, FrameKind, frame, level};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -71,11 +71,7 @@ impl Control {
         if *leader == self.node {
             return Ok(self.log_ends());
         }
-        let (mut stream, ack) = self.connect(map, leader).await?;
-        if ack.feature_level < level::TRANSACTIONS {
-            // An older leader does not support this request, so use the entries received so far as the goal.
-            return Ok(self.shared.statuses().iter().map(|status| (status.id.0, status.last)).collect());
-        }
+        let (mut stream, _) = self.connect(map, leader).await?;
         let mut bytes = Vec::new();
         frame::put(&mut bytes, FrameKind::LogEnds, |_| {});
         stream.write_all(&bytes).await?;

@@ -26,7 +26,7 @@ use ringfort_ring::NodeId;
 use ringfort_session::clients::{Clients, Drain};
 use ringfort_session::{Answers, DRAINED, NodeFrame, Query, QueryBatch, QueryFrame};
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, frame, level};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, frame};
 use std::io;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -80,9 +80,9 @@ pub async fn serve_cluster_queries(process: &dyn Process, now_us: &dyn Fn() -> u
     }
 }
 
-/// Asks all nodes at once. Below the feature level of cluster queries, nobody is asked.
+/// Asks all nodes at once.
 pub async fn ask_cluster(process: &dyn Process, query: Query) -> Answers {
-    let Some(map) = process.map().filter(|map| has_level(map)) else { return Answers::default() };
+    let Some(map) = process.map() else { return Answers::default() };
     let is_for_proxies =
         matches!(query, Query::ClientList | Query::ProxyActivity) || query.controls_clients();
     let except_port = process.clients().cluster_queries().port_id().filter(|_| query != Query::Activity);
@@ -123,10 +123,6 @@ async fn drain(clients: &Clients, now_us: &dyn Fn() -> u64) -> String {
         sleep((started.elapsed() / 4).max(Duration::from_millis(1))).await;
     }
     DRAINED.to_owned()
-}
-
-fn has_level(map: &ClusterMap) -> bool {
-    map.feature_level >= level::CLUSTER_QUERIES
 }
 
 async fn connect(process: &dyn Process, map: &ClusterMap, node: &NodeId) -> io::Result<Link> {

@@ -3,14 +3,13 @@
 use crate::logging::output::LogDeferral;
 use crate::next_finished;
 use crate::page::Process;
-use crate::peer::invalid;
 use crate::system::wall_us;
 use core::convert::Infallible;
 use core::time::Duration;
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind, journal};
 use ringfort_wire::hello::Hello;
-use ringfort_wire::{ClusterMap, FrameKind, frame, level};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::io;
 use std::sync::Arc;
 use tokio::time::{sleep, timeout};
@@ -128,10 +127,7 @@ impl EventPublisher {
 
     async fn send_to(&self, map: &ClusterMap, node: &NodeId, frame: &[u8]) -> io::Result<()> {
         let (directory, secret) = (self.process.directory(), self.process.secret());
-        let (mut link, ack) = directory.connect_within(SEND_TIMEOUT, map, node, &self.hello, secret).await?;
-        if ack.feature_level < level::EVENTS {
-            return Err(invalid("the node runs an older version"));
-        }
+        let (mut link, _) = directory.connect_within(SEND_TIMEOUT, map, node, &self.hello, secret).await?;
         link.write_all(frame).await?;
         link.read_frame(&mut Vec::new()).await.map(drop)
     }

@@ -214,7 +214,6 @@ struct Replicas {
 struct Replica {
     /// `None` for the meta group.
     partition: Option<u16>,
-    #[serde(default)]
     is_replaying: bool,
 }
 

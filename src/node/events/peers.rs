@@ -20,7 +20,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time between two reports of the condition.
-const REPORT_MS: u32 = 1000;
+const REPORT_MS: u64 = 1000;
 /// A silence that explains a change of leaders, although the node is not lost yet.
 const OVERDUE: Duration = Duration::from_millis(1400);
 /// A link without a report for so long has failed.
@@ -147,12 +147,7 @@ async fn receive(
     peer: &RefCell<Peer>,
 ) -> io::Result<Infallible> {
     let (mut request, mut report) = (Vec::new(), Vec::new());
-    let has_conditions = ack.feature_level >= level::EVENTS;
-    match has_conditions {
-        true => frame::put(&mut request, FrameKind::Condition, |_| ()),
-        // An older node answers a long poll for a map that never comes with an empty body, like a fit node.
-        false => frame::put_map_get(&mut request, u64::MAX, REPORT_MS),
-    }
+    frame::put(&mut request, FrameKind::Condition, |_| ());
     link.write_all(&request).await?;
     loop {
         if timeout(SILENCE_MAX, link.read_frame(&mut report)).await?? == FrameKind::FolderReport {
@@ -160,9 +155,6 @@ async fn receive(
             continue;
         }
         peer.borrow_mut().handle_report(node, &String::from_utf8_lossy(&report));
-        if !has_conditions {
-            link.write_all(&request).await?;
-        }
     }
 }
 
@@ -178,9 +170,8 @@ impl Control {
             }
             link.write_all(&report).await?;
             // The reports to all peers share one wake-up.
-            let period_ms = u64::from(REPORT_MS);
             let _ =
-                timeout(Duration::from_millis(period_ms - now_ms() % period_ms), is_stopping.changed()).await;
+                timeout(Duration::from_millis(REPORT_MS - now_ms() % REPORT_MS), is_stopping.changed()).await;
         }
     }
 

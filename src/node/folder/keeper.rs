@@ -11,7 +11,7 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::core::FlushKeeper;
 use ringfort_engine::worker::shared::Shared;
 use ringfort_store::AppliedFlush;
-use ringfort_wire::{ClusterMap, FLUSH_UNDO_SECONDS, level};
+use ringfort_wire::{ClusterMap, FLUSH_UNDO_SECONDS};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -249,10 +249,9 @@ fn bytes_by_group(parts: &[KeptFiles]) -> BTreeMap<u16, u64> {
     most
 }
 
-/// How long files are kept. Below the feature level, the node may go back to a version that would never delete them.
+/// How long files are kept.
 fn period_ms(map: &ClusterMap) -> u64 {
-    let is_known = map.feature_level >= level::FLUSH_TIMES;
-    if is_known { map.setting_integer(FLUSH_UNDO_SECONDS).cast_unsigned().saturating_mul(1000) } else { 0 }
+    map.setting_integer(FLUSH_UNDO_SECONDS).cast_unsigned().saturating_mul(1000)
 }
 
 fn remove(path: &Path) {

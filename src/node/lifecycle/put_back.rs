@@ -138,12 +138,8 @@ async fn wait_for_repair(control: &Control, mut stored: ClusterMap) -> anyhow::R
 
 /// Has the meta group commit an entry that changes nothing, and returns its map.
 async fn commit_without_this_node(control: &Control, map: &ClusterMap) -> Option<ClusterMap> {
-    let change = if map.feature_level >= level::USERS {
-        MetaChange::Users(Default::default())
-    } else {
-        let tls = map.node(&control.node).and_then(|node| node.tls_client.as_deref()?.parse().ok());
-        MetaChange::TlsClient(control.node.clone(), tls)
-    };
+    // The cluster may still be of any level, and this is the one change that all of them ignore.
+    let change = MetaChange::Level(level::FIRST);
     let outcome = control.submit(map, &change).await;
     outcome.inspect_err(|error| tracing::debug!(%error, "the meta group commits nothing yet")).ok()
 }

@@ -11,7 +11,6 @@ use super::addresses::{self, Addresses, Table};
 use ringfort_ring::{NodeId, PartitionId, slot_of};
 use ringfort_session::clients::SentinelRole;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::{SENTINEL_COMMAS, SENTINEL_REPLICAS};
 use ringfort_wire::settings::SENTINEL_NAMES;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -163,20 +162,18 @@ impl Masters {
                 (None, None) => {}
             }
         }
-        if map.feature_level >= SENTINEL_REPLICAS {
-            let View { masters, replicas, down, .. } = &mut self.view;
-            replicas.clone_from(&self.table);
-            replicas.retain(|_, addresses| masters.values().all(|master| master.addresses != *addresses));
-            *down = self
-                .table
-                .keys()
-                .filter(|node| matches!(readiness(node), Readiness::Partial | Readiness::Down))
-                .cloned()
-                .collect();
-            // Some clients fail without any replica, so a slow one is better than none.
-            if replicas.keys().any(|node| readiness(node) == Readiness::Fit) {
-                down.extend(replicas.keys().filter(|node| readiness(node) == Readiness::Slow).cloned());
-            }
+        let View { masters, replicas, down, .. } = &mut self.view;
+        replicas.clone_from(&self.table);
+        replicas.retain(|_, addresses| masters.values().all(|master| master.addresses != *addresses));
+        *down = self
+            .table
+            .keys()
+            .filter(|node| matches!(readiness(node), Readiness::Partial | Readiness::Down))
+            .cloned()
+            .collect();
+        // Some clients fail without any replica, so a slow one is better than none.
+        if replicas.keys().any(|node| readiness(node) == Readiness::Fit) {
+            down.extend(replicas.keys().filter(|node| readiness(node) == Readiness::Slow).cloned());
         }
         &self.view
     }
@@ -193,7 +190,7 @@ impl Masters {
 
 fn listed_names(map: &ClusterMap) -> impl Iterator<Item = &str> {
     map.setting(SENTINEL_NAMES)
-        .split(move |c: char| c == ',' && map.feature_level >= SENTINEL_COMMAS || c.is_whitespace())
+        .split(|c: char| c == ',' || c.is_whitespace())
         .filter(|name| !name.is_empty())
         .take(SENTINEL_NAMES_MAX)
 }
@@ -202,7 +199,7 @@ fn listed_names(map: &ClusterMap) -> impl Iterator<Item = &str> {
 #[expect(clippy::disallowed_methods, reason = "the name of a master is no key")]
 fn partition_of(name: &str, map: &ClusterMap) -> PartitionId {
     // The cluster's own name shares the first name's master, or it would cost every cluster a replica.
-    let is_alias = map.feature_level >= SENTINEL_REPLICAS && listed_names(map).all(|listed| listed != name);
+    let is_alias = listed_names(map).all(|listed| listed != name);
     let hashed = listed_names(map).next().filter(|_| is_alias).unwrap_or(name);
     map.partitions.of(map.implied_tags().shared_slot().unwrap_or_else(|| slot_of(hashed.as_bytes())))
 }
@@ -322,13 +319,11 @@ mod tests {
     #[test]
     fn a_node_is_a_replica_exactly_if_its_role_says_so() {
         let replica = SentinelRole::ReplicaOf("h2".to_owned(), 3);
-        for (level, names, replicas, role) in [
-            (SENTINEL_REPLICAS, "mymaster", vec![id(1), id(3)], replica),
-            (SENTINEL_REPLICAS, "mymaster web jobs", vec![id(3)], SentinelRole::Master),
-            (SENTINEL_REPLICAS - 1, "mymaster", vec![], SentinelRole::Master),
+        for (names, replicas, role) in [
+            ("mymaster", vec![id(1), id(3)], replica),
+            ("mymaster web jobs", vec![id(3)], SentinelRole::Master),
         ] {
             let (mut masters, mut map) = (Masters::new(id(1)), map_with(3));
-            map.feature_level = level;
             map.settings.insert(SENTINEL_NAMES.to_owned(), names.to_owned());
             host(&mut masters, &map, [2, 1], 0);
             assert_eq!(masters.view.own_role(), role);
@@ -351,7 +346,5 @@ mod tests {
         let mut map = map_with(1);
         map.settings.insert(SENTINEL_NAMES.to_owned(), "mymaster, web,jobs".to_owned());
         assert_eq!(listed_names(&map).collect::<Vec<_>>(), ["mymaster", "web", "jobs"]);
-        map.feature_level = SENTINEL_COMMAS - 1;
-        assert_eq!(listed_names(&map).count(), 2, "as on older nodes");
     }
 }

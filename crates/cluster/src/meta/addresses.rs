@@ -1,10 +1,9 @@
 //! Keeps a node's advertised addresses up to date in the cluster map. Each node reports its own.
 
 use super::MALFORMED;
-use super::moves::{aim_of, member_of};
 use ringfort_wire::map::MapNode;
 use ringfort_wire::meta::Addresses;
-use ringfort_wire::{Apply, ClusterMap, MetaChange, level};
+use ringfort_wire::{ClusterMap, MetaChange, level};
 use std::collections::BTreeMap;
 
 /// The entry of the map's settings in which nodes keep the table of their Sentinel ports. CONFIG does not know it.
@@ -39,40 +38,16 @@ pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'sta
     Ok(())
 }
 
-/// Returns the write that puts this node's addresses into the map, or `None` if they are up to date or cannot be
-/// reported right now.
+/// Returns the write that puts this node's addresses into the map, or `None` if they are up to date or the node is no member.
 pub fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaChange> {
     let node = map.nodes.iter().find(|node| is_from_member(own, node))?;
-    let has_moved = node.client != own.client || node.peer != own.peer;
-    if !has_moved && node.tls_client == own.tls_client {
-        return None;
-    }
-    if level::TRANSACTIONS <= map.feature_level {
-        return Some(MetaChange::Addresses(own.clone()));
-    }
-    if !has_moved {
-        let address = own.tls_client.as_deref().map(str::parse).transpose().ok()?;
-        return Some(MetaChange::TlsClient(own.node.clone(), address));
-    }
-    // Older versions accept new addresses only in a membership change, as sent by `ringfort apply`. Build one that
-    // keeps the placement, and only while no other change is in progress.
-    let mut nodes: Vec<_> = map.nodes.iter().filter(|node| !node.is_leaving).map(member_of).collect();
-    let member = nodes.iter_mut().find(|member| member.id == own.node).filter(|_| map.change.is_none())?;
-    (member.client, member.peer) = (own.client.clone(), own.peer.clone());
-    Some(MetaChange::Apply(Box::new(Apply {
-        planned_epoch: map.planned_epoch,
-        nodes,
-        replicas: map.replicas,
-        moving: map.moving,
-        partitions: map.groups.iter().map(aim_of).collect(),
-        meta: aim_of(&map.meta),
-    })))
+    let is_current = node.client == own.client && node.peer == own.peer && node.tls_client == own.tls_client;
+    (!is_current).then(|| MetaChange::Addresses(own.clone()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::moves;
     use crate::samples::sample_map;
 
     fn moved(map: &ClusterMap) -> Addresses {
@@ -98,13 +73,9 @@ mod tests {
     }
 
     #[test]
-    fn an_older_cluster_gets_the_change_in_its_own_format() {
+    fn an_entry_of_an_older_level_moves_no_node() {
         let mut map = ClusterMap { feature_level: level::FIRST, ..sample_map() };
         let own = moved(&map);
         assert_eq!(set(&mut map, own.clone()), Err(MALFORMED));
-        let Some(MetaChange::Apply(wanted)) = next_write(&map, &own) else { panic!("no apply") };
-        moves::apply(&mut map, &wanted, 1).unwrap();
-        moves::advance(&mut map);
-        assert_eq!((&map.nodes[0].peer, &map.change, &map.groups), (&own.peer, &None, &sample_map().groups));
     }
 }

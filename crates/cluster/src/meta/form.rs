@@ -11,9 +11,8 @@
 use super::plan::meta_seats;
 use super::replace::can_lose;
 use crate::config::{Config, Durability};
-use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PlaceError, place};
+use ringfort_ring::{NodeId, NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
-use ringfort_wire::level::{IMPLIED_TAGS, LEADERS, UNSHARDED_CLUSTERS};
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
 
 /// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
@@ -90,26 +89,10 @@ pub fn step(
     if answers.iter().any(|(id, _)| id < own.id) {
         return Ok(Step::Wait("the node with the lowest id forms the cluster".into()));
     }
-    // The key cannot be added later, so the cluster must not form without it.
-    if own.level < UNSHARDED_CLUSTERS && !config.implied_tags().is_sharded() {
-        return Ok(Step::Wait(format!(
-            "sharded = false needs feature level {UNSHARDED_CLUSTERS} on every node"
-        )));
-    }
     let stores = answers.iter().filter_map(|(id, a)| Some((id.clone(), a.as_ref()?.store_id)));
     let stores: Vec<_> = stores.chain([(own.id.clone(), own.store_id)]).collect();
     let mut map = first_map(config, own.cluster_id, &stores)?;
     map.settings = config.first_settings(own.level);
-    if own.level < LEADERS {
-        super::leaders::prefer(&mut map, "");
-    }
-    // A process of a lower level would send the keys to other slots.
-    if own.level < IMPLIED_TAGS {
-        map.set_implied_tags(ImpliedTags::default());
-    }
-    if own.level < ringfort_wire::map::NodeLeases::LEVEL {
-        *map.node_leases_mut() = None;
-    }
     Ok(Step::Form(Box::new(ClusterMap { feature_level: own.level, ..map })))
 }
 
@@ -215,7 +198,7 @@ mod tests {
     }
 
     fn own(id: &NodeId) -> Own<'_> {
-        Own { id, store_id: 7, cluster_id: 99, level: 1 }
+        Own { id, store_id: 7, cluster_id: 99, level: 9 }
     }
 
     #[test]
@@ -225,7 +208,7 @@ mod tests {
             panic!("n1 must form")
         };
         assert_eq!((map.epoch, map.cluster_id, map.nodes[0].store_id), (1, 99, 7));
-        assert_eq!(map.feature_level, 1, "that of the oldest version among them");
+        assert_eq!(map.feature_level, 9, "that of the oldest version among them");
         let ids: std::collections::BTreeSet<u64> =
             map.all_groups().flat_map(|(_, g)| g.seats.iter().map(|s| s.replica)).collect();
         assert_eq!(ids.len(), 65 * 3, "replica ids are distinct");
@@ -237,20 +220,18 @@ mod tests {
     }
 
     #[test]
-    fn only_a_cluster_that_forms_at_their_level_gets_the_implied_tags_of_the_file() {
+    fn only_a_cluster_that_forms_gets_the_implied_tags_of_the_file() {
         let (file, n1) = (Config::parse(crate::config::LOCAL_TOML, "x.toml").unwrap(), NodeId("n1".into()));
-        let has_tags =
-            |level, answers: &[_]| match step(&file, Own { level, store_id: 10, ..own(&n1) }, answers) {
-                Ok(Step::Form(map) | Step::Join(map)) => {
-                    !ClusterMap::from_json(&map.to_json()).unwrap().implied_tags().is_empty()
-                }
-                other => panic!("{other:?}"),
-            };
-        assert!(has_tags(IMPLIED_TAGS, &[]));
-        assert!(!has_tags(IMPLIED_TAGS - 1, &[]));
+        let has_tags = |answers: &[_]| match step(&file, Own { store_id: 10, ..own(&n1) }, answers) {
+            Ok(Step::Form(map) | Step::Join(map)) => {
+                !ClusterMap::from_json(&map.to_json()).unwrap().implied_tags().is_empty()
+            }
+            other => panic!("{other:?}"),
+        };
+        assert!(has_tags(&[]));
         let mut formed = empty("n2", 11);
         formed.1.as_mut().unwrap().map = sample_map().to_json();
-        assert!(!has_tags(IMPLIED_TAGS, &[formed]));
+        assert!(!has_tags(&[formed]));
     }
 
     #[test]
@@ -269,7 +250,7 @@ mod tests {
         let n2 = NodeId("n2".into());
         let mut formed = empty("n1", 10);
         formed.1.as_mut().unwrap().map = map.to_json();
-        let known = Own { id: &n2, store_id: 11, cluster_id: 1, level: 1 };
+        let known = Own { id: &n2, store_id: 11, cluster_id: 1, level: 9 };
         assert_eq!(
             step(&config(), known, &[formed.clone(), empty("n3", 12)]).unwrap(),
             Step::Join(Box::new(map))

@@ -1,6 +1,6 @@
 //! A proxy's end of its links to all nodes, on which it answers cluster queries.
 
-use super::{HEARTBEAT_INTERVAL, connect, drain, has_level, receive, send};
+use super::{HEARTBEAT_INTERVAL, connect, drain, receive, send};
 use crate::link::Link;
 use crate::next_finished;
 use crate::page::Process;
@@ -50,7 +50,7 @@ impl Registration<'_> {
         let (mut nodes, mut links) = (BTreeSet::new(), Vec::new());
         let mut work = pin!(work);
         loop {
-            let map = maps.borrow_and_update().clone().filter(|map| has_level(map));
+            let map = maps.borrow_and_update().clone();
             for node in map.iter().flat_map(|map| &map.nodes).filter(|node| nodes.insert(node.id.clone())) {
                 links.push(Box::pin(self.keep_link(node.id.clone(), &answered, stop.subscribe())));
             }

@@ -5,7 +5,7 @@ use crate::access_lease::needs_lease;
 use core::time::Duration;
 use ringfort_session::access_lease::{AccessReport, LEASE_US, holds_everywhere};
 use ringfort_wire::hello::Hello;
-use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, level};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret};
 
 /// How long the nodes may take to store the change, and the leases from before then to end.
 const WAIT_MAX: Duration = Duration::from_micros(2 * LEASE_US + 500_000);
@@ -39,6 +39,6 @@ pub async fn wait_until_everywhere(
             false => (WAIT_MAX, Err(NOT_EVERYWHERE)),
         }
     };
-    let (kind, level) = (FrameKind::AccessReport, level::ACCESS_LEASES);
-    Poll { map, hello, secret, kind, level, epoch, report_timeout: REPORT_TIMEOUT }.run(judge).await
+    let kind = FrameKind::AccessReport;
+    Poll { map, hello, secret, kind, epoch, report_timeout: REPORT_TIMEOUT }.run(judge).await
 }

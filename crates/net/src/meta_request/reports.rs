@@ -42,8 +42,6 @@ pub(super) struct Poll<'a> {
     pub(super) secret: Option<&'a PeerSecret>,
     /// The kind of the request and of the report.
     pub(super) kind: FrameKind,
-    /// The feature level from which a node knows that kind.
-    pub(super) level: u16,
     /// The epoch of the change.
     pub(super) epoch: u64,
     /// How long a node may take for a report. Its last one is forgotten then.
@@ -92,12 +90,9 @@ impl Poll<'_> {
         node: &NodeId,
         record: &impl Fn(NodeProgress<R>),
     ) -> io::Result<Infallible> {
-        let (mut link, ack) = Directory::default()
+        let (mut link, _) = Directory::default()
             .connect_within(CONNECT_TIMEOUT, self.map, node, self.hello, self.secret)
             .await?;
-        if ack.feature_level < self.level {
-            return Err(invalid("the node runs an older version"));
-        }
         record(NodeProgress::Asked);
         let (mut request, mut answer) = (Vec::new(), Vec::new());
         frame::put(&mut request, self.kind, |out| out.extend(self.epoch.to_le_bytes()));

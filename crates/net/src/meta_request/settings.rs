@@ -8,12 +8,12 @@ use super::reports::{NodeProgress, Poll, Verdict};
 use core::time::Duration;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::settings::SettingsReport;
-use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, level};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret};
 use std::collections::BTreeSet;
 
 /// How long a silent node is awaited if other nodes lead all partitions. Longer than two heartbeats, which bring it the map.
 const SILENCE_WAIT: Duration = Duration::from_millis(250);
-/// How long followers are awaited, and leaders that may be too old to report. That is enough for several elections.
+/// How long followers are awaited. That is enough for several elections.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 /// How long a leader may take, for example behind a long script.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -31,12 +31,12 @@ pub(super) async fn wait_until_followed(
     secret: Option<&PeerSecret>,
 ) -> Result<(), String> {
     let first_slots = map.partitions.iter().map(|partition| map.partitions.slots(partition).0.0).collect();
-    let (kind, level) = (FrameKind::SettingsReport, level::SETTINGS_REPORTS);
-    let poll = Poll { map, hello, secret, kind, level, epoch: map.epoch, report_timeout: LEADER_WAIT };
-    poll.run(|nodes| judge(nodes, &first_slots, map.feature_level)).await
+    let kind = FrameKind::SettingsReport;
+    let poll = Poll { map, hello, secret, kind, epoch: map.epoch, report_timeout: LEADER_WAIT };
+    poll.run(|nodes| judge(nodes, &first_slots)).await
 }
 
-fn judge(nodes: &[NodeProgress<SettingsReport>], first_slots: &BTreeSet<u16>, feature_level: u16) -> Verdict {
+fn judge(nodes: &[NodeProgress<SettingsReport>], first_slots: &BTreeSet<u16>) -> Verdict {
     let mut sum = SettingsReport::default();
     let (mut is_any_connecting, mut is_any_asked) = (false, false);
     for node in nodes {
@@ -48,12 +48,10 @@ fn judge(nodes: &[NodeProgress<SettingsReport>], first_slots: &BTreeSet<u16>, fe
         }
     }
     let lacks_leader = !first_slots.is_subset(&sum.led_slots.into_iter().collect());
-    // A leader that is not reached may serve other clients by the old settings, or return with an old map. During an
-    // upgrade that is no error, because an older leader never reports.
-    let can_leader_report = is_any_asked || feature_level >= level::SETTINGS_REPORTS;
-    if sum.is_leader_behind || lacks_leader && can_leader_report {
+    // A leader that is not reached may serve other clients by the old settings, or return with an old map.
+    if sum.is_leader_behind || lacks_leader {
         (LEADER_WAIT, Err(NOT_FOLLOWED))
-    } else if lacks_leader || sum.is_follower_behind || is_any_asked {
+    } else if sum.is_follower_behind || is_any_asked {
         (ELECTION_WAIT, Ok(()))
     } else if is_any_connecting {
         (SILENCE_WAIT, Ok(()))
@@ -69,7 +67,6 @@ mod tests {
 
     #[test]
     fn a_leader_that_does_not_confirm_is_an_error_and_a_follower_that_is_down_is_none() {
-        let needed = level::SETTINGS_REPORTS;
         let leads = |slots: &[u16]| SettingsReport { led_slots: slots.to_vec(), ..SettingsReport::default() };
         let slow_leader = SettingsReport { is_leader_behind: true, ..leads(&[]) };
         let slow_follower = SettingsReport { is_follower_behind: true, ..leads(&[]) };
@@ -84,9 +81,7 @@ mod tests {
             (&[0, 8], Unreachable, (Duration::ZERO, Ok(()))),
         ] {
             let nodes = [Reported(leads(led)), other];
-            assert_eq!(judge(&nodes, &[0, 8].into(), needed), expected, "{nodes:?}");
+            assert_eq!(judge(&nodes, &[0, 8].into()), expected, "{nodes:?}");
         }
-        let beside_older = [Reported(leads(&[0])), Unreachable];
-        assert_eq!(judge(&beside_older, &[0, 8].into(), needed - 1), (ELECTION_WAIT, Ok(())));
     }
 }

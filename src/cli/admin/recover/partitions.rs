@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, GroupId, level};
+use ringfort_wire::{ClusterMap, GroupId};
 
 use super::survey::{Survey, names};
 use crate::cli::access::find::Target;
@@ -85,7 +85,11 @@ pub(super) fn run(
             let slow: Vec<_> =
                 unreported(group).map(|seat| &seat.node).filter(|id| running.contains(id)).collect();
             if slow.is_empty() || group.loss_accepted_ms.is_none() {
-                let write = request(&map, GroupId::of(PartitionId(*partition)), group.incarnation, &running);
+                let write = MetaChange::RecoverAmong {
+                    group: GroupId::of(PartitionId(*partition)).0,
+                    incarnation: group.incarnation,
+                    running: running.clone(),
+                };
                 meta_group.write(&map, &write).map_err(anyhow::Error::msg).context("the meta group")?;
             }
             awaited.extend(slow);
@@ -116,19 +120,6 @@ pub(super) fn run(
         out(&format!("partition {partition} restarts with {}{place}", super::restarted_with(group)));
     }
     Ok(())
-}
-
-fn request(
-    map: &ClusterMap,
-    GroupId(group): GroupId,
-    incarnation: u32,
-    running: &BTreeSet<NodeId>,
-) -> MetaChange {
-    if map.feature_level < level::RECOVERY_ELSEWHERE {
-        MetaChange::Recover { group, incarnation, accept_loss: true }
-    } else {
-        MetaChange::RecoverAmong { group, incarnation, running: running.clone() }
-    }
 }
 
 fn selected<'a>(map: &'a ClusterMap, partitions: &'a [u16]) -> impl Iterator<Item = (u16, &'a MapGroup)> {

@@ -2,8 +2,9 @@
 
 use anyhow::Context as _;
 use ringfort_client::{PASSWORD, login};
+use ringfort_net::gate;
+use ringfort_wire::MetaChange;
 use ringfort_wire::acl::{Change, DEFAULT_USER, Request};
-use ringfort_wire::{MetaChange, level};
 
 use crate::cli::access::find::Target;
 use crate::cli::access::meta_group::MetaGroup;
@@ -15,11 +16,7 @@ pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     let (password, source) = new_password(&config)?;
     let meta_group = MetaGroup::of(&config, "users")?;
     let map = meta_group.map(&config)?;
-    // At a lower level, the meta group would store the change as a setting.
-    anyhow::ensure!(
-        map.feature_level >= level::USERS,
-        "the feature level of the cluster has no users; nothing was changed"
-    );
+    gate::check_level(map.feature_level)?;
     let password = format!(">{password}");
     let rules = ["reset", "on", password.as_str(), "~*", "&*", "+@all"].map(str::as_bytes);
     let reset = || {

@@ -3,20 +3,19 @@
 use super::cost::NodePlan;
 use super::split::{Demand, Shortage};
 use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
-use crate::config::{Durability, Place};
+use crate::config::Place;
 use crate::meta::leaders::Succession;
 use crate::meta::moves::aim_of;
 use crate::meta::partitions_named;
 use ringfort_ring::{NodeId, Placement, Seats};
 use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, budget, level};
+use ringfort_wire::{ClusterMap, budget};
 use std::collections::BTreeMap;
 
 /// A full cache exceeds a new budget by up to the budget divided by this, because no two partitions are equal.
 const BUDGET_NOISE_RATIO: u64 = 32;
 
-/// Refuses changes to the cluster's name and partition count, and at an old feature level to its durability or to five
-/// replicas. Also checks the ids of removed nodes.
+/// Refuses changes to the cluster's name and partition count. Also checks the ids of removed nodes.
 pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     let mut refuse = |place, text| refusals.push(Refusal::new(place, text));
@@ -32,20 +31,6 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
             Place::Cluster("partitions"),
             format!("partitions is {is}, the cluster has {was}: only a split changes the number"),
         );
-    }
-    if map.wants_fsync() != wanted.fsync && map.feature_level < level::DURABILITY_CHANGES {
-        let [is, was] = [wanted.fsync, map.fsync].map(|fsync| Durability::of(fsync).as_str());
-        refuse(
-            Place::Cluster("durability"),
-            format!(
-                "durability is \"{is}\", the cluster's is \"{was}\": run `ringfort upgrade --finish` before you change it"
-            ),
-        );
-    }
-    // Before that level, a group that grows to five could restart without the voters that have its newest entries.
-    if wanted.replicas > map.replicas.max(3) && map.feature_level < level::FIVE_REPLICAS {
-        let text = format!("replicas is {}: run `ringfort upgrade --finish` first", wanted.replicas);
-        refuse(Place::Cluster("replicas"), text);
     }
     for id in wanted.nodes.keys().filter(|id| map.former_nodes.contains(*id)) {
         refuse(

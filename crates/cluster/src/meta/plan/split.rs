@@ -6,7 +6,6 @@ use crate::meta::leaders::Succession;
 use crate::meta::{partitions_named, split};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::SPLITS;
 use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::map::split::{FACTOR_MAX, SplitAttempt, is_one_split};
 use serde::{Deserialize, Serialize};
@@ -104,9 +103,6 @@ pub fn plan_split(
         let text = format!("partitions is {new}, the cluster has {old}: {advice}");
         Err(vec![Refusal::new(Place::Cluster("partitions"), text)])
     };
-    if map.feature_level < SPLITS {
-        return refuse("run `ringfort upgrade --finish` before you split them");
-    }
     if !is_one_split(map.partitions, wanted.partitions) {
         return refuse(&format!("one split makes at most {}, so apply that first", old * FACTOR_MAX));
     }
@@ -234,7 +230,6 @@ mod tests {
     fn a_refusal_names_what_is_in_the_way() {
         for (refused, part) in [
             (plan(512, |_, _, _| ()), "at most 256"),
-            (plan(128, |map, _, _| map.feature_level = SPLITS - 1), "upgrade --finish"),
             (plan(128, |map, _, _| map.groups[3].joining.push(1)), "partition 3 are quarantined"),
             (plan(128, |_, seen, _| drop(seen.nodes.pop_last())), "nobody answers on n3;"),
             (plan(128, |_, seen, _| drop(seen.partitions[5].live.pop_last())), "replicas of partition 5"),

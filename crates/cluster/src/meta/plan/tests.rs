@@ -266,15 +266,6 @@ fn giving_up_fsync_is_warned_of() {
 }
 
 #[test]
-fn five_replicas_need_the_upgrade_to_be_finished() {
-    let map = ClusterMap { feature_level: ringfort_wire::level::BOUNDS - 1, ..sample_map() };
-    let mut wanted = Wanted { replicas: 5, ..Wanted::of_map(&map) };
-    (4..=5).for_each(|n| add(&mut wanted, n, ""));
-    let refusals = plan_change(&map, &wanted, map.leader_preference(), &observe(&map, 0, 0)).unwrap_err();
-    assert_eq!(refusals[0].place, Place::Cluster("replicas"));
-}
-
-#[test]
 fn five_replicas_in_three_zones_survive_a_zone_and_in_two_do_not() {
     for (zones, is_warned) in [(["a", "a", "b", "b", "c"], false), (["a", "a", "a", "b", "b"], true)] {
         let map = sample_map();
@@ -298,21 +289,12 @@ fn what_never_changes_and_ids_of_nodes_that_left_are_refused_together() {
     let mut wanted = Wanted::of_map(&map);
     wanted.name = "other".to_owned();
     wanted.partitions = PartitionCount::new(128).unwrap();
-    (wanted.fsync, map.feature_level) = (true, ringfort_wire::level::SCRIPTS);
     add(&mut wanted, 4, "");
     let refusals = plan_change(&map, &wanted, map.leader_preference(), &observe(&map, 0, 0)).unwrap_err();
     let places: Vec<Place> = refusals.iter().map(|r| r.place.clone()).collect();
-    assert_eq!(
-        places,
-        [
-            Place::Cluster("name"),
-            Place::Cluster("partitions"),
-            Place::Cluster("durability"),
-            Place::Node(id(4), "id")
-        ]
-    );
+    assert_eq!(places, [Place::Cluster("name"), Place::Cluster("partitions"), Place::Node(id(4), "id")]);
     assert_eq!(refusals[0].text, "name is 'other', the cluster's is 'demo': it never changes");
-    assert!(refusals[3].text.starts_with("id 'n4' was that of a node that left"), "{refusals:?}");
+    assert!(refusals[2].text.starts_with("id 'n4' was that of a node that left"), "{refusals:?}");
     map.former_nodes = (10..10 + FORMER_NODES_MAX).map(id).collect();
     let mut fewer = Wanted::of_map(&map);
     assert!(plan_change(&map, &fewer, map.leader_preference(), &observe(&map, 0, 0)).is_ok());
