@@ -113,6 +113,7 @@ impl Invariants {
         if reads > std::mem::replace(at(at(&mut self.leader_reads, node), usize::from(now.group.0)), reads)
             && let Some(known) = self.groups.get(&(now.group, now.incarnation))
         {
+            laws::served_read(&now).map_err(|v| format!("n{}: {v}", node + 1))?;
             known.order.check_read(&now).map_err(|v| format!("n{}: {v}", node + 1))?;
         }
         let checked = at(at(&mut self.checked, node), usize::from(now.group.0));

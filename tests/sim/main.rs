@@ -554,6 +554,18 @@ fn upgrades() {
     run_until_seen(seeds_of_mode(options::UPGRADE_SEEDS, UPGRADE_FIRST), UPGRADE_SEEDS_LEN, &events);
 }
 
+/// The newest version opens the folders of a level that is no longer served; see `world/raise.rs`.
+#[test]
+fn old_folders() {
+    let events: [Event; 2] = [
+        ("a raise with a dead member, and a death in a raise", |report| {
+            report.absences_in_raise.min(report.deaths_in_raise)
+        }),
+        ("a rise to the newest level afterwards", |report| report.raises),
+    ];
+    run_until_seen(seeds_of_mode(options::UPGRADE_SEEDS + options::RAISE_BIT, 0), UPGRADE_SEEDS_LEN, &events);
+}
+
 /// Without any faults, a script runs until its budget is used up, which takes longer than any election timeout.
 #[test]
 fn an_endless_script_causes_no_election() {

@@ -178,7 +178,7 @@ impl Node {
             last_commits: BTreeMap::new(),
             is_full: false,
             store_id: number as u128 + 1,
-            level: options.first_level(),
+            level: options.first_version(),
             durability_step: None,
             kept: (number < options.members).then(|| map.clone()),
         }

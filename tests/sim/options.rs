@@ -41,6 +41,8 @@ pub(crate) const SPLIT_BIT: u64 = 1 << 27;
 pub(crate) const FEED_BIT: u64 = 1 << 26;
 /// The bit by which a seed of the first range has a right time, and wall clocks that are far from it.
 pub(crate) const WRONG_CLOCKS_BIT: u64 = 1 << 18;
+/// The bit by which a seed of the range of upgrades starts from folders of a level that is no longer served.
+pub(crate) const RAISE_BIT: u64 = 1 << 17;
 /// The bit by which a seed of the first range has slow nodes, and workers that count their lost time.
 pub(crate) const SLOW_NODES_BIT: u64 = 1 << 23;
 /// The bit by which a seed of the first range is a cache whose lost partitions restart empty.
@@ -257,6 +259,9 @@ impl Options {
         }
         if options.mistakes_folders() {
             return crate::world::put_back::adjust(options);
+        }
+        if crate::world::raise::is_in(seed) {
+            options = crate::world::raise::adjust(options);
         }
         if options.changes_durability() {
             // A machine may crash only while the cluster is whole, which `world/durability.rs` waits for.
@@ -608,7 +613,18 @@ impl Options {
 
     /// The feature level with which the cluster forms. An upgrade starts from that of the last release.
     pub(crate) fn first_level(&self) -> u16 {
-        if self.is_upgrading { level::OLDEST_SERVED } else { FEATURE_LEVEL }
+        if crate::world::raise::is_in(self.seed) {
+            crate::world::raise::old_level(self.seed)
+        } else if self.is_upgrading {
+            level::OLDEST_SERVED
+        } else {
+            FEATURE_LEVEL
+        }
+    }
+
+    /// The newest feature level that the processes know at first.
+    pub(crate) fn first_version(&self) -> u16 {
+        if self.first_level() == level::OLDEST_SERVED { level::OLDEST_SERVED } else { FEATURE_LEVEL }
     }
 
     /// The cluster's implied tags. Half of the seeds draw some.
@@ -737,7 +753,7 @@ impl std::fmt::Display for Options {
             writeln!(f, "  cache     lost partitions restart empty: {scenario:?}")?;
         }
         if self.is_upgrading {
-            writeln!(f, "  versions  two, at first the one that knows level {}", self.first_level())?;
+            writeln!(f, "  versions  two, from feature level {}", self.first_level())?;
         }
         if self.is_liveness {
             writeln!(f, "  liveness  a majority is healed at the end, the rest stays broken")?;

@@ -19,7 +19,7 @@
 //! | [`whole_entries`] | our own: [`ringfort_engine::shard::long`] |
 //! | [`replay_before_leading`] | our own: a leader that replays would hold writes that another replica can serve |
 //! | [`expired_keys_removed`] | our own: expired keys go although nobody reads them |
-//! | [`known_level`] | our own: [`ringfort_wire::level`] |
+//! | [`known_level`], [`served_leader`], [`served_read`] | our own: [`ringfort_wire::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
 //! | [`answered_request`] | our own: a request holds its link's credit until it is answered |
 //! | [`bounded_replies`] | our own: replies that a partition keeps cannot exhaust a replica |
@@ -110,7 +110,7 @@ pub(crate) use order::{
 pub(crate) use reads::current_read;
 pub(crate) use replica::{
     expired_keys_removed, growing_log_time, growing_state, known_level, no_false_divergence, one_vote,
-    ordered_indices, replay_before_leading, whole_entries, within_budget,
+    ordered_indices, replay_before_leading, served_leader, served_read, whole_entries, within_budget,
 };
 pub(crate) use sessions::{answered_request, bounded_replies, growing_session, stable_reply};
 pub(crate) use splits::{durable_child, one_owner, split_ends, whole_children};

@@ -2,6 +2,7 @@
 
 use super::{CheckResult, View, require};
 use ringfort_engine::shard::Group;
+use ringfort_resp::level::OLDEST_SERVED;
 
 /// `applied <= commit <= last`.
 ///
@@ -57,6 +58,29 @@ pub(crate) fn known_level(before: &View, now: &View) -> CheckResult {
         before.levels.0 <= level && level <= known,
         || format!("{before:?} -> {now:?}"),
     )
+}
+
+/// No replica leads a partition while its node's map, of feature level `map_level`, is below the oldest level that is served.
+///
+/// # Errors
+/// One does, and could log entries of a level whose running rules are gone.
+pub fn served_leader(now: &View, map_level: u16) -> CheckResult {
+    let leads_partition = now.is_leader && now.group.partition().is_some();
+    require(
+        "a partition is led only at a level that is served",
+        !leads_partition || map_level >= OLDEST_SERVED,
+        || format!("{now:?} at level {map_level}"),
+    )
+}
+
+/// A leader reads only from a state of a level that is served, or from one that no entry has changed. Call this when it has
+/// answered a read.
+///
+/// # Errors
+/// It has read from an older state.
+pub fn served_read(now: &View) -> CheckResult {
+    let holds = now.levels.0 >= OLDEST_SERVED || now.log_time_ms == 0;
+    require("a leader reads only at a level that is served", holds, || format!("{now:?}"))
 }
 
 /// An entry that takes several turns is committed, counts as applied only when complete, and no snapshot starts partway
@@ -160,6 +184,18 @@ mod tests {
         let wrong = [View { vote: 2, ..SEEN }, View { vote: 0, ..SEEN }];
         let other_term = View { term: 6, vote: 2, ..SEEN };
         refuses(one_vote(&SEEN, &other_term), &wrong.map(|v| one_vote(&SEEN, &v)));
+    }
+
+    #[test]
+    fn served_leader_refuses_a_leader_of_a_partition_with_an_old_map() {
+        let leader = View { is_leader: true, group: ringfort_wire::GroupId(1), ..SEEN };
+        refuses(served_leader(&leader, OLDEST_SERVED), &[served_leader(&leader, OLDEST_SERVED - 1)]);
+    }
+
+    #[test]
+    fn served_read_refuses_a_state_with_old_entries() {
+        let at = |level| View { levels: (level, OLDEST_SERVED), ..SEEN };
+        refuses(served_read(&at(OLDEST_SERVED)), &[served_read(&at(OLDEST_SERVED - 1))]);
     }
 
     #[test]

@@ -141,6 +141,8 @@ pub(super) enum Event {
     ProxyMaps,
     /// An operator installs another version on some host.
     Upgrade,
+    /// A node may die in the middle of the raise of an old cluster.
+    Raise,
     Fault,
     Block {
         from: Host,

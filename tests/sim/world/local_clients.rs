@@ -70,8 +70,11 @@ impl World {
         Some(local)
     }
 
-    /// Connects to a random worker of a node. Returns `None` if the node is down or paused.
+    /// Connects to a random worker of a node. Returns `None` if the node is down, paused or gated.
     pub(super) fn open_node_client(&mut self, node: usize) -> Option<LocalClient> {
+        if self.is_gated(node) {
+            return None;
+        }
         let (worker, state) = (self.rng.index(self.nodes[node].workers.len()), &mut self.nodes[node]);
         let core = state.workers[worker].core.as_mut().filter(|_| state.paused_until <= self.now)?;
         let id = core.client_open(core.shared().clients.accept(u64::MAX)?, &Address::default());

@@ -37,6 +37,7 @@ mod pipelines;
 mod proxies;
 pub(crate) mod put_back;
 mod queues;
+pub(crate) mod raise;
 mod report;
 mod requests;
 mod restores;
@@ -194,7 +195,11 @@ impl World {
             .map(|n| {
                 let (rate_ppm, wall_error_ms) = (rng.signed(options.drift_ppm), rng.signed(options.skew_ms));
                 let clocks = Clocks::new(rate_ppm, wall_error_ms);
-                Node::new(n, &options, clocks, &map)
+                let mut node = Node::new(n, &options, clocks, &map);
+                if raise::is_in(options.seed) && node.kept.is_some() {
+                    raise::write_old_logs(&mut node, &map);
+                }
+                node
             })
             .collect();
         let invariants = Invariants::new(
@@ -289,7 +294,7 @@ impl World {
             let seed = self.rng.next_u64();
             self.proxies.push(ProxyHost {
                 core: self.new_proxy(seed),
-                level: self.options.first_level(),
+                level: self.options.first_version(),
                 life: 0,
                 paused_until: 0,
                 next_turn: u64::MAX,
@@ -392,6 +397,9 @@ impl World {
         }
         if self.options.is_upgrading {
             self.after(settings::EVERY_US, Event::Upgrade);
+        }
+        if raise::is_in(self.options.seed) {
+            self.after(0, Event::Raise);
         }
     }
 
@@ -522,6 +530,7 @@ impl World {
             | Event::PowerLoss { .. }
             | Event::ProxyMaps
             | Event::Upgrade
+            | Event::Raise
             | Event::Fault
             | Event::Heal
             | Event::FinalCheck
@@ -657,6 +666,7 @@ impl World {
             Event::Transactions => self.use_transactions(),
             Event::ReplaceProxy { proxy } => self.replace_proxy(proxy),
             Event::Upgrade => self.upgrade(),
+            Event::Raise => self.disturb_raise(),
             Event::Queues => self.use_queues(),
             Event::Locks => self.use_locks(),
             Event::AcceptedWrites => self.use_accepted_writes(),

@@ -393,7 +393,8 @@ impl World {
             || is_dead(b)
             || self.is_blocked(a, b)
             || self.is_blocked(b, a)
-            || self.is_outgrown(conn);
+            || self.is_outgrown(conn)
+            || !matches!(self.conns[conn].what, Use::Peers | Use::Bulk) && self.is_gated(b);
         if is_refused || is_paused(a) || is_paused(b) {
             let after = self.rng.spread(1_000, self.options.reconnect_us);
             self.after(after, Event::Connect { conn, life });

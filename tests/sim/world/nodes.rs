@@ -9,6 +9,7 @@ use crate::node::{Death, TurnClock};
 use crate::options::SECOND;
 use crate::trace;
 use ringfort_engine::shard::Group;
+use ringfort_engine::shard::invariants::{View, served_leader};
 use ringfort_engine::shard::raft::TICK_MS;
 use ringfort_engine::worker::JobDone;
 use ringfort_wire::{FEATURE_LEVEL, GroupId, MetaAnswer};
@@ -22,6 +23,11 @@ const MATCHING_EVERY: u64 = 64;
 impl World {
     pub(super) fn start(&mut self, node: usize) -> Result<(), String> {
         if self.nodes[node].is_up || self.nodes[node].is_gone || self.stays_away(node) {
+            return Ok(());
+        }
+        if self.is_dead_until_raise(node) {
+            self.report.absences_in_raise += 1;
+            self.after(SECOND, Event::Start { node });
             return Ok(());
         }
         if !self.may_use_folder(node)? {
@@ -220,6 +226,8 @@ impl World {
             }
         }
         for group in core.groups() {
+            served_leader(&View::of(group), core.shared().level())
+                .map_err(|v| format!("n{}: {v}", node + 1))?;
             if self.invariants.check(node, group, core.splits())? {
                 self.check_leases(node, group, core.splits())?;
             }

@@ -51,7 +51,7 @@ impl World {
     /// Gives a proxy a map. Connections to nodes that are new to it are reopened, now that its core has links for them.
     pub(super) fn update_proxy(&mut self, p: usize, map: ClusterMap) {
         let named: Vec<usize> = map.nodes.iter().map(|node| self.node_number(&node.id.0)).collect();
-        if !self.proxies[p].core.update_map(map) {
+        if map.feature_level < ringfort_resp::level::OLDEST_SERVED || !self.proxies[p].core.update_map(map) {
             return;
         }
         for node in named {

@@ -71,6 +71,10 @@ pub(crate) struct Report {
     pub(crate) installs: u64,
     /// Successful requests to raise the feature level to the newest.
     pub(crate) raises: u64,
+    /// Nodes that died while an old cluster raised its level.
+    pub(crate) deaths_in_raise: u64,
+    /// Seconds for which a member stayed dead until an old cluster had raised its level.
+    pub(crate) absences_in_raise: u64,
     /// Nodes that left the cluster.
     pub(crate) left: u64,
     /// Machines that crashed in `buffered`.
@@ -220,6 +224,8 @@ impl Report {
             ("nodes_left", self.left),
             ("versions_installed", self.installs),
             ("levels_raised", self.raises),
+            ("deaths_in_raise", self.deaths_in_raise),
+            ("absences_in_raise", self.absences_in_raise),
             ("machines_suspect", self.suspects),
             ("double_losses", self.double_losses),
             ("blackouts", self.blackouts),
@@ -340,6 +346,8 @@ impl Report {
         }
         self.installs += other.installs;
         self.raises += other.raises;
+        self.deaths_in_raise += other.deaths_in_raise;
+        self.absences_in_raise += other.absences_in_raise;
         self.left += other.left;
         self.suspects += other.suspects;
         self.double_losses += other.double_losses;

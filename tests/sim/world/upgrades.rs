@@ -8,6 +8,7 @@ use super::{Event, World};
 use crate::net::Host;
 use crate::node::Death;
 use crate::options::SECOND;
+use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_wire::{FEATURE_LEVEL, MetaChange};
 
 /// The request number of feature level raises. It separates them from changes of settings, which count from 1.
@@ -36,6 +37,11 @@ impl World {
 
     /// Takes one step of the upgrade: installs another version on a host, or requests the newest feature level.
     pub(super) fn upgrade(&mut self) -> Result<(), String> {
+        // An old cluster must raise itself, without an operator.
+        if !self.is_raised() {
+            self.after(SECOND / 5, Event::Upgrade);
+            return Ok(());
+        }
         let is_done = self.newest_map().feature_level == FEATURE_LEVEL;
         let hosts = self.nodes.len() + self.proxies.len();
         if self.is_healed {
@@ -56,7 +62,7 @@ impl World {
             self.ask_for_level();
         }
         let host = self.rng.index(hosts);
-        let version = if self.rng.one_in(4) { self.options.first_level() } else { FEATURE_LEVEL };
+        let version = if self.rng.one_in(4) { OLDEST_SERVED } else { FEATURE_LEVEL };
         if self.known_level(host) == version {
             return Ok(());
         }
