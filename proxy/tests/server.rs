@@ -90,7 +90,7 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let node = Arc::new(Self {
             id,
-            epoch: self.epoch,
+            epoch,
             addr: listener.local_addr().unwrap(),
             requests_per_connection: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
@@ -114,7 +114,7 @@ impl Node {
         ClusterMap {
             cluster_id: 9,
             name: "test".to_owned(),
-            epoch,
+            epoch: self.epoch,
             partitions: PartitionCount::new(16).unwrap(),
             replicas: 1,
             fsync: false,

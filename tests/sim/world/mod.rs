@@ -60,7 +60,7 @@ pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
 
 use crate::client::{Client, Via, Workload, has_collections};
-use crate::distributed::{self as workload, logs::Logs};
+use crate::distributed::logs::Logs;
 use crate::history::{History, Request};
 use crate::invariants::Invariants;
 use crate::net::{Conn, Host, Use};
@@ -68,7 +68,7 @@ use crate::node::{Clocks, Death, Node};
 use crate::options::{Options, PARTITIONS, SECOND};
 use crate::settings::{self, Settings};
 use crate::trace::Trace;
-use crate::{transaction, unsharded};
+use crate::{distributed as workload, transaction};
 use event::Event;
 use folders::MAP_EVERY_US;
 use network::Late;

@@ -29,7 +29,7 @@ use crate::shard::{Origin, Submission};
 use ringfort_cluster::samples::sample_map;
 use ringfort_disk::Disk;
 use ringfort_testing::MemDisk;
-use ringfort_resp::level;
+use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame};
@@ -424,7 +424,7 @@ fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
 
 #[test]
 fn the_level_rises_when_every_node_and_every_proxy_knows_it() {
-    let (old_level, new_level) = (level::OLDEST_SERVED, level::OLDEST_SERVED + 1);
+    let (old_level, new_level) = (OLDEST_SERVED, OLDEST_SERVED + 1);
     let map = ClusterMap { feature_level: old_level, ..sample_map() };
     let mut cluster = Cluster::new(&map, 1_000_000);
     cluster.run(5_000_000, |_| false);

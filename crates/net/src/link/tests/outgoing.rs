@@ -23,7 +23,7 @@ impl LinkHandler for Recorder {
     const LARGE_READ_BYTES: usize = 1 << 10;
 
     async fn connect(&mut self) -> io::Result<(Link, HelloAck)> {
-        let stream = call(self.address, FEATURE_LEVEL).await?;
+        let stream = call(self.address).await?;
         socket2::SockRef::from(stream.tcp()).set_send_buffer_size(128 << 10)?;
         Ok((stream, ack(FEATURE_LEVEL)))
     }

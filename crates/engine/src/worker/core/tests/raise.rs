@@ -1,7 +1,6 @@
 //! A cluster below the oldest level that is served raises itself, and leads no partition until then.
 
 use super::*;
-use ringfort_resp::level::OLDEST_SERVED;
 
 fn old_cluster() -> Cluster {
     Cluster::new(&ClusterMap { feature_level: OLDEST_SERVED - 1, ..sample_map() }, 1_000_000)
