@@ -64,7 +64,7 @@ pub(crate) fn known_level(before: &View, now: &View) -> CheckResult {
 ///
 /// # Errors
 /// One does, and could log entries of a level whose running rules are gone.
-pub fn served_leader(now: &View, map_level: u16) -> CheckResult {
+pub(crate) fn served_leader(now: &View, map_level: u16) -> CheckResult {
     let leads_partition = now.is_leader && now.group.partition().is_some();
     require(
         "a partition is led only at a level that is served",
@@ -78,7 +78,7 @@ pub fn served_leader(now: &View, map_level: u16) -> CheckResult {
 ///
 /// # Errors
 /// It has read from an older state.
-pub fn served_read(now: &View) -> CheckResult {
+pub(crate) fn served_read(now: &View) -> CheckResult {
     let holds = now.levels.0 >= OLDEST_SERVED || now.log_time_ms == 0;
     require("a leader reads only at a level that is served", holds, || format!("{now:?}"))
 }
