@@ -11,6 +11,7 @@ pub(crate) use disk::recover;
 use crate::distributed::logs::Logs;
 use crate::laws::{self, Committed, View};
 use crate::order::PrimaryOrder;
+use crate::recorded::Recorder;
 use ringfort_engine::shard::membership::{Change, Membership};
 use ringfort_engine::shard::raft::ENTRY_CHANGE;
 use ringfort_engine::shard::{Group, Machine};
@@ -73,6 +74,8 @@ pub(crate) struct Invariants {
     promising: u64,
     /// Checks each committed entry, in runs with distributed transactions or splits.
     pub(crate) logs: Option<Logs>,
+    /// Set in a run that is recorded.
+    pub(crate) recorder: Option<Recorder>,
     /// Elections seen.
     pub(crate) elections: u64,
     /// Number of committed Raft configuration changes.
@@ -185,6 +188,9 @@ impl Invariants {
             let is_news = !known.committed.contains_key(&seen.compared);
             let is_change = Self::check_committed(node, group, known, seen.compared)?;
             self.member_steps += u64::from(is_news && is_change);
+            if let Some(recorder) = &mut self.recorder {
+                recorder.follow(group, seen.compared);
+            }
             if let Some(logs) = self.logs.as_mut().filter(|_| is_news) {
                 Self::follow_log(logs.after_mut(splits), group, known, seen.compared)?;
             }

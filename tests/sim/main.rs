@@ -29,6 +29,7 @@ mod net;
 mod node;
 mod options;
 mod order;
+mod recorded;
 mod settings;
 mod trace;
 mod transaction;

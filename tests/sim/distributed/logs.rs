@@ -4,7 +4,7 @@
 //! further copy of its partition, which is observed after every entry. These copies execute no `Try`, and are never behind
 //! anything that a client or finisher has been told.
 
-mod splits;
+pub(crate) mod splits;
 
 use crate::laws;
 use ringfort_engine::shard::backup::StoredCut;

@@ -66,6 +66,7 @@ use crate::invariants::Invariants;
 use crate::net::{Conn, Host, Use};
 use crate::node::{Clocks, Death, Node};
 use crate::options::{Options, PARTITIONS, SECOND};
+use crate::recorded::Recorder;
 use crate::settings::{self, Settings};
 use crate::trace::Trace;
 use crate::{distributed as workload, transaction};
@@ -410,6 +411,13 @@ impl World {
 
     fn line(&mut self, text: impl FnOnce() -> String) {
         self.trace.line(self.now, text);
+    }
+
+    /// Runs the simulation to its end, and returns the entries that it has committed.
+    pub(crate) fn run_recorded(mut self) -> Result<Recorder, String> {
+        self.invariants.recorder = Some(Recorder::new(self.map.clone()));
+        self.run()?;
+        Ok(self.invariants.recorder.unwrap())
     }
 
     /// Runs the simulation to its end. An error names the broken invariant.

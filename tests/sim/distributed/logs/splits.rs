@@ -67,7 +67,7 @@ impl Logs {
     }
 }
 
-pub(super) fn snapshot(machine: &mut PartitionMachine) -> Vec<u8> {
+pub(crate) fn snapshot(machine: &mut PartitionMachine) -> Vec<u8> {
     let mut state = Vec::new();
     machine.snapshot_begin();
     while !machine.snapshot_next(1 << 20, &mut state) {}
@@ -75,7 +75,7 @@ pub(super) fn snapshot(machine: &mut PartitionMachine) -> Vec<u8> {
 }
 
 /// Restores a snapshot of the partition of `machine`.
-pub(super) fn restore(machine: &PartitionMachine, state: &[u8]) -> PartitionMachine {
+pub(crate) fn restore(machine: &PartitionMachine, state: &[u8]) -> PartitionMachine {
     let mut restorer = machine.restorer();
     restorer.push(state).unwrap();
     restorer.finish().unwrap()
