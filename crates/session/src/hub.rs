@@ -28,7 +28,7 @@ use crate::session::hub_ops::HubOp;
 use crate::{Session, Ticket};
 use core::mem::take;
 use pubsub::{
-    bursts, confirmations, deliveries, events, late, order, publications, queries, routing, subscribed_names,
+    bursts, confirmations, deliveries, events, late, order, publications, queries, subscribed_names,
     subscriptions, unconfirmed,
 };
 use ringfort_ring::{NodeId, PartitionCount, Slot};
@@ -105,7 +105,6 @@ pub struct Hub {
     links: links::Links,
     /// The leader terms being followed, indexed by partition.
     term_feeds: Vec<terms::TermFeeds>,
-    routing: routing::Routing,
     subscribed_names: subscribed_names::SubscribedNames,
     waits: waits::Waits,
     events: events::Events,
@@ -146,7 +145,6 @@ impl Hub {
             split: Default::default(),
             links: Default::default(),
             term_feeds: Vec::new(),
-            routing: Default::default(),
             subscribed_names: Default::default(),
             waits: Default::default(),
             events: Default::default(),
@@ -168,12 +166,10 @@ impl Hub {
 
     /// Adopts a newer map of the same cluster.
     pub fn follow_map(&mut self, map: &ClusterMap) {
-        let is_first_map = self.partitions.is_none();
         self.follow_partitions(map);
         self.follow_letters(map);
         self.waits.follow_fence(map);
         self.confirmations.follow_level(map);
-        self.follow_level(map, is_first_map);
     }
 
     /// Whether the host must call [`Hub::turn`].
@@ -265,7 +261,7 @@ impl Hub {
                 self.subscribed_names.record_message(ids, channel);
                 match self.received_stamps.is_late(publisher, number) {
                     true => self.refuse_message(partition, ids, clients),
-                    false => self.take_message(partition, ids, channel, payload, clients),
+                    false => self.deliver(partition, ids, channel, payload, clients),
                 }
             }
             HubEvent::Due { partition, publisher, number }
@@ -325,7 +321,6 @@ impl Hub {
             if !take(&mut self.has_changes) {
                 break;
             }
-            self.settle_switch(clients);
             self.settle_changes(clients);
             self.settle_starts(clients);
             self.settle_queries(clients);

@@ -9,7 +9,7 @@
 //! A subscription's *place* is such a partition, or [`EVERYWHERE`].
 
 use super::Hub;
-use super::pubsub::subscribed_names::{EVERYWHERE, Places, split_place};
+use super::pubsub::subscribed_names::{EVERYWHERE, split_place};
 use super::split::Factor;
 use crate::link::LinkId;
 use core::mem::take;
@@ -69,22 +69,11 @@ impl Links {
         }
     }
 
-    /// Sends a change on all links that carry one of its places.
-    pub(super) fn spread(&mut self, places: Places, request: &HubRequest<'_>) {
-        let carries_one = |link: &&mut Link| places.iter().any(|place| link.carries.contains_key(place));
-        for link in self.up.values_mut().filter(carries_one) {
+    /// Sends a change on all links that carry its place.
+    pub(super) fn spread(&mut self, place: u16, request: &HubRequest<'_>) {
+        for link in self.up.values_mut().filter(|link| link.carries.contains_key(&place)) {
             request.encode(&mut link.output);
             link.needs_sync = true;
-        }
-    }
-
-    /// Sends a request on all links that carry one of the `old` places and none of the `new` ones.
-    pub(super) fn withdraw(&mut self, old: Places, new: Places, request: &HubRequest<'_>) {
-        for link in self.up.values_mut() {
-            let carries_one = |places: Places| places.iter().any(|place| link.carries.contains_key(place));
-            if carries_one(old) && !carries_one(new) {
-                request.encode(&mut link.output);
-            }
         }
     }
 
@@ -148,7 +137,7 @@ impl Links {
 }
 
 impl Hub {
-    /// Adds a link to a node that supports the hub protocol and has `workers` workers.
+    /// Adds a link to a node that has `workers` workers.
     pub fn link_up(&mut self, id: LinkId, node: NodeId, workers: u16) {
         // Links with a different worker count lead to an earlier process of that node.
         for other in self.links.select(|link| link.node == node && link.workers != workers) {

@@ -175,7 +175,6 @@ impl Hub {
     fn change_count(&mut self, Decided { map, attempt, incarnation, .. }: &Decided) {
         let Some(old) = self.partitions else { return };
         let factor = Factor::between(old, map.partitions);
-        self.end_routing_by_slot();
         self.split_terms(factor, *attempt, *incarnation);
         self.partitions = Some(map.partitions);
         self.links.split(factor);

@@ -221,9 +221,7 @@ impl Hub {
                 last.as_ref().is_some_and(|last| last.is_complete || last.leader_term == next.leader_term);
             // Keyspace events show their gaps by themselves, and other partitions send nothing else to a name that is subscribed
             // everywhere.
-            let serves_channels = partition == self.last_partition()
-                || self.routing.is_by_slot()
-                || self.routing.is_unaware(partition);
+            let serves_channels = partition == self.last_partition();
             let had_messages = |subscribed: &SubscribedName| {
                 !subscribed.is_everywhere() || serves_channels && !subscribed.has_only_events
             };

@@ -62,17 +62,6 @@ impl Hub {
         clients: &mut impl HubClients,
     ) {
         self.keep_unconfirmed(partition, ids, channel, payload);
-        self.push_to_members(ids, channel, payload, clients);
-    }
-
-    /// Pushes a message to the confirmed subscribers of the names in `ids`.
-    pub(in crate::hub) fn push_to_members(
-        &mut self,
-        ids: Numbers<'_>,
-        channel: &[u8],
-        payload: &[u8],
-        clients: &mut impl HubClients,
-    ) {
         let Deliveries { encoded, count, .. } = &mut self.deliveries;
         for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
             let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };

@@ -30,10 +30,13 @@ impl Events {
 }
 
 impl Hub {
-    /// The request that passes on what a worker must know of the map: the setting, and how PUBLISH is routed.
+    /// The request that passes on what a worker must know of the map: the setting, and that PUBLISH goes through one
+    /// partition.
     pub(in crate::hub) fn notification(&self) -> HubRequest<'static> {
-        let routing = if self.routing.is_by_slot() { 0 } else { ONE_PUBLISH_PARTITION };
-        HubRequest::Notify { epoch: self.events.epoch, letters: self.events.letters.0 | routing }
+        HubRequest::Notify {
+            epoch: self.events.epoch,
+            letters: self.events.letters.0 | ONE_PUBLISH_PARTITION,
+        }
     }
 
     /// Forwards a changed `notify-keyspace-events` setting, so that it reaches the leaders before the commands that
@@ -42,7 +45,7 @@ impl Hub {
         let letters = EventLetters::of(map);
         self.events.epoch = map.epoch;
         if core::mem::replace(&mut self.events.letters, letters) != letters {
-            self.links.spread([EVERYWHERE; 2], &self.notification());
+            self.links.spread(EVERYWHERE, &self.notification());
         }
     }
 

@@ -121,10 +121,7 @@ impl CommitOrder {
 impl Hub {
     /// Sends a client's message as soon as the order of commits and the client's earlier messages allow.
     pub(super) fn send_in_order(&mut self, client: u64, publication: Publication) {
-        if publication.message.stamped.is_some() {
-            // A stamp shows that PUBLISH goes through the last partition, even if the hub's map is older.
-            self.start_switch();
-        } else if self.commit_order.waiting.is_empty() {
+        if publication.message.stamped.is_none() && self.commit_order.waiting.is_empty() {
             return self.number_and_route(publication);
         }
         self.commit_order.push(client, publication);
@@ -167,7 +164,6 @@ impl Hub {
         for (&sequence, &number) in &self.commit_order.acknowledged {
             Stamp { sequence, previous: 0, number }.encode(&mut stamps);
         }
-        // A hub without any stamp may have a leader that is too old for this request.
         if !stamps.is_empty() {
             self.links.send(link, &HubRequest::Delivered { partition, leader_term, stamps: &stamps });
         }

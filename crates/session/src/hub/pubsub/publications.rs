@@ -13,7 +13,6 @@ use crate::link::Failure;
 use crate::session::audit::{flush_event, record_unknown};
 use crate::slab::Slab;
 use ringfort_resp::{ErrorClass, Protocol, ReplyWriter};
-use ringfort_ring::slot_of;
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::hub::{HubRequest, Numbers, Topic};
 use std::collections::{BTreeMap, VecDeque};
@@ -45,8 +44,8 @@ pub(super) struct Publication {
     number: u64,
     pub(super) message: Message,
     pub(super) deadline_us: u64,
-    /// How often the message was sent to a leader.
-    sends: u32,
+    /// Whether the message was sent to any leader.
+    was_sent: bool,
 }
 
 /// A script's reply, held back until the messages that it carried are published.
@@ -76,8 +75,6 @@ struct Outbox {
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Publications {
     outboxes: BTreeMap<u16, Outbox>,
-    /// The publications that wait for the [switch](super::routing) to the last partition, by number.
-    held: BTreeMap<u64, Publication>,
     script_replies: Slab<ScriptReply>,
     last_number: u64,
     queued_bytes: usize,
@@ -236,55 +233,27 @@ impl Hub {
         }
         all.queued_bytes += message.held_bytes();
         let deadline_us = self.now_us + self.deadline_us;
-        self.send_in_order(client, Publication { publisher, number: 0, message, deadline_us, sends: 0 });
+        self.send_in_order(
+            client,
+            Publication { publisher, number: 0, message, deadline_us, was_sent: false },
+        );
     }
 
     /// Gives a publication the next number, and queues it for its partition.
-    pub(super) fn number_and_route(&mut self, publication: Publication) {
+    pub(super) fn number_and_route(&mut self, mut publication: Publication) {
         self.publications.last_number += 1;
-        self.route(Publication { number: self.publications.last_number, sends: 0, ..publication });
-    }
-
-    /// Queues a publication for its partition, or holds it back during the switch to the last partition.
-    fn route(&mut self, publication: Publication) {
-        let message = &publication.message;
-        if message.topic == Topic::Channel && self.routing.is_switching() {
-            self.publications.held.insert(publication.number, publication);
-            self.has_changes = true;
-            return;
-        }
-        let partition = self.partition_of_channel(message.topic, message.channel());
+        publication.number = self.publications.last_number;
+        let partition = self.partition_of_channel(publication.message.topic, publication.message.channel());
         self.publications.outboxes.entry(partition).or_default().queue.push_back(publication);
         self.send_publications(partition);
     }
 
-    /// Whether a PUBLISH waits for the answer of any partition but the last.
-    pub(in crate::hub) fn has_publications_by_slot(&self) -> bool {
-        let others = self.publications.outboxes.range(..self.last_partition());
-        others.flat_map(|(_, outbox)| &outbox.queue).any(|queued| queued.message.topic == Topic::Channel)
-    }
-
-    /// Sends the publications that waited for the switch.
-    pub(in crate::hub) fn release_publications(&mut self) {
-        for held in core::mem::take(&mut self.publications.held).into_values() {
-            // The last partition may have published higher numbers meanwhile, and hubs would drop a lower one.
-            self.number_and_route(held);
-        }
-    }
-
-    /// Handles a leader's refusal to publish by slot.
+    /// Fails a publication that a leader has refused, because by its map another partition is the last one.
     pub(in crate::hub) fn refused(&mut self, partition: u16, number: u64, clients: &mut impl HubClients) {
-        self.start_switch();
-        let all = &mut self.publications;
-        let Some(refused) = all.pop_if(partition, |first| first.number == number) else { return };
-        if refused.sends == 1 && self.routing.is_switching() {
-            all.queued_bytes += refused.message.held_bytes();
-            self.route(refused);
-        } else {
-            // An earlier leader may have delivered the message, and hubs detect duplicates only within a partition.
+        if let Some(refused) = self.publications.pop_if(partition, |first| first.number == number) {
             self.fail_publication(partition, &refused, clients);
+            self.send_publications(partition);
         }
-        self.send_publications(partition);
     }
 
     /// Fails a publication that has not reached an outbox.
@@ -299,7 +268,7 @@ impl Hub {
     }
 
     fn fail_publication(&mut self, partition: u16, failed: &Publication, clients: &mut impl HubClients) {
-        let failure = if failed.sends == 0 { Failure::NotExecuted } else { Failure::Unknown };
+        let failure = if failed.was_sent { Failure::Unknown } else { Failure::NotExecuted };
         self.shared.all().pushes().count_unpublished();
         self.publications.finish(failed.publisher, &failed.message, Err(&failure.text(partition)), clients);
     }
@@ -308,7 +277,7 @@ impl Hub {
         let Some((link, leader_term)) = self.leader(partition) else { return };
         let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
         while outbox.sent_bytes < WINDOW_BYTES
-            && let Some(Publication { number, message, sends, .. }) = outbox.queue.get_mut(outbox.sent)
+            && let Some(Publication { number, message, was_sent, .. }) = outbox.queue.get_mut(outbox.sent)
         {
             if let Some(Stamped { stamps, is_last, .. }) = &message.stamped {
                 let last = outbox.sent_stamps.replace(Arc::clone(stamps));
@@ -320,7 +289,7 @@ impl Hub {
                 (*number, message.topic, message.channel(), message.payload());
             self.links
                 .send(link, &HubRequest::Publish { partition, leader_term, number, topic, channel, payload });
-            *sends += 1;
+            *was_sent = true;
             outbox.sent += 1;
             outbox.sent_bytes += message.held_bytes();
         }
@@ -361,25 +330,19 @@ impl Hub {
                 self.send_confirmations();
             }
         }
-        self.has_changes |= self.routing.is_switching();
         self.send_publications(partition);
     }
 
     /// Hands each parent's receipts and unanswered publications to its children. A publication keeps its number, by
     /// which hubs drop it if the parent has delivered it.
-    #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
     pub(in crate::hub) fn split_publications(&mut self, factor: Factor) {
         for (parent, Outbox { queue, receipts, .. }) in core::mem::take(&mut self.publications.outboxes) {
-            let children = factor.children_of(parent);
             for publication in queue {
                 let message = &publication.message;
-                // A PUBLISH that went by slot stays with its slot, whose leader refuses it.
-                let child = Some(self.partition_of_channel(message.topic, message.channel()))
-                    .filter(|child| children.contains(child))
-                    .unwrap_or_else(|| self.partition_of(slot_of(message.channel())));
+                let child = self.partition_of_channel(message.topic, message.channel());
                 self.publications.outboxes.entry(child).or_default().queue.push_back(publication);
             }
-            for child in children {
+            for child in factor.children_of(parent) {
                 self.publications.outboxes.entry(child).or_default().receipts.clone_from(&receipts);
             }
         }

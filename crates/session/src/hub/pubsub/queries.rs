@@ -95,16 +95,8 @@ impl Hub {
                 names.iter().map(|name| self.partition_of_channel(*topic, name)).collect()
             }
             Query::Receivers(topic, name) => [self.partition_of_channel(*topic, name)].into(),
-            Query::Channels(Topic::Channel, _) | Query::Patterns if !self.routing.is_by_slot() => {
-                [self.last_partition()].into()
-            }
+            Query::Channels(Topic::Channel, _) | Query::Patterns => [self.last_partition()].into(),
             Query::Channels(..) => self.all_partitions().collect(),
-            // All nodes must agree on the one that adds the patterns of proxies.
-            Query::Patterns if self.home.is_some() => [self.last_partition()].into(),
-            // While PUBLISH goes by slot, every worker has all patterns, so any one leader can answer.
-            Query::Patterns => {
-                [self.all_partitions().find(|p| self.leader(*p).is_some()).unwrap_or(0)].into()
-            }
         }
     }
 
@@ -126,7 +118,7 @@ impl Hub {
     pub(in crate::hub) fn settle_queries(&mut self, clients: &mut impl HubClients) {
         let (mut ended, failure) = (Vec::new(), |error: &str| format!("-{error}\r\n").into_bytes());
         for mut question in core::mem::take(&mut self.queries.unsent) {
-            // Choose the partitions only now, because the level may have risen while the query waited.
+            // Choose the partitions only now, because they may have split while the query waited.
             question.partitions = self.partitions_for(&question.query);
             match question.partitions.iter().find(|p| self.leader(**p).is_none()) {
                 None => self.send_query(question),

@@ -14,10 +14,6 @@ pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
 /// How the channels and patterns for keyspace events begin.
 const EVENT_PREFIXES: [&[u8]; 3] = [b"__keyspace@", b"__keyevent@", b"__key*"];
 
-/// The partitions at which a name is subscribed, or [`EVERYWHERE`]. The two differ only for a channel that was
-/// subscribed to while PUBLISH could still [go by slot](super::routing).
-pub(in crate::hub) type Places = [u16; 2];
-
 /// The places into which a split turns one.
 pub(in crate::hub) fn split_place(place: u16, factor: Factor) -> RangeInclusive<u16> {
     if place == EVERYWHERE {
@@ -31,7 +27,8 @@ pub(in crate::hub) fn split_place(place: u16, factor: Factor) -> RangeInclusive<
 pub(in crate::hub) struct SubscribedName {
     pub(in crate::hub) topic: Topic,
     pub(in crate::hub) name: Arc<[u8]>,
-    places: Places,
+    /// The partition at which the name is subscribed, or [`EVERYWHERE`].
+    place: u16,
     /// The serial at which the name was first subscribed to.
     pub(in crate::hub) serial: u64,
     /// When that was, µs.
@@ -46,7 +43,7 @@ pub(in crate::hub) struct SubscribedName {
 
 impl SubscribedName {
     pub(in crate::hub) fn is_everywhere(&self) -> bool {
-        self.places[0] == EVERYWHERE
+        self.place == EVERYWHERE
     }
 
     /// Whether a client waits for its confirmation.
@@ -129,9 +126,9 @@ impl SubscribedNames {
 }
 
 impl Hub {
-    /// Adds an unconfirmed subscription and sends it to the nodes. Returns the name's id and places, or `None` if the
+    /// Adds an unconfirmed subscription and sends it to the nodes. Returns the name's id and place, or `None` if the
     /// client was already subscribed.
-    pub(in crate::hub) fn join(&mut self, client: u64, topic: Topic, name: &[u8]) -> Option<(u64, Places)> {
+    pub(in crate::hub) fn join(&mut self, client: u64, topic: Topic, name: &[u8]) -> Option<(u64, u16)> {
         let id = self.subscribed_names.find(topic, name).unwrap_or_else(|| self.add_name(topic, name));
         let subscribed_names = &mut self.subscribed_names;
         let is_new = subscribed_names.by_client.entry(client).or_default()[topic as usize].insert(id);
@@ -139,12 +136,12 @@ impl Hub {
         subscribed.subscribers += 1;
         self.shared.all().pushes().add_subscriber(topic, &subscribed.name);
         subscribed_names.subscriptions += 1;
-        self.links.spread(subscribed.places, &subscribed.request(id));
-        Some((id, subscribed.places))
+        self.links.spread(subscribed.place, &subscribed.request(id));
+        Some((id, subscribed.place))
     }
 
     fn add_name(&mut self, topic: Topic, name: &[u8]) -> u64 {
-        let places = self.places_of(topic, name);
+        let place = self.place_of(topic, name);
         let (subscribed_names, name, serial) =
             (&mut self.subscribed_names, Arc::<[u8]>::from(name), self.links.serial());
         let has_only_events =
@@ -152,7 +149,7 @@ impl Hub {
         let subscribed = SubscribedName {
             topic,
             name: Arc::clone(&name),
-            places,
+            place,
             serial,
             since_us: self.now_us,
             has_only_events,
@@ -162,31 +159,8 @@ impl Hub {
         let id = subscribed_names.by_id.insert(subscribed);
         subscribed_names.name_bytes += name.len();
         subscribed_names.by_name[topic as usize].insert(name, id);
-        subscribed_names.by_partition.extend(places.map(|place| (place, id)));
+        subscribed_names.by_partition.insert((place, id));
         id
-    }
-
-    /// Gives every name the places that a new subscription would get, and ends it on the links of its other places.
-    ///
-    /// The new places are among the old ones, or those were [`EVERYWHERE`], so their links have the name already.
-    pub(in crate::hub) fn narrow_places(&mut self) {
-        for id in self.subscribed_names.by_id.keys() {
-            let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };
-            let (topic, name, old) = (subscribed.topic, &subscribed.name, subscribed.places);
-            let new = self.places_of(topic, name);
-            if new == old {
-                continue;
-            }
-            self.links.withdraw(old, new, &HubRequest::Subscribe { id, topic, subscribers: 0, name });
-            let SubscribedNames { by_id, by_partition, .. } = &mut self.subscribed_names;
-            for place in old {
-                by_partition.remove(&(place, id));
-            }
-            by_partition.extend(new.map(|place| (place, id)));
-            if let Some(subscribed) = by_id.get_mut(id) {
-                subscribed.places = new;
-            }
-        }
     }
 
     /// Moves every name from its parent to the child that now serves it.
@@ -194,16 +168,16 @@ impl Hub {
         self.subscribed_names.by_partition.clear();
         for id in self.subscribed_names.by_id.keys() {
             let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };
-            let places = self.places_of(subscribed.topic, &subscribed.name);
-            self.subscribed_names.by_partition.extend(places.map(|place| (place, id)));
+            let place = self.place_of(subscribed.topic, &subscribed.name);
+            self.subscribed_names.by_partition.insert((place, id));
             if let Some(subscribed) = self.subscribed_names.by_id.get_mut(id) {
-                subscribed.places = places;
+                subscribed.place = place;
             }
         }
     }
 
-    /// Ends a client's subscription. Returns the name's places, or `None` if the client was not subscribed.
-    pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<Places> {
+    /// Ends a client's subscription. Returns the name's place, or `None` if the client was not subscribed.
+    pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<u16> {
         let subscribed_names = &mut self.subscribed_names;
         let subscribed = subscribed_names.by_id.get_mut(id)?;
         subscribed_names.by_client.get_mut(&client)?[subscribed.topic as usize].take(&id)?;
@@ -211,17 +185,15 @@ impl Hub {
         subscribed.subscribers -= 1;
         self.shared.all().pushes().remove_subscriber(subscribed.topic, &subscribed.name);
         subscribed_names.subscriptions -= 1;
-        let places = subscribed.places;
-        self.links.spread(places, &subscribed.request(id));
+        let place = subscribed.place;
+        self.links.spread(place, &subscribed.request(id));
         if subscribed.subscribers == 0 {
             subscribed_names.name_bytes -= subscribed.name.len();
             subscribed_names.by_name[subscribed.topic as usize].remove(&subscribed.name);
-            for place in places {
-                subscribed_names.by_partition.remove(&(place, id));
-            }
+            subscribed_names.by_partition.remove(&(place, id));
             subscribed_names.by_id.remove(id);
         }
-        Some(places)
+        Some(place)
     }
 
     pub(in crate::hub) fn leave_all(&mut self, client: u64) {

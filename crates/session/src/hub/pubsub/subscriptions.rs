@@ -63,9 +63,9 @@ impl Hub {
         let mut change = self.change(caller, self.deadline_us);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
         for name in names {
-            if let Some((id, places)) = self.join(caller.client, topic, name) {
+            if let Some((id, place)) = self.join(caller.client, topic, name) {
                 change.joined.push(id);
-                change.places.extend(places);
+                change.places.insert(place);
             }
             self.confirm(caller.client, topic, "subscribe", Some(name), out);
         }
@@ -100,8 +100,8 @@ impl Hub {
         let mut change = self.change(caller, LANE_SILENCE_US);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
         for name in &names {
-            let places = self.subscribed_names.find(topic, name).and_then(|id| self.leave(caller.client, id));
-            change.places.extend(places.into_iter().flatten());
+            let place = self.subscribed_names.find(topic, name).and_then(|id| self.leave(caller.client, id));
+            change.places.extend(place);
             self.confirm(caller.client, topic, "unsubscribe", Some(name), out);
         }
         if names.is_empty() {
@@ -131,8 +131,7 @@ impl Hub {
         change.places.iter().find_map(|&place| {
             let mut partitions = if place == EVERYWHERE { self.all_partitions() } else { place..place + 1 };
             partitions.find(|&p| {
-                let serial = change.serial.max(self.routing.overdue_serial(p));
-                self.leader(p).is_none_or(|(link, _)| self.links.synced(link, place) < serial)
+                self.leader(p).is_none_or(|(link, _)| self.links.synced(link, place) < change.serial)
             })
         })
     }
@@ -140,10 +139,6 @@ impl Hub {
     /// Answers the subscription changes that all leaders have confirmed or that have timed out.
     pub(in crate::hub) fn settle_changes(&mut self, clients: &mut impl HubClients) {
         self.has_new_synced = false;
-        // A client that is confirmed now would get a held message twice: as a buffered one, and on its release.
-        if self.routing.has_held_messages() {
-            return;
-        }
         for change in core::mem::take(&mut self.changes) {
             let client = change.caller.client;
             let Some(session) = clients.session(client).filter(|session| !session.is_over()) else {

@@ -34,11 +34,9 @@ pub(in crate::hub) struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    /// Adds a message at the end, but ahead of any messages of partition `later` that are at the end.
-    fn add(&mut self, kept: Kept, later: Option<u16>) {
-        let passed = self.kept.iter().rev().take_while(|other| Some(other.partition) == later).count();
+    fn add(&mut self, kept: Kept) {
         self.bytes += kept.bytes.len();
-        self.kept.insert(self.kept.len() - passed, kept);
+        self.kept.push_back(kept);
         while (KEPT_MAX < self.kept.len() || KEPT_BYTES_MAX < self.bytes)
             && let Some(oldest) = self.kept.pop_front()
         {
@@ -66,16 +64,20 @@ impl Hub {
             return;
         }
         let Some((link, _)) = self.leader(partition) else { return self.unconfirmed.forget(partition) };
-        // During the switch, a message by slot may arrive after later ones that took the last partition.
-        let later = self.routing.is_unaware(partition).then(|| self.last_partition());
         for id in ids.iter().map(|id| u64::from_le_bytes(*id)) {
             if let Some(subscribed) =
                 self.subscribed_names.by_id.get(id).filter(|subscribed| subscribed.has_unconfirmed())
             {
                 let place = if subscribed.is_everywhere() { EVERYWHERE } else { partition };
-                let (synced, bytes) = (self.links.synced(link, place), [channel, payload].concat());
-                let kept = Kept { partition, subscribed: id, synced, channel_len: channel.len(), bytes };
-                self.unconfirmed.add(kept, later);
+                let synced = self.links.synced(link, place);
+                let bytes = [channel, payload].concat();
+                self.unconfirmed.add(Kept {
+                    partition,
+                    subscribed: id,
+                    synced,
+                    channel_len: channel.len(),
+                    bytes,
+                });
             }
         }
     }
