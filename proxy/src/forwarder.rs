@@ -17,7 +17,7 @@ use ringfort_session::link::{Failure, LinkId};
 use ringfort_wire::distributed::{HoldReport, step_of};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
-use ringfort_wire::{ClusterMap, FrameKind, Reply, Status, WireError, level};
+use ringfort_wire::{ClusterMap, FrameKind, Reply, Status, WireError};
 use std::collections::BTreeMap;
 
 /// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.
@@ -65,27 +65,9 @@ impl Forwarder {
         }
         for (link, workers) in open {
             if known.get(&link) != Some(&workers) {
-                self.add_link(link, workers);
+                self.upstream.set_workers(link.node, workers);
+                self.upstream.link_up(link, workers);
             }
-        }
-    }
-
-    /// Marks the link to `worker` of `node` as up. `workers` is that node's number of workers.
-    pub fn link_up(&mut self, node: &NodeId, worker: u16, workers: u16) {
-        if let Some(link) = self.upstream.link_to(node, worker) {
-            self.add_link(link, workers);
-        }
-    }
-
-    fn add_link(&mut self, link: LinkId, workers: u16) {
-        self.upstream.set_workers(link.node, workers);
-        self.upstream.link_up(link, workers, level::SCRIPTS);
-    }
-
-    /// Handles the loss of a link. Its unanswered commands are retried.
-    pub fn link_down(&mut self, node: &NodeId, worker: u16) {
-        if let Some(link) = self.upstream.link_to(node, worker) {
-            self.upstream.link_down(link);
         }
     }
 
@@ -217,7 +199,7 @@ mod tests {
         let (map, home) = (crate::testing::map(1, 16), PartitionId(0));
         for report in [Working::Partition(home), Working::Overdue(home, Overdue::Script)] {
             let mut forwarder = Forwarder::new(1, &map);
-            forwarder.link_up(&map.nodes[0].id, 0, 1);
+            forwarder.set_links([(&map.nodes[0].id, 0, 1)].into_iter());
             forwarder.submit_step(home, Step::Resolve { id: AttemptId::new(1, 1) }.encode(), 7, 0);
             for now_us in (0..3 * STEP_DEADLINE_US).step_by(100_000) {
                 forwarder.turn(now_us, |_, _, _| ());

@@ -11,8 +11,7 @@
 //! as many, whatever its MATCH. Skipping a partition that was empty is correct, because a key that exists throughout a
 //! scan would have been counted.
 //!
-//! Partitions take and return full cursors. Only the client's cursor has the level's [`CursorFormat`], so the partitions
-//! and this process need not agree on the level.
+//! Partitions take and return full cursors. Only the client's cursor is [shortened](CursorFormat).
 
 use ringfort_resp::scan::{BATCH_BYTES_MAX, COUNT_MAX, CursorFormat};
 use ringfort_resp::{Command, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, parse_i64, reply};

@@ -203,11 +203,7 @@ impl Coordinator {
             deadline_us,
             awaiting_memory: VecDeque::new(),
             clients: clients.clone(),
-            environment: Environment {
-                now_us: 0,
-                map: None,
-                shared: Arc::new(Shared::new(clients, deadline_us)),
-            },
+            environment: Environment { now_us: 0, map: None, shared: Arc::new(Shared::new(clients)) },
             groups: group::Queue::default(),
             last_attempt: 0,
             attempts: BTreeMap::new(),

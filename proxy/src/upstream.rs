@@ -103,8 +103,6 @@ struct Node {
 #[derive(Debug, Default)]
 struct Link {
     is_up: bool,
-    /// The highest feature level that the node supports.
-    level: u16,
     /// Frames to send.
     output: Vec<u8>,
     /// Credit held by all unanswered requests.
@@ -446,13 +444,13 @@ impl Upstream {
 
     /// Marks a link as up after its handshake; `workers` is the node's number of workers. Returns `false` if the link
     /// is unusable and should be closed.
-    pub(crate) fn link_up(&mut self, id: LinkId, workers: u16, level: u16) -> bool {
+    pub(crate) fn link_up(&mut self, id: LinkId, workers: u16) -> bool {
         if workers == 0 || workers > NODE_WORKERS_MAX || self.link_mut(id).is_none() {
             return false;
         }
         self.set_workers(id.node, workers);
         let Some(link) = self.link_mut(id) else { return false };
-        (link.is_up, link.level) = (true, level);
+        link.is_up = true;
         // Lanes that could reach no replica have no timer, and wait for this.
         self.ready_all();
         true

@@ -163,7 +163,7 @@ impl Direct {
 
     /// Samples keys from now on, as for an open page.
     pub fn watch_hot_keys(&self) {
-        self.cluster.nodes[0].shared().clients.watch_hot_keys(0, 0);
+        self.cluster.nodes[0].shared().clients.activity_json(None, 0);
     }
 
     /// Makes every node record its writes, as for a feed.
@@ -235,7 +235,7 @@ impl Proxied {
         let mut proxy = Proxy::new(1, DEADLINE_US, shared.worker(0));
         assert!(proxy.update_map(cluster.map.clone()), "the proxy had no map");
         let link = proxy.wanted_links()[0].link;
-        assert!(proxy.link_up(link, 1, FEATURE_LEVEL, NOW.boot_us), "the proxy wanted the link");
+        assert!(proxy.link_up(link, 1, NOW.boot_us), "the proxy wanted the link");
         let node_link = cluster.nodes[0].link_open(FEATURE_LEVEL);
         let open = |_| {
             let admission = shared.accept(100_000).expect("there is room for a client");
@@ -247,7 +247,7 @@ impl Proxied {
 
     /// Samples keys from now on, as for an open page.
     pub fn watch_hot_keys(&self) {
-        self.shared.watch_hot_keys(0, 0);
+        self.shared.activity_json(None, 0);
     }
 
     /// Sends a pipeline and consumes its replies, which must be `reply_bytes` long. `in_node` receives the node's work

@@ -6,12 +6,14 @@
 //!
 //! WAIT and WAITAOF block until the connection has no unconfirmed write.
 
+use crate::commands::client::override_setting;
 use crate::connection::{Connection, Outcome};
 use crate::replies::OK;
-use crate::{Args, Host, Session};
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use crate::{Args, Session};
+use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicBool, AtomicU64};
 use ringfort_resp::{Command, ReplyWriter};
-use ringfort_wire::{ClusterMap, level, settings};
+use ringfort_wire::{ClusterMap, settings};
 
 /// The reply of the first WAIT or WAITAOF after a loss. A count would not do: clients repeat WAIT until it is high enough.
 pub(crate) const LOST: &str =
@@ -27,8 +29,6 @@ enum Acknowledger {
 /// The setting, and the counts of accepted writes, that all workers of a process share.
 #[derive(Debug, Default)]
 pub struct AcceptedWrites {
-    /// Whether the cluster's feature level has marked writes.
-    is_supported: AtomicBool,
     /// Whether the setting `acknowledge` is `leader`.
     is_default: AtomicBool,
     accepted: AtomicU64,
@@ -79,9 +79,7 @@ impl AcceptedWrites {
     }
 
     pub(crate) fn follow(&self, map: &ClusterMap) {
-        let is_supported = map.feature_level >= level::ACCEPTANCE;
-        self.is_supported.store(is_supported, Relaxed);
-        self.is_default.store(is_supported && map.setting(settings::ACKNOWLEDGE) == "leader", Relaxed);
+        self.is_default.store(map.setting(settings::ACKNOWLEDGE) == "leader", Relaxed);
     }
 }
 
@@ -129,10 +127,9 @@ impl Acknowledgement {
 impl Connection {
     #[inline]
     fn acknowledger(&self) -> Acknowledger {
-        let shared = self.clients.all().accepted_writes();
         let is_leader = match self.acknowledgement.chosen {
-            None => shared.is_default.load(Relaxed),
-            Some(chosen) => chosen == Acknowledger::Leader && shared.is_supported.load(Relaxed),
+            None => self.clients.all().accepted_writes().is_default.load(Relaxed),
+            Some(chosen) => chosen == Acknowledger::Leader,
         };
         // A client that caches must get the invalidation of its own write with the reply, and that comes from the commit.
         // An import must not lose a write in a failover.
@@ -154,32 +151,10 @@ impl Connection {
         is_marked
     }
 
-    /// Executes `CLIENT ACKNOWLEDGE [MAJORITY | LEADER | DEFAULT]`. Without an argument it returns the value in effect.
-    pub(crate) fn client_acknowledge(
-        &mut self,
-        args: Args<'_>,
-        host: &dyn Host,
-        out: &mut ReplyWriter<'_>,
-    ) -> Outcome {
-        if args.len() == 2 {
-            out.bulk(if self.acknowledger() == Acknowledger::Leader { b"leader" } else { b"majority" });
-            return Ok(());
-        }
-        let is = |word: &str| args.len() == 3 && args.get(2).eq_ignore_ascii_case(word.as_bytes());
-        self.acknowledgement.chosen = if is("majority") {
-            Some(Acknowledger::Majority)
-        } else if is("default") {
-            None
-        } else if !is("leader") {
-            return Err("ERR syntax error".to_owned());
-        } else if host.map().is_some_and(|map| map.feature_level < level::ACCEPTANCE) {
-            return Err("ERR at the feature level of the cluster only a majority acknowledges; run `ringfort upgrade`"
-                .to_owned());
-        } else {
-            Some(Acknowledger::Leader)
-        };
-        out.ok();
-        Ok(())
+    /// Executes `CLIENT ACKNOWLEDGE [MAJORITY | LEADER | DEFAULT]`.
+    pub(crate) fn client_acknowledge(&mut self, args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
+        let values = [("majority", Acknowledger::Majority), ("leader", Acknowledger::Leader)];
+        override_setting(values, self.acknowledger(), &mut self.acknowledgement.chosen, args, out)
     }
 }
 

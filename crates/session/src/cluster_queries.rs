@@ -27,7 +27,7 @@ const FIELD_CHARS_MAX: usize = 1024;
 pub enum Query {
     /// The lines of CLIENT LIST, from every proxy.
     ClientList,
-    /// The activity of every separate proxy. The page asks the nodes in the form that older versions know.
+    /// The activity of every separate proxy. The page gets that of the nodes with their reports.
     ProxyActivity,
     /// The activity of every node and separate proxy.
     Activity,

@@ -8,7 +8,7 @@ pub(crate) mod acl;
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod blocking;
-mod client;
+pub(crate) mod client;
 pub(crate) mod client_list;
 pub(crate) mod cluster;
 pub(crate) mod cluster_wide;

@@ -19,18 +19,14 @@ use core::sync::atomic::Ordering::Relaxed;
 use order::Order;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
-use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES, unsharded_slot};
+use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
 use ringfort_wire::acl::Rights;
-use ringfort_wire::level;
 use ringfort_wire::request::DATABASES;
 use std::sync::Arc;
 
 const HELLO_BEFORE_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
                                  <proto> AUTH <user> <pass> option can be used to authenticate the client and select \
                                  the RESP protocol version at the same time";
-
-/// The error for an unsharded database below its feature level.
-pub(crate) const NO_UNSHARDED_DATABASES: &str = "ERR DB index is out of range: the feature level of the cluster has no databases 16 to 31; run `ringfort upgrade`";
 
 /// Which replies CLIENT REPLY drops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,11 +47,8 @@ pub(crate) struct Connection {
     pub(crate) record: Arc<Record>,
     protocol: Protocol,
     pub(crate) database: u8,
-    /// Whether `database` is unsharded and no command has yet found it at the cluster's feature level. SELECT cannot
-    /// check that before the first cluster map.
-    pub(crate) is_database_unchecked: bool,
     /// Whether `database` was selected before the connection had a user, and no user's rights have allowed it yet.
-    /// `is_database_unchecked` is then set too, which keeps the connection off the fast path.
+    /// That keeps the connection off the fast path.
     pub(crate) is_database_unjudged: bool,
     /// The partition that [RINGFORT SELECT](partition) has chosen.
     pub(crate) partition: Option<partition::Selection>,
@@ -97,7 +90,6 @@ impl Connection {
             permit,
             protocol: Protocol::Resp2,
             database: 0,
-            is_database_unchecked: false,
             is_database_unjudged: false,
             partition: None,
             order: Order::default(),
@@ -323,7 +315,6 @@ impl Connection {
                 self.select(database_of(args.get(1), host)?);
                 self.is_database_unjudged =
                     self.database != 0 && (host.map().is_none() || !self.is_authenticated());
-                self.is_database_unchecked |= self.is_database_unjudged;
                 out.ok();
             }
             // Reached only inside a transaction, whose EXEC has already cleared the watched keys.
@@ -333,7 +324,7 @@ impl Connection {
                 out.raw(&info.complete_from_last_counts());
             }
             container if spec.name.ends_with("|help") => write_help(container.spec(), out),
-            _ if spec.name == "module|list" => modules::write_list(host, out),
+            _ if spec.name == "module|list" => modules::write_list(out),
             Command::HotKeys => return hot_keys::execute(spec, args, host, &self.clients, out),
             Command::Memory => memory::execute(spec, host, self.clients.all(), out),
             Command::Time
@@ -343,10 +334,6 @@ impl Connection {
             | Command::Wait
             | Command::WaitAof => {
                 return server::execute(spec, args, host, self, out);
-            }
-            Command::Client if spec.name == "client|order" => return self.client_order(args, host, out),
-            Command::Client if spec.name == "client|acknowledge" => {
-                return self.client_acknowledge(args, host, out);
             }
             Command::Client => return self.client(spec, args, host, out),
             Command::Command => return command::execute(spec, args, out),
@@ -404,7 +391,6 @@ impl Connection {
 
     fn select(&mut self, database: u8) {
         (self.database, self.partition) = (database, None);
-        self.is_database_unchecked = unsharded_slot(database).is_some();
         self.is_database_unjudged = false;
         self.record.database.store(database, Relaxed);
     }
@@ -466,7 +452,7 @@ impl Connection {
         out.bulk(b"server");
         out.bulk(b"redis");
         out.bulk(b"version");
-        out.bulk(info::redis_version(host).as_bytes());
+        out.bulk(info::REDIS_VERSION.as_bytes());
         out.bulk(b"proto");
         out.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
         out.bulk(b"id");
@@ -476,7 +462,7 @@ impl Connection {
         out.bulk(b"role");
         out.bulk(b"master");
         out.bulk(b"modules");
-        modules::write_list(host, out);
+        modules::write_list(out);
         Ok(())
     }
 }
@@ -486,24 +472,17 @@ pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static st
     let number = integer(arg).ok_or("ERR value is not an integer or out of range")?;
     i32::try_from(number)
         .map_err(|_| "ERR value is out of range, value must between -2147483648 and 2147483647")?;
-    match (u8::try_from(number), host.map()) {
-        (Ok(0), _) => Ok(0),
-        (Ok(database), _) if host.my_node().is_some() && UNSHARDED_DATABASES.contains(&database) => Err(
+    let is_node = host.my_node().is_some();
+    match u8::try_from(number) {
+        Ok(0) => Ok(0),
+        Ok(database) if is_node && UNSHARDED_DATABASES.contains(&database) => Err(
             "ERR SELECT is not allowed in cluster mode: databases 16 to 31 ignore the slots of their keys, so only a \
              proxy has them",
         ),
-        _ if host.my_node().is_some() => Err("ERR SELECT is not allowed in cluster mode"),
-        (Ok(DATABASES..) | Err(_), _) => Err("ERR DB index is out of range"),
-        // Accept while there is no map: after a refusal, ioredis would continue in database 0. If the feature level
-        // turns out too low, its commands are refused.
-        (Ok(database), None) => Ok(database),
-        (Ok(database), Some(map)) if level::databases(map.feature_level) <= database => {
-            Err(NO_UNSHARDED_DATABASES)
-        }
-        (Ok(database), Some(map)) if level::TRANSACTIONS <= map.feature_level => Ok(database),
-        _ => Err(
-            "ERR DB index is out of range: the feature level of the cluster has only 0; run `ringfort upgrade`",
-        ),
+        _ if is_node => Err("ERR SELECT is not allowed in cluster mode"),
+        Ok(DATABASES..) | Err(_) => Err("ERR DB index is out of range"),
+        // Accept even while there is no map: after a refusal, ioredis would continue in database 0.
+        Ok(database) => Ok(database),
     }
 }
 

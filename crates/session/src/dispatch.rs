@@ -10,25 +10,20 @@ pub(crate) mod series;
 
 use crate::clients::Clients;
 use crate::commands::{
-    acl, backup, cluster, config, feed, function, import, info, modules, partition, script, transfer,
+    acl, backup, cluster, config, feed, function, import, info, partition, script, transfer,
 };
-use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
+use crate::connection::{Connection, integer};
 use crate::session::NO_MAP;
 use crate::standalone::ServerCommand;
 use crate::{Args, Host, Mode, Slots};
-use distributed::can_distribute;
 use ringfort_resp::commands::unknown_command_error;
 use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::{ImpliedTags, SLOTS, Slot, UNSHARDED_DATABASES, unsharded_slot};
-use ringfort_wire::{MetaChange, level};
+use ringfort_wire::MetaChange;
 
 /// The error of a node's own port for keys in several slots, as in Redis Cluster.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-
-/// The error for a command that needs a higher feature level.
-pub(crate) const LEVEL_TOO_LOW: &str =
-    "ERR this command is not supported by the feature level of the cluster; run `ringfort upgrade --finish`";
 
 /// The slot that a SCAN is sent to when its cursor is past the last slot.
 const LAST_SLOT: Slot = Slot(SLOTS - 1);
@@ -45,8 +40,7 @@ pub(crate) enum Dispatch {
     MetaRequest(&'static CommandSpec, MetaChange),
     /// The reply is this constant.
     Reply(&'static CommandSpec, &'static [u8]),
-    /// The keys are in several slots, and the command cannot be split. It is rejected unless `Session::allow_slots`
-    /// accepts it.
+    /// The keys are in several slots, which a node's own port refuses.
     CrossSlot(&'static CommandSpec),
     /// Fails with an error that Redis finds only during execution, so it does not abort a transaction.
     Fails(&'static CommandSpec, String),
@@ -129,13 +123,6 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     {
         return Dispatch::Error(Some(spec), error);
     }
-    if modules::is_unavailable(spec.command, args, host) {
-        return match spec.command {
-            // The partition would refuse it only when it runs, so it aborts no transaction.
-            Command::Restore => Dispatch::Fails(spec, modules::NOT_RESTORED.to_owned()),
-            _ => Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned()),
-        };
-    }
     // The leader refuses it too, but may be silent, and would see a waiter only once the lock is free.
     if spec.command == Command::LockAcquire && host.map().is_some_and(|map| map.refuses_locks()) {
         return Dispatch::Error(Some(spec), ringfort_resp::lock::REFUSED_IN_CACHE[1..].trim_end().to_owned());
@@ -158,17 +145,6 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     }
     if matches!(spec.command, Command::Multi | Command::Exec | Command::Discard | Command::Unwatch) {
         return Dispatch::Transaction(spec);
-    }
-    // A node of a lower level cannot decode a command in an unsharded database. So no command may be sent in one, not even
-    // the one that counts the keys for INFO.
-    if connection.is_database_unchecked
-        && let Some(map) = host.map()
-    {
-        if connection.database < level::databases(map.feature_level) {
-            connection.is_database_unchecked = connection.is_database_unjudged;
-        } else if spec.scope != Scope::Connection || matches!(spec.command, Command::Info | Command::Memory) {
-            return Dispatch::Error(Some(spec), NO_UNSHARDED_DATABASES.to_owned());
-        }
     }
     if spec.scope == Scope::Connection {
         if spec.command == Command::Cluster && connection.clients.all().advertised().refuses_cluster {
@@ -194,10 +170,10 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return Dispatch::Error(Some(spec), error.to_owned());
     }
     if spec.command.is_function_call() {
-        return function::classify_call(spec, args, host);
+        return function::classify_call(mode, spec, args, host);
     }
     if spec.command.is_script() {
-        return script::classify_run(spec, args, &connection.tags);
+        return script::classify_run(mode, spec, args, &connection.tags);
     }
     // SCAN has no key. In a sharded database, its cursor names the slot at which it continues.
     if spec.scope == Scope::Cursor && unsharded_slot(args.database).is_none() {
@@ -205,23 +181,22 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return match check_cursor(&args).and_then(|()| ScanArgs::parse(&args)) {
             Ok(scan) => Dispatch::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
             // Where SCAN can be queued, a wrong option must not abort the transaction.
-            Err(error) if can_distribute(host) => Dispatch::Fails(spec, error.to_string()),
+            Err(error) if mode == Mode::Proxy => Dispatch::Fails(spec, error.to_string()),
             Err(error) => Dispatch::Error(Some(spec), error.to_string()),
         };
     }
-    if distributed::sorts_over_slots(spec, args, host) {
-        return Dispatch::CrossSlot(spec);
+    if mode == Mode::Proxy && distributed::sorts_over_slots(spec, args, &connection.tags) {
+        return Dispatch::Host(spec, Slots::Many);
     }
     let slots = match (mode, spec.scope) {
         // Cluster clients add up the answers of all masters, so a node answers only for what it leads.
         (Mode::Node, Scope::AllPartitions) if unsharded_slot(args.database).is_none() => Slots::None,
         _ => slots_of(spec, args, &connection.tags),
     };
-    if slots == Slots::None && distributed::flushes_at_once(spec, host) {
+    if mode == Mode::Proxy && slots == Slots::None && distributed::flushes_at_once(spec, host) {
         return Dispatch::Host(spec, Slots::Many);
     }
-    // Only a proxy splits a command across slots, and only a command such as MGET or DEL.
-    if slots == Slots::Many && (mode == Mode::Node || !spec.can_split(args.len(), |i| args.get(i))) {
+    if mode == Mode::Node && slots == Slots::Many {
         return Dispatch::CrossSlot(spec);
     }
     if mode == Mode::Node
@@ -274,7 +249,7 @@ fn classify_connection_command(
         return function::classify(mode, spec, args, host);
     }
     if spec.command == Command::Acl {
-        return acl::classify(spec, args, host);
+        return acl::classify(spec, args);
     }
     if spec.command == Command::Config {
         return match config::change(spec, args, host, clients) {

@@ -15,8 +15,7 @@ pub use queued::{OwnedCommand, QueuedCommands};
 use crate::clients::hot_keys::Sample;
 use crate::commands::pubsub;
 use crate::commands::script::{Request, roaming};
-use crate::dispatch::distributed::can_distribute_flushes;
-use crate::dispatch::{Dispatch, cross_slot, monitoring, slots_of};
+use crate::dispatch::{Dispatch, cross_slot, slots_of};
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
@@ -125,10 +124,10 @@ impl Session {
         let args = Args::new(&self.decoder, whole, multi.database);
         // Format the MONITOR line now, while the arguments are at hand.
         let line = self.connection.monitor_line(spec, args);
-        let args = if line.is_some() { monitoring::mark(spec, args, host) } else { args };
+        let is_monitored = line.is_some() && spec.command.is_script();
         let wants_report = spec.command.is_script()
             && self.connection.tracks_script(Ticket(self.replies.last_ticket().0.wrapping_add(1)));
-        let args = Args { wants_report, ..roaming::mark(spec, args, host) };
+        let args = Args { is_monitored, wants_report, ..roaming::mark(spec, args, host) };
         let args = self.flush.attach(spec, args);
         multi.calls_functions |= spec.command.is_function_call();
         let is_about_replies =
@@ -174,8 +173,6 @@ impl Session {
                     multi.database = database;
                     multi.push_own(spec, Step::Connection(whole.into()), whole.len())
                 }
-                // The refusal stands even if the feature level rises before EXEC, because the commands that follow are
-                // encoded with the old database.
                 Err(error) => multi.push_own(spec, Step::Failure(error.into()), error.len()),
             },
             _ if spec.scope == Scope::Connection => {
@@ -184,9 +181,9 @@ impl Session {
             _ if matches!(spec.scope, Scope::AllPartitions | Scope::Cursor)
                 && slots_of(spec, args, &self.connection.tags) == Slots::None =>
             {
-                match multi.can_be_distributed() && (!spec.is_write || can_distribute_flushes(host)) {
+                match multi.can_be_distributed() {
                     true => multi.push_for_all_slots(spec, protocol, args, &self.connection.tags),
-                    false => Err(cross_slot::of_all_slots(spec, multi.can_be_distributed())),
+                    false => Err(cross_slot::of_all_slots(spec)),
                 }
             }
             Dispatch::Host(_, Slots::Many) if matches!(spec.command, Command::Sort | Command::SortRo) => {

@@ -38,7 +38,7 @@ pub(crate) fn map(nodes: u16, partitions: u16) -> ClusterMap {
         meta: group(0),
         groups: (0..partitions).map(group).collect(),
         next_replica: 10_000,
-        feature_level: 1,
+        feature_level: ringfort_resp::level::OLDEST_SERVED,
         settings: Default::default(),
         moving: Default::default(),
         former_nodes: Default::default(),

@@ -83,15 +83,6 @@ mod tests {
     }
 
     #[test]
-    fn an_older_process_gets_no_list_that_it_cannot_restrict() {
-        let (clients, mut map) = (Clients::new(1), crate::testing::map(3, 16));
-        for (level, has_lists) in [(8, false), (9, true)] {
-            map.feature_level = level;
-            assert_eq!(clients.activity_json(Some(&map), 0).contains("clients"), has_lists);
-        }
-    }
-
-    #[test]
     fn another_machine_sees_no_page_of_a_cluster_whose_keys_it_cannot_read() {
         let (clients, map) = (Clients::new(1), crate::testing::map(3, 16));
         assert_eq!(admit(&clients, &map, None, true), Admission::Open);

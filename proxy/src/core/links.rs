@@ -22,12 +22,12 @@ impl Proxy {
         self.upstream.take_links_changed()
     }
 
-    /// Marks a link as up after its handshake. The node has `workers` workers, and supports the feature levels up to
-    /// `level`. Returns `false` if the link is unusable and should be closed.
-    pub fn link_up(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
+    /// Marks a link as up after its handshake. The node has `workers` workers. Returns `false` if the link is unusable
+    /// and should be closed.
+    pub fn link_up(&mut self, link: LinkId, workers: u16, now_us: u64) -> bool {
         self.set_now(now_us);
-        let is_used = self.upstream.link_up(link, workers, level);
-        if is_used && ringfort_wire::hub::LEVEL <= level {
+        let is_used = self.upstream.link_up(link, workers);
+        if is_used {
             self.hub.link_up(link, self.upstream.node_id(link).clone(), workers);
         }
         is_used

@@ -22,6 +22,7 @@ use ringfort_session::clients::{Address, Clients};
 use ringfort_session::meta_requests::META_REQUESTS_MAX;
 use ringfort_testing::{Rng, slot_of};
 use ringfort_wire::hello::Channel;
+use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::map::MapSeat;
 use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
@@ -96,6 +97,7 @@ enum Event {
     Request {
         link: LinkId,
         connection: u64,
+        kind: FrameKind,
         body: Vec<u8>,
     },
     /// A write is committed. If its leader has been deposed meanwhile, it may be lost instead.
@@ -286,19 +288,21 @@ impl Sim {
                 if link.worker >= workers || self.links[&link].is_up {
                     return;
                 }
-                if self.proxy.link_up(link, workers, ringfort_wire::level::FIRST, self.now_us) {
+                if self.proxy.link_up(link, workers, self.now_us) {
                     let model = self.links.get_mut(&link).unwrap();
                     model.is_up = true;
                     (model.to_node_us, model.to_proxy_us) = (self.now_us, self.now_us);
                 }
                 self.connect();
             }
-            Event::Request { link, connection, body } => {
+            Event::Request { link, connection, kind, body } => {
                 if self.links[&link].connection == connection {
                     let paused_until_us = self.paused_until_us[link.node];
                     if self.now_us < paused_until_us {
                         // Later requests are postponed to the same time in their order of arrival, so FIFO holds.
-                        self.at(paused_until_us, Event::Request { link, connection, body });
+                        self.at(paused_until_us, Event::Request { link, connection, kind, body });
+                    } else if kind == FrameKind::ReadMany {
+                        self.serve_bundle(link, &ReadMany::decode(&body).unwrap());
                     } else {
                         self.serve(link, connection, body);
                     }
@@ -354,6 +358,23 @@ impl Sim {
         }
     }
 
+    /// Answers the parts of a bundle whose partitions the node serves, and declines the others.
+    fn serve_bundle(&mut self, link: LinkId, bundle: &ReadMany<'_>) {
+        let mut answers = Vec::new();
+        for (PartitionId(number), command) in many::parts(bundle.parts) {
+            let p = usize::from(without_splits(number));
+            let is_served = splits_of(number) == self.map.splits()
+                && self.groups[p].leader == Some(link.node)
+                && !self.groups[p].is_stuck;
+            let reply = is_served.then(|| self.run(p, command));
+            many::put_answer(
+                &mut answers,
+                reply.as_deref().map(|reply| Answered { applied_index: 1, reply }),
+            );
+        }
+        self.send_reply(link, bundle.id, Status::Done(&answers));
+    }
+
     /// Handles a request as a node would.
     fn serve(&mut self, link: LinkId, connection: u64, body: Vec<u8>) {
         let request = Request::decode(&body).unwrap();
@@ -399,7 +420,8 @@ impl Sim {
         let applied = self.groups[p].sessions.get(&request.session).map(|session| session.last);
         if applied.is_some_and(|last| last < request.seq) {
             // The read waits until the write that it must see is applied.
-            return self.at(self.now_us + 100, Event::Request { link, connection, body });
+            return self
+                .at(self.now_us + 100, Event::Request { link, connection, kind: FrameKind::Request, body });
         }
         let reply = self.run(p, request.command);
         self.send_reply(link, request.id, Status::Done(&reply));
@@ -533,6 +555,11 @@ impl Sim {
             self.proxy.take_link_output(link, &mut bytes);
             let mut rest = &bytes[..];
             while let Some(frame) = frame::next(rest, Channel::Requests).unwrap() {
+                rest = &rest[frame.consumed..];
+                // The model has no subscriptions and no wait queues.
+                if frame.kind == FrameKind::HubRequest {
+                    continue;
+                }
                 let delay = self.delay_us();
                 let model = self.links.get_mut(&link).unwrap();
                 assert!(model.is_up, "frames for a link that is down");
@@ -540,8 +567,10 @@ impl Sim {
                 assert!(model.unanswered <= CREDIT_REQUESTS, "the credit was passed");
                 model.to_node_us = model.to_node_us.max(self.now_us + delay);
                 let (time, connection) = (model.to_node_us, model.connection);
-                self.at(time, Event::Request { link, connection, body: frame.body.to_vec() });
-                rest = &rest[frame.consumed..];
+                self.at(
+                    time,
+                    Event::Request { link, connection, kind: frame.kind, body: frame.body.to_vec() },
+                );
             }
             assert!(rest.is_empty());
         }

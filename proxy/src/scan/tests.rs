@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::testing;
-use ringfort_resp::level;
 use ringfort_testing::Rng;
+use ringfort_wire::request::CommandBody;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
@@ -51,9 +51,9 @@ impl Model {
         format!("*2\r\n{}*{}\r\n{listed}", bulk(&next), keys.len()).into_bytes()
     }
 
-    /// Runs one call at a feature level. Returns its cursor and keys, or `None` for an error.
-    fn call(&mut self, feature_level: u16, line: &str) -> Option<(u64, Vec<u64>)> {
-        let map = ClusterMap { feature_level, ..testing::map(3, 64) };
+    /// Runs one call. Returns its cursor and keys, or `None` for an error.
+    fn call(&mut self, line: &str) -> Option<(u64, Vec<u64>)> {
+        let map = testing::map(3, 64);
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let mut scan = Scan::new(&ScanArgs::parse(&args).unwrap(), &map, |_| true);
         let mut step = scan.first_step();
@@ -74,13 +74,12 @@ impl Model {
         }
     }
 
-    /// Runs a whole scan, each call at the level that `level_of` gives for its number. Returns the keys of each call.
-    fn scan(&mut self, options: &str, level_of: impl Fn(usize) -> u16) -> Vec<Vec<u64>> {
+    /// Runs a whole scan. Returns the keys of each call.
+    fn scan(&mut self, options: &str) -> Vec<Vec<u64>> {
         let (mut cursor, mut batches) = (0, Vec::new());
         while cursor != 0 || batches.is_empty() {
-            let level = level_of(batches.len());
-            let (next, keys) = self.call(level, &format!("{cursor} {options}")).unwrap();
-            assert!(level < level::BOUNDS || next < 10_u64.pow(14), "{next}");
+            let (next, keys) = self.call(&format!("{cursor} {options}")).unwrap();
+            assert!(next < 10_u64.pow(14), "{next}");
             cursor = next;
             batches.push(keys);
         }
@@ -91,15 +90,15 @@ impl Model {
 #[test]
 fn an_empty_database_takes_one_call_of_three_round_trips() {
     let mut model = Model::default();
-    assert_eq!((model.call(level::BOUNDS, "0"), model.round_trips), (Some((0, vec![])), 3));
-    assert_eq!((model.call(level::BOUNDS, "-1"), model.round_trips), (Some((0, vec![])), 0));
+    assert_eq!((model.call("0"), model.round_trips), (Some((0, vec![])), 3));
+    assert_eq!((model.call("-1"), model.round_trips), (Some((0, vec![])), 0));
 }
 
 #[test]
 fn every_call_but_the_last_has_count_keys() {
     for (seed, keys) in (1..).zip([1, 9, 10, 35, 500]) {
         let mut model = Model::with_keys(keys, seed);
-        let batches = model.scan("COUNT 10", |_| level::BOUNDS);
+        let batches = model.scan("COUNT 10");
         assert_eq!(batches.concat(), Vec::from_iter(model.keys));
         assert!(batches.iter().rev().skip(1).all(|batch| batch.len() == 10), "{batches:?}");
     }
@@ -109,7 +108,7 @@ fn every_call_but_the_last_has_count_keys() {
 fn a_pattern_that_matches_nothing_does_not_make_a_call_examine_everything() {
     let (mut model, mut cursor) = (Model::with_keys(300, 1), 0);
     for _ in 0..10 {
-        (cursor, _) = model.call(level::BOUNDS, &format!("{cursor} MATCH none COUNT 10")).unwrap();
+        (cursor, _) = model.call(&format!("{cursor} MATCH none COUNT 10")).unwrap();
         assert!(cursor != 0 && (10..20).contains(&model.examined), "{}", model.examined);
     }
 }
@@ -118,7 +117,7 @@ fn a_pattern_that_matches_nothing_does_not_make_a_call_examine_everything() {
 fn a_partition_that_has_grown_since_it_was_counted_loses_no_key() {
     let mut model = Model { is_growing: true, ..Model::with_keys(40, 1) };
     let before = model.keys.clone();
-    let found = model.scan("COUNT 10", |_| level::BOUNDS).concat();
+    let found = model.scan("COUNT 10").concat();
     assert!(found.is_sorted_by(|a, b| a < b) && before.is_subset(&found.into_iter().collect()));
 }
 
@@ -126,23 +125,10 @@ fn a_partition_that_has_grown_since_it_was_counted_loses_no_key() {
 fn a_scan_stops_before_a_failed_partition_and_then_reports_its_error() {
     for keys in [0, 5, 300] {
         let mut model = Model { failed: Some(20), ..Model::with_keys(keys, 1) };
-        let (cursor, mut found) = model.call(level::BOUNDS, "0 COUNT 1000").unwrap();
-        assert_eq!(model.call(level::BOUNDS, &format!("{cursor} COUNT 1000")).map(|_| ()), None);
+        let (cursor, mut found) = model.call("0 COUNT 1000").unwrap();
+        assert_eq!(model.call(&format!("{cursor} COUNT 1000")).map(|_| ()), None);
         model.failed = None;
-        found.extend(model.call(level::BOUNDS, &format!("{cursor} COUNT 1000")).unwrap().1);
+        found.extend(model.call(&format!("{cursor} COUNT 1000")).unwrap().1);
         assert_eq!(found, Vec::from_iter(model.keys));
     }
-}
-
-#[test]
-fn a_scan_spans_the_rise_of_the_level() {
-    const OLD: u16 = level::BOUNDS - 1;
-    let mut model = Model::with_keys(300, 1);
-    let all = Vec::from_iter(model.keys.clone());
-    for rise in [1, 20] {
-        assert_eq!(model.scan("COUNT 3", |n| if n < rise { OLD } else { level::BOUNDS }).concat(), all);
-    }
-    // One call goes to a proxy that has not heard of the level yet.
-    let repeated = model.scan("COUNT 3", |n| if n == 20 { OLD } else { level::BOUNDS }).concat();
-    assert_eq!(BTreeSet::from_iter(repeated), model.keys);
 }

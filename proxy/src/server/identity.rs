@@ -84,7 +84,7 @@ impl ExpectedCluster {
         let is_possible = if fit.has_name {
             same_nodes > 0 || self.is_most(fit.addresses)
         } else {
-            // Up to 0.4.0 a proxy ignored the name, so files with a wrong one exist. A single address proves nothing.
+            // The file may have a wrong name, but a single address proves nothing.
             same_nodes == self.nodes.len() && same_nodes > 1
         };
         is_possible.then_some(fit)

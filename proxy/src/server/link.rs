@@ -57,7 +57,7 @@ impl LinkHandler for Handler<'_> {
         let id = self.wanted.link;
         let now_us = self.worker.shared.now_us();
         self.worker.turns.request();
-        if !self.worker.core.borrow_mut().link_up(id, ack.workers, ack.feature_level, now_us) {
+        if !self.worker.core.borrow_mut().link_up(id, ack.workers, now_us) {
             return None;
         }
         tracing::debug!(node = %self.wanted.node, worker = id.worker, "link up");

@@ -12,7 +12,7 @@ use ringfort_net::next_finished;
 use ringfort_net::system::now;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::leads::{self, Leads};
+use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
 use tokio::time::{sleep, timeout};
 
@@ -20,13 +20,6 @@ use tokio::time::{sleep, timeout};
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// How long a node may take for the handshake, and then for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A node that leads some partition.
-enum Leader {
-    Linked(Box<Link>),
-    /// A node of a version that cannot say what it leads. It counts as a leader for as long as it answers.
-    Presumed,
-}
 
 /// Keeps asking one node while it leads anything, and otherwise all of them.
 pub(super) async fn watch_leaders(shared: &Shared) -> Infallible {
@@ -36,14 +29,14 @@ pub(super) async fn watch_leaders(shared: &Shared) -> Infallible {
         sleep(CHECK_PAUSE).await;
         let Some(map) = shared.maps.borrow().clone() else { continue };
         leader = match leader {
-            Some(Leader::Linked(link)) => ask(link).await,
-            Some(Leader::Presumed) | None => find_leader(shared, &map).await,
+            Some(link) => ask(link).await,
+            None => find_leader(shared, &map).await,
         };
         shared.contact.record(leader.is_some(), now() - started);
     }
 }
 
-async fn find_leader(shared: &Shared, map: &ClusterMap) -> Option<Leader> {
+async fn find_leader(shared: &Shared, map: &ClusterMap) -> Option<Link> {
     let mut running: Vec<_> =
         map.nodes.iter().map(|node| Box::pin(connect_and_ask(shared, map, &node.id))).collect();
     loop {
@@ -53,20 +46,18 @@ async fn find_leader(shared: &Shared, map: &ClusterMap) -> Option<Leader> {
     }
 }
 
-async fn connect_and_ask(shared: &Shared, map: &ClusterMap, node: &NodeId) -> Option<Leader> {
+async fn connect_and_ask(shared: &Shared, map: &ClusterMap, node: &NodeId) -> Option<Link> {
     let hello = hello(Channel::Control, map.cluster_id, 0, 0);
     let secret = shared.options.secret.as_ref();
-    let (link, ack) =
-        shared.directory.connect_within(ANSWER_TIMEOUT, map, node, &hello, secret).await.ok()?;
-    if ack.feature_level < leads::LEVEL { Some(Leader::Presumed) } else { ask(Box::new(link)).await }
+    let (link, _) = shared.directory.connect_within(ANSWER_TIMEOUT, map, node, &hello, secret).await.ok()?;
+    ask(link).await
 }
 
-/// Returns `None` if the node does not answer, or leads nothing.
-async fn ask(mut link: Box<Link>) -> Option<Leader> {
+/// Returns the link if its node answers and leads anything.
+async fn ask(mut link: Link) -> Option<Link> {
     let mut bytes = Vec::new();
     frame::put(&mut bytes, FrameKind::Leads, |_| {});
     link.write_all(&bytes).await.ok()?;
     let kind = timeout(ANSWER_TIMEOUT, link.read_frame(&mut bytes)).await.ok()?.ok()?;
-    (kind == FrameKind::Leads && !Leads::decode(&bytes).ok()?.leader_terms.is_empty())
-        .then_some(Leader::Linked(link))
+    (kind == FrameKind::Leads && !Leads::decode(&bytes).ok()?.leader_terms.is_empty()).then_some(link)
 }

@@ -5,16 +5,16 @@
 //! - A transaction is announced as killed only if it has sent no `Commit`, and never starts again.
 
 use super::attempt::{Attempt, End};
-use super::interactive::took_too_long;
+use super::deadlines::{time_limit_ms, took_too_long};
 use super::plan::Plan;
 use super::{Coordinator, Output, StepOrigin, Transaction, error_reply};
 use ringfort_lua::Sha;
 use ringfort_resp::{Command, ErrorClass, discard_cause};
 use ringfort_ring::PartitionId;
 use ringfort_session::{ClientCommand, QueuedCommands};
-use ringfort_wire::distributed::{Announcement, ExecutionState, SCRIPT_TIME_LIMIT};
+use ringfort_wire::distributed::{Announcement, ExecutionState};
 use ringfort_wire::working::Overdue;
-use ringfort_wire::{ClusterMap, level, settings};
+use ringfort_wire::{ClusterMap, settings};
 use std::collections::BTreeSet;
 
 /// How long a transaction executes before its first announcement, and the interval of the others, in µs.
@@ -48,7 +48,7 @@ impl Announced {
             kind,
             slots: 0,
             age_ms: 0,
-            time_limit_ms: map.setting_integer(SCRIPT_TIME_LIMIT).cast_unsigned(),
+            time_limit_ms: time_limit_ms(map),
             units: map.setting_integer(settings::SCRIPT_UNITS).cast_unsigned(),
             name: name.unwrap_or_default(),
             client: String::new(),
@@ -66,8 +66,7 @@ impl Announced {
 impl Coordinator {
     /// Sends the announcements that are due.
     pub(super) fn announce(&mut self) {
-        let Some(map) = self.environment.map.as_ref().filter(|map| level::LONG_HOLDS <= map.feature_level)
-        else {
+        let Some(map) = self.environment.map.as_ref() else {
             return;
         };
         let now_us = self.environment.now_us;
@@ -104,7 +103,7 @@ impl Coordinator {
             Some(Announcement::STOP) => {
                 announced.is_stopped = true;
                 let why = " for a while after a script has held such slots in vain, or until script-time-limit changes";
-                took_too_long(announced.last.age_ms * 1000, why)
+                took_too_long(announced.last.age_ms, why)
             }
             _ => return,
         };

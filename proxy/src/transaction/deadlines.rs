@@ -3,10 +3,11 @@
 //! Waiting alone never refuses a transaction, however slow the cluster is. It is refused only if a partition does not
 //! answer at all, if its attempts keep failing, or if the proxy stops.
 
-use super::interactive::{time_limit_us, took_too_long};
 use super::{Coordinator, TOO_SLOW, Transaction, error_reply};
 use ringfort_ring::Slot;
 use ringfort_session::link::Failure;
+use ringfort_session::script_client;
+use ringfort_wire::{ClusterMap, settings};
 
 /// Attempts after which a transaction counts as failing. Slow partitions cost fewer, because their timeouts double.
 pub(super) const ATTEMPTS_MAX: u32 = 32;
@@ -16,6 +17,19 @@ pub(super) const FAILING_DEADLINES: u64 = 6;
 /// scripts could starve it.
 const YIELDS_MAX: u8 = 3;
 const DOUBLINGS_MAX: u8 = 5;
+
+/// How long a transaction may execute.
+pub(super) fn time_limit_ms(map: &ClusterMap) -> u64 {
+    map.setting_integer(settings::SCRIPT_TIME_LIMIT).cast_unsigned()
+}
+
+/// The reply to a transaction that has used up its time. `why` follows the limit.
+pub(super) fn took_too_long(limit_ms: u64, why: &str) -> Vec<u8> {
+    let error = b"ERR a script or transaction over several slots took too long; do less at once, give its keys one hash \
+                  tag, use database 16, or raise script-time-limit";
+    let text = script_client::nothing_changed(error, Some(&format!("{limit_ms} ms{why}")));
+    error_reply(&String::from_utf8_lossy(&text))
+}
 
 /// How a transaction's attempts have fared.
 #[derive(Debug, Default)]
@@ -121,8 +135,8 @@ impl Coordinator {
         }
         // Starting again must not let a script hold its slots for ever.
         let map = self.environment.map.as_ref().filter(|_| deadlines.executed_us != 0)?;
-        let limit_us = time_limit_us(map, self.deadline_us);
-        (deadlines.executed_us >= limit_us).then(|| plan.refusal(took_too_long(limit_us, "")))
+        let limit_ms = time_limit_ms(map);
+        (deadlines.executed_us / 1000 >= limit_ms).then(|| plan.refusal(took_too_long(limit_ms, "")))
     }
 
     /// Refuses the suspended transactions that are too late, and queues those whose slot is no longer held.

@@ -15,15 +15,12 @@ mod commands;
 mod context;
 mod databases;
 mod exec;
-mod exhausted;
 mod guests;
 mod moves;
 mod runs;
 mod script;
 mod sort;
 mod writes;
-
-pub(super) use exhausted::{time_limit_us, took_too_long};
 
 use super::attempt::Publishers;
 use super::plan::Needs;
@@ -32,7 +29,6 @@ use context::Context;
 use core::pin::Pin;
 use core::sync::atomic::{AtomicU64, AtomicUsize};
 use core::task::{Poll, Waker};
-use exhausted::Exhausted;
 use parking_lot::{Mutex, MutexGuard};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionId, Slot};
@@ -124,10 +120,7 @@ pub(super) struct Granted {
 #[derive(Debug)]
 pub(super) struct Shared {
     clients: WorkerClients,
-    /// How long a command may take, in µs.
-    deadline_us: u64,
     bodies: Mutex<Bodies>,
-    exhausted: Mutex<Exhausted>,
     /// The last answer of TIME to a script, in µs since 1970.
     time_us: AtomicU64,
     /// The memory of all executions.
@@ -135,15 +128,8 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(clients: WorkerClients, deadline_us: u64) -> Self {
-        Self {
-            clients,
-            deadline_us,
-            bodies: Mutex::default(),
-            exhausted: Mutex::default(),
-            time_us: 0.into(),
-            bytes: 0.into(),
-        }
+    pub(super) fn new(clients: WorkerClients) -> Self {
+        Self { clients, bodies: Mutex::default(), time_us: 0.into(), bytes: 0.into() }
     }
 
     /// The texts of scripts, without those from before the process's last SCRIPT FLUSH.
@@ -238,13 +224,11 @@ impl core::fmt::Debug for Execution {
 async fn execute(start: Start, exchange: Arc<Mutex<Exchange>>) -> Result<Outcome, Stop> {
     let owned = Arc::clone(&start.command);
     let (command, mut context) = (owned.command(), Context::new(start, exchange));
-    let script = exhausted::recall(&mut context, &command);
-    let result = match command.spec.command {
+    let mut reply = match command.spec.command {
         Command::Exec => exec::execute(&mut context, &command).await,
         name if name.is_script() => runs::execute(&mut context, &command).await,
         _ => commands::execute(&mut context, &command).await,
-    };
-    let mut reply = result.inspect_err(|stop| exhausted::remember(&context, script, stop))?;
+    }?;
     carried::wrap(&context.published, &mut reply, 0);
     Ok(Outcome {
         reply,

@@ -20,7 +20,7 @@ use ringfort_wire::distributed::{HoldName, WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{ClusterMap, Sequence, level};
+use ringfort_wire::{ClusterMap, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -125,7 +125,7 @@ impl Plan {
             plan.require(Needs { all_databases: needs_all_databases(command), ..plan.needs });
             false
         } else {
-            plan.divide(command, map.feature_level >= level::KEY_HOLDS)
+            plan.divide(command)
         };
         plan.adopt_met_slots();
         // The session sends the scripts of a single slot to their partition first, so these scripts have roamed.

@@ -4,7 +4,6 @@ use super::attempt::{Attempt, End};
 use super::{Coordinator, Transaction};
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::Step;
-use ringfort_wire::level;
 use std::collections::BTreeMap;
 
 /// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
@@ -104,9 +103,6 @@ impl Coordinator {
 
     /// Keeps the holds of slow attempts from getting stuck, unless they wait for a home that cannot decide.
     fn renew_holds(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
-        if self.environment.map.as_ref().is_none_or(|map| map.feature_level < level::LONG_HOLDS) {
-            return;
-        }
         let mut renewed = BTreeMap::<_, Vec<_>>::new();
         for (_, attempt) in self.old_attempts() {
             let is_slow = attempt.started_us() + KEEP_ALIVE_US <= self.environment.now_us;

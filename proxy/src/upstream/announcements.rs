@@ -172,13 +172,11 @@ impl Upstream {
         self.make_ready(p);
     }
 
-    /// The node that is known to lead partition `p`. Older versions announce nothing, so in a cluster of those this is
-    /// the node that the lane sends to.
+    /// The node that is known to lead partition `p`. Before the first announcement, this is the node that the lane sends to.
     pub(super) fn known_leader(&self, p: usize) -> Option<usize> {
         match self.announcements.terms.get(p) {
-            Some(Some((_, link))) => Some(link.node),
-            Some(None) if leads::LEVEL <= self.map.as_ref()?.feature_level => None,
-            _ => self.partitions.get(p)?.leader,
+            Some(term) => term.map(|(_, link)| link.node),
+            None => self.partitions.get(p)?.leader,
         }
     }
 
@@ -233,9 +231,7 @@ mod tests {
         let partition = map.partitions.of(slot_of(b"k"));
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         assert!(proxy.update_map(map));
-        (0..3).for_each(|node| {
-            assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, ringfort_wire::level::FIRST, 0))
-        });
+        (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());
         proxy.client_data(client, b"GET k\r\n");
         let asked = |proxy: &mut Proxy| {

@@ -109,8 +109,7 @@ impl Upstream {
     /// and take none that a lane is waiting for.
     fn takes_bundle(&self, id: LinkId, bytes: usize) -> bool {
         let link = &self.nodes[id.node].links[usize::from(id.worker)];
-        many::LEVEL <= link.level
-            && link.starved.is_empty()
+        link.starved.is_empty()
             && self.limits.has_credit(link.used, bytes, Holder::Link)
             && self.limits.has_credit(link.used_by_bundles, bytes, Holder::Lane)
             && !self.leaves_bundles_waiting(id)

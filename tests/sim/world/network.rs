@@ -424,7 +424,7 @@ impl World {
                 let core = self.nodes[b].workers[usize::from(worker)].core.as_mut();
                 self.conns[conn].number = core.map_or(0, |core| core.link_open(level));
                 if let Some(link) = self.link_of(proxy, b, worker) {
-                    self.proxies[proxy].core.link_up(link, workers, level.min(self.nodes[b].level), now);
+                    self.proxies[proxy].core.link_up(link, workers, now);
                 }
                 self.want_proxy_turn(proxy, 50);
             }

@@ -61,12 +61,7 @@ impl World {
             let link = LinkId { node: self.proxies[p].known.len(), worker: 0 };
             self.proxies[p].known.push(node);
             // This teaches the core the node's number of workers. The real links come up one by one.
-            self.proxies[p].core.link_up(
-                link,
-                self.nodes[node].workers_len(),
-                ringfort_wire::level::OLDEST_SERVED,
-                self.now,
-            );
+            self.proxies[p].core.link_up(link, self.nodes[node].workers_len(), self.now);
             self.proxies[p].core.link_down(link, self.now);
             let conns: Vec<usize> =
                 self.proxies[p].conns.range((node, 0)..=(node, u16::MAX)).map(|(_, &conn)| conn).collect();

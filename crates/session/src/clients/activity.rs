@@ -5,7 +5,7 @@ use super::load::Sender;
 use super::slow_log::SlowEntry;
 use core::cmp::Reverse;
 use core::fmt::Write as _;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::ClusterMap;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -15,22 +15,11 @@ const SHOWN: usize = 10;
 const SHOWN_WORDS: usize = 2;
 
 impl Clients {
-    /// Returns a JSON object with the `history`, the `errors`, the `slow` commands and the `hot` keys of these clients, and
-    /// keeps sampling keys. `now_ms` is the time since 1970.
-    ///
-    /// The object also has the lists of `ringfort top` if the level of `map` allows it. An older process would show those to
-    /// every viewer of its page, whatever the viewer's rights.
+    /// Returns a JSON object with the `history`, the `errors` and the `slow` commands of these clients, and the lists
+    /// of `ringfort top`. Keeps sampling keys. `now_ms` is the time since 1970.
     pub fn activity_json(&self, map: Option<&ClusterMap>, now_ms: u64) -> String {
-        let mut lists;
-        if let Some(map) = map.filter(|map| map.feature_level >= level::CLUSTER_QUERIES) {
-            lists = self.watch_load(now_ms).json(now_ms, SHOWN, map.partitions);
-            lists["connections"] = self.connections_json();
-        } else {
-            let hot = self.watch_hot_keys(now_ms, SHOWN).into_iter();
-            let hot: Value =
-                hot.map(|(key, per_s)| json!({ "key": printable(&key), "per_s": per_s })).collect();
-            lists = json!({ "hot": hot });
-        }
+        let mut lists = self.watch_load(now_ms).json(now_ms, SHOWN, map.map(|map| map.partitions));
+        lists["connections"] = self.connections_json();
         let slow = self.slow_log.lock().newest_and_slowest(SHOWN, now_ms / 1000);
         lists["slow"] = slow_json(&slow, SHOWN_WORDS);
         let errors = self.history.lock().errors_by_kind();

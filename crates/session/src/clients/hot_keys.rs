@@ -261,12 +261,6 @@ impl Readers {
 }
 
 impl Clients {
-    /// Samples keys for the page for the next 30 s. Returns the `count` keys with the most commands in the last 30 s,
-    /// each with its commands per second. `now_ms` is the time since 1970.
-    pub fn watch_hot_keys(&self, now_ms: u64, count: usize) -> Vec<(Vec<u8>, f64)> {
-        self.watch_load(now_ms).hot_keys(now_ms, count)
-    }
-
     /// Samples densely for the next 30 s, and returns the samples so far.
     pub(super) fn watch_load(&self, now_ms: u64) -> &Load {
         let mut readers = self.hot_keys.readers.lock();
@@ -347,19 +341,22 @@ mod tests {
     fn the_page_sees_the_rates_of_all_workers_for_as_long_as_it_asks() {
         let clients = Clients::new(2);
         send(&clients.worker(0), 10_000, |_| panic!("nobody wants a sample"));
-        assert_eq!(clients.watch_hot_keys(0, 10), []);
+        let hot_keys = |now_ms| -> Vec<(String, f64)> {
+            let lists = clients.watch_load(now_ms).json(now_ms, 10, None);
+            let rows = lists["hot"].as_array().unwrap().iter();
+            rows.map(|row| (row["key"].as_str().unwrap().to_owned(), row["per_s"].as_f64().unwrap()))
+                .collect()
+        };
+        assert_eq!(hot_keys(0), []);
         // A fixed gap of 128 commands would always meet the same one of these keys.
         send(&clients.worker(0), 200_000, |n| format!("k{}", n % 2));
         send(&clients.worker(1), 100_000, |n| if n % 2 == 0 { "k1".to_owned() } else { format!("cold{n}") });
-        let [(first, first_rate), (second, second_rate)] = &clients.watch_hot_keys(10_000, 10)[..] else {
+        let [(first, first_rate), (second, second_rate)] = &hot_keys(10_000)[..] else {
             panic!("two keys are hot")
         };
-        assert_eq!((&first[..], &second[..]), (&b"k1"[..], &b"k0"[..]));
+        assert_eq!((&first[..], &second[..]), ("k1", "k0"));
         assert!((first_rate - 15_000.0).abs() < 1500.0 && (second_rate - 10_000.0).abs() < 1500.0);
-        assert_eq!(
-            (clients.watch_hot_keys(30_000, 10).len(), clients.watch_hot_keys(60_000, 10).len()),
-            (2, 0)
-        );
+        assert_eq!((hot_keys(30_000).len(), hot_keys(60_000).len()), (2, 0));
         clients.record_history(90);
         send(&clients.worker(0), 10_000, |_| panic!("the page has gone"));
     }

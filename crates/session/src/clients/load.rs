@@ -144,40 +144,24 @@ impl Load {
         past.intervals.push_back((start_ms..now_ms, entries));
     }
 
-    /// The `count` hottest keys, each with its commands per second.
-    pub(super) fn hot_keys(&self, now_ms: u64, count: usize) -> Vec<(Vec<u8>, f64)> {
-        self.read(now_ms, |sums, _| {
-            let keys = sums.busiest(count, |entry| entry.key.as_deref());
-            keys.map(|(key, entries)| (key.to_vec(), sums.per_s(&entries) as f64)).collect()
-        })
-    }
-
     /// An object with up to `count` keys that are `hot` or were so `earlier`, and the busiest `clients` and `partitions`.
-    pub(super) fn json(&self, now_ms: u64, count: usize, partitions: PartitionCount) -> Value {
-        self.read(now_ms, |sums, past| {
-            // The reader adds up the partitions of all ports, and so needs more than the busiest few of each.
-            let busiest = sums.busiest(8 * count, |entry| entry.slot.map(|slot| partitions.of(slot)));
-            let busiest =
-                busiest.map(|(id, entries)| json!({ "partition": id.0, "per_s": sums.per_s(&entries) }));
-            json!({
-                "hot": past.key_bursts.with_starts(sums.keys(count)),
-                "earlier": past.key_bursts.ended(),
-                "clients": past.client_bursts.with_starts(sums.clients(count)),
-                "partitions": busiest.collect::<Value>(),
-            })
-        })
-    }
-
-    fn read<T>(&self, now_ms: u64, read: impl FnOnce(&Sums<'_>, &Past) -> T) -> T {
+    pub(super) fn json(&self, now_ms: u64, count: usize, partitions: Option<PartitionCount>) -> Value {
         self.advance(now_ms);
         let past = self.past.lock();
         let current = self.current.lock().entries.clone();
         let start_ms = past.intervals.front().map(|(time, _)| time.start).or(past.end_ms).unwrap_or(now_ms);
         let entries = past.intervals.iter().flat_map(|(_, entries)| entries).chain(&current).collect();
-        read(
-            &Sums { entries, ms: now_ms.saturating_sub(start_ms).max(1000), samples_min: SAMPLES_MIN },
-            &past,
-        )
+        let sums = Sums { entries, ms: now_ms.saturating_sub(start_ms).max(1000), samples_min: SAMPLES_MIN };
+        // The reader adds up the partitions of all ports, and so needs more than the busiest few of each.
+        let busiest = sums.busiest(8 * count, |entry| Some(partitions?.of(entry.slot?)));
+        let busiest =
+            busiest.map(|(id, entries)| json!({ "partition": id.0, "per_s": sums.per_s(&entries) }));
+        json!({
+            "hot": past.key_bursts.with_starts(sums.keys(count)),
+            "earlier": past.key_bursts.ended(),
+            "clients": past.client_bursts.with_starts(sums.clients(count)),
+            "partitions": busiest.collect::<Value>(),
+        })
     }
 }
 
@@ -259,7 +243,7 @@ mod tests {
                 (0..2).for_each(|_| send(0, "web"));
                 (1..=pool).for_each(|id| send(id, "batch"));
             }
-            load.json(seconds.end * 1000, 10, crate::testing::map(3, 16).partitions)
+            load.json(seconds.end * 1000, 10, Some(crate::testing::map(3, 16).partitions))
         };
         run(0..100, 0);
         run(100..150, 40);

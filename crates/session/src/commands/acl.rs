@@ -8,28 +8,23 @@ use crate::{Args, Host, Session, Ticket};
 use ringfort_resp::commands::{self, acl_categories, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_wire::acl::{Reason, Request, Selector, User};
-use ringfort_wire::{ClusterMap, MetaChange, level};
+use ringfort_wire::{ClusterMap, MetaChange};
 
 const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 const NO_FILE: &str =
     "ERR There is no ACL file to load: the cluster keeps its users itself. `ringfort users FILE` applies one";
-const LEVEL_TOO_LOW: &str =
-    "ERR the feature level of the cluster has no users but `default`; run `ringfort upgrade`";
 
 /// Most bits of a password from ACL GENPASS.
 const PASSWORD_BITS_MAX: i64 = 4096;
 
 /// Sends SETUSER and DELUSER to the meta group, and leaves any other subcommand to the connection.
-pub(crate) fn classify(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
+pub(crate) fn classify(spec: &'static CommandSpec, args: Args<'_>) -> Dispatch {
     let request = match spec.short_name() {
         "setuser" => Request::set(args.get(2), args.iter().skip(3)),
         "deluser" => Request::delete(args.iter().skip(2)),
         _ => return Dispatch::Connection(spec),
     };
     match request {
-        _ if host.map().is_none_or(|map| map.feature_level < level::USERS) => {
-            Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned())
-        }
         Ok(request) => Dispatch::MetaRequest(spec, MetaChange::UserRequest(request)),
         Err(error) => Dispatch::Error(Some(spec), error),
     }

@@ -4,7 +4,6 @@
 
 use crate::clients::Clients;
 use crate::connection::integer;
-use crate::dispatch::LEVEL_TOO_LOW;
 use crate::dispatch::distributed::is_distributed;
 use crate::session::Next;
 use crate::session::hub_ops::HubOp;
@@ -14,7 +13,7 @@ use ringfort_resp::lock::AcquireArgs;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::acl::{Denial, Rights};
-use ringfort_wire::hub::{FREE_LOCK, LEVEL, SYNCED_LOG, WaitKind, encode_group_wait};
+use ringfort_wire::hub::{FREE_LOCK, SYNCED_LOG, WaitKind, encode_group_wait};
 use ringfort_wire::request::CommandBody;
 use std::borrow::Cow;
 
@@ -221,9 +220,7 @@ impl Session {
             ));
         };
         let keys = &rest[shape.1.clone()];
-        if host.map().is_none_or(|map| map.feature_level < LEVEL.max(spec.feature_level)) {
-            self.refuse(Some(spec), LEVEL_TOO_LOW);
-        } else if WAIT_KEYS_MAX < keys.len() || WAIT_BYTES_MAX < args.body_bytes() {
+        if WAIT_KEYS_MAX < keys.len() || WAIT_BYTES_MAX < args.body_bytes() {
             let error =
                 format!("ERR this command takes at most {WAIT_KEYS_MAX} keys and {WAIT_BYTES_MAX} bytes");
             self.refuse(Some(spec), &error);
@@ -334,7 +331,7 @@ fn sync_everywhere(host: &dyn Host, timeout: Timeout) -> Option<(Shape, Vec<Slot
 /// Parses a WAIT for more followers than a majority needs; returns `None` for any other. Sessions do not record where they have written, so it
 /// covers every partition that this port serves.
 fn followers(args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
-    let map = host.map().filter(|map| LEVEL <= map.feature_level)?;
+    let map = host.map()?;
     let replicas = i64::from(map.replicas);
     let (wanted, sure) = (u16::try_from(integer(args.get(1))?.min(replicas - 1)).ok()?, map.sure_followers());
     let timeout = Timeout::of_ms(integer(args.get(2))?).filter(|_| sure < wanted)?;

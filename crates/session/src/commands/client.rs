@@ -39,6 +39,8 @@ impl Connection {
                 text(out, &line);
                 return Ok(());
             }
+            "order" => return self.client_order(args, out),
+            "acknowledge" => return self.client_acknowledge(args, out),
             "list" => return self.list(args, out),
             "kill" => return self.kill(args, host, out),
             "pause" => return self.pause(args, out),
@@ -78,6 +80,30 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+/// Executes a subcommand that overrides a setting for one connection. Its argument is the name of one of the `values`, or
+/// DEFAULT to follow the setting again. Without an argument it returns the name of the value `in_effect`.
+pub(crate) fn override_setting<T: PartialEq>(
+    values: [(&str, T); 2],
+    in_effect: T,
+    chosen: &mut Option<T>,
+    args: Args<'_>,
+    out: &mut ReplyWriter<'_>,
+) -> Outcome {
+    if args.len() == 2 {
+        let name = values.iter().find(|(_, value)| *value == in_effect).map_or("", |(name, _)| name);
+        out.bulk(name.as_bytes());
+        return Ok(());
+    }
+    let is = |word: &str| args.len() == 3 && args.get(2).eq_ignore_ascii_case(word.as_bytes());
+    *chosen = match values.into_iter().find(|(name, _)| is(name)) {
+        Some((_, value)) => Some(value),
+        None if is("default") => None,
+        None => return Err("ERR syntax error".to_owned()),
+    };
+    out.ok();
+    Ok(())
 }
 
 pub(crate) fn on_or_off(word: &[u8]) -> Result<bool, String> {

@@ -32,16 +32,9 @@ enum ReplyForm {
     Ok,
 }
 
-fn has_level(host: &dyn Host) -> bool {
-    host.map().is_some_and(|map| map.feature_level >= level::CLUSTER_QUERIES)
-}
-
 /// The error of a RINGFORT TOP or DISCONNECT that has sent no query.
 pub(crate) fn refusal(args: Args<'_>, host: &dyn Host) -> String {
     match (host.map(), args.iter().nth(2)) {
-        (Some(_), _) if !has_level(host) => {
-            "ERR the feature level of the cluster lacks this command; run `ringfort upgrade`".to_owned()
-        }
         (Some(map), Some(user)) if super::acl::user_named(user, map).is_none() => {
             format!("ERR No such user '{:.128}'", String::from_utf8_lossy(user))
         }
@@ -97,7 +90,8 @@ impl Session {
         host: &dyn Host,
     ) -> Option<(Query, ReplyForm)> {
         let clients = self.connection.clients.all();
-        clients.cluster_queries().port_id().filter(|_| has_level(host))?;
+        // Both are missing while the process starts.
+        clients.cluster_queries().port_id().and(host.map())?;
         let args = Args::new(&self.decoder, &self.input[start..], 0);
         let now_us = self.connection.clients.now_us();
         let is_for_all = self.connection.controls_all_proxies(self.mode, spec, host);

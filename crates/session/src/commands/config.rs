@@ -6,9 +6,10 @@ use crate::protected_mode::is_protected;
 use crate::{Args, Host};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter};
+use ringfort_wire::MetaChange;
 use ringfort_wire::map::DurabilityStep;
+use ringfort_wire::request::DATABASES;
 use ringfort_wire::settings::{self, Setting};
-use ringfort_wire::{MetaChange, level};
 
 const NO_REWRITE: &str = "ERR CONFIG REWRITE is not needed: the cluster itself keeps what CONFIG SET changes, and the config file is \
                           not touched; edit its [settings] for values that `ringfort apply` is to set";
@@ -65,9 +66,7 @@ fn shown(setting: &Setting, host: &dyn Host, clients: &Clients) -> String {
     match setting.name {
         "port" => host.facts().tcp_port.to_string(),
         settings::PROTECTED_MODE => yes_or_no(is_protected(host.map())),
-        "databases" if host.my_node().is_none() => {
-            level::databases(host.map().map_or(level::FIRST, |map| map.feature_level)).to_string()
-        }
+        "databases" if host.my_node().is_none() => DATABASES.to_string(),
         "cluster-enabled" => yes_or_no(host.my_node().is_some()),
         _ => setting.value(host.map()).to_owned(),
     }
@@ -116,13 +115,6 @@ fn change_settings(
         return Ok(None);
     }
     let map = host.map().ok_or(crate::session::NO_MAP)?;
-    let ends_protection = pairs.contains_key(settings::PROTECTED_MODE) && is_protected(Some(map));
     let pairs = settings::of_level(pairs, map.feature_level)?;
-    // The feature level has no such setting. Replying OK would suggest that protected mode is now off.
-    if ends_protection && !pairs.contains_key(settings::PROTECTED_MODE) {
-        return Err(
-            "ERR until `ringfort upgrade` has run, only the config file turns protected mode off".to_owned()
-        );
-    }
     Ok((!pairs.is_empty()).then_some(MetaChange::Set(pairs)))
 }

@@ -23,13 +23,18 @@ const ENGINE: &[u8] = b"LUA";
 const FRAMING_BYTES: usize = 16 * FUNCTIONS_MAX;
 
 /// Classifies FCALL or FCALL_RO.
-pub(crate) fn classify_call(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
+pub(crate) fn classify_call(
+    mode: Mode,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    host: &dyn Host,
+) -> Dispatch {
     match host.map().and_then(|map| map.functions().find(args.get(1))) {
         None => Dispatch::Fails(spec, NOT_FOUND.to_owned()),
         Some(_) if parse_i64(args.get(2)).is_none() => {
             Dispatch::Fails(spec, "ERR Bad number of keys provided".to_owned())
         }
-        Some(_) => script::classify_run(spec, args, crate::dispatch::implied_tags(host)),
+        Some(_) => script::classify_run(mode, spec, args, crate::dispatch::implied_tags(host)),
     }
 }
 

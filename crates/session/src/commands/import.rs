@@ -5,10 +5,8 @@ use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Session, Slots};
 use ringfort_resp::{Command, CommandSpec, loading_error, parse_i64, read_only_error};
+use ringfort_wire::MetaChange;
 use ringfort_wire::following::{Change, Completed, FenceStep};
-use ringfort_wire::{MetaChange, level};
-
-const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
 
 /// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES id>`,
 /// and `<CLAIM id databases version | PROBE id number | ANSWER id number | ABANDON id | COMPLETE id databases seconds |
@@ -21,13 +19,7 @@ const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringf
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
     let Some(map) = host.map() else { return refuse(NO_MAP) };
-    if map.feature_level < level::IMPORTS {
-        return refuse(LEVEL_TOO_LOW);
-    }
-    if args.get(2).eq_ignore_ascii_case(b"place")
-        && args.len() > 3
-        && map.feature_level >= level::IMPORT_PLACES
-    {
+    if args.get(2).eq_ignore_ascii_case(b"place") && args.len() > 3 {
         let spec = Command::ImportPlace.spec();
         return Dispatch::Host(spec, slots_of(spec, args, map.implied_tags()));
     }

@@ -10,21 +10,10 @@ use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Protocol, ReplyWriter, reply};
 use ringfort_wire::hub::Topic;
 use ringfort_wire::request::DATABASES;
-use ringfort_wire::worker_stats::KeyEvents;
 use ringfort_wire::{budget, settings};
 
-/// The version of Redis that a cluster reports at the newest feature level.
+/// The version of Redis whose behaviour clients may expect. redis-py enables client-side caching only from 7.4 on.
 pub const REDIS_VERSION: &str = "7.4.0";
-
-/// The version of Redis whose behaviour clients may expect.
-pub(crate) fn redis_version(host: &dyn Host) -> &'static str {
-    // redis-py enables client-side caching only for version 7.4 or later.
-    if host.map().is_some_and(|map| map.feature_level < ringfort_wire::level::SCRIPTS) {
-        "7.2.4"
-    } else {
-        REDIS_VERSION
-    }
-}
 
 /// Smallest data size used to compute `mem_fragmentation_ratio`: about what an empty Redis uses.
 const RATIO_BYTES_MIN: u64 = 1 << 20;
@@ -152,7 +141,7 @@ impl PendingInfo {
         clients: &WorkerClients,
     ) -> Self {
         let process_info = host.facts();
-        let data_stats = data_stats(&process_info, host);
+        let data_stats = data_stats(host);
         let info = Info { host, clients, process_info, data_stats, counted: clients.all().counted() };
         let (wanted, mut text) = (wanted(asked.clone()), String::new());
         for (section, _) in SECTIONS[..KEYSPACE].iter().zip(wanted).filter(|(_, is_wanted)| *is_wanted) {
@@ -207,8 +196,8 @@ impl PendingInfo {
 }
 
 /// The stats of the data behind the host's port.
-pub(super) fn data_stats(process_info: &ProcessInfo, host: &dyn Host) -> DataStats {
-    host.figures().unwrap_or_else(|| own_data_stats(process_info, host))
+pub(super) fn data_stats(host: &dyn Host) -> DataStats {
+    host.figures().unwrap_or_else(|| unreported_stats(host))
 }
 
 /// Resident memory of the nodes divided by the logical bytes of their replicas, and the difference of the two.
@@ -227,15 +216,9 @@ pub(super) fn full_nodes(host: &dyn Host) -> Vec<&str> {
     full.map(|(node, _)| node.0.as_str()).collect()
 }
 
-/// Builds fallback data stats for a host that has none, such as a proxy in front of older nodes.
-fn own_data_stats(process_info: &ProcessInfo, host: &dyn Host) -> DataStats {
-    let Keyspace { bytes, evicted_keys, .. } = process_info.keyspace.unwrap_or_default();
-    DataStats {
-        events: KeyEvents { evicted: evicted_keys, ..KeyEvents::default() },
-        partitions: host.map().map_or(0, |map| map.partitions.get().into()),
-        used_bytes: bytes,
-        ..DataStats::default()
-    }
+/// The data stats of a proxy to which no node has reported yet.
+fn unreported_stats(host: &dyn Host) -> DataStats {
+    DataStats { partitions: host.map().map_or(0, |map| map.partitions.get().into()), ..DataStats::default() }
 }
 
 /// Parses the partitions' reply to `Command::Keyspace` or DBSIZE.
@@ -311,7 +294,7 @@ impl Info<'_> {
             "cpu" => self.cpu(out),
             "modules" => {
                 out.title("Modules");
-                for name in modules::names(self.host) {
+                for name in modules::NAMES {
                     let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
                     out.line("module", &format_args!("name={name},ver={},{rest}", modules::VERSION));
                 }
@@ -337,7 +320,7 @@ impl Info<'_> {
         let process_info = &self.process_info;
         out.title("Server");
         out.lines(&[
-            ("redis_version", &redis_version(self.host)),
+            ("redis_version", &REDIS_VERSION),
             ("redis_git_sha1", &"00000000"),
             ("redis_git_dirty", &0),
             ("redis_mode", &if is_node { "cluster" } else { "standalone" }),

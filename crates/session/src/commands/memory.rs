@@ -50,7 +50,7 @@ impl MemoryStats {
     pub(crate) fn of(host: &dyn Host, clients: &Clients) -> Self {
         let libraries = host.map().into_iter().flat_map(|map| &map.functions().libraries);
         Self {
-            data: info::data_stats(&host.facts(), host),
+            data: info::data_stats(host),
             client_bytes: clients.held() as u64,
             script_bytes: host.scripts()[1],
             function_bytes: libraries.map(Library::bytes).sum::<usize>() as u64,

@@ -17,7 +17,7 @@ use crate::session::NO_MAP;
 use crate::{Args, Host, Session, Slots};
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
-use ringfort_wire::level;
+use ringfort_wire::request::DATABASES;
 
 /// A selected partition, with the count that its number refers to.
 #[derive(Debug, Clone, Copy)]
@@ -37,14 +37,8 @@ impl Session {
 /// Parses the database and the partition. The error is the text of the error reply.
 pub(crate) fn parse(args: Args<'_>, host: &dyn Host) -> Result<(u8, Selection), String> {
     let map = host.map().ok_or(NO_MAP)?;
-    if map.feature_level < level::PARTITION_SELECT {
-        return Err(
-            "ERR the feature level of the cluster has no RINGFORT SELECT; run `ringfort upgrade`".to_owned()
-        );
-    }
     let below = |i, end: u16| integer(args.get(i)).filter(|number| (0..i64::from(end)).contains(number));
-    let database =
-        below(2, level::databases(map.feature_level).into()).ok_or("ERR DB index is out of range")?;
+    let database = below(2, DATABASES.into()).ok_or("ERR DB index is out of range")?;
     let partition = below(3, map.partitions.get()).ok_or("ERR the partition is out of range")?;
     Ok((database as u8, Selection { partition: PartitionId(partition as u16), partitions: map.partitions }))
 }

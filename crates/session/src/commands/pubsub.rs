@@ -1,13 +1,13 @@
 //! Checks the pub/sub commands, and turns them into operations for the [hub](crate::hub).
 
 use crate::connection::{Connection, Outcome};
-use crate::dispatch::{Dispatch, LEVEL_TOO_LOW, slots_of};
+use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Protocol};
 use ringfort_ring::ImpliedTags;
-use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX, Topic};
+use ringfort_wire::hub::{NAME_BYTES_MAX, Topic};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -215,9 +215,6 @@ impl Connection {
             return None;
         }
         let Some(map) = host.map() else { return refuse(NO_MAP) };
-        if map.feature_level < LEVEL {
-            return refuse(LEVEL_TOO_LOW);
-        }
         if self.is_monitor && is_publication(spec) {
             return refuse("ERR Replica can't interact with the keyspace");
         }

@@ -19,7 +19,7 @@ pub(crate) mod roaming;
 pub(crate) use job::{Job, Request};
 
 use crate::dispatch::series::Series;
-use crate::dispatch::{Dispatch, implied_tags, monitoring, slots_of};
+use crate::dispatch::{Dispatch, implied_tags, slots_of};
 use crate::multi::transaction::Step;
 use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
@@ -44,7 +44,12 @@ static WRITING: LazyLock<[CommandSpec; 3]> = LazyLock::new(|| {
 });
 
 /// Classifies a command that [runs Lua](Command::is_script). It counts as a write until its flags are known.
-pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>, tags: &ImpliedTags) -> Dispatch {
+pub(crate) fn classify_run(
+    mode: Mode,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    tags: &ImpliedTags,
+) -> Dispatch {
     let checked = match (spec.command, args.get(1).len()) {
         (Command::EvalSha | Command::EvalShaRo, len) if len != 40 => Err(NO_SCRIPT),
         (Command::Eval | Command::EvalRo, len) if BODY_BYTES_MAX < len => {
@@ -55,7 +60,7 @@ pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>, tags: &Im
     let spec = WRITING.iter().find(|writing| writing.command == spec.command).unwrap_or(spec);
     match checked.map(|_| slots_of(spec, args, tags)) {
         Err(error) => Dispatch::Fails(spec, error.to_owned()),
-        Ok(Slots::Many) => Dispatch::CrossSlot(spec),
+        Ok(Slots::Many) if mode == Mode::Node => Dispatch::CrossSlot(spec),
         Ok(slots) => Dispatch::Host(spec, slots),
     }
 }
@@ -181,8 +186,7 @@ impl Session {
             return self.add_to_series(series, spec, start, host);
         }
         let line = self.connection.monitor_line(spec, args);
-        let args = if line.is_some() { monitoring::mark(spec, args, host) } else { args };
-        let args = roaming::mark(spec, args, host);
+        let args = Args { is_monitored: line.is_some(), ..roaming::mark(spec, args, host) };
         // In an unsharded database only FLUSHALL and SWAPDB roam, so a script is trusted until it has called one.
         let is_unsharded = ringfort_ring::UNSHARDED_DATABASES.contains(&args.database);
         let script =
@@ -270,11 +274,10 @@ impl Session {
             let (_, Step::Loaded(_)) = multi.steps.last()? else { return None };
             return Some(self.start_job(Box::new(Job::of_script(spec, args)), spec, start));
         }
-        let slots = match classify_run(spec, args, &self.connection.tags) {
+        let slots = match classify_run(self.mode, spec, args, &self.connection.tags) {
             // A script without keys runs in the slot of its transaction's first key.
             Dispatch::Host(_, Slots::None) => multi.first_slot(),
-            Dispatch::Host(_, slots) => slots,
-            Dispatch::CrossSlot(_) => body_slots(Slots::Many, args, &self.connection.tags),
+            Dispatch::Host(_, slots) => body_slots(slots, args, &self.connection.tags),
             _ => return None,
         };
         let prepared = self.prepare(spec, slots, args, host);

@@ -5,7 +5,6 @@ use crate::clients::role::SentinelRole;
 use crate::connection::{Connection, Outcome, integer, text};
 use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
-use ringfort_wire::level;
 
 const NO_SYNC_REPORTS: &str = "ERR WAITAOF cannot be used when numlocal is set, except on a proxy from feature level 9 on, \
                                or under durability = \"fsync\"";
@@ -82,11 +81,8 @@ pub(crate) fn wait_aof(args: Args<'_>, host: &dyn Host, clients: &Clients) -> Re
 
 /// Whether this port can have the leaders of all partitions report a sync.
 pub(crate) fn can_wait_for_sync(host: &dyn Host, clients: &Clients) -> bool {
-    // A single server's leaders have its own version, whatever the level of its folder is.
-    let has_reports = clients.standalone.get().is_some()
-        || host.map().is_some_and(|map| map.feature_level >= level::SYNC_REPORTS);
     // A cluster port could not ask the new leader of a partition that its client has written to.
-    clients.keeps_data() && has_reports && host.my_node().is_none()
+    clients.keeps_data() && host.map().is_some() && host.my_node().is_none()
 }
 
 /// Writes the reply of WAITAOF.

@@ -8,7 +8,7 @@ use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Session};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
-use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX};
+use ringfort_wire::hub::NAME_BYTES_MAX;
 
 /// Most prefixes of one client. The overlap check is quadratic in their number.
 const PREFIXES_MAX: usize = 1024;
@@ -107,9 +107,6 @@ impl Session {
     pub(crate) fn defer_tracking(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
         let options = match host.map() {
             None => Err(NO_MAP.to_owned()),
-            Some(map) if map.feature_level < LEVEL => Err(
-                "ERR CLIENT TRACKING is not supported by the feature level of the cluster; run `ringfort upgrade`".to_owned(),
-            ),
             Some(_) => self.connection.tracking_options(Args::new(&self.decoder, &self.input[start..], 0)),
         };
         match options.and_then(|options| options.check(self.tracking()).map(|()| options)) {

@@ -8,14 +8,13 @@ use crate::commands::tracking::TrackingOptions;
 use crate::connection::Connection;
 use crate::multi::transaction::Transaction;
 use crate::session::Due;
-use crate::{Args, Host, Session, Ticket};
+use crate::{Args, Session, Ticket};
 use core::mem::{replace, take};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::hub::key_hash;
-use ringfort_wire::level;
 use std::collections::BTreeMap;
 
 /// Number of buckets into which reads in flight are grouped by key hash.
@@ -124,7 +123,6 @@ impl Connection {
         args: Args<'_>,
         multi: Option<&Transaction>,
         ticket: u64,
-        host: &dyn Host,
     ) {
         let Some(tracking) = self.cache.tracking.as_deref_mut() else { return };
         let Tracking { options, is_excepted, queued, read, read_ends, scripts_end, .. } = tracking;
@@ -153,10 +151,7 @@ impl Connection {
         {
             // The prefixes cover whatever a script reads, but an invalidation of any key may overtake its reply.
             read_ends.fill(ticket + 1);
-        } else if is_wanted
-            && spec.command.is_script()
-            && host.map().is_some_and(|map| map.feature_level >= level::SCRIPT_READS)
-        {
+        } else if is_wanted && spec.command.is_script() {
             *scripts_end = ticket + 1;
         }
         // A transaction's keys are read at EXEC, so they are tracked under its ticket.

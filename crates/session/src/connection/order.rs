@@ -7,14 +7,14 @@
 //! reads in order and after its earlier writes. A write could pass an earlier read, so a write that follows a read
 //! waits for it and starts a new run.
 
+use crate::commands::client::override_setting;
 use crate::commands::pubsub;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
 use crate::dispatch::series::Series;
-use crate::{Args, Host, Session, Slots};
+use crate::{Args, Session, Slots};
 use ringfort_resp::{Command, ReplyWriter, Scope};
 use ringfort_ring::{Slot, slot_of, unsharded_slot};
-use ringfort_wire::level;
 
 /// A value of `pipeline-order`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,35 +104,10 @@ impl Connection {
         self.order.run.is_some() || self.pipeline_order() == PipelineOrder::Connection
     }
 
-    /// Executes `CLIENT ORDER [KEY | CONNECTION | DEFAULT]`. Without an argument it returns the order in effect.
-    pub(crate) fn client_order(
-        &mut self,
-        args: Args<'_>,
-        host: &dyn Host,
-        out: &mut ReplyWriter<'_>,
-    ) -> Outcome {
-        if args.len() == 2 {
-            out.bulk(if self.pipeline_order() == PipelineOrder::Key { b"key" } else { b"connection" });
-            return Ok(());
-        }
-        let is = |word: &str| args.len() == 3 && args.get(2).eq_ignore_ascii_case(word.as_bytes());
-        self.order.chosen = if is("key") {
-            Some(PipelineOrder::Key)
-        } else if is("default") {
-            None
-        } else if !is("connection") {
-            return Err("ERR syntax error".to_owned());
-        } else if host.map().is_some_and(|map| map.feature_level < level::CONNECTION_ORDER) {
-            // Below this level, the messages of different channels go through different partitions.
-            return Err(
-                "ERR the feature level of the cluster has only the order `key`; run `ringfort upgrade`"
-                    .to_owned(),
-            );
-        } else {
-            Some(PipelineOrder::Connection)
-        };
-        out.ok();
-        Ok(())
+    /// Executes `CLIENT ORDER [KEY | CONNECTION | DEFAULT]`.
+    pub(crate) fn client_order(&mut self, args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
+        let values = [("key", PipelineOrder::Key), ("connection", PipelineOrder::Connection)];
+        override_setting(values, self.pipeline_order(), &mut self.order.chosen, args, out)
     }
 }
 

@@ -12,17 +12,10 @@ use crate::session::Pending;
 use crate::{Args, Host, Session};
 use ringfort_resp::reply::{self, Item};
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_wire::level;
 use ringfort_wire::monitored::{self, List};
 
 /// What MONITOR shows in place of a client's address for the commands of a script.
 const SCRIPT_ADDRESS: &str = "lua";
-
-/// Marks a script for which a line is held, so that its reply lists its commands.
-pub(crate) fn mark<'a>(spec: &CommandSpec, args: Args<'a>, host: &dyn Host) -> Args<'a> {
-    let has_lists = host.map().is_some_and(|map| map.feature_level >= level::MONITORED_SCRIPTS);
-    Args { is_monitored: has_lists && spec.command.is_script(), ..args }
-}
 
 impl Connection {
     /// Formats a command for MONITOR, with secrets redacted. `None` if nobody monitors, or if the command is hidden.

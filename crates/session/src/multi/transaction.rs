@@ -249,7 +249,7 @@ impl Transaction {
         let (home, first) = self.home.get_or_insert_with(|| (slot, key.to_vec()));
         if place_of(*home) != place_of(slot) {
             if !self.can_be_distributed {
-                return Err(cross_slot::of_keys("a transaction", first, key));
+                return Err(cross_slot::of_keys(first, key));
             }
             self.is_distributed = true;
         }

@@ -1,9 +1,9 @@
 //! Decodes a session's input, and hands each command to the part of the system that answers it.
 
-use super::{Due, Host, Mode, Next, Pending, Session};
+use super::{Due, Host, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
-use crate::commands::{auth, info, modules, pubsub, tracking};
-use crate::dispatch::{CROSSSLOT, Dispatch, classify, cross_slot};
+use crate::commands::{auth, info, pubsub, tracking};
+use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::divided::fits_a_request;
 use crate::events::{Episode, Event, journal};
 use crate::standalone::ServerCommand;
@@ -11,7 +11,7 @@ use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};
 use ringfort_wire::settings::is_read_by_replicas;
-use ringfort_wire::{FlushTime, MetaChange, level};
+use ringfort_wire::{FlushTime, MetaChange};
 
 impl Session {
     /// Returns the next command for the host, after answering any earlier ones that the session handles itself.
@@ -50,8 +50,7 @@ impl Session {
                     _ => Pending::Memory(protocol, Box::new(MemoryStats::of(host, clients.all()))),
                 };
                 self.pending.insert(ticket, pending);
-                let has_databases = host.map().is_some_and(|map| level::TRANSACTIONS <= map.feature_level);
-                spec = if has_databases { Command::Keyspace.spec() } else { Command::DbSize.spec() };
+                spec = Command::Keyspace.spec();
                 args.ranges = &args.ranges[..1];
             }
             Command::Watch => {
@@ -178,8 +177,7 @@ impl Session {
         let can_use_fast_path =
             !self.is_put_back && self.divided.is_none() && self.connection.can_use_fast_path();
         let fast = can_use_fast_path.then(|| self.connection.classify_fast(args)).flatten();
-        let Some((spec, slot)) = fast.filter(|(spec, _)| !modules::is_unavailable(spec.command, args, host))
-        else {
+        let Some((spec, slot)) = fast else {
             return self.dispatch_classified(start, host);
         };
         self.connection.asked(spec);
@@ -211,7 +209,6 @@ impl Session {
         let database = self.database();
         let args = Args::new(&self.decoder, &self.input[start..], database);
         let dispatch = refusal.unwrap_or_else(|| classify(self.mode, args, &mut self.connection, host));
-        let dispatch = self.allow_slots(dispatch, host);
         if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
             self.start = start;
             self.is_paused = true;
@@ -257,7 +254,7 @@ impl Session {
                 }
                 self.connection.asked(spec);
                 if FlushTime::is_carried_by(spec.command as u16) {
-                    self.time_flush(spec, start, host);
+                    self.time_flush(spec, start);
                 }
                 // Monitors see queued commands at EXEC, just before the EXEC itself.
                 if self.connection.clients.all().is_monitored() && queued.is_none() {
@@ -275,7 +272,7 @@ impl Session {
                     self.replies.last_ticket().0.wrapping_add(1),
                 );
                 let args = Args::new(&self.decoder, &self.input[start..], database);
-                self.connection.record_reads(spec, args, self.multi.as_deref(), ticket, host);
+                self.connection.record_reads(spec, args, self.multi.as_deref(), ticket);
             }
         }
         if let Some(spec) = queued {
@@ -316,11 +313,7 @@ impl Session {
                 self.awaited = Some(ticket);
             }
             Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
-            Dispatch::CrossSlot(spec) if self.mode == Mode::Node => self.reject(Some(spec), CROSSSLOT),
-            Dispatch::CrossSlot(spec) => {
-                let error = cross_slot::of_command(spec, args, &self.connection.tags);
-                self.reject(Some(spec), &error);
-            }
+            Dispatch::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
             // Unlike `reject`, `refuse` does not abort an open transaction.
             Dispatch::Fails(spec, error) => self.refuse(Some(spec), &error),
             Dispatch::Error(spec, error) => self.reject(spec, &error),

@@ -52,7 +52,7 @@ impl Connection {
             && self.record.admission.is_current()
             && self.silence == Silence::No
             && !self.is_monitor
-            && !self.is_database_unchecked
+            && !self.is_database_unjudged
             && !self.checks_order()
             && !self.is_tracking()
             && !self.is_in_subscriber_mode()

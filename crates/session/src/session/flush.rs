@@ -1,10 +1,10 @@
 //! Gives a flush the [time](FlushTime) by which `ringfort backup --until` finds it in the logs.
 
 use crate::dispatch::slots_of;
-use crate::{Args, Host, Mode, Session, Slots};
+use crate::{Args, Mode, Session, Slots};
 use ringfort_resp::CommandSpec;
 use ringfort_wire::request::{put_rights, rights_at_end};
-use ringfort_wire::{FlushReach, FlushTime, level};
+use ringfort_wire::{FlushReach, FlushTime};
 
 /// A longer flush has invalid arguments, and is not copied.
 const FLUSH_BYTES_MAX: usize = 1024;
@@ -31,12 +31,10 @@ impl TimedFlush {
 impl Session {
     /// Records the present time for the flush just decoded, which starts at `start`.
     #[cold]
-    pub(super) fn time_flush(&mut self, spec: &CommandSpec, start: usize, host: &dyn Host) {
+    pub(super) fn time_flush(&mut self, spec: &CommandSpec, start: usize) {
         let args = Args::new(&self.decoder, &self.input[start..self.start], self.database());
         let mut bytes = Vec::new();
-        if args.buf.len() <= FLUSH_BYTES_MAX
-            && host.map().is_some_and(|map| map.feature_level >= level::FLUSH_TIMES)
-        {
+        if args.buf.len() <= FLUSH_BYTES_MAX {
             let reach = match slots_of(spec, args, &self.connection.tags) {
                 Slots::One(_) => FlushReach::One,
                 _ if self.mode == Mode::Node => FlushReach::Port,

@@ -62,14 +62,10 @@ fn published(number: u64) -> HubEvent<'static> {
 
 impl Bench {
     fn new() -> Self {
-        Self::at_level(FEATURE_LEVEL)
-    }
-
-    fn at_level(feature_level: u16) -> Self {
         let clients = Clients::new(1);
         let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
-        proxy.update_map(ClusterMap { feature_level, ..testing::map(3, 16) });
-        (0..3).for_each(|node| assert!(proxy.link_up(link(node), 1, FEATURE_LEVEL, 0)));
+        proxy.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) });
+        (0..3).for_each(|node| assert!(proxy.link_up(link(node), 1, 0)));
         let mut bench =
             Self { proxy, clients, now_us: 0, unread: Default::default(), subscriber: ClientId(0) };
         bench.subscriber = bench.open("SUBSCRIBE c");

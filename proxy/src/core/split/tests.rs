@@ -34,7 +34,7 @@ impl Bench {
         let (clients, map) =
             (Clients::new(1), ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) });
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
-        assert!(proxy.update_map(map.clone()) && proxy.link_up(LINK, 1, FEATURE_LEVEL, 0));
+        assert!(proxy.update_map(map.clone()) && proxy.link_up(LINK, 1, 0));
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());
         Self { proxy, client, map, now_us: 0, ids: BTreeMap::new() }
     }
@@ -147,7 +147,7 @@ fn a_worker_is_quiet_once_all_is_answered_and_resumes_with_the_children() {
     assert_eq!([bench.announce(), bench.send("GET @3")], ["", ""]);
     assert_eq!(bench.done("Incr 0/1", ":1"), "Quiet 1, :1");
     bench.proxy.link_down(LINK, 0);
-    bench.proxy.link_up(LINK, 1, FEATURE_LEVEL, 0);
+    bench.proxy.link_up(LINK, 1, 0);
     assert_eq!(bench.turn(), "Quiet 1");
     assert_eq!(bench.split(), "Get 1/3");
 }

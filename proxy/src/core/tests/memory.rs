@@ -18,15 +18,17 @@ struct Bench {
     clients: Arc<Clients>,
     now_us: u64,
     version: u64,
+    /// Whether the nodes decline every bundle, so that its parts go through the lanes.
+    declines_bundles: bool,
 }
 
 impl Bench {
-    fn new(level: u16) -> Self {
+    fn new() -> Self {
         let clients = Clients::with_held_max(1, HELD_MAX);
         let mut proxy = Proxy::new(1, u64::MAX / 2, clients.worker(0));
         proxy.update_map(testing::map(3, 16));
-        (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, level, 0)));
-        Self { proxy, clients, now_us: 0, version: 0 }
+        (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
+        Self { proxy, clients, now_us: 0, version: 0, declines_bundles: false }
     }
 
     fn open(&mut self, commands: &str) -> ClientId {
@@ -92,7 +94,9 @@ impl Bench {
                 }
                 FrameKind::ReadMany => {
                     let (request, mut answers) = (ReadMany::decode(&body).unwrap(), Vec::new());
-                    for (_, part) in many::parts(request.parts) {
+                    for (_, part) in
+                        many::parts(request.parts).take(if self.declines_bundles { 0 } else { usize::MAX })
+                    {
                         many::put_answer(
                             &mut answers,
                             Some(Answered { applied_index: 1, reply: &self.execute_mget(part) }),
@@ -117,8 +121,8 @@ impl Bench {
 
 #[test]
 fn split_reads_beyond_the_memory_of_all_clients_are_answered_in_order() {
-    for level in [ringfort_wire::level::FIRST, many::LEVEL] {
-        let mut bench = Bench::new(level);
+    for declines_bundles in [true, false] {
+        let mut bench = Bench { declines_bundles, ..Bench::new() };
         let mut clients: Vec<_> = (0..30).map(|_| (bench.open(&MGET.repeat(8)), Vec::new())).collect();
         for round in 0..600 {
             bench.serve(round % 3);
@@ -137,7 +141,7 @@ fn split_reads_beyond_the_memory_of_all_clients_are_answered_in_order() {
 
 #[test]
 fn the_parts_of_replies_count_until_their_client_leaves() {
-    let mut bench = Bench::new(many::LEVEL);
+    let mut bench = Bench::new();
     let client = bench.open(&MGET.repeat(30));
     (0..2).for_each(|node| bench.serve(node));
     assert!(bench.clients.held() > 30 * VALUE_BYTES);
@@ -151,7 +155,7 @@ fn the_parts_of_replies_count_until_their_client_leaves() {
 fn no_later_command_overtakes_a_deferred_read() {
     let large = [b'+'; VALUE_BYTES];
     for first_reply in [Status::Done(&large), Status::Refused(TOO_MANY_LARGE)] {
-        let mut bench = Bench::new(many::LEVEL);
+        let mut bench = Bench::new();
         let client = bench.open("GET a\r\nGET a\r\nSET a newest\r\n");
         // Together with these, the client's share is smaller than the reply.
         (0..10).for_each(|_| _ = bench.open(""));
@@ -172,7 +176,7 @@ fn no_later_command_overtakes_a_deferred_read() {
 
 #[test]
 fn a_large_reply_waits_at_its_leader_while_memory_is_full() {
-    let mut bench = Bench::new(many::LEVEL);
+    let mut bench = Bench::new();
     bench.open("GETDEL a\r\n");
     let open = bench.requests()[0];
     bench.answer(open, Status::Opened(1));
@@ -187,7 +191,7 @@ fn a_large_reply_waits_at_its_leader_while_memory_is_full() {
 
 #[test]
 fn commands_in_a_full_lane_count_although_their_clients_are_gone() {
-    let mut bench = Bench::new(many::LEVEL);
+    let mut bench = Bench::new();
     bench.proxy.set_limits(Limits { lane_bytes: 1, ..Limits::default() });
     bench.proxy.update_map(ClusterMap { epoch: 99, ..testing::map(3, 16) });
     let client = bench.open(&format!("SET a {}\r\n", "v".repeat(VALUE_BYTES)));
@@ -199,7 +203,7 @@ fn commands_in_a_full_lane_count_although_their_clients_are_gone() {
 
 #[test]
 fn the_large_reads_of_a_client_that_has_left_go_one_at_a_time_and_its_write_follows() {
-    let mut bench = Bench::new(many::LEVEL);
+    let mut bench = Bench::new();
     let client = bench.open("GET a\r\nGET a\r\nSET a newest\r\n");
     let [(link, first), second] = bench.requests()[..] else { panic!("the write waits") };
     bench.proxy.client_close(client);
@@ -219,7 +223,7 @@ fn the_large_reads_of_a_client_that_has_left_go_one_at_a_time_and_its_write_foll
 
 #[test]
 fn a_large_reply_that_has_overtaken_the_refusal_of_an_earlier_read_is_discarded() {
-    let mut bench = Bench::new(many::LEVEL);
+    let mut bench = Bench::new();
     let client = bench.open("GET a\r\nGET a\r\n");
     let [first, (link, id)] = bench.requests()[..] else { panic!("both are sent") };
     let part = |bytes| ReplyPart { id, whole_len: 6, bytes };

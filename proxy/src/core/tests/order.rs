@@ -98,9 +98,6 @@ fn commands_that_wait_in_the_session_are_executed_after_the_client_has_left() {
     ];
     for (row, (pipeline, expected)) in table.into_iter().enumerate() {
         let mut quiet = Quiet::new(1);
-        let map = quiet.0.proxy.map().unwrap().clone();
-        let feature_level = ringfort_wire::level::BOUNDS;
-        assert!(quiet.0.proxy.update_map(ClusterMap { epoch: map.epoch + 1, feature_level, ..map }));
         quiet.0.connect();
         send_and_close(&mut quiet, &pipeline);
         quiet.0.run_until(quiet.0.now_us + 300_000);

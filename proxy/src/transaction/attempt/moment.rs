@@ -14,7 +14,7 @@ const EXPIRED_ATTEMPTS_MAX: u8 = 4;
 /// What an attempt knows of time, in milliseconds since 1970.
 #[derive(Debug, Default)]
 pub(super) struct AttemptMoment {
-    /// `None` until a grant has told its time, which none does below feature level 8.
+    /// `None` until a grant has told its time.
     at_ms: Option<u64>,
     /// The earliest expiry that a `Try` has found alive.
     first_expiry_ms: Option<u64>,

@@ -6,7 +6,7 @@ use super::context::{Call, Context, Effect, HoldId, too_many_writes};
 use super::{Stop, all_keys, databases, guests, moves, sort};
 use crate::gather::{Gather, Join};
 use crate::route;
-use crate::transaction::plan::{is_about_all_keys, key_slots, needs_all_databases};
+use crate::transaction::plan::{is_about_all_keys, key_slots, needs_all_databases, sorts_over_slots};
 use core::ops::Range;
 use ringfort_resp::{Command, ReplyWriter, Scope, reply};
 use ringfort_ring::PartitionId;
@@ -24,9 +24,8 @@ pub(super) fn only_hold(context: &Context, command: &ClientCommand<'_>) -> Optio
     }
     let mut holds = key_slots(command).map(|slot| context.hold_of(slot));
     let first = holds.next()?;
-    let is_plain = |hold: &HoldId| {
-        !sort::is_over_slots(context, command) && !context.writes.must_copy(hold.partition, command)
-    };
+    let is_plain =
+        |hold: &HoldId| !sorts_over_slots(command) && !context.writes.must_copy(hold.partition, command);
     first.filter(|_| !command.spec.command.is_script() && holds.all(|hold| hold == first)).filter(is_plain)
 }
 
@@ -39,7 +38,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
         return all_keys::execute(context, command).await;
     }
     let holds = context.hold(&key_slots(command).collect::<Vec<_>>()).await?;
-    if sort::is_over_slots(context, command) {
+    if sorts_over_slots(command) {
         return sort::execute(context, command, &holds).await;
     }
     if holds.iter().all(|hold| *hold == holds[0]) {

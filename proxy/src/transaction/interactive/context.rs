@@ -5,10 +5,10 @@
 //! - A slot is in at most one hold, and so has one time and one draft throughout the execution.
 //! - All keys of a tried command lie in one hold.
 
-use super::exhausted::{DURATION_DIVISOR, time_limit_us, took_too_long};
 use super::writes::KeptWrites;
 use super::{Exchange, Granted, Request, Shared, Start, Stop, Strategy};
 use crate::transaction::attempt::{COPY_SLICE_BYTES, REPLIES_BYTES_MAX, exceeds_one_answer};
+use crate::transaction::deadlines::{time_limit_ms, took_too_long};
 use crate::transaction::plan::{Needs, resolve_writes};
 use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
@@ -25,7 +25,7 @@ use ringfort_wire::frame::put_bytes;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{ClusterMap, level, settings};
+use ringfort_wire::{ClusterMap, settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -113,9 +113,7 @@ pub(super) struct Context {
     pub(super) started_us: u64,
     /// What TIME answers in the running script, in µs since 1970.
     pub(super) script_time_us: u64,
-    time_limit_us: u64,
-    /// Whether the execution has only a part of the usual time, because its script is [remembered](super::exhausted).
-    pub(super) is_reduced: bool,
+    time_limit_ms: u64,
     exchange: Arc<Mutex<Exchange>>,
     holds: BTreeMap<PartitionId, Vec<Hold>>,
     /// `None` if the attempt holds nothing.
@@ -153,8 +151,7 @@ impl Context {
             reply_bytes: 0,
             monitored_bytes_max: LIST_BYTES_MAX,
             started_us: shared.clients.now_us(),
-            time_limit_us: time_limit_us(&map, shared.deadline_us),
-            is_reduced: false,
+            time_limit_ms: time_limit_ms(&map),
             script_time_us: 0,
             exchange,
             home: holds.first().map(|hold| hold.partition),
@@ -208,17 +205,10 @@ impl Context {
 
     /// Checks that the execution may go on with another command. Other clients are waiting for its slots.
     pub(super) fn check_duration(&self) -> Result<(), Stop> {
-        let (duration_max_us, why) = match self.is_reduced {
-            true => (
-                self.time_limit_us / DURATION_DIVISOR,
-                " for a minute after this script has held every slot in vain",
-            ),
-            false => (self.time_limit_us, ""),
-        };
-        if self.shared.clients.now_us() < self.started_us + duration_max_us {
+        if self.shared.clients.now_us().saturating_sub(self.started_us) / 1000 < self.time_limit_ms {
             return Ok(());
         }
-        Err(Stop::Refused(took_too_long(duration_max_us, why)))
+        Err(Stop::Refused(took_too_long(self.time_limit_ms, "")))
     }
 
     /// The slot of a key in a sharded database.
@@ -283,12 +273,13 @@ impl Context {
     /// Starts the transaction again unless each partition has all its slots in one hold, whose draft then has all writes to
     /// that partition.
     pub(super) fn require_all_slots(&self) -> Result<(), Stop> {
-        if self.holds_all_slots() { Ok(()) } else { Err(Stop::NeedsSlots((0..SLOTS).map(Slot).collect())) }
-    }
-
-    pub(super) fn holds_all_slots(&self) -> bool {
         let first_holds = self.holds.values().flat_map(|holds| holds.first());
-        first_holds.map(|hold| hold.slots.len()).sum::<usize>() == usize::from(SLOTS)
+        let held_slots: usize = first_holds.map(|hold| hold.slots.len()).sum();
+        if held_slots == usize::from(SLOTS) {
+            Ok(())
+        } else {
+            Err(Stop::NeedsSlots((0..SLOTS).map(Slot).collect()))
+        }
     }
 
     /// Compares watched keys, each given in its encoding and with its hold.
@@ -328,9 +319,7 @@ impl Context {
 
     /// Like [`Self::write_all`], for writes that add to one hold what they remove from another.
     pub(super) async fn move_all(&mut self, calls: Vec<Call>) -> Result<(), Stop> {
-        if let [(one, _), (other, _)] = calls[..]
-            && self.map.feature_level >= level::MOVES_WHEN_FULL
-        {
+        if let [(one, _), (other, _)] = calls[..] {
             self.moves_within_nodes =
                 Some(super::moves::share_nodes(&self.map, [one.partition, other.partition]));
         }
@@ -379,7 +368,7 @@ impl Context {
                             )?;
                         } else if let (removals @ [_, ..], _) = split_removals(writes) {
                             // The replies rest on these removals. The draft needs none: a later `Try` makes them again.
-                            self.add_writes(id.partition, removals)?;
+                            self.writes.add(id.partition, removals)?;
                         }
                         batches.extend(batch.rest.map(|rest| (id, *rest)));
                     }
@@ -428,18 +417,14 @@ impl Context {
     /// Adds the encoded writes with which the last `Try` has changed the draft of a hold.
     fn keep(&mut self, id: HoldId, writes: &[u8]) -> Result<(), Stop> {
         self.holds.entry(id.partition).and_modify(|holds| holds[id.index].draft = self.last_try);
-        self.add_writes(id.partition, writes)
+        self.writes.add(id.partition, writes)
     }
 
     /// Adds a command that needs no `Try` to the writes of the home, if there is one.
     pub(super) fn write_in_home(&mut self, command: &[u8]) -> Result<(), Stop> {
         let mut write = Vec::new();
         Write::new(0, None, WriteSource::Command(command)).encode(&mut write);
-        self.home.map_or(Ok(()), |home| self.add_writes(home, &write))
-    }
-
-    fn add_writes(&mut self, partition: PartitionId, writes: &[u8]) -> Result<(), Stop> {
-        self.writes.add(partition, writes)
+        self.home.map_or(Ok(()), |home| self.writes.add(home, &write))
     }
 
     pub(super) fn take_writes(&mut self) -> Result<BTreeMap<PartitionId, Vec<u8>>, Stop> {

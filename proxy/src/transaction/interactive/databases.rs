@@ -10,9 +10,9 @@ use crate::route;
 use crate::transaction::error_reply;
 use crate::transaction::plan::{Needs, needs_all_databases};
 use ringfort_resp::Command;
-use ringfort_session::{ClientCommand, Slots, script_client};
+use ringfort_session::{ClientCommand, Slots};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{FlushReach, FlushTime, level};
+use ringfort_wire::{FlushReach, FlushTime};
 
 /// Most bytes of a flush or a swap. Each partition gets a copy, and valid arguments are far shorter.
 const COMMAND_BYTES_MAX: usize = 1024;
@@ -32,15 +32,6 @@ pub(super) fn only_hold(context: &Context, command: &ClientCommand<'_>) -> Optio
 
 /// Executes a flush, a swap, or any command of an unsharded database.
 pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
-    if context.map.feature_level < level::FLUSHES_IN_TRANSACTIONS {
-        // A script of an unsharded database gets here only if its partition knows the level, so this proxy's map is old.
-        return match ringfort_ring::unsharded_slot(command.database()) {
-            Some(_) => {
-                Err(Stop::refused("TRYAGAIN The feature level is rising: the transaction was not executed"))
-            }
-            None => Ok(error_reply(script_client::NOT_ALLOWED)),
-        };
-    }
     if needs_all_databases(command) && !context.needs.all_databases {
         return Err(Stop::Needs(Needs { all_databases: true, ..context.needs }));
     }
@@ -48,10 +39,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
     let mut whole = route::encode_whole(command, Vec::new());
     let hold = hold_of_database(context, command);
     // Only a script's flush has no time yet.
-    if is_flush_or_swap(command.spec.command)
-        && command.args.rights().is_none()
-        && context.map.feature_level >= level::FLUSH_TIMES
-    {
+    if is_flush_or_swap(command.spec.command) && command.args.rights().is_none() {
         let reach = if hold.is_some() { FlushReach::One } else { FlushReach::All };
         let time = FlushTime { sent_ms: context.script_time_us / 1000, reach };
         CommandBody::append_rights(&mut whole, 0, &time.encode());

@@ -6,10 +6,8 @@
 use super::commands::bulk;
 use super::context::{Context, Effect, HoldId};
 use super::{Request, Stop, guests};
-use crate::transaction::plan::sorts_over_slots;
 use ringfort_resp::{Command, ReplyWriter, SortOption, SortPattern, reply, sort_options};
 use ringfort_session::{ClientCommand, OwnedCommand};
-use ringfort_wire::level;
 use std::collections::BTreeSet;
 
 /// Most bytes of the strings of BY, and of the result, as for the reply of one partition.
@@ -36,10 +34,6 @@ struct Lookups<'a> {
     elements: &'a [u8],
     /// The next pattern for the first of them.
     next: usize,
-}
-
-pub(super) fn is_over_slots(context: &Context, command: &ClientCommand<'_>) -> bool {
-    sorts_over_slots(command) && context.map.feature_level >= level::SORT_PATTERNS
 }
 
 /// Executes a SORT. `holds` are those of its key and of its destination, if it has one.

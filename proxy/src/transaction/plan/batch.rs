@@ -24,7 +24,7 @@ pub(super) enum Source {
 
 impl Plan {
     /// Divides an EXEC among its partitions, as far as it is a batch. Returns whether it has scripts.
-    pub(super) fn divide(&mut self, exec: &ClientCommand<'_>, mut may_hold_keys: bool) -> bool {
+    pub(super) fn divide(&mut self, exec: &ClientCommand<'_>) -> bool {
         let (mut parts, partitions) = (Parts::default(), self.partition_count);
         let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
         while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
@@ -34,6 +34,7 @@ impl Plan {
             watched_key.encode(&mut part.watched_keys);
         }
         let (mut queued, mut has_scripts, mut needs_all) = (QueuedCommands::of(exec), false, false);
+        let mut may_hold_keys = true;
         while let Some((command, encoded)) = queued.take() {
             let has_keys = parts.add_keys(&command, partitions);
             may_hold_keys &= has_keys && !needs_whole_slots(command.spec.command);

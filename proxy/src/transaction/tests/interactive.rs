@@ -250,25 +250,6 @@ fn a_long_script_pauses_and_is_ended_without_a_write() {
 }
 
 #[test]
-fn a_script_that_has_held_every_slot_in_vain_gets_less_time_for_a_minute() {
-    let (mut bench, all) = (Bench::new(), Vec::from_iter(0..PARTITIONS));
-    let map = bench.host.map().unwrap().clone();
-    assert!(bench.host.update_map(ClusterMap { feature_level: 7, epoch: map.epoch + 1, ..map }));
-    let mut ending = |start_us: u64, duration_us: u64| {
-        bench.clients.set_now(start_us);
-        bench.begin_command("eval", Some("redis.call('dbsize') while true do end"), "1 @3a");
-        bench.answer(Command::Hold, 3, GRANTED);
-        bench.answer_all(Command::Hold, &all, GRANTED);
-        all.iter().for_each(|partition| drop(bench.tried(*partition, "*1 :0", &[])));
-        bench.clients.set_now(start_us + duration_us);
-        bench.resume_paused()
-    };
-    assert!(ending(0, DEADLINE_US).ends_with("the limit is 5000 ms."));
-    assert!(ending(DEADLINE_US, DEADLINE_US / 64).contains("the limit is 78 ms for a minute"));
-    assert_eq!(ending(DEADLINE_US + 60_000_000, DEADLINE_US / 64), "");
-}
-
-#[test]
 fn the_work_of_tries_counts_towards_the_budget() {
     let (mut bench, _) = Bench::running("redis.pcall('incr', KEYS[1]) return 1", "");
     let tried = StepAnswer::Tried { reply: b"*1\r\n:1\r\n", writes: Writes::new(&[]), work: 1 << 40 };

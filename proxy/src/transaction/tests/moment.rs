@@ -42,7 +42,7 @@ fn a_batch_is_tried_at_its_latest_grant() {
     bench.grant_at(2, 900);
     assert_eq!(bench.grant_at(1, 100), "Try 1, Try 2");
     assert_eq!([1, 2].map(|partition| bench.moment_in(partition)), [Some(900); 2]);
-    assert_eq!(Bench::trying(PAIR, &[1, 2]).moment_in(1), None, "older nodes could not read a moment");
+    assert_eq!(Bench::trying(PAIR, &[1, 2]).moment_in(1), None, "no grant has told its time");
 }
 
 #[test]

@@ -87,15 +87,6 @@ fn scripts_sort_interactive_commands_and_many_keys_hold_whole_slots() {
 }
 
 #[test]
-fn a_cluster_of_level_7_is_asked_for_whole_slots() {
-    let mut bench = Bench::new();
-    bench.host = Upstream::new(1, DEADLINE_US);
-    bench.host.update_map(ClusterMap { feature_level: 7, ..testing::map(3, PARTITIONS) });
-    bench.begin(PAIR);
-    assert!(matches!(bench.step(Command::Hold, 1), Step::Hold { .. }));
-}
-
-#[test]
 fn commands_are_split_and_joined_in_both_protocols() {
     for (protocol, nil) in [(2, "$-1"), (3, "_")] {
         let commands = "MSET @2a 1 @1a 2 @2b 3;SELECT 3;MGET @2a @1a @2b;LPOP @1a;DEL @1a @2a";

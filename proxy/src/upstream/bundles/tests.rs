@@ -32,11 +32,11 @@ fn text(body: &[u8]) -> String {
 }
 
 impl Rig {
-    fn new(level: u16) -> Self {
+    fn new() -> Self {
         let clients = Clients::new(1);
         let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
-        assert!(proxy.update_map(ringfort_wire::ClusterMap { feature_level: level, ..testing::map(1, 16) }));
-        assert!(proxy.link_up(LINK, 1, level, 0));
+        assert!(proxy.update_map(testing::map(1, 16)));
+        assert!(proxy.link_up(LINK, 1, 0));
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());
         Self { proxy, client, now_us: 0, ids: Vec::new() }
     }
@@ -84,9 +84,8 @@ impl Rig {
 }
 
 #[test]
-fn the_keys_of_one_worker_are_one_request_if_it_knows_the_frame() {
-    assert_eq!(Rig::new(many::LEVEL - 1).turn("MGET a b\n"), ["mget b", "mget a"]);
-    let mut rig = Rig::new(many::LEVEL);
+fn the_keys_of_one_worker_are_one_request() {
+    let mut rig = Rig::new();
     assert_eq!(rig.turn("MGET a b {a}2 c\n"), ["[mget b, mget c, mget a {a}2]"]);
     rig.answer(0, &["*1\r\n+b\r\n", "", "*2\r\n+a\r\n$-1\r\n"]);
     assert_eq!(rig.turn(""), ["mget c"]);
@@ -99,7 +98,7 @@ fn the_keys_of_one_worker_are_one_request_if_it_knows_the_frame() {
 
 #[test]
 fn a_part_stays_behind_the_write_that_it_must_see() {
-    let mut rig = Rig::new(many::LEVEL);
+    let mut rig = Rig::new();
     assert_eq!(rig.turn("SET a 1\nMGET a b c\n"), ["[mget b, mget c]", "open"]);
     rig.reply(1, Status::Opened(7));
     assert_eq!(rig.turn(""), ["set a 1", "mget a"]);
@@ -107,7 +106,7 @@ fn a_part_stays_behind_the_write_that_it_must_see() {
 
 #[test]
 fn no_read_overtakes_a_part_that_is_asked_again() {
-    let mut rig = Rig::new(many::LEVEL);
+    let mut rig = Rig::new();
     let requests = rig.turn("EXISTS a b\nTOUCH a b\nSTRLEN a\n");
     assert_eq!(requests, ["[exists b, exists a]", "[touch b, touch a]", "strlen a"]);
     rig.answer(0, &[":0\r\n", ""]);
@@ -122,7 +121,7 @@ fn no_read_overtakes_a_part_that_is_asked_again() {
 
 #[test]
 fn no_part_overtakes_a_read_of_its_client_in_the_lane() {
-    let mut rig = Rig::new(many::LEVEL);
+    let mut rig = Rig::new();
     assert_eq!(rig.turn("GET a\nEXISTS a b\n"), ["get a", "[exists b]", "exists a"]);
 }
 
@@ -134,11 +133,11 @@ fn the_lanes_take_over_whatever_goes_wrong_and_keep_the_deadline() {
         |rig| rig.now_us = SILENCE_US,
         |rig| {
             rig.proxy.link_down(LINK, 0);
-            rig.proxy.link_up(LINK, 1, many::LEVEL, 0);
+            rig.proxy.link_up(LINK, 1, 0);
         },
     ];
     for fault in faults {
-        let mut rig = Rig::new(many::LEVEL);
+        let mut rig = Rig::new();
         assert_eq!(rig.turn("EXISTS a b\n").len(), 1);
         fault(&mut rig);
         assert_eq!(rig.turn(""), ["exists b", "exists a"]);
@@ -152,7 +151,7 @@ fn the_lanes_take_over_whatever_goes_wrong_and_keep_the_deadline() {
 
 #[test]
 fn bundles_leave_most_credit_to_the_lanes() {
-    let mut rig = Rig::new(many::LEVEL);
+    let mut rig = Rig::new();
     rig.proxy.set_limits(Limits { credit_requests: 4, ..Limits::default() });
     assert_eq!(rig.turn("EXISTS a b\nTOUCH a b\n"), ["[exists b, exists a]", "touch b", "touch a"]);
 }

@@ -177,7 +177,7 @@ impl Shell {
         (proxy.link, proxy.input) = (Some(first), vec![Vec::new(); usize::from(workers)]);
         for to in 0..workers {
             if let Some(worker) = &proxy.worker {
-                worker.core().link_up(LinkId { worker: to, ..first }, workers, FEATURE_LEVEL, now_us);
+                worker.core().link_up(LinkId { worker: to, ..first }, workers, now_us);
             }
             self.send_local(proxy, to, ProxyInput::Requests(self.worker, Vec::new()));
         }

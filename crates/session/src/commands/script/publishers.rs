@@ -13,7 +13,6 @@ use crate::replies::ReplyQueue;
 use crate::script_cache::{ScriptUse, Traits};
 use crate::{Args, Host, Session, Slots, Ticket};
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_wire::level;
 use std::collections::VecDeque;
 
 /// The commands of a session that may publish.
@@ -50,11 +49,6 @@ impl Publishers {
             }
         }
     }
-}
-
-/// Whether the cluster stamps messages.
-fn orders_messages(host: &dyn Host) -> bool {
-    host.map().is_some_and(|map| map.feature_level >= level::MESSAGE_ORDER)
 }
 
 impl Session {
@@ -101,7 +95,7 @@ impl Session {
                 args.ranges[i].len() == "publish".len() && args.get(i).eq_ignore_ascii_case(b"publish")
             })
         };
-        spec.is_write && (is_in_text() || is_argument()) && orders_messages(host)
+        spec.is_write && (is_in_text() || is_argument())
     }
 
     /// Records that the script with this ticket has published.

@@ -17,7 +17,7 @@ struct Process {
 
 impl Process {
     fn new(password: &str) -> Self {
-        let current = ClusterMap { feature_level: level::BOUNDS, ..testing::map(3, 16) };
+        let current = testing::map(3, 16);
         let mut process = Self { clients: Clients::new(1), host: proxy(), current, now_ms: 1_000_000 };
         process.set("requirepass", password);
         process.catch_up();

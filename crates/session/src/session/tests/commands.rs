@@ -220,12 +220,7 @@ fn a_client_that_says_readonly_is_told_the_followers() {
 
 #[test]
 fn waitaof_counts_disks_only_when_writes_are_on_them() {
-    for (mut host, level) in [(proxy(), level::SYNC_REPORTS - 1), (node(), level::NEWEST)] {
-        host.map.as_mut().unwrap().feature_level = level;
-        assert!(
-            reply(&host, "WAITAOF 1 1 0").starts_with("-ERR WAITAOF cannot be used when numlocal is set")
-        );
-    }
+    assert!(reply(&node(), "WAITAOF 1 1 0").starts_with("-ERR WAITAOF cannot be used when numlocal is set"));
     let mut host = proxy();
     host.map.as_mut().unwrap().fsync = true;
     assert_eq!(reply(&host, "WAITAOF 1 1 0"), "*2\r\n:1\r\n:1\r\n");
@@ -454,8 +449,7 @@ fn config_shows_the_durability_and_accepts_it() {
 #[test]
 fn every_fixed_setting_accepts_its_default_and_the_value_that_it_shows() {
     for mut host in [proxy(), node()] {
-        let map = host.map.as_mut().unwrap();
-        (map.fsync, map.feature_level) = (true, level::BOUNDS);
+        host.map.as_mut().unwrap().fsync = true;
         for setting in ringfort_wire::settings::ALL.iter().filter(|setting| setting.fixed.is_some()) {
             let shown = reply(&host, &format!("CONFIG GET {}", setting.name));
             for value in [setting.default, shown.lines().last().unwrap()] {
@@ -480,14 +474,11 @@ fn a_pop_whose_timeout_is_out_of_range_only_by_this_clock_reaches_no_partition()
 }
 
 #[test]
-fn modules_are_listed_from_their_level_on() {
-    let (mut host, needed) = (proxy(), level::JSON_AND_BLOOM);
-    for level in [needed - 1, needed] {
-        host.map.as_mut().unwrap().feature_level = level;
-        for command in ["MODULE LIST", "HELLO 3", "INFO modules"] {
-            let listed = ["ReJSON", "bf", "80800"].map(|word| reply(&host, command).contains(word));
-            assert_eq!(listed, [level == needed; 3], "{command}");
-        }
+fn modules_are_listed() {
+    let host = proxy();
+    for command in ["MODULE LIST", "HELLO 3", "INFO modules"] {
+        let listed = ["ReJSON", "bf", "80800"].map(|word| reply(&host, command).contains(word));
+        assert_eq!(listed, [true; 3], "{command}");
     }
     assert!(reply(&host, "COMMAND LIST FILTERBY MODULE bf").starts_with("*10\r\n"));
     assert!(reply(&host, "JSON.DEBUG HELP").contains("+MEMORY key [path]"));

@@ -4,19 +4,13 @@ use super::*;
 use ringfort_ring::unsharded_slot;
 use ringfort_testing::slot_of;
 
-/// Raises a host's map to the level of the unsharded databases.
-pub(super) fn upgraded(mut host: Fake) -> Fake {
-    host.map.as_mut().unwrap().feature_level = level::BOUNDS;
-    host
-}
-
 fn slot(database: u8) -> Slots {
     Slots::One(unsharded_slot(database).unwrap())
 }
 
 /// Sends commands, separated by `;`, to a proxy's session. Returns the slots of what the host gets, and the output.
 fn run(commands: &str) -> (Vec<Slots>, String) {
-    let (mut session, host, mut slots) = (session(Mode::Proxy), upgraded(proxy()), Vec::new());
+    let (mut session, host, mut slots) = (session(Mode::Proxy), proxy(), Vec::new());
     session.push_input(format!("{}\r\n", commands.replace(';', "\r\n")).as_bytes());
     while let Some(command) = session.next(&host) {
         slots.push(command.slots);
@@ -81,11 +75,10 @@ fn a_transaction_uses_one_unsharded_database_or_none() {
 }
 
 #[test]
-fn only_a_proxy_at_the_level_has_unsharded_databases() {
-    assert!(reply(&proxy(), "SELECT 16").ends_with("run `ringfort upgrade`\r\n"));
-    assert!(reply(&upgraded(node()), "SELECT 16").ends_with("only a proxy has them\r\n"));
+fn only_a_proxy_has_unsharded_databases() {
+    assert!(reply(&node(), "SELECT 16").ends_with("only a proxy has them\r\n"));
     assert_eq!(run("SELECT 31;SELECT 32").1, "+OK\r\n-ERR DB index is out of range\r\n");
-    for (host, databases) in [(proxy(), 16), (upgraded(node()), 16), (upgraded(proxy()), 32)] {
+    for (host, databases) in [(node(), 16), (proxy(), 32)] {
         assert!(reply(&host, "CONFIG GET databases").ends_with(&format!("\r\n{databases}\r\n")));
         for commands in ["RENAME a b", "MULTI\r\nRENAME a b", "MULTI\r\nDBSIZE"] {
             let output = reply(&host, commands);
@@ -96,31 +89,8 @@ fn only_a_proxy_at_the_level_has_unsharded_databases() {
 }
 
 #[test]
-fn a_database_selected_before_the_first_map_is_checked_later() {
-    let mut session = session(Mode::Proxy);
-    session.push_input(b"SELECT 16\r\n");
-    assert!(session.next(&Fake { map: None, ..proxy() }).is_none());
-    session.push_input(b"PING\r\nSET a 1\r\nSET a 1\r\nINFO\r\n");
-    assert!(session.next(&proxy()).is_none());
-    assert_eq!(String::from_utf8_lossy(session.output()).matches("ringfort upgrade").count(), 3);
-    session.push_input(b"SET a 1\r\n");
-    assert_eq!(session.next(&upgraded(proxy())).unwrap().slots, slot(16));
-    assert!(session.connection.can_use_fast_path());
-}
-
-#[test]
-fn a_queued_select_stays_refused_when_the_level_rises() {
-    let mut session = session(Mode::Proxy);
-    session.push_input(b"MULTI\r\nSELECT 16\r\n");
-    assert!(session.next(&proxy()).is_none());
-    session.push_input(b"EXEC\r\nGET a\r\n");
-    assert_eq!(session.next(&upgraded(proxy())).unwrap().database(), 0);
-    assert!(session.output().ends_with(b"run `ringfort upgrade`\r\n"));
-}
-
-#[test]
 fn a_long_key_is_shortened_in_crossslot() {
-    let output = reply(&proxy(), &format!("RENAME {} b", "a".repeat(5000)));
+    let output = reply(&node(), &format!("MULTI\r\nRENAME {} b", "a".repeat(5000)));
     assert!(output.len() < 400 && output.contains("aaa...' and 'b'"), "{output}");
 }
 
@@ -129,14 +99,17 @@ fn keys_of_two_slots_are_named_with_their_cure() {
     for (command, cure) in
         [("MSETNX {u}a 1 b 2", "'{u}a' and '{u}b'"), ("RENAME a \"x\\r\\ny\"", "'{tag}a' and '{tag}x  y'")]
     {
-        let output = reply(&proxy(), command);
-        assert!(output.starts_with("-CROSSSLOT ") && output.ends_with(&format!("{cure}\r\n")), "{output}");
+        let output = reply(&node(), &format!("MULTI\r\n{command}"));
+        assert!(
+            output.starts_with("+OK\r\n-CROSSSLOT ") && output.ends_with(&format!("{cure}\r\n")),
+            "{output}"
+        );
     }
 }
 
 #[test]
 fn a_node_takes_any_keys_of_a_selected_partition() {
-    let host = upgraded(node());
+    let host = node();
     let partitions = host.map.as_ref().unwrap().partitions;
     let (a, here) = (slot_of(b"a"), partitions.of(slot_of(b"a")));
     let key = |is_here: bool| {
@@ -166,6 +139,5 @@ fn a_node_takes_any_keys_of_a_selected_partition() {
     for command in ["RINGFORT SELECT 32 0", "RINGFORT SELECT 0 1024", "RINGFORT SELECT -1 0"] {
         assert!(run(command).1.contains("out of range"), "{command}");
     }
-    assert!(reply(&upgraded(proxy()), "RINGFORT SELECT 0 0").contains("use SELECT"));
-    assert!(reply(&node(), "RINGFORT SELECT 0 0").contains("ringfort upgrade"));
+    assert!(reply(&proxy(), "RINGFORT SELECT 0 0").contains("use SELECT"));
 }

@@ -1,10 +1,9 @@
 //! Which commands outside MULTI a proxy's session hands on as distributed transactions, and when.
 
-use super::databases::upgraded;
 use super::*;
 
 fn atomic() -> Fake {
-    let mut host = upgraded(proxy());
+    let mut host = proxy();
     host.map.as_mut().unwrap().settings.insert("atomic-multikey".to_owned(), "yes".to_owned());
     host
 }
@@ -41,9 +40,9 @@ fn a_command_that_cannot_be_split_is_a_transaction() {
         "XREADGROUP GROUP g c STREAMS a b > >",
         "BLMOVE a b UP DOWN 0",
     ] {
-        assert!(is_distributed(&upgraded(proxy()), command), "{command}");
+        assert!(is_distributed(&proxy(), command), "{command}");
     }
-    assert!(!is_distributed(&upgraded(proxy()), "RENAME {t}a {t}b"));
+    assert!(!is_distributed(&proxy(), "RENAME {t}a {t}b"));
 }
 
 #[test]
@@ -57,7 +56,7 @@ fn atomic_multikey_makes_transactions_of_split_commands() {
         "EXISTS a b",
         "TOUCH a b",
     ] {
-        assert!(!is_distributed(&upgraded(proxy()), command), "{command}");
+        assert!(!is_distributed(&proxy(), command), "{command}");
         assert!(is_distributed(&atomic(), command), "{command}");
     }
     for command in ["WATCH a b", "MGET {t}a {t}b", "DEL a", "KEYS *"] {
@@ -67,7 +66,7 @@ fn atomic_multikey_makes_transactions_of_split_commands() {
 
 #[test]
 fn a_transaction_that_waits_for_earlier_commands_is_shown_and_silenced_once() {
-    let mut pair = Pair { host: upgraded(proxy()), ..Pair::new() };
+    let mut pair = Pair::new();
     assert_eq!(pair.say(1, "MONITOR"), "+OK\r\n");
     let session = &mut pair.sessions[0];
     session.push_input(b"GET x\r\nCLIENT REPLY SKIP\r\nRENAME a b\r\nGET y\r\n");
@@ -80,7 +79,7 @@ fn a_transaction_that_waits_for_earlier_commands_is_shown_and_silenced_once() {
 
 #[test]
 fn a_pause_of_writes_holds_only_a_transaction_that_writes() {
-    let mut pair = Pair { host: upgraded(proxy()), ..Pair::new() };
+    let mut pair = Pair::new();
     assert_eq!(pair.say(1, "CLIENT PAUSE 1000 WRITE"), "+OK\r\n");
     assert_eq!(pair.say(0, "SINTER a b\r\nRENAME a b"), "+sinter\r\n");
     assert!(pair.sessions[0].is_paused());
@@ -91,6 +90,6 @@ fn the_keys_of_a_distributed_read_are_tracked() {
     let mut session = session(Mode::Proxy);
     session.start_tracking(Default::default());
     session.push_input(b"SUNION a b\r\n");
-    assert!(session.next(&upgraded(proxy())).is_some());
+    assert!(session.next(&proxy()).is_some());
     assert!(session.take_tracked().unwrap().with_slots().map(|(_, key)| key).eq([b"a", b"b"]));
 }

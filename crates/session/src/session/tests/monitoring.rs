@@ -16,12 +16,6 @@ fn with_list(reply: &str) -> Vec<u8> {
 
 const LISTED: &str = "[2 lua] get k;[2 lua] ... (1 more commands);";
 
-fn pair_at(level: u16) -> Pair {
-    let mut pair = Pair::new();
-    pair.host.map.as_mut().unwrap().feature_level = level;
-    pair
-}
-
 /// Starts a monitor, and sends `lines` on the other session. Returns whether the first command for the host, or any
 /// command in it, is marked as monitored.
 fn start(pair: &mut Pair, lines: &str) -> (Ticket, bool) {
@@ -44,7 +38,7 @@ fn seen(pair: &mut Pair) -> String {
 
 #[test]
 fn the_commands_of_a_script_follow_its_own_line() {
-    let mut pair = pair_at(level::BOUNDS);
+    let mut pair = Pair::new();
     let (ticket, is_marked) = start(&mut pair, "RINGFORT MAP;EVAL x 1 k;GET a");
     assert!(is_marked);
     pair.sessions[1].answer(ticket, &with_list(":1\r\n"));
@@ -64,7 +58,7 @@ fn each_script_of_a_transaction_is_followed_by_its_commands() {
         ),
         (b"*-1\r\n", "*-1\r\n", String::new()),
     ] {
-        let mut pair = pair_at(level::BOUNDS);
+        let mut pair = Pair::new();
         let (ticket, is_marked) = start(&mut pair, lines);
         assert!(is_marked);
         pair.sessions[1].answer(ticket, answer);
@@ -74,10 +68,9 @@ fn each_script_of_a_transaction_is_followed_by_its_commands() {
 }
 
 #[test]
-fn no_script_is_marked_while_a_node_may_not_know_the_mark() {
-    let mut pair = pair_at(level::SCRIPTS);
-    assert!(!start(&mut pair, "EVAL x 1 k").1);
-    // The line is shown even if the session ends before the reply.
+fn a_script_is_shown_even_if_its_session_ends_before_the_reply() {
+    let mut pair = Pair::new();
+    assert!(start(&mut pair, "EVAL x 1 k").1);
     pair.sessions[1] = session(Mode::Proxy);
     assert_eq!(seen(&mut pair), "EVAL x 1 k;");
 }

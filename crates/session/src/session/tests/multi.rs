@@ -66,15 +66,15 @@ fn a_watch_that_failed_lets_no_transaction_through() {
 }
 
 #[test]
-fn a_write_to_all_slots_is_queued_from_its_level_on() {
-    let mut old = newest();
-    old.map.as_mut().unwrap().feature_level = level::BOUNDS;
-    let or_database = "; or use database 16, which keeps all its keys in one slot";
-    for (command, ending) in [("FLUSHDB", or_database), ("FLUSHALL", ""), ("SWAPDB 0 1", "")] {
+fn only_a_proxy_queues_a_write_to_all_slots() {
+    for command in ["FLUSHDB", "FLUSHALL", "SWAPDB 0 1"] {
         assert_eq!(run(&format!("MULTI;{command};EXEC"), &["*1\r\n+OK\r\n"]).0, ["exec! 0"]);
-        let (output, _) = talk(Mode::Proxy, &old, format!("MULTI\r\n{command}\r\nEXEC\r\n").as_bytes(), 100);
-        let end = format!("send it outside of MULTI{ending}\r\n{ABORTED}");
-        assert!(output.contains("-CROSSSLOT ") && output.ends_with(&end), "{output}");
+        let (output, _) =
+            talk(Mode::Node, &node(), format!("MULTI\r\n{command}\r\nEXEC\r\n").as_bytes(), 100);
+        // A node's port has no second database, so SWAPDB is queued as an error.
+        let is_refused =
+            output.contains("-CROSSSLOT ") && output.ends_with(&format!("outside of MULTI\r\n{ABORTED}"));
+        assert_eq!(is_refused, command != "SWAPDB 0 1", "{output}");
     }
 }
 
@@ -172,13 +172,14 @@ fn only_a_transaction_that_needs_it_is_distributed() {
 }
 
 #[test]
-fn neither_a_node_nor_an_older_cluster_distributes_a_transaction() {
-    let (mut older, [x, y]) = (newest(), neighbours());
-    older.map.as_mut().unwrap().feature_level = level::BOUNDS - 1;
-    for (mode, host) in [(Mode::Proxy, older), (Mode::Node, Fake { me: node().me, ..newest() })] {
-        for commands in ["INCR a;INCR b", "MSET a 1 b 2", "DBSIZE", &format!("RENAME {x} {y}")] {
-            assert_eq!(is_distributed(mode, &host, &format!("MULTI;{commands};EXEC")), None, "{commands}");
-        }
+fn a_node_distributes_no_transaction() {
+    let [x, y] = neighbours();
+    for commands in ["INCR a;INCR b", "MSET a 1 b 2", "DBSIZE", &format!("RENAME {x} {y}")] {
+        assert_eq!(
+            is_distributed(Mode::Node, &node(), &format!("MULTI;{commands};EXEC")),
+            None,
+            "{commands}"
+        );
     }
 }
 
@@ -190,32 +191,4 @@ fn the_keys_of_a_read_over_two_slots_are_tracked() {
     assert!(session.next(&host).is_some());
     let keys = session.take_tracked().unwrap();
     assert!(keys.with_slots().map(|(_, key)| key).eq([x.as_bytes(), y.as_bytes()]));
-}
-
-#[test]
-fn documents_and_filters_enter_no_transaction_below_their_level() {
-    let mut host = proxy();
-    host.map.as_mut().unwrap().feature_level = level::JSON_AND_BLOOM - 1;
-    let refusal = format!("-{}\r\n", crate::dispatch::LEVEL_TOO_LOW);
-    for command in ["BF.ADD a x", "JSON.GET a", "JSON.MSET a $ 1 b $ 2"] {
-        assert_eq!(reply(&host, command), refusal);
-        assert_eq!(
-            reply(&host, &format!("MULTI\r\n{command}\r\nEXEC")),
-            format!("+OK\r\n{refusal}{ABORTED}")
-        );
-        assert_eq!(reply(&newest(), &format!("MULTI\r\n{command}")), "+OK\r\n+QUEUED\r\n");
-    }
-}
-
-#[test]
-fn restore_of_a_document_names_the_upgrade_and_aborts_no_transaction() {
-    let mut host = proxy();
-    host.map.as_mut().unwrap().feature_level = level::JSON_AND_BLOOM - 1;
-    // The session does not verify the checksum.
-    let restore = r#"RESTORE k 0 "\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x011\x00\x09\x00checksum""#;
-    let refusal = format!("-{}\r\n", crate::commands::modules::NOT_RESTORED);
-    assert_eq!(reply(&host, restore), refusal);
-    assert_eq!(reply(&host, &format!("MULTI\r\n{restore}")), "+OK\r\n+QUEUED\r\n");
-    assert_ne!(reply(&host, "RESTORE k 0 other"), refusal);
-    assert_ne!(reply(&newest(), restore), refusal);
 }

@@ -90,7 +90,7 @@ fn a_change_of_the_functions_waits_for_all_commands_before_it() {
 
 /// Whether `write` waits for `read`, for a client in this database whose keys are compared.
 fn write_waits(database: u8, read: &str, write: &str) -> bool {
-    let (mut session, host) = (session(Mode::Proxy), databases::upgraded(proxy()));
+    let (mut session, host) = (session(Mode::Proxy), proxy());
     let lines = format!("SELECT {database};SET {{t}}first 1;{read};{write};");
     session.push_input(lines.replace(';', "\r\n").as_bytes());
     let mut reads = PendingReads::default();
@@ -127,7 +127,7 @@ fn within_a_slot_a_write_waits_only_for_reads_that_may_see_it() {
 
 /// Sends commands, separated by `;`, and returns how many the host gets before each time that it answers them all.
 fn batches(session: &mut Session, commands: &str) -> Vec<usize> {
-    let (host, mut sizes) = (databases::upgraded(proxy()), Vec::new());
+    let (host, mut sizes) = (proxy(), Vec::new());
     session.push_input(format!("{commands};").replace(';', "\r\n").as_bytes());
     while session.wants_next() {
         let mut tickets: Vec<_> = core::iter::from_fn(|| Some(session.next(&host)?.ticket)).collect();

@@ -91,9 +91,6 @@ fn only_a_proxy_marks_scripts_and_only_where_they_can_roam() {
     };
     assert!(is_marked(Client::new(), "EVAL $ 1 k") && is_marked(Client::new(), "EVAL $ 1 {t}k"));
     assert!(!is_marked(Client::new(), "SELECT 16;EVAL $ 1 k"));
-    let mut old = Client::new();
-    old.host.map.as_mut().unwrap().feature_level = level::BOUNDS - 1;
-    assert!(!is_marked(old, "EVAL $ 1 k"));
     let mut on_node = Client { session: session(Mode::Node), ..Client::new() };
     on_node.host.me = node().me;
     assert!(!is_marked(on_node, "EVAL $ 1 k"));

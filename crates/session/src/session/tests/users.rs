@@ -17,7 +17,6 @@ impl Pair {
     /// A cluster with users, whose second session is the user `u` with these rules.
     fn with_user(rules: &str) -> Self {
         let mut pair = Self::new();
-        pair.host.map.as_mut().unwrap().feature_level = level::BOUNDS;
         assert_eq!(pair.change(ADMIN, &format!("ACL SETUSER u on >pw {rules}")), "+OK\r\n");
         assert_eq!(pair.say(USER, "AUTH u pw"), "+OK\r\n");
         pair
@@ -171,17 +170,7 @@ fn the_fast_path_allows_nothing_that_the_general_path_denies() {
             let (mut input, mut ranges) = (Vec::new(), Vec::new());
             write_command(words, &mut input);
             ringfort_resp::decode::split_whole(&input, 0, &mut ranges).unwrap();
-            let args = crate::Args {
-                buf: &input,
-                ranges: &ranges,
-                database: 0,
-                is_monitored: false,
-                may_roam: false,
-                is_acceptable: false,
-                wants_report: false,
-                is_unordered: false,
-                has_rights: false,
-            };
+            let args = crate::Args::from_ranges(&input, &ranges, 0);
             let Some((spec, _)) = connection.classify_fast(args) else { continue };
             let verdict = rights.judge(spec, words.len(), &|i| words[i].as_bytes(), &mut 0);
             assert_eq!(verdict, Ok(()), "{rules}: {words:?}");
@@ -403,11 +392,6 @@ fn no_password_is_kept_or_shown() {
     let map = pair.host.map.as_ref().unwrap();
     assert!(!String::from_utf8(map.to_json()).unwrap().contains("sesame"));
     assert!(!crate::map_json(map, |_| None).contains("sanitize-payload"));
-}
-
-#[test]
-fn users_wait_for_their_feature_level() {
-    assert!(Pair::new().change(ADMIN, "ACL SETUSER u").contains("run `ringfort upgrade`"));
 }
 
 #[test]

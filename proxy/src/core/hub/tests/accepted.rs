@@ -79,13 +79,6 @@ fn the_connection_overrides_the_setting() {
 }
 
 #[test]
-fn nothing_is_marked_below_the_feature_level() {
-    let mut bench = Bench::at_level(ringfort_wire::level::BOUNDS - 1);
-    let client = bench.open("CLIENT ACKNOWLEDGE LEADER\nSET c 1");
-    assert!(bench.read(client).ends_with("run `ringfort upgrade`") && !bench.requests()[0].is_marked);
-}
-
-#[test]
 fn an_accepted_write_is_resent_long_after_its_deadline_and_its_client() {
     let (mut bench, client, write) = Bench::with_accepted_write();
     bench.proxy.client_close(client);

@@ -127,7 +127,7 @@ fn the_worker_of_a_future_child_gets_the_subscriptions_before_the_split() {
     let mut bench = Bench::new();
     // Of two workers, the first has no replica of `P`, but will have its first child.
     bench.proxy.link_down(link(1), 0);
-    assert!(bench.proxy.link_up(link(1), 2, FEATURE_LEVEL, 0));
+    assert!(bench.proxy.link_up(link(1), 2, 0));
     bench.open("SSUBSCRIBE {c}sharded");
     let is_subscribed = |bench: &mut Bench| {
         bench

@@ -303,18 +303,6 @@ fn a_waiter_is_not_idle_and_holds_no_buffers() {
 }
 
 #[test]
-fn nobody_waits_below_the_level() {
-    let mut bench = Bench::new();
-    let map = bench.proxy.map().unwrap().clone();
-    bench.proxy.update_map(ClusterMap { epoch: map.epoch + 1, feature_level: 5, ..map });
-    let client = bench.open("BLPOP a b 0\nWAIT 2 0");
-    assert_eq!(
-        bench.read(client),
-        "-ERR this command is not supported by the feature level of the cluster; run `ringfort upgrade --finish` :1"
-    );
-}
-
-#[test]
 fn a_waiter_whose_slot_is_held_claims_again_after_a_pause() {
     let entry = b"*1\r\n*2\r\n$1\r\nc\r\n*0\r\n";
     for (line, reply) in [

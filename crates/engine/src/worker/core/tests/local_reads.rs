@@ -27,7 +27,7 @@ impl Hosted {
         cluster.run(2_000_000, |_| false);
         let mut proxy = Proxy::new(1, 5_000_000, Clients::new(1).worker(0));
         proxy.update_map(map);
-        (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, FEATURE_LEVEL, 0)));
+        (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
         let links = [0, 1, 2].map(|node| cluster.nodes[node].link_open(FEATURE_LEVEL));
         Self { cluster, proxy, links, sent_bytes: 0 }
     }
