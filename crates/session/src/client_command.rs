@@ -7,7 +7,7 @@ use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::{CommandBody, rights_at_end};
 
 /// A command's position among the replies of its session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Ticket(pub(crate) u64);
 
 /// The slots of a command's keys.
@@ -40,37 +40,62 @@ pub struct Args<'a> {
     pub(crate) wants_report: bool,
     /// Whether the command is such an EXEC, and its session has [only SPUBLISH](CommandBody::mark_unordered).
     pub(crate) is_unordered: bool,
-    /// Whether the command is the script of a restricted user, whose rights [end](rights_at_end) `buf`, or a
-    /// flush whose time does.
-    pub(crate) has_rights: bool,
+    /// What follows the arguments at the [end](rights_at_end) of `buf`.
+    pub(crate) trailer: Trailer,
+}
+
+/// What a command carries behind its arguments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trailer {
+    None,
+    /// The rights by which a script's commands are judged.
+    Rights,
+    /// The time at which a flush was sent.
+    FlushTime,
 }
 
 impl<'a> Args<'a> {
     pub(crate) fn new(decoder: &'a CommandDecoder, buf: &'a [u8], database: u8) -> Self {
+        Self::from_ranges(decoder.source(buf), decoder.args(), database)
+    }
+
+    /// The arguments at `ranges` of `buf`, without any mark.
+    #[inline(always)]
+    pub(crate) fn from_ranges(buf: &'a [u8], ranges: &'a [Range<usize>], database: u8) -> Self {
         Self {
-            buf: decoder.source(buf),
-            ranges: decoder.args(),
+            buf,
+            ranges,
             database,
             is_monitored: false,
             may_roam: false,
             is_acceptable: false,
             wants_report: false,
             is_unordered: false,
-            has_rights: false,
+            trailer: Trailer::None,
         }
     }
 
     /// Returns the size of the encoded command, in bytes.
     #[inline]
     pub fn body_bytes(&self) -> usize {
-        let rights_bytes = self.rights().map_or(0, |rights| rights.len() + 4);
-        7 + self.ranges[1..].iter().map(|range| 4 + range.end - range.start).sum::<usize>() + rights_bytes
+        let trailer_bytes = self.encoded_trailer().map_or(0, |trailer| trailer.len() + 4);
+        7 + self.ranges[1..].iter().map(|range| 4 + range.end - range.start).sum::<usize>() + trailer_bytes
     }
 
     /// The encoded rights by which a script's commands are judged; `None` if its user may do everything.
     #[inline]
     pub fn rights(&self) -> Option<&'a [u8]> {
-        self.has_rights.then(|| rights_at_end(self.buf))
+        self.encoded_trailer().filter(|_| self.trailer == Trailer::Rights)
+    }
+
+    /// The encoded [`FlushTime`](ringfort_wire::FlushTime) of a flush; `None` if it has none.
+    pub fn flush_time(&self) -> Option<&'a [u8]> {
+        self.encoded_trailer().filter(|_| self.trailer == Trailer::FlushTime)
+    }
+
+    #[inline]
+    fn encoded_trailer(&self) -> Option<&'a [u8]> {
+        (self.trailer != Trailer::None).then(|| rights_at_end(self.buf))
     }
 
     #[inline]
@@ -80,14 +105,15 @@ impl<'a> Args<'a> {
         if self.database != 0 {
             CommandBody::mark_database(&mut out[start..], self.database);
         }
-        if self.is_monitored | self.may_roam | self.is_acceptable | self.wants_report | self.has_rights {
+        let has_trailer = self.trailer != Trailer::None;
+        if self.is_monitored | self.may_roam | self.is_acceptable | self.wants_report | has_trailer {
             self.mark(out, start);
         }
     }
 
     fn mark(&self, out: &mut Vec<u8>, start: usize) {
-        if let Some(rights) = self.rights() {
-            CommandBody::append_rights(out, start, rights);
+        if let Some(trailer) = self.encoded_trailer() {
+            CommandBody::append_rights(out, start, trailer);
         }
         let body = &mut out[start..];
         if self.is_monitored {

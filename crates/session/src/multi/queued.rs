@@ -1,11 +1,13 @@
 //! Turns encoded commands back into [`ClientCommand`]s, so that a proxy can route each command of a transaction or a script
 //! as it would route a client's.
 
+use crate::client_command::Trailer;
 use crate::dispatch::slots_of;
 use crate::{Args, ClientCommand, Ticket};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::ImpliedTags;
+use ringfort_wire::FlushTime;
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
@@ -29,17 +31,7 @@ impl<'a> QueuedCommands<'a> {
     pub fn take(&mut self) -> Option<(ClientCommand<'_>, &'a [u8])> {
         let buf = self.commands.next()?;
         let (body, spec) = decode(buf, &mut self.ranges)?;
-        let args = Args {
-            buf,
-            ranges: &self.ranges,
-            database: body.database(),
-            is_monitored: body.is_monitored(),
-            may_roam: body.may_roam(),
-            is_acceptable: false,
-            wants_report: body.wants_report(),
-            is_unordered: body.publishes() == Some(Publishes::Unordered),
-            has_rights: body.rights().is_some(),
-        };
+        let args = marked_args(&body, buf, &self.ranges);
         Some((
             ClientCommand { spec, slots: slots_of(spec, args, self.exec.implied_tags), args, ..self.exec },
             buf,
@@ -63,17 +55,7 @@ impl OwnedCommand {
     pub fn decode(tags: &ImpliedTags, bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
         let mut ranges = Vec::new();
         let (body, spec) = decode(&bytes, &mut ranges)?;
-        let args = Args {
-            buf: &[],
-            ranges: &[],
-            database: body.database(),
-            is_monitored: body.is_monitored(),
-            may_roam: body.may_roam(),
-            is_acceptable: false,
-            wants_report: body.wants_report(),
-            is_unordered: body.publishes() == Some(Publishes::Unordered),
-            has_rights: body.rights().is_some(),
-        };
+        let args = marked_args(&body, &[], &[]);
         let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args }, tags);
         let CommandBody { protocol, is_no_touch, .. } = body;
         let head = ClientCommand {
@@ -87,11 +69,6 @@ impl OwnedCommand {
             implied_tags: ImpliedTags::NONE,
         };
         Some(Self { bytes, head, ranges, tags: tags.clone() })
-    }
-
-    /// Like [`OwnedCommand::decode`], for a command whose ticket is never used.
-    pub fn decode_without_ticket(tags: &ImpliedTags, bytes: Vec<u8>) -> Option<Self> {
-        Self::decode(tags, bytes, Ticket(0))
     }
 
     /// Copies a command.
@@ -119,6 +96,23 @@ impl OwnedCommand {
             implied_tags: &self.tags,
             ..self.head
         }
+    }
+}
+
+/// The arguments at `ranges` of `buf`, with the marks that their encoded command has.
+fn marked_args<'a>(body: &CommandBody<'_>, buf: &'a [u8], ranges: &'a [Range<usize>]) -> Args<'a> {
+    let trailer = match body.rights() {
+        None => Trailer::None,
+        Some(_) if FlushTime::is_carried_by(body.command) => Trailer::FlushTime,
+        Some(_) => Trailer::Rights,
+    };
+    Args {
+        is_monitored: body.is_monitored(),
+        may_roam: body.may_roam(),
+        wants_report: body.wants_report(),
+        is_unordered: body.publishes() == Some(Publishes::Unordered),
+        trailer,
+        ..Args::from_ranges(buf, ranges, body.database())
     }
 }
 

@@ -325,15 +325,9 @@ impl Transaction {
     /// Returns the arguments of the EXEC. Valid only after [`Transaction::seal`].
     pub(crate) fn args(&self) -> Args<'_> {
         Args {
-            buf: &self.bytes,
-            ranges: &self.args,
-            database: 0,
-            is_monitored: false,
-            may_roam: false,
-            is_acceptable: false,
             wants_report: self.publishes.is_some(),
             is_unordered: self.publishes == Some(Publishes::Unordered),
-            has_rights: false,
+            ..Args::from_ranges(&self.bytes, &self.args, 0)
         }
     }
 

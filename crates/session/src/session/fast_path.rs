@@ -216,17 +216,7 @@ impl Session {
             // The run ends at the first command that is incomplete or does not qualify; the general path handles that
             // one.
             let Some(end) = split_whole(&self.input, start, ranges) else { break };
-            let args = Args {
-                buf: &self.input,
-                ranges: &ranges[first..],
-                database: self.connection.database,
-                is_monitored: false,
-                may_roam: false,
-                is_acceptable: false,
-                wants_report: false,
-                is_unordered: false,
-                has_rights: false,
-            };
+            let args = Args::from_ranges(&self.input, &ranges[first..], self.connection.database);
             let Some(count) = visit(&mut self.connection, args, first..ranges.len(), end) else { break };
             keys += count;
             start = end;
@@ -246,17 +236,7 @@ impl Session {
         answer: impl FnOnce(Args<'_>, &mut ReplyWriter<'_>) -> bool,
     ) -> bool {
         let connection = &self.connection;
-        let args = Args {
-            buf: &self.input,
-            ranges: &ranges[fast.args.clone()],
-            database: connection.database,
-            is_monitored: false,
-            may_roam: false,
-            is_acceptable: false,
-            wants_report: false,
-            is_unordered: false,
-            has_rights: false,
-        };
+        let args = Args::from_ranges(&self.input, &ranges[fast.args.clone()], connection.database);
         let command_start = &self.start;
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
@@ -281,37 +261,15 @@ impl Session {
     /// Shows a command that [`Session::look_ahead`] has found, without taking it. Its ticket means nothing.
     #[inline]
     pub fn peek_fast<'a>(&'a self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
-        let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
-        let args = Args {
-            buf: &self.input,
-            ranges,
-            database,
-            is_monitored: false,
-            may_roam: false,
-            is_acceptable: false,
-            wants_report: false,
-            is_unordered: false,
-            has_rights: false,
-        };
+        let args = Args::from_ranges(&self.input, &ranges[fast.args.clone()], self.connection.database);
         self.client_command(Ticket(0), fast.spec, fast.slots, args)
     }
 
     /// Takes the next command as [`Session::next`] would, except that it cannot be put back.
     #[inline]
     pub fn take_fast<'a>(&'a mut self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
-        let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
-        let is_acceptable = self.connection.marks_acceptable(fast.spec.command);
-        let args = Args {
-            buf: &self.input,
-            ranges,
-            database,
-            is_monitored: false,
-            may_roam: false,
-            is_acceptable,
-            wants_report: false,
-            is_unordered: false,
-            has_rights: false,
-        };
+        let mut args = Args::from_ranges(&self.input, &ranges[fast.args.clone()], self.connection.database);
+        args.is_acceptable = self.connection.marks_acceptable(fast.spec.command);
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(fast.spec, args);

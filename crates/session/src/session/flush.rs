@@ -1,5 +1,6 @@
 //! Gives a flush the [time](FlushTime) by which `ringfort backup --until` finds it in the logs.
 
+use crate::client_command::Trailer;
 use crate::dispatch::slots_of;
 use crate::{Args, Mode, Session, Slots};
 use ringfort_resp::CommandSpec;
@@ -22,7 +23,7 @@ impl TimedFlush {
     /// Returns the arguments of the command just decoded, with its time if it is a flush.
     pub(crate) fn attach<'a>(&'a self, spec: &CommandSpec, args: Args<'a>) -> Args<'a> {
         match FlushTime::is_carried_by(spec.command as u16) && !self.0.is_empty() {
-            true => Args { buf: &self.0, has_rights: true, ..args },
+            true => Args { buf: &self.0, trailer: Trailer::FlushTime, ..args },
             false => args,
         }
     }

@@ -8,7 +8,7 @@ use core::ops::Range;
 use ringfort_resp::{Command, ScanArgs, Scope};
 use ringfort_ring::Slot;
 use ringfort_session::slab::Slab;
-use ringfort_session::{ClientCommand, OwnedCommand, Slots};
+use ringfort_session::{ClientCommand, OwnedCommand, Slots, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::request::CommandBody;
 
@@ -49,7 +49,7 @@ impl<'a> Rerouter<'a> {
         body: Vec<u8>,
     ) -> Vec<Routed> {
         let import_mark = CommandBody::decode(&body).map_or(0, |body| body.import_mark());
-        let owned = OwnedCommand::decode_without_ticket(map.implied_tags(), body.clone())
+        let owned = OwnedCommand::decode(map.implied_tags(), body.clone(), Ticket::default())
             .expect("a lane holds only commands that this proxy has encoded");
         let command = &owned.command();
         let (join, parts): (_, Vec<_>) = match route_of(command, map) {

@@ -39,7 +39,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
     let mut whole = route::encode_whole(command, Vec::new());
     let hold = hold_of_database(context, command);
     // Only a script's flush has no time yet.
-    if is_flush_or_swap(command.spec.command) && command.args.rights().is_none() {
+    if is_flush_or_swap(command.spec.command) && command.args.flush_time().is_none() {
         let reach = if hold.is_some() { FlushReach::One } else { FlushReach::All };
         let time = FlushTime { sent_ms: context.script_time_us / 1000, reach };
         CommandBody::append_rights(&mut whole, 0, &time.encode());

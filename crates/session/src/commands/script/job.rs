@@ -8,6 +8,7 @@
 //! ```
 
 use super::row_for;
+use crate::client_command::Trailer;
 use crate::clients::WorkerClients;
 use crate::commands::function;
 use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
@@ -34,8 +35,8 @@ pub(crate) struct Request {
     database: u8,
     is_monitored: bool,
     may_roam: bool,
-    /// Whether the rights of the script's user end `bytes`.
-    has_rights: bool,
+    /// What ends `bytes`.
+    trailer: Trailer,
     /// The protocol of the reply, if that may no longer be the connection's.
     pub(super) protocol: Option<Protocol>,
     bytes: Vec<u8>,
@@ -55,7 +56,7 @@ impl Request {
             database: 0,
             is_monitored: false,
             may_roam: false,
-            has_rights: false,
+            trailer: Trailer::None,
             protocol: None,
             ranges: ranges.collect(),
             bytes,
@@ -107,7 +108,7 @@ impl Request {
     fn append_rights(&mut self, encoded: Option<&[u8]>) {
         if let Some(encoded) = encoded {
             put_rights(&mut self.bytes, encoded);
-            self.has_rights = true;
+            self.trailer = Trailer::Rights;
         }
     }
 
@@ -121,15 +122,10 @@ impl Request {
 
     pub(crate) fn args(&self) -> Args<'_> {
         Args {
-            buf: &self.bytes,
-            ranges: &self.ranges,
-            database: self.database,
             is_monitored: self.is_monitored,
             may_roam: self.may_roam,
-            is_acceptable: false,
-            wants_report: false,
-            is_unordered: false,
-            has_rights: self.has_rights,
+            trailer: self.trailer,
+            ..Args::from_ranges(&self.bytes, &self.ranges, self.database)
         }
     }
 }

@@ -572,7 +572,7 @@ fn encode(command: &ClientCommand<'_>, view: &View, random: &mut Random, body: &
                 *body = encode_random_key(command.protocol, random.next());
             } else {
                 CommandBody::encode(body, command.spec.command as u16, command.protocol, args);
-                if let Some(flush_time) = command.args.rights() {
+                if let Some(flush_time) = command.args.flush_time() {
                     CommandBody::append_rights(body, 0, flush_time);
                 }
             }
