@@ -10,6 +10,7 @@
 use crate::core::SWEEP_US;
 use crate::transaction::StepOrigin;
 use crate::upstream::{Origin, Outcome, Upstream};
+use ringfort_resp::error_reply;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::Slots;
 use ringfort_session::hub::{Hub, InternalCommand};
@@ -149,7 +150,7 @@ impl Forwarder {
         for origin in origins {
             let answer = match reply.status {
                 Status::Done(bytes) | Status::Refused(bytes) => bytes.to_vec(),
-                _ => format!("-{}\r\n", Failure::Unknown.text(partition)).into_bytes(),
+                _ => error_reply(Failure::Unknown.text(partition)),
             };
             match origin {
                 Origin::Whole { ticket, .. } => hub.internal_command_done(ticket, answer),

@@ -3,7 +3,7 @@
 use crate::gather::Join;
 use ringfort_resp::{Command, Protocol, Scope, parse_i64};
 use ringfort_ring::{PartitionCount, PartitionId};
-use ringfort_session::{ClientCommand, Slots};
+use ringfort_session::{ClientCommand, Slots, encode_command};
 use ringfort_wire::request::CommandBody;
 
 /// Where a command goes.
@@ -103,10 +103,7 @@ pub(crate) fn encode_whole(command: &ClientCommand<'_>, mut buffer: Vec<u8>) -> 
 
 /// Encodes RANDOMKEY as a request body. It carries a random number, because a partition has no randomness of its own.
 pub fn encode_random_key(protocol: Protocol, random: u64) -> Vec<u8> {
-    let mut out = Vec::new();
-    let args = [random.to_le_bytes()];
-    CommandBody::encode(&mut out, Command::RandomKey as u16, protocol, args.iter());
-    out
+    encode_command(Command::RandomKey, protocol, 0, &[&random.to_le_bytes()])
 }
 
 /// Encodes RANDOMKEY like [`encode_random_key`], but for the client's selected database.

@@ -16,9 +16,8 @@
 use ringfort_resp::scan::{BATCH_BYTES_MAX, COUNT_MAX, CursorFormat};
 use ringfort_resp::{Command, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, parse_i64, reply};
 use ringfort_ring::{PartitionCount, PartitionId, Slot, unsharded_slot};
-use ringfort_session::ClientCommand;
+use ringfort_session::{ClientCommand, encode_command};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::request::CommandBody;
 use std::collections::VecDeque;
 
 /// Number of partitions whose sizes a call asks for at first. It is small, because one of them usually has enough keys.
@@ -216,7 +215,8 @@ impl Scan {
         }
         let next = self.ahead.iter().take(core::mem::replace(&mut self.window, WINDOW_MAX));
         let parts: Vec<_> = next.map(|&partition| Part { partition, size: 0, reply: None }).collect();
-        let reads = parts.iter().map(|part| (part.partition, self.encode(Command::DbSize, &[]))).collect();
+        let db_size = encode_command(Command::DbSize, self.protocol, self.database, &[]);
+        let reads = parts.iter().map(|part| (part.partition, db_size.clone())).collect();
         (self.asked, self.missing, self.parts) = (Command::DbSize, parts.len(), parts);
         ScanStep::Read(reads)
     }
@@ -229,18 +229,11 @@ impl Scan {
                 [self.cursor.max(self.start_of(part.partition)), left].map(|n| n.to_string());
             let mut args = vec![cursor.as_bytes(), b"count", count.as_bytes()];
             args.extend(self.filters.iter().map(Vec::as_slice));
-            reads.push((part.partition, self.encode(Command::Scan, &args)));
+            reads.push((part.partition, encode_command(Command::Scan, self.protocol, self.database, &args)));
             left = left.saturating_sub(part.size);
         }
         (self.asked, self.missing, self.parts) = (Command::Scan, parts.len(), parts);
         ScanStep::Read(reads)
-    }
-
-    fn encode(&self, command: Command, args: &[&[u8]]) -> Vec<u8> {
-        let mut body = Vec::new();
-        CommandBody::encode(&mut body, command as u16, self.protocol, args.iter());
-        CommandBody::mark_database(&mut body, self.database);
-        body
     }
 
     /// Moves the cursor to the start of the next partition that is ahead, or to 0 after the last.

@@ -29,7 +29,7 @@ use interactive::Shared;
 use memory::TransactionMemory;
 use observe::Observer;
 use plan::Plan;
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::clients::WorkerClients;
 use ringfort_session::link::Failure;
@@ -500,10 +500,4 @@ impl Coordinator {
             self.output.send(0, home, &Step::Forget { ids, is_from_finisher: false });
         }
     }
-}
-
-fn error_reply(text: &str) -> Vec<u8> {
-    let mut reply = Vec::new();
-    ReplyWriter::new(&mut reply, Protocol::Resp2).error(text);
-    reply
 }

@@ -381,6 +381,13 @@ pub fn write_command(args: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
     }
 }
 
+/// Encodes an error reply, which is the same in both protocols. `text` includes its code, and CR and LF become spaces.
+pub fn error_reply(text: impl AsRef<[u8]>) -> Vec<u8> {
+    let mut reply = Vec::new();
+    ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(text.as_ref());
+    reply
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -32,7 +32,7 @@ pub use commands::{Command, CommandSpec, Keys, Scope};
 pub use decimal::{I64_DIGITS_MAX, format_i64, parse_i64};
 pub use decode::{CommandDecoder, Limits, ProtocolError, Status};
 pub use effect::{Effect, EffectRule, Effects};
-pub use encode::{DoubleText, Protocol, ReplyWriter, write_command};
+pub use encode::{DoubleText, Protocol, ReplyWriter, error_reply, write_command};
 pub use error_class::{
     DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
 };

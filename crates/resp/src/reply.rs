@@ -87,6 +87,11 @@ pub fn integer(buf: &[u8]) -> Option<i64> {
     }
 }
 
+/// Returns the content of a whole reply that is a bulk string, or `None` for any other.
+pub fn bulk_content(reply: &[u8]) -> Option<&[u8]> {
+    reply.strip_prefix(b"$")?.splitn(2, |byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r\n")
+}
+
 /// Parses the first reply in `buf`, and returns it with its length in bytes, or `None` if it is incomplete.
 ///
 /// Attributes (RESP3 `|`) are skipped.

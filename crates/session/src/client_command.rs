@@ -1,7 +1,7 @@
 //! A command as a session gives it to its host.
 
 use core::ops::Range;
-use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
+use ringfort_resp::{Command, CommandDecoder, CommandSpec, Protocol};
 use ringfort_ring::{ImpliedTags, Slot};
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::request::{CommandBody, rights_at_end};
@@ -154,11 +154,25 @@ impl<'a> Args<'a> {
         self.ranges[1..].iter().map(move |range| &buf[range.clone()])
     }
 
+    /// Iterates over the keys of the command, whose entry in the command table is `spec`.
+    #[inline]
+    pub fn keys(self, spec: &CommandSpec) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        spec.keys_among(self.len(), |i| self.get(i)).map(move |i| self.get(i))
+    }
+
     /// Iterates over all arguments, starting with the name.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
         let buf = self.buf;
         self.ranges.iter().map(move |range| &buf[range.clone()])
     }
+}
+
+/// Encodes a command of a proxy's or a hub's own, in the format of requests and log entries. `args` lacks the name.
+pub fn encode_command(command: Command, protocol: Protocol, database: u8, args: &[&[u8]]) -> Vec<u8> {
+    let mut body = Vec::with_capacity(7 + args.iter().map(|arg| 4 + arg.len()).sum::<usize>());
+    CommandBody::encode(&mut body, command as u16, protocol, args.iter());
+    CommandBody::mark_database(&mut body, database);
+    body
 }
 
 /// A command that the host must execute, and answer by calling [`Session::answer`](crate::Session::answer) with its
@@ -207,8 +221,11 @@ impl ClientCommand<'_> {
 
     /// What the session of an EXEC publishes after it, if it has asked for stamps.
     pub fn publishes(&self) -> Option<Publishes> {
-        (self.args.wants_report && self.spec.command == ringfort_resp::Command::Exec)
-            .then_some(if self.args.is_unordered { Publishes::Unordered } else { Publishes::Ordered })
+        (self.args.wants_report && self.spec.command == Command::Exec).then_some(if self.args.is_unordered {
+            Publishes::Unordered
+        } else {
+            Publishes::Ordered
+        })
     }
 
     /// Appends the command in the format of requests and log entries, which takes [`Args::body_bytes`] bytes.

@@ -28,6 +28,9 @@ const HELLO_BEFORE_AUTH: &str = "NOAUTH HELLO must be called with the client alr
                                  <proto> AUTH <user> <pass> option can be used to authenticate the client and select \
                                  the RESP protocol version at the same time";
 
+pub(crate) const SYNTAX: &str = "ERR syntax error";
+pub(crate) const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
+
 /// Which replies CLIENT REPLY drops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Silence {
@@ -469,7 +472,7 @@ impl Connection {
 
 /// Parses and checks the argument of SELECT.
 pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static str> {
-    let number = integer(arg).ok_or("ERR value is not an integer or out of range")?;
+    let number = integer(arg).ok_or(NOT_INTEGER)?;
     i32::try_from(number)
         .map_err(|_| "ERR value is out of range, value must between -2147483648 and 2147483647")?;
     let is_node = host.my_node().is_some();
@@ -484,6 +487,12 @@ pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static st
         // Accept even while there is no map: after a refusal, ioredis would continue in database 0.
         Ok(database) => Ok(database),
     }
+}
+
+/// The error for a subcommand of `container` that has too many arguments, though its arity allows any number.
+pub(crate) fn subcommand_error(container: &str, subcommand: &[u8]) -> String {
+    let subcommand = String::from_utf8_lossy(subcommand);
+    format!("ERR unknown subcommand or wrong number of arguments for '{subcommand}'. Try {container} HELP.")
 }
 
 /// Writes human-readable text, as a verbatim string in RESP3.

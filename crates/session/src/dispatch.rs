@@ -55,6 +55,10 @@ pub(crate) enum Dispatch {
 }
 
 impl Dispatch {
+    /// Rejects a known command.
+    pub(crate) fn error(spec: &'static CommandSpec, text: impl Into<String>) -> Self {
+        Self::Error(Some(spec), text.into())
+    }
     /// Returns the command's spec, unless the command is refused.
     pub(crate) fn executes(&self) -> Option<&'static CommandSpec> {
         match self {
@@ -109,11 +113,11 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         Ok(spec) => (spec, None),
         // The arity is right but a pair is incomplete, as in `MSET a 1 b`. Redis finds that only during execution.
         Err(error) if spec.subcommands.is_empty() && spec.is_arity_ok(args.len()) => (spec, Some(error)),
-        Err(error) => return Dispatch::Error(Some(spec), error),
+        Err(error) => return Dispatch::error(spec, error),
     };
     // As in Redis, an unknown command or a wrong arity is reported before missing authentication.
     if let Err(error) = connection.admit(spec, host) {
-        return Dispatch::Error(Some(spec), error);
+        return Dispatch::error(spec, error);
     }
     if let Some(refusal) = connection.judge(spec, args) {
         return refusal;
@@ -121,18 +125,18 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if connection.is_database_unjudged
         && let Err(error) = connection.judge_database(spec, host)
     {
-        return Dispatch::Error(Some(spec), error);
+        return Dispatch::error(spec, error);
     }
     // The leader refuses it too, but may be silent, and would see a waiter only once the lock is free.
     if spec.command == Command::LockAcquire && host.map().is_some_and(|map| map.refuses_locks()) {
-        return Dispatch::Error(Some(spec), ringfort_resp::lock::REFUSED_IN_CACHE[1..].trim_end().to_owned());
+        return Dispatch::error(spec, ringfort_resp::lock::REFUSED_IN_CACHE[1..].trim_end());
     }
     if let Some(error) = late_error {
         return Dispatch::Fails(spec, error);
     }
     // Without a destination key the command is a read, which one replica executes without a log entry.
     let spec = match spec.without_destination() {
-        Some(read) if spec.keys_among(args.len(), |i| args.get(i)).count() == 1 => read.spec(),
+        Some(read) if args.keys(spec).count() == 1 => read.spec(),
         _ => spec,
     };
     if let Some(dispatch) = connection.classify_pubsub(spec, args, host) {
@@ -159,15 +163,15 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     }
     // Everything from here on goes to a partition, and so needs the cluster map.
     if host.map().is_none() {
-        return Dispatch::Error(Some(spec), NO_MAP.to_owned());
+        return Dispatch::error(spec, NO_MAP);
     }
     // Redis treats a monitor as a replica, hence the wording.
     if connection.is_monitor {
-        return Dispatch::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
+        return Dispatch::error(spec, "ERR Replica can't interact with the keyspace");
     }
     // The partitions refuse every other write. A blocking one would reach them only after its wait.
     if let Some(error) = import::refusal_before_wait(spec, args.database, host) {
-        return Dispatch::Error(Some(spec), error.to_owned());
+        return Dispatch::error(spec, error);
     }
     if spec.command.is_function_call() {
         return function::classify_call(mode, spec, args, host);
@@ -182,7 +186,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
             Ok(scan) => Dispatch::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
             // Where SCAN can be queued, a wrong option must not abort the transaction.
             Err(error) if mode == Mode::Proxy => Dispatch::Fails(spec, error.to_string()),
-            Err(error) => Dispatch::Error(Some(spec), error.to_string()),
+            Err(error) => Dispatch::error(spec, error.to_string()),
         };
     }
     if mode == Mode::Proxy && distributed::sorts_over_slots(spec, args, &connection.tags) {
@@ -255,14 +259,11 @@ fn classify_connection_command(
         return match config::change(spec, args, host, clients) {
             Ok(Some(write)) => Dispatch::MetaRequest(spec, write),
             Ok(None) => Dispatch::Connection(spec),
-            Err(error) => Dispatch::Error(Some(spec), error),
+            Err(error) => Dispatch::error(spec, error),
         };
     }
     if spec.name == "ringfort|select" && mode != Mode::Node {
-        return Dispatch::Error(
-            Some(spec),
-            "ERR RINGFORT SELECT is for a node's own port; use SELECT".to_owned(),
-        );
+        return Dispatch::error(spec, "ERR RINGFORT SELECT is for a node's own port; use SELECT");
     }
     if spec.name == "ringfort|import" {
         return import::classify(mode, spec, args, host);
@@ -283,7 +284,7 @@ fn classify_connection_command(
     if let Some(change) = change {
         return match change {
             Ok(write) => Dispatch::MetaRequest(spec, write),
-            Err(error) => Dispatch::Error(Some(spec), error),
+            Err(error) => Dispatch::error(spec, error),
         };
     }
     if let Some(query) = cluster::slot_query(spec) {
@@ -304,13 +305,13 @@ fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
     if unsharded_slot(args.database).is_some() {
         let error =
             format!("ERR database {} keeps all its keys in one slot; use DBSIZE or SCAN", args.database);
-        return Dispatch::Error(Some(spec), error);
+        return Dispatch::error(spec, error);
     }
     let slot = match cluster::slot_of_query(spec, args) {
         Ok(slot) => slot,
-        Err(error) => return Dispatch::Error(Some(spec), error),
+        Err(error) => return Dispatch::error(spec, error),
     };
-    let Some(map) = host.map() else { return Dispatch::Error(Some(spec), NO_MAP.to_owned()) };
+    let Some(map) = host.map() else { return Dispatch::error(spec, NO_MAP) };
     let is_elsewhere =
         host.my_node().zip(host.leader_of(map.partitions.of(slot))).is_some_and(|(me, leader)| me != leader);
     match spec.command {
@@ -337,7 +338,7 @@ pub(crate) fn slots_of(spec: &CommandSpec, args: Args<'_>, tags: &ImpliedTags) -
     if let Some(slot) = unsharded_slot(args.database) {
         return if is_of_one_database(spec) { Slots::One(slot) } else { Slots::None };
     }
-    let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| tags.slot_of(args.get(i)));
+    let mut keys = args.keys(spec).map(|key| tags.slot_of(key));
     let Some(first) = keys.next() else { return slots_without_keys(spec, tags) };
     if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }
 }

@@ -31,6 +31,7 @@ use pubsub::{
     bursts, confirmations, deliveries, events, late, order, publications, queries, subscribed_names,
     subscriptions, unconfirmed,
 };
+use ringfort_resp::error_reply;
 use ringfort_ring::{NodeId, PartitionCount, Slot};
 use ringfort_wire::hub::{HubEvent, REFUSED};
 use ringfort_wire::{ClusterMap, Sequence, WireError};
@@ -79,7 +80,7 @@ impl Caller {
     }
 
     fn fail(self, error: &str, clients: &mut impl HubClients) {
-        self.answer(format!("-{error}\r\n").as_bytes(), clients);
+        self.answer(&error_reply(error), clients);
     }
 }
 

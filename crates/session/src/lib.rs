@@ -74,7 +74,7 @@ pub mod stats;
 pub mod transaction_stats;
 pub mod viewers;
 
-pub use client_command::{Args, ClientCommand, Slots, Ticket};
+pub use client_command::{Args, ClientCommand, Slots, Ticket, encode_command};
 pub use cluster_queries::{
     Answers, ClusterQueries, DRAINED, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryBatch, QueryFrame,
 };

@@ -4,6 +4,7 @@
 
 use crate::Ticket;
 use crate::slab::Slab;
+use ringfort_resp::error_reply;
 use ringfort_wire::MetaChange;
 
 /// Most meta requests in flight for one worker. Further ones are answered with [`TOO_MANY`].
@@ -45,6 +46,6 @@ impl MetaRequests {
 pub fn reply(outcome: &Result<(), String>) -> Vec<u8> {
     match outcome {
         Ok(()) => b"+OK\r\n".to_vec(),
-        Err(error) => format!("-{}\r\n", error.replace(['\r', '\n'], " ")).into_bytes(),
+        Err(error) => error_reply(error),
     }
 }

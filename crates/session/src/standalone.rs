@@ -14,7 +14,7 @@ pub use shutdown::FinalSave;
 
 use crate::clients::Clients;
 use crate::commands::blocking::Goal;
-use crate::connection::{Connection, Outcome};
+use crate::connection::{Connection, Outcome, SYNTAX};
 use crate::dispatch::Dispatch;
 use crate::{Args, Host, Session};
 use ringfort_resp::Command;
@@ -108,7 +108,7 @@ impl Connection {
             ("bgsave", [option]) if option.eq_ignore_ascii_case(b"schedule") => {
                 Ok(ServerCommand::BgSave { may_schedule: true })
             }
-            ("bgsave", _) => Err("ERR syntax error".to_owned()),
+            ("bgsave", _) => Err(SYNTAX.to_owned()),
             ("shutdown", _) if standalone.request_stop.is_some() => {
                 shutdown::parse(&options, &standalone.saves.persistence.lock())
             }

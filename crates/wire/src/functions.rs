@@ -119,6 +119,15 @@ impl Functions {
         self.all().find(|function| function.name.eq_ignore_ascii_case(name))
     }
 
+    /// The library that has the function with this name, and that function.
+    pub fn library_of(&self, name: &[u8]) -> Option<(&Library, &Function)> {
+        self.libraries.iter().find_map(|library| {
+            let function =
+                library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?;
+            Some((library, function))
+        })
+    }
+
     /// The outcome of a change, if it is still recorded.
     pub fn outcome(&self, id: u64) -> Option<&ChangeOutcome> {
         self.receipts.iter().find(|outcome| outcome.id == id)

@@ -1,6 +1,7 @@
 //! Answers the writes that a leader has accepted under `acknowledge leader`, and follows them to their commit.
 
 use super::Proxy;
+use super::deferred_reads::command_of;
 use crate::upstream::Origin;
 use ringfort_session::Answer;
 use ringfort_session::acknowledge::AcceptedCounts;
@@ -22,12 +23,7 @@ impl Proxy {
     #[inline(never)]
     pub(super) fn answer_accepted(&mut self, link: LinkId, request: u64) {
         let Some(recipient) = self.upstream.accept(link, request) else { return };
-        let client = match *recipient {
-            Origin::Whole { client, .. } => Some(client),
-            Origin::Part { gather, .. } => self.gatherings.get(gather).map(|gathering| gathering.client),
-            Origin::Step(_) | Origin::Accepted { .. } => None,
-        };
-        let Some(client) = client else { return };
+        let Some((client, _)) = command_of(*recipient, &self.gatherings) else { return };
         let origin = core::mem::replace(recipient, Origin::Accepted { client });
         self.count_accepted(client);
         self.deliver(origin, Answer::Copied(b"+OK\r\n"));

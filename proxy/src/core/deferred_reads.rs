@@ -46,7 +46,7 @@ struct ClientReads {
     resent: Option<(Ticket, ReplyPermit)>,
 }
 
-/// The client and the ticket of a read; `None` for a step of a transaction, and for a part that nobody waits for.
+/// The client and the ticket of a call; `None` for a step of a transaction, and for a part that nobody waits for.
 pub(super) fn command_of(origin: Origin, gatherings: &Slab<Gathering>) -> Option<(u64, Ticket)> {
     match origin {
         Origin::Whole { client, ticket, .. } => Some((client, ticket)),

@@ -1,5 +1,6 @@
 //! Connects a proxy worker to its [hub](ringfort_session::hub), which uses the same links as the lanes.
 
+use super::deferred_reads::command_of;
 use super::{Client, ClientId, Proxy};
 use crate::upstream::Origin;
 use core::mem::replace;
@@ -140,10 +141,8 @@ impl Proxy {
     #[inline(never)]
     pub(super) fn record_author(&mut self, link: LinkId, request: u64, origin: Origin) {
         let client = match origin {
-            Origin::Whole { client, .. } => Some(client),
-            Origin::Part { gather, .. } => self.gatherings.get(gather).map(|gathering| gathering.client),
             Origin::Step(origin) => self.coordinator.client_of(origin.attempt),
-            Origin::Accepted { .. } => None,
+            _ => command_of(origin, &self.gatherings).map(|(client, _)| client),
         };
         if let Some(client) =
             client.filter(|id| self.clients.get(*id).is_some_and(|client| client.session.is_no_loop()))

@@ -6,8 +6,8 @@ use crate::gather::{Gather, Join};
 use crate::transaction::{Question, StepOrigin};
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
+use ringfort_session::encode_command;
 use ringfort_session::hub::PendingInfo;
-use ringfort_wire::request::CommandBody;
 use std::collections::btree_map::Entry;
 
 /// A script's INFO that waits for the key counts of the partitions.
@@ -41,13 +41,8 @@ impl Proxy {
     /// Asks all partitions for their key counts. The requests travel as steps, because the ordinary requests of a lane may
     /// be waiting for the slots that the script holds.
     fn count_keys(&mut self, attempt: u64, info: PendingInfo) {
-        let (partitions, mut body) = (self.map().map_or(0, |map| map.partitions.get()), Vec::new());
-        CommandBody::encode(
-            &mut body,
-            Command::Keyspace as u16,
-            Protocol::Resp2,
-            core::iter::empty::<&[u8]>(),
-        );
+        let partitions = self.map().map_or(0, |map| map.partitions.get());
+        let body = encode_command(Command::Keyspace, Protocol::Resp2, 0, &[]);
         for partition in (0..partitions).map(PartitionId) {
             let origin = StepOrigin { attempt, partition, step: Command::Keyspace };
             self.upstream.submit_step(origin, body.clone());

@@ -4,7 +4,7 @@ use super::Proxy;
 use crate::scan::ScanStep;
 use crate::upstream::{BundledPart, Origin, Outcome, WithdrawnRead, is_of_bundle};
 use bytes::Bytes;
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, error_reply};
 use ringfort_ring::PartitionId;
 use ringfort_session::clients::ClientMemory;
 use ringfort_session::hub::HUB_CLIENT;
@@ -175,9 +175,7 @@ impl Proxy {
         if let Origin::Step(origin) = origin {
             return self.answer_step(origin, None);
         }
-        let mut reply = Vec::new();
-        ReplyWriter::new(&mut reply, Protocol::Resp2).error(&failure.text(p));
-        self.deliver(origin, Answer::Copied(&reply));
+        self.deliver(origin, Answer::Copied(&error_reply(failure.text(p))));
     }
 
     pub(super) fn answer(&mut self, id: u64, ticket: Ticket, reply: Answer<'_>) {

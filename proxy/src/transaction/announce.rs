@@ -7,9 +7,9 @@
 use super::attempt::{Attempt, End};
 use super::deadlines::{time_limit_ms, took_too_long};
 use super::plan::Plan;
-use super::{Coordinator, Output, StepOrigin, Transaction, error_reply};
+use super::{Coordinator, Output, StepOrigin, Transaction};
 use ringfort_lua::Sha;
-use ringfort_resp::{Command, ErrorClass, discard_cause};
+use ringfort_resp::{Command, ErrorClass, discard_cause, error_reply};
 use ringfort_ring::PartitionId;
 use ringfort_session::{ClientCommand, QueuedCommands};
 use ringfort_wire::distributed::{Announcement, ExecutionState};

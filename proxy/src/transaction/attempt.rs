@@ -19,9 +19,9 @@ pub(super) use stamps::{Publisher, Publishers};
 
 use super::interactive::Execution;
 use super::plan::Plan;
-use super::{Environment, Output, error_reply};
+use super::{Environment, Output};
 use moment::AttemptMoment;
-use ringfort_resp::{ErrorClass, discard_cause};
+use ringfort_resp::{ErrorClass, discard_cause, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::Sequence;
 use ringfort_wire::distributed::{

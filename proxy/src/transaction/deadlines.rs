@@ -3,11 +3,13 @@
 //! Waiting alone never refuses a transaction, however slow the cluster is. It is refused only if a partition does not
 //! answer at all, if its attempts keep failing, or if the proxy stops.
 
-use super::{Coordinator, TOO_SLOW, Transaction, error_reply};
+use super::{Coordinator, TOO_SLOW, Transaction};
+use ringfort_resp::error_reply;
 use ringfort_ring::Slot;
 use ringfort_session::link::Failure;
 use ringfort_session::script_client;
-use ringfort_wire::{ClusterMap, settings};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::distributed::SCRIPT_TIME_LIMIT;
 
 /// Attempts after which a transaction counts as failing. Slow partitions cost fewer, because their timeouts double.
 pub(super) const ATTEMPTS_MAX: u32 = 32;
@@ -20,15 +22,14 @@ const DOUBLINGS_MAX: u8 = 5;
 
 /// How long a transaction may execute.
 pub(super) fn time_limit_ms(map: &ClusterMap) -> u64 {
-    map.setting_integer(settings::SCRIPT_TIME_LIMIT).cast_unsigned()
+    map.setting_integer(SCRIPT_TIME_LIMIT).cast_unsigned()
 }
 
 /// The reply to a transaction that has used up its time. `why` follows the limit.
 pub(super) fn took_too_long(limit_ms: u64, why: &str) -> Vec<u8> {
     let error = b"ERR a script or transaction over several slots took too long; do less at once, give its keys one hash \
                   tag, use database 16, or raise script-time-limit";
-    let text = script_client::nothing_changed(error, Some(&format!("{limit_ms} ms{why}")));
-    error_reply(&String::from_utf8_lossy(&text))
+    error_reply(script_client::nothing_changed(error, Some(&format!("{limit_ms} ms{why}"))))
 }
 
 /// How a transaction's attempts have fared.

@@ -30,7 +30,7 @@ use core::pin::Pin;
 use core::sync::atomic::{AtomicU64, AtomicUsize};
 use core::task::{Poll, Waker};
 use parking_lot::{Mutex, MutexGuard};
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::clients::WorkerClients;
 use ringfort_session::{OwnedCommand, script_client};
@@ -76,9 +76,7 @@ pub(super) enum Stop {
 
 impl Stop {
     fn refused(error: impl AsRef<[u8]>) -> Self {
-        let mut reply = Vec::new();
-        ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(error.as_ref());
-        Self::Refused(reply)
+        Self::Refused(error_reply(error))
     }
 
     fn at_limit(error: impl AsRef<[u8]>, limit: &str) -> Self {

@@ -14,7 +14,7 @@ use batch::{Parts, Source};
 use keys::may_grow;
 use ringfort_resp::{Command, DISCARDED, ErrorClass, Protocol, ReplyWriter, discard_cause};
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES};
-use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands};
+use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, encode_command};
 use ringfort_wire::carried::reports;
 use ringfort_wire::distributed::{HoldName, WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
@@ -296,14 +296,7 @@ impl Plan {
 
     /// Encodes the EXEC that a part's `Try` executes.
     pub(super) fn exec_of(&self, part: &Part) -> Vec<u8> {
-        let mut exec = Vec::with_capacity(part.watched_keys.len() + part.commands.len() + 16);
-        CommandBody::encode(
-            &mut exec,
-            Command::Exec as u16,
-            self.protocol,
-            [&part.watched_keys, &part.commands].iter(),
-        );
-        exec
+        encode_command(Command::Exec, self.protocol, 0, &[&part.watched_keys, &part.commands])
     }
 
     /// Encodes an EXEC with the commands that name keys of a partition, for an operator's log.

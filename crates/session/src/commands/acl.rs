@@ -1,7 +1,7 @@
 //! The subcommands of ACL. SETUSER and DELUSER change the cluster map; the others read it, or the process's own log.
 
 use crate::clients::AclLog;
-use crate::connection::{Connection, Outcome, integer};
+use crate::connection::{Connection, NOT_INTEGER, Outcome, integer, subcommand_error};
 use crate::dispatch::Dispatch;
 use crate::session::{NO_MAP, Pending};
 use crate::{Args, Host, Session, Ticket};
@@ -10,7 +10,6 @@ use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_wire::acl::{Reason, Request, Selector, User};
 use ringfort_wire::{ClusterMap, MetaChange};
 
-const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 const NO_FILE: &str =
     "ERR There is no ACL file to load: the cluster keeps its users itself. `ringfort users FILE` applies one";
 
@@ -26,7 +25,7 @@ pub(crate) fn classify(spec: &'static CommandSpec, args: Args<'_>) -> Dispatch {
     };
     match request {
         Ok(request) => Dispatch::MetaRequest(spec, MetaChange::UserRequest(request)),
-        Err(error) => Dispatch::Error(Some(spec), error),
+        Err(error) => Dispatch::error(spec, error),
     }
 }
 
@@ -51,10 +50,7 @@ pub(crate) fn execute(
     let (map, option) = (host.map().ok_or(NO_MAP), args.iter().nth(2));
     match spec.short_name() {
         "cat" | "genpass" | "log" if args.len() > 3 => {
-            let word = String::from_utf8_lossy(args.get(1));
-            return Err(format!(
-                "ERR unknown subcommand or wrong number of arguments for '{word}'. Try ACL HELP."
-            ));
+            return Err(subcommand_error("ACL", args.get(1)));
         }
         "cat" => write_names(&category(option)?, out),
         "dryrun" => dry_run(args, map?, out)?,

@@ -5,7 +5,7 @@
 
 use crate::clients::Claim;
 use crate::connection::unauthenticated::Allowance;
-use crate::connection::{Connection, Outcome};
+use crate::connection::{Connection, Outcome, SYNTAX};
 use crate::protected_mode::is_protected;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Session};
@@ -108,7 +108,7 @@ impl Connection {
             2 if host.map().is_some_and(ClusterMap::is_open) => Err(NO_PASSWORD.to_owned()),
             2 => self.authenticate(Command::Auth, DEFAULT_USER.as_bytes(), args.get(1), host),
             3 => self.authenticate(Command::Auth, args.get(1), args.get(2), host),
-            _ => Err("ERR syntax error".to_owned()),
+            _ => Err(SYNTAX.to_owned()),
         }
     }
 

@@ -13,8 +13,7 @@ use ringfort_wire::map::split::{splits_of, without_splits};
 /// Sends a [`Request`] to the worker of its partition, and `RINGFORT BACKUP DONE seconds` or `RESTORED ms` to the meta group.
 #[cold]
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
-    let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
-    let Some(map) = host.map() else { return refuse(NO_MAP) };
+    let Some(map) = host.map() else { return Dispatch::error(spec, NO_MAP) };
     let words: Vec<_> = args.rest().skip(1).collect();
     if let [verb, seconds] = words[..]
         && verb.eq_ignore_ascii_case(b"done")
@@ -38,14 +37,14 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
     }
     match Request::parse(&words) {
         None if super::events::describe_report(args).is_some() => Dispatch::Connection(spec),
-        None => refuse("ERR syntax error; `ringfort backup` sends this command"),
-        Some(_) if mode != Mode::Node => refuse("ERR this is a proxy; ask a node"),
+        None => Dispatch::error(spec, "ERR syntax error; `ringfort backup` sends this command"),
+        Some(_) if mode != Mode::Node => Dispatch::error(spec, "ERR this is a proxy; ask a node"),
         Some((PartitionId(number), _)) => match map.partitions_after(splits_of(number)) {
             // A parent's pins stay with its worker, which also has today's partition of the same number.
             Some(count) if without_splits(number) < count.get() => {
                 Dispatch::Host(spec, Slots::One(map.partitions.slots(PartitionId(without_splits(number))).0))
             }
-            _ => refuse("ERR the partition is out of range"),
+            _ => Dispatch::error(spec, "ERR the partition is out of range"),
         },
     }
 }

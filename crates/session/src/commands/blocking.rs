@@ -7,8 +7,9 @@ use crate::connection::integer;
 use crate::dispatch::distributed::is_distributed;
 use crate::session::Next;
 use crate::session::hub_ops::HubOp;
-use crate::{Args, Host, Session, Slots};
+use crate::{Args, Host, Session, Slots, encode_command};
 use core::ops::Range;
+use ringfort_resp::commands::is_option;
 use ringfort_resp::lock::AcquireArgs;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot};
@@ -177,9 +178,7 @@ impl Wait {
             true => args.extend(keys.map(|i| self.after(i))),
             false => args.extend(self.args[self.keys.end..].iter().map(|arg| &**arg)),
         }
-        let mut body = Vec::new();
-        CommandBody::encode(&mut body, self.command as u16, self.protocol, args.iter());
-        CommandBody::mark_database(&mut body, self.database);
+        let mut body = encode_command(self.command, self.protocol, self.database, &args);
         if self.is_no_touch {
             CommandBody::mark_no_touch(&mut body);
         }
@@ -213,11 +212,8 @@ impl Session {
         let Some(shape) = shape.filter(|(.., timeout)| *timeout != Timeout::AtOnce || slots == Slots::Many)
         else {
             // The command is malformed, or has one slot and does not wait. The first key's partition answers it.
-            let first = spec.keys_among(args.len(), |i| args.get(i)).next();
-            return Some(Next::Decoded(
-                spec,
-                first.map_or(slots, |i| Slots::One(self.connection.tags.slot_in(database, args.get(i)))),
-            ));
+            let first_slot = args.keys(spec).next().map(|key| self.connection.tags.slot_in(database, key));
+            return Some(Next::Decoded(spec, first_slot.map_or(slots, Slots::One)));
         };
         let keys = &rest[shape.1.clone()];
         if WAIT_KEYS_MAX < keys.len() || WAIT_BYTES_MAX < args.body_bytes() {
@@ -343,11 +339,6 @@ fn followers(args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
     ))
 }
 
-/// Whether `word` is this option, ignoring case. As in Redis, a zero byte ends an option.
-fn is(word: &[u8], option: &str) -> bool {
-    word.split(|byte| *byte == 0).next().is_some_and(|word| word.eq_ignore_ascii_case(option.as_bytes()))
-}
-
 /// Parses the arguments of a blocking command. Returns `None` if they are malformed.
 fn shape(command: Command, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
     let last = args.len().checked_sub(1)?;
@@ -364,12 +355,12 @@ fn shape(command: Command, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
             let keys = 2..positive(args.get(1)?)?.checked_add(2)?;
             let end = match *args.get(keys.end..)? {
                 [end] => end,
-                [end, option, count] if is(option, "count") && positive(count).is_some() => end,
+                [end, option, count] if is_option(option, "count") && positive(count).is_some() => end,
                 _ => return None,
             };
             let push = match command {
                 Command::BLMPop => push_at(end),
-                _ => (is(end, "min") || is(end, "max")).then_some(Command::ZAdd),
+                _ => (is_option(end, "min") || is_option(end, "max")).then_some(Command::ZAdd),
             };
             (Goal::Pop(push?), keys, args[0])
         }
@@ -395,7 +386,11 @@ fn is_pop_at_time_zero(command: Command, args: &[&[u8]]) -> bool {
 }
 
 fn push_at(end: &[u8]) -> Option<Command> {
-    if is(end, "left") { Some(Command::LPush) } else { is(end, "right").then_some(Command::RPush) }
+    if is_option(end, "left") {
+        Some(Command::LPush)
+    } else {
+        is_option(end, "right").then_some(Command::RPush)
+    }
 }
 
 fn shape_of_streams(has_group: bool, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
@@ -403,22 +398,24 @@ fn shape_of_streams(has_group: bool, args: &[&[u8]], now_ms: u64) -> Option<Shap
     let (mut name_at, mut claim_idle_ms) = (None, None);
     loop {
         at += match &args[at..] {
-            [name, ms, ..] if is(name, "block") => {
+            [name, ms, ..] if is_option(name, "block") => {
                 timeout =
                     Timeout::of_ms(parse_i64(ms).filter(|ms| ms.checked_add_unsigned(now_ms).is_some())?)?;
                 2
             }
-            [name, count, ..] if is(name, "count") && parse_i64(count).is_some() => 2,
-            [name, _, _, ..] if is(name, "group") && has_group => {
+            [name, count, ..] if is_option(name, "count") && parse_i64(count).is_some() => 2,
+            [name, _, _, ..] if is_option(name, "group") && has_group => {
                 name_at = Some(at + 1);
                 3
             }
-            [name, ms, ..] if is(name, "claim") && has_group => {
+            [name, ms, ..] if is_option(name, "claim") && has_group => {
                 claim_idle_ms = Some(parse_i64(ms)?.try_into().ok()?);
                 2
             }
-            [name, ..] if is(name, "noack") && has_group => 1,
-            [name, rest @ ..] if is(name, "streams") && !rest.is_empty() && rest.len().is_multiple_of(2) => {
+            [name, ..] if is_option(name, "noack") && has_group => 1,
+            [name, rest @ ..]
+                if is_option(name, "streams") && !rest.is_empty() && rest.len().is_multiple_of(2) =>
+            {
                 let goal =
                     if has_group { Goal::ReadGroup { name_at: name_at?, claim_idle_ms } } else { Goal::Read };
                 return Some((goal, at + 1..at + 1 + rest.len() / 2, timeout));

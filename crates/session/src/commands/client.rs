@@ -1,7 +1,7 @@
 //! CLIENT subcommands that concern the connection itself. Those about other connections are in `client_list.rs`.
 
 use crate::clients::{Clients, Unblock};
-use crate::connection::{Connection, Outcome, Silence, integer, plain_text, text};
+use crate::connection::{Connection, NOT_INTEGER, Outcome, SYNTAX, Silence, integer, plain_text, text};
 use crate::{Args, Host};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
@@ -74,7 +74,7 @@ impl Connection {
         } else if mode.eq_ignore_ascii_case(b"off") {
             self.silence = Silence::All;
         } else if !mode.eq_ignore_ascii_case(b"skip") {
-            return Err("ERR syntax error".to_owned());
+            return Err(SYNTAX.to_owned());
         } else if self.silence == Silence::No {
             self.silence = Silence::Next;
         }
@@ -82,8 +82,8 @@ impl Connection {
     }
 }
 
-/// Executes a subcommand that overrides a setting for one connection. Its argument is the name of one of the `values`, or
-/// DEFAULT to follow the setting again. Without an argument it returns the name of the value `in_effect`.
+/// Executes a subcommand that overrides a setting for one connection. Its argument is the name of one of the `values`,
+/// or DEFAULT to follow the setting again. Without an argument it returns the name of the value `in_effect`.
 pub(crate) fn override_setting<T: PartialEq>(
     values: [(&str, T); 2],
     in_effect: T,
@@ -100,7 +100,7 @@ pub(crate) fn override_setting<T: PartialEq>(
     *chosen = match values.into_iter().find(|(name, _)| is(name)) {
         Some((_, value)) => Some(value),
         None if is("default") => None,
-        None => return Err("ERR syntax error".to_owned()),
+        None => return Err(SYNTAX.to_owned()),
     };
     out.ok();
     Ok(())
@@ -112,7 +112,7 @@ pub(crate) fn on_or_off(word: &[u8]) -> Result<bool, String> {
     } else if word.eq_ignore_ascii_case(b"off") {
         Ok(false)
     } else {
-        Err("ERR syntax error".to_owned())
+        Err(SYNTAX.to_owned())
     }
 }
 
@@ -124,7 +124,7 @@ fn unblock(args: Args<'_>, clients: &Clients, out: &mut ReplyWriter<'_>) -> Outc
         4 if args.get(3).eq_ignore_ascii_case(b"error") => Unblock::Error,
         _ => return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned()),
     };
-    let id = integer(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
+    let id = integer(args.get(2)).ok_or(NOT_INTEGER)?;
     out.integer(clients.unblock(id.cast_unsigned(), how).into());
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! CLIENT LIST, KILL and PAUSE, as far as they concern the connections of one port. `cluster_wide.rs` asks the others.
 
 use crate::clients::{Clients, Kind, Record, WorkerClients};
-use crate::connection::{Connection, Outcome, integer, text};
+use crate::connection::{Connection, Outcome, SYNTAX, integer, text};
 use crate::session::NAMES_MAX;
 use crate::{Args, Host};
 use ringfort_resp::ReplyWriter;
@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const SYNTAX: &str = "ERR syntax error";
 /// Most bytes of a filter's value that are compared. No address or user has a name that long.
 const NAME_BYTES_MAX: usize = 4096;
 

@@ -2,7 +2,7 @@
 
 mod announced;
 
-use crate::connection::{Outcome, integer, text};
+use crate::connection::{NOT_INTEGER, Outcome, integer, text};
 use crate::{Args, Host};
 use announced::Announced;
 use core::fmt::Write as _;
@@ -74,7 +74,7 @@ pub(crate) fn slot_query(spec: &CommandSpec) -> Option<&'static CommandSpec> {
 
 /// Parses the slot argument of COUNTKEYSINSLOT or GETKEYSINSLOT. The error is the text of the error reply.
 pub(crate) fn slot_of_query(query: &CommandSpec, args: Args<'_>) -> Result<Slot, String> {
-    let number = |i| integer(args.get(i)).ok_or("ERR value is not an integer or out of range");
+    let number = |i| integer(args.get(i)).ok_or(NOT_INTEGER);
     let slot = number(2)?;
     let (is_count_bad, error) = match query.command {
         Command::SlotKeys => (number(3)? < 0, "ERR Invalid slot or number of keys"),

@@ -1,7 +1,7 @@
 //! COMMAND: describes the command table to clients.
 
 use crate::Args;
-use crate::connection::Outcome;
+use crate::connection::{Outcome, SYNTAX};
 use crate::session::NAMES_MAX;
 use ringfort_resp::commands::{self, write_command_docs, write_command_info, write_key_flags_among};
 use ringfort_resp::{CommandSpec, Glob, ReplyWriter};
@@ -59,7 +59,7 @@ fn list(args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
             let pattern = Glob::nocase(args.get(4));
             Box::new(move |spec| pattern.is_match(spec.name.as_bytes()))
         }
-        _ => return Err("ERR syntax error".to_owned()),
+        _ => return Err(SYNTAX.to_owned()),
     };
     let found: Vec<_> = commands::rows().filter(|spec| filter(spec)).collect();
     out.array(found.len());
@@ -111,17 +111,7 @@ mod tests {
             ranges.push(start..start + word.len());
             start += word.len() + 1;
         }
-        let args = Args {
-            buf: line.as_bytes(),
-            ranges: &ranges,
-            database: 0,
-            is_monitored: false,
-            may_roam: false,
-            is_acceptable: false,
-            wants_report: false,
-            is_unordered: false,
-            has_rights: false,
-        };
+        let args = Args::from_ranges(line.as_bytes(), &ranges, 0);
         let spec = commands::lookup(args.get(0)).unwrap().validate(args.rest()).unwrap();
         execute(spec, args, &mut ReplyWriter::new(&mut out, Protocol::Resp2)).unwrap();
         let Some((Value::Array(elements), _)) = reply::parse(&out).unwrap() else { panic!("{line}") };

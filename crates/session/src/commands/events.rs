@@ -1,14 +1,14 @@
 //! RINGFORT EVENTS, and the reports with which a restore marks its start and its end, and a backup its failure.
 
 use crate::Args;
-use crate::connection::{Connection, Outcome, integer};
+use crate::connection::{Connection, Outcome, SYNTAX, integer};
 use crate::events::{Event, EventKind, journal};
 use ringfort_resp::{Command, ReplyWriter};
 
 /// Executes `RINGFORT EVENTS [since-ms]`.
 pub(crate) fn list(args: Args<'_>, connection: &Connection, out: &mut ReplyWriter<'_>) -> Outcome {
     let since_ms = if args.len() == 2 { Some(0) } else { integer(args.get(2)).filter(|_| args.len() == 3) };
-    let since_ms = since_ms.and_then(|ms| u64::try_from(ms).ok()).ok_or("ERR syntax error")?;
+    let since_ms = since_ms.and_then(|ms| u64::try_from(ms).ok()).ok_or(SYNTAX)?;
     let words: [&[u8]; 2] = [b"acl", b"log"];
     let sees_clients = connection.rights.as_deref().is_none_or(|rights| {
         let spec = Command::Acl.spec().subcommand(words[1]);
@@ -39,7 +39,7 @@ pub(crate) fn describe_report(args: Args<'_>) -> Option<(EventKind, String)> {
 }
 
 pub(crate) fn record_report(args: Args<'_>, connection: &Connection, out: &mut ReplyWriter<'_>) -> Outcome {
-    let (kind, text) = describe_report(args).ok_or("ERR syntax error")?;
+    let (kind, text) = describe_report(args).ok_or(SYNTAX)?;
     connection.sign(Event::new(kind, text, connection.clients.wall_us() / 1000)).record();
     out.ok();
     Ok(())

@@ -2,7 +2,7 @@
 //! while LIST and DUMP read this process's map.
 
 use super::script;
-use crate::connection::Outcome;
+use crate::connection::{Outcome, subcommand_error};
 use crate::dispatch::Dispatch;
 use crate::functions::named;
 use crate::session::{NO_MAP, Pending};
@@ -105,10 +105,7 @@ fn restore(args: Args<'_>) -> Wanted {
 /// Returns the optional argument `at`, or an error if more arguments follow it.
 fn last_option(args: Args<'_>, at: usize) -> Result<Option<&[u8]>, String> {
     if at + 1 < args.len() {
-        let name = args.get(1).escape_ascii();
-        return Err(format!(
-            "ERR unknown subcommand or wrong number of arguments for '{name}'. Try FUNCTION HELP."
-        ));
+        return Err(subcommand_error("FUNCTION", args.get(1)));
     }
     Ok(args.iter().nth(at))
 }

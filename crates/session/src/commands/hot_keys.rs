@@ -2,7 +2,7 @@
 
 use crate::clients::WorkerClients;
 use crate::clients::hot_keys::{Moment, Options, Sampled, Tracking};
-use crate::connection::{Outcome, integer};
+use crate::connection::{Outcome, SYNTAX, integer};
 use crate::{Args, Host};
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_ring::{SLOTS, Slot};
@@ -60,7 +60,7 @@ fn options(args: Args<'_>, host: &dyn Host, now_us: u64) -> Result<Options, Stri
     let mut options =
         Options { has_cpu, has_net, count: 10, until_us: u64::MAX, ratio: 1, slots: BTreeSet::new(), tags };
     while !rest.is_empty() {
-        let [word, value, after @ ..] = rest else { return Err("ERR syntax error".to_owned()) };
+        let [word, value, after @ ..] = rest else { return Err(SYNTAX.to_owned()) };
         rest = after;
         match word.to_ascii_lowercase().as_slice() {
             b"count" => options.count = up_to(64, value, "ERR COUNT must be between 1 and 64")? as usize,
@@ -78,7 +78,7 @@ fn options(args: Args<'_>, host: &dyn Host, now_us: u64) -> Result<Options, Stri
                     rest.split_at_checked(count as usize).ok_or("ERR not enough slot numbers provided")?;
                 (options.slots, rest) = (parse_slots(slots, host)?, after);
             }
-            _ => return Err("ERR syntax error".to_owned()),
+            _ => return Err(SYNTAX.to_owned()),
         }
     }
     Ok(options)

@@ -1,6 +1,7 @@
 //! RINGFORT IMPORT, with which `ringfort import` and `ringfort promote` change the
 //! [following](ringfort_wire::following) databases.
 
+use crate::connection::SYNTAX;
 use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Session, Slots};
@@ -17,8 +18,7 @@ use ringfort_wire::following::{Change, Completed, FenceStep};
 /// WRITES, the connection's writes are those of that import. PLACE goes to the partition of its key.
 /// The other actions change the map.
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
-    let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
-    let Some(map) = host.map() else { return refuse(NO_MAP) };
+    let Some(map) = host.map() else { return Dispatch::error(spec, NO_MAP) };
     if args.get(2).eq_ignore_ascii_case(b"place") && args.len() > 3 {
         let spec = Command::ImportPlace.spec();
         return Dispatch::Host(spec, slots_of(spec, args, map.implied_tags()));
@@ -58,12 +58,15 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         (b"sync", Some([])) if mode == Mode::Proxy => {
             return Dispatch::Host(Command::Follow.spec(), Slots::None);
         }
-        (b"sync", Some([])) => return refuse("ERR RINGFORT IMPORT SYNC needs a proxy"),
+        (b"sync", Some([])) => return Dispatch::error(spec, "ERR RINGFORT IMPORT SYNC needs a proxy"),
         (b"writes", Some([_])) => return Dispatch::Connection(spec),
-        _ => return refuse("ERR syntax error"),
+        _ => return Dispatch::error(spec, SYNTAX),
     };
     if map.feature_level < change.level() {
-        return refuse("ERR this action needs a higher feature level: run `ringfort upgrade --finish`");
+        return Dispatch::error(
+            spec,
+            "ERR this action needs a higher feature level: run `ringfort upgrade --finish`",
+        );
     }
     Dispatch::MetaRequest(spec, MetaChange::Import(change))
 }

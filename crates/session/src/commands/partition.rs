@@ -67,7 +67,7 @@ pub(crate) fn classify(
         // After a split, the selected partition number names other slots.
         _ if selection.partitions != partitions => {
             let error = "ERR the partitions have split since RINGFORT SELECT";
-            return Some(Dispatch::Error(Some(spec), error.to_owned()));
+            return Some(Dispatch::error(spec, error));
         }
         (Command::DbSize | Command::FlushDb, _) => Some(partitions.slots(selected).0),
         (Command::MSet, _) => {
@@ -81,7 +81,7 @@ pub(crate) fn classify(
         None => {
             let error =
                 "ERR after RINGFORT SELECT, only plain commands on the keys of that partition are allowed";
-            Dispatch::Error(Some(spec), error.to_owned())
+            Dispatch::error(spec, error)
         }
     })
 }

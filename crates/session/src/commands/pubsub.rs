@@ -1,6 +1,6 @@
 //! Checks the pub/sub commands, and turns them into operations for the [hub](crate::hub).
 
-use crate::connection::{Connection, Outcome};
+use crate::connection::{Connection, Outcome, subcommand_error};
 use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::session::hub_ops::HubOp;
@@ -145,10 +145,7 @@ pub(crate) fn check_pattern_count<'a>(
 ) -> Outcome {
     let word = rest.next().unwrap_or_default();
     if rest.nth(1).is_some() && spec.name.ends_with("channels") {
-        let word = String::from_utf8_lossy(word);
-        return Err(format!(
-            "ERR unknown subcommand or wrong number of arguments for '{word}'. Try PUBSUB HELP."
-        ));
+        return Err(subcommand_error("PUBSUB", word));
     }
     Ok(())
 }
@@ -200,7 +197,7 @@ impl Connection {
         args: Args<'_>,
         host: &dyn Host,
     ) -> Option<Dispatch> {
-        let refuse = |error: &str| Some(Dispatch::Error(Some(spec), error.to_owned()));
+        let refuse = |error: &str| Some(Dispatch::error(spec, error));
         if self.is_in_subscriber_mode()
             && !is_subscription(spec)
             && !matches!(spec.command, Command::Ping | Command::Quit | Command::Reset)

@@ -53,7 +53,7 @@ pub(crate) fn classify_run(
     let checked = match (spec.command, args.get(1).len()) {
         (Command::EvalSha | Command::EvalShaRo, len) if len != 40 => Err(NO_SCRIPT),
         (Command::Eval | Command::EvalRo, len) if BODY_BYTES_MAX < len => {
-            return too_large(spec, BODY_TOO_LONG);
+            return Dispatch::error(spec, BODY_TOO_LONG);
         }
         _ => count_keys(args.get(2), args.len() - 3),
     };
@@ -76,20 +76,15 @@ pub(crate) fn classify_script(spec: &'static CommandSpec, args: Args<'_>, host: 
         "flush" if 2 < args.len() && !is("sync") && !is("async") => {
             "ERR SCRIPT FLUSH only support SYNC|ASYNC option"
         }
-        "load" if BODY_BYTES_MAX < args.get(2).len() => return too_large(spec, BODY_TOO_LONG),
+        // Redis lacks these limits. They abort an open transaction, whose other commands must not run without this one.
+        "load" if BODY_BYTES_MAX < args.get(2).len() => return Dispatch::error(spec, BODY_TOO_LONG),
         "exists" if NAMES_MAX < args.len() - 2 => {
-            return too_large(spec, "ERR too many scripts; ask for at most 1024 at once");
+            return Dispatch::error(spec, "ERR too many scripts; ask for at most 1024 at once");
         }
         _ if host.map().is_none() => crate::session::NO_MAP,
         _ => return Dispatch::Host(spec, Slots::None),
     };
     Dispatch::Fails(spec, error.to_owned())
-}
-
-/// Rejects a command at a limit that Redis does not have. That aborts an open transaction, whose other commands must not
-/// run without this one.
-fn too_large(spec: &'static CommandSpec, error: &str) -> Dispatch {
-    Dispatch::Error(Some(spec), error.to_owned())
 }
 
 /// Returns the spec under which a script with these traits is sent, or the error if it may not run on this port.
@@ -139,9 +134,7 @@ fn traits_of_function(name: &[u8], host: &dyn Host) -> Traits {
 }
 
 fn find_function<'a>(name: &[u8], host: &'a dyn Host) -> Option<(&'a Library, &'a Function)> {
-    host.map()?.functions().libraries.iter().find_map(|library| {
-        Some((library, library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?))
-    })
+    host.map()?.functions().library_of(name)
 }
 
 /// Identifies the script, SHA1 or function that a command runs.

@@ -2,7 +2,7 @@
 
 use crate::clients::Clients;
 use crate::clients::role::SentinelRole;
-use crate::connection::{Connection, Outcome, integer, text};
+use crate::connection::{Connection, NOT_INTEGER, Outcome, integer, text};
 use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 
@@ -30,7 +30,7 @@ pub(crate) fn execute(
         Command::LastSave => out.integer(last_save_s(host, connection.clients.all()).cast_signed()),
         Command::Role => SentinelRole::of(connection.clients.all()).write(out),
         Command::Wait => {
-            integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
+            integer(args.get(1)).ok_or(NOT_INTEGER)?;
             timeout(args.get(2))?;
             out.integer(if is_committed { followers(host) } else { 0 });
         }

@@ -2,7 +2,7 @@
 
 use crate::Args;
 use crate::clients::Clients;
-use crate::connection::{Outcome, integer};
+use crate::connection::{Outcome, integer, subcommand_error};
 use ringfort_resp::commands::wrong_arity_error;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 
@@ -25,12 +25,7 @@ pub(crate) fn execute(
             let count = match args.len() {
                 2 => SHOWN,
                 3 => count_of(args.get(2))?,
-                _ => {
-                    let name = String::from_utf8_lossy(args.get(1));
-                    return Err(format!(
-                        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try SLOWLOG HELP."
-                    ));
-                }
+                _ => return Err(subcommand_error("SLOWLOG", args.get(1))),
             };
             let entries = clients.slow_log().lock().newest(count);
             out.array(entries.len());

@@ -2,7 +2,7 @@
 
 use super::client::on_or_off;
 use crate::connection::cache::Tracking;
-use crate::connection::{Connection, Outcome, integer};
+use crate::connection::{Connection, NOT_INTEGER, Outcome, SYNTAX, integer};
 use crate::session::NO_MAP;
 use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Session};
@@ -14,8 +14,6 @@ use ringfort_wire::hub::NAME_BYTES_MAX;
 const PREFIXES_MAX: usize = 1024;
 /// Most bytes of a prefix that an error shows.
 const SHOWN_BYTES: usize = 128;
-
-const SYNTAX: &str = "ERR syntax error";
 
 /// The options of CLIENT TRACKING ON.
 #[derive(Debug, Default)]
@@ -175,7 +173,7 @@ impl Connection {
                     if options.redirect != 0 {
                         return Err("ERR A client can only redirect to a single other client".to_owned());
                     }
-                    let id = integer(id).ok_or("ERR value is not an integer or out of range")?;
+                    let id = integer(id).ok_or(NOT_INTEGER)?;
                     let target = self.clients.all().record(id.cast_unsigned());
                     options.redirect =
                         target.ok_or("ERR The client ID you want redirect to does not exist")?.id;

@@ -1,5 +1,6 @@
 //! RINGFORT TRANSFER, DRAIN and UNDRAIN, which move leadership, and RINGFORT UPGRADE, which raises the feature level.
 
+use crate::connection::NOT_INTEGER;
 use crate::session::NO_MAP;
 use crate::{Args, Host};
 use ringfort_ring::NodeId;
@@ -45,7 +46,7 @@ pub(crate) fn upgrade(args: Args<'_>, host: &dyn Host) -> Result<MetaChange, Str
         Some(_) => {
             Err(format!("ERR the cluster is at feature level {}: there is no way back", map.feature_level))
         }
-        None => Err("ERR value is not an integer or out of range".to_owned()),
+        None => Err(NOT_INTEGER.to_owned()),
     }
 }
 

@@ -142,8 +142,7 @@ impl Connection {
             _ => *is_excepted && is_in_multi,
         };
         if is_wanted && (spec.flags.contains(&"readonly") || spec.command.is_script()) {
-            let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
-            keys.for_each(|key| queued.push(self.tags.slot_in(args.database, key), key));
+            args.keys(spec).for_each(|key| queued.push(self.tags.slot_in(args.database, key), key));
         }
         if options.is_broadcast
             && (spec.command.is_script()

@@ -42,7 +42,7 @@ impl Connection {
         let error = self.deny(rights, &denial);
         Some(match denial.reason {
             Reason::SortPattern => Dispatch::Fails(spec, error),
-            _ => Dispatch::Error(Some(spec), error),
+            _ => Dispatch::error(spec, error),
         })
     }
 

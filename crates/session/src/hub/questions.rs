@@ -7,7 +7,7 @@ use crate::clients::WorkerClients;
 use crate::commands::info::PendingInfo;
 use crate::commands::pubsub::{self, Query};
 use ringfort_resp::commands::write_help;
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, error_reply};
 use ringfort_wire::hub::Topic;
 use ringfort_wire::request::CommandBody;
 
@@ -33,11 +33,7 @@ impl Hub {
                 (self.is_awake, self.now_us) = (true, self.now_us.max(now_us));
                 self.query_for_host(id, query);
             }
-            Err(error) => {
-                let mut reply = Vec::new();
-                ReplyWriter::new(&mut reply, Protocol::Resp2).error(&error);
-                self.replies.push((id, reply));
-            }
+            Err(error) => self.replies.push((id, error_reply(error))),
         }
         None
     }

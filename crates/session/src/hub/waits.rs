@@ -32,6 +32,7 @@ use crate::clients::Unblock;
 use crate::commands::blocking::{Goal, Timeout, Wait};
 use crate::link::LANE_SILENCE_US;
 use core::mem::take;
+use ringfort_resp::error_reply;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +64,7 @@ enum Next {
 
 impl Next {
     fn error(text: &str) -> Self {
-        Self::Reply(format!("-{text}\r\n").into_bytes())
+        Self::Reply(error_reply(text))
     }
 }
 

@@ -239,8 +239,7 @@ impl Transaction {
     }
 
     fn join_keys(&mut self, spec: &CommandSpec, args: Args<'_>, tags: &ImpliedTags) -> Result<(), String> {
-        let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
-        keys.try_for_each(|key| self.join(tags.slot_in(args.database, key), key, |slot| slot.0))
+        args.keys(spec).try_for_each(|key| self.join(tags.slot_in(args.database, key), key, |slot| slot.0))
     }
 
     /// Checks that `place_of` maps this key's slot to the same value as the first key's. If it does not, the

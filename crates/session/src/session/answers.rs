@@ -7,7 +7,7 @@ use crate::commands::{info, monitor};
 use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
 use crate::{Answer, Args, Ticket};
-use ringfort_resp::{Command, CommandSpec, ReplyWriter};
+use ringfort_resp::{Command, CommandSpec, ReplyWriter, error_reply};
 
 impl Session {
     /// Answers a command that [`Session::next`] returned. A ticket that is already answered is ignored.
@@ -120,9 +120,7 @@ impl Session {
 
     /// Answers a command with an error such as `CROSSSLOT Keys in request don't hash to the same slot`.
     pub fn answer_error(&mut self, ticket: Ticket, error: &str) {
-        let mut reply = Vec::with_capacity(error.len() + 3);
-        ReplyWriter::new(&mut reply, self.connection.protocol()).error(error);
-        self.answer(ticket, &reply);
+        self.answer(ticket, &error_reply(error));
     }
 
     /// Answers the command at `start` with a fixed reply, behind any replies that are still outstanding.

@@ -64,7 +64,7 @@ impl Connection {
     /// Samples a command that was answered in place. `bytes` counts the command and its reply.
     #[cold]
     fn sample_fast(&self, spec: &CommandSpec, args: Args<'_>, us: u64, bytes: usize) {
-        let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| recent_args::shown_arg(args.get(i)));
+        let keys = args.keys(spec).map(recent_args::shown_arg);
         self.clients.sample(|| Sample::new(self, keys.collect(), us, bytes));
     }
 

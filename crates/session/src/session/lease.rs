@@ -45,7 +45,7 @@ impl Session {
             if self.start == self.input.len() {
                 self.lease_wait.since_us = None;
             }
-            return ControlFlow::Continue(Some(Dispatch::Error(Some(spec), NO_LEASE.to_owned())));
+            return ControlFlow::Continue(Some(Dispatch::error(spec, NO_LEASE)));
         }
         clients.await_lease(&self.connection.record);
         (self.start, self.is_paused, self.lease_wait.holds_command) = (start, true, true);

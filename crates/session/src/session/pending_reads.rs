@@ -110,9 +110,9 @@ impl PendingReads {
     /// tag. The next write of such a client is likely to share the slot of a read, but not its key.
     #[cold]
     pub fn refine(&mut self, write: &ClientCommand<'_>) {
-        let mut keys = write.spec.keys_among(write.args.len(), |i| write.args.get(i));
-        self.compares_keys |= unsharded_slot(write.database()).is_some()
-            || keys.next().is_some_and(|i| write.implied_tags.is_tagged(write.args.get(i)));
+        let is_tagged =
+            write.args.keys(write.spec).next().is_some_and(|key| write.implied_tags.is_tagged(key));
+        self.compares_keys |= is_tagged || unsharded_slot(write.database()).is_some();
     }
 }
 
@@ -144,8 +144,7 @@ fn each_access(
             if !is_affordable(command.args.len()) {
                 return visit(whole(ALL_SLOTS));
             }
-            let keys = command.spec.keys_among(command.args.len(), |i| command.args.get(i));
-            keys.for_each(|key| visit(whole(command.implied_tags.slot_of(command.args.get(key)).0)));
+            command.args.keys(command.spec).for_each(|key| visit(whole(command.implied_tags.slot_of(key).0)));
         }
     }
 }
@@ -154,16 +153,16 @@ fn each_access(
 #[inline(never)]
 fn each_key(command: &ClientCommand<'_>, slot: Slot, visit: &mut dyn FnMut(Access)) {
     let ClientCommand { spec, args, .. } = command;
-    let keys = || spec.keys_among(args.len(), |i| args.get(i));
+    let keys = || args.keys(spec);
     let has_unnamed_keys =
         spec.command.is_script() || matches!(spec.command, Command::Exec | Command::Sort | Command::SortRo);
     if has_unnamed_keys || !(1..=COMPARED_KEYS_MAX).contains(&keys().take(COMPARED_KEYS_MAX + 1).count()) {
         return visit(Access { slot: slot.0, key: ALL_KEYS });
     }
-    for i in keys() {
+    for key in keys() {
         // The database is left out of the hash, because MOVE and COPY touch a key in two of them.
         let mut hasher = DefaultHasher::new();
-        hasher.write(args.get(i));
+        hasher.write(key);
         visit(Access { slot: slot.0, key: hasher.finish() as u32 });
     }
 }

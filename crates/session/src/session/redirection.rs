@@ -47,5 +47,5 @@ fn first_key<'a>(spec: &CommandSpec, args: Args<'a>) -> Option<&'a [u8]> {
     if spec.scope == Scope::Connection {
         return None;
     }
-    spec.keys_among(args.len(), |i| args.get(i)).next().map(|i| args.get(i))
+    args.keys(spec).next()
 }

@@ -1,6 +1,7 @@
 //! CONFIG GET and CONFIG SET of the options that only a single server obeys.
 
 use super::{Persistence, Standalone};
+use crate::connection::SYNTAX;
 use ringfort_wire::settings::failed;
 
 const SAVE: &str = "save";
@@ -37,7 +38,7 @@ impl Standalone {
         let mut set = ConfigSet { persistence: None, fsync: None, others: Vec::new() };
         for pair in args.chunks(2) {
             let words: Vec<String> = pair.iter().map(|word| String::from_utf8_lossy(word).into()).collect();
-            let [name, value] = &words[..] else { return Err("ERR syntax error".to_owned()) };
+            let [name, value] = &words[..] else { return Err(SYNTAX.to_owned()) };
             let refuse = |why: &str| failed(name.as_bytes(), why);
             match (name.to_ascii_lowercase().as_str(), value.to_ascii_lowercase().as_str()) {
                 (SAVE, line) => {

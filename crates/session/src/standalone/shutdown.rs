@@ -5,6 +5,7 @@
 
 use super::{Persistence, ServerCommand, Standalone, StopMode};
 use crate::clients::Clients;
+use crate::connection::SYNTAX;
 use crate::{Session, Ticket};
 use std::sync::Arc;
 
@@ -166,7 +167,7 @@ pub(super) fn parse(options: &[&[u8]], persistence: &Persistence) -> Result<Serv
     if abort > 0 && abort == options.len() {
         Err("ERR No shutdown in progress.".to_owned())
     } else if save + no_save + now + force != options.len() || save > 0 && no_save > 0 {
-        Err("ERR syntax error".to_owned())
+        Err(SYNTAX.to_owned())
     } else if persistence.saves_at(mode) {
         Ok(ServerCommand::ShutdownSave { mode, is_forced: force > 0 })
     } else {

@@ -4,8 +4,8 @@
 use super::{Attempt, End, PartProgress, Phase, REPLIES_BYTES_MAX, REPLIES_TOO_LARGE, State};
 use crate::transaction::interactive::{Execution, Granted, Outcome, Progress, Request, Start, Stop};
 use crate::transaction::plan::Plan;
-use crate::transaction::{Environment, Output, StepOrigin, error_reply};
-use ringfort_resp::Command;
+use crate::transaction::{Environment, Output, StepOrigin};
+use ringfort_resp::{Command, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{Step, StepAnswer};
 use std::sync::Arc;

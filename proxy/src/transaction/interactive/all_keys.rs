@@ -9,10 +9,9 @@ use super::context::{Context, Effect};
 use crate::gather::Join;
 use crate::route;
 use crate::scan::{Scan, ScanStep};
-use crate::transaction::error_reply;
 use crate::transaction::plan::slot_of_pattern;
 use ringfort_resp::scan::check_cursor;
-use ringfort_resp::{Command, ScanArgs};
+use ringfort_resp::{Command, ScanArgs, error_reply};
 use ringfort_session::ClientCommand;
 
 pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {

@@ -199,8 +199,3 @@ fn bytes_beside(command: &ClientCommand<'_>, keys: &Range<usize>, following: usi
 pub(super) fn is_nil(reply: &[u8]) -> bool {
     matches!(reply, b"$-1\r\n" | b"*-1\r\n" | b"_\r\n")
 }
-
-/// The content of a bulk string; `None` for any other reply.
-pub(super) fn bulk(reply: &[u8]) -> Option<&[u8]> {
-    reply.strip_prefix(b"$")?.splitn(2, |byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r\n")
-}

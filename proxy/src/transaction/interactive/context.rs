@@ -17,13 +17,12 @@ use ringfort_lua::Limits;
 use ringfort_resp::{Command, Protocol, reply};
 use ringfort_ring::{PartitionId, SLOTS, Slot};
 use ringfort_session::random::Random;
-use ringfort_session::script_client;
+use ringfort_session::{encode_command, script_client};
 use ringfort_wire::distributed::{
     StepAnswer, TryOptions, WRITES_BYTES_MAX, Write, WriteSource, split_removals,
 };
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
-use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, settings};
 use std::collections::BTreeMap;
@@ -405,9 +404,8 @@ impl Context {
     }
 
     fn encode_try(&self, id: HoldId, batch: &Batch, effect: Effect) -> (PartitionId, TryOptions, Vec<u8>) {
-        let (hold, args) = (&self.holds[&id.partition][id.index], [&batch.watched_keys, &batch.commands]);
-        let mut exec = Vec::with_capacity(batch.watched_keys.len() + batch.commands.len() + 16);
-        CommandBody::encode(&mut exec, Command::Exec as u16, self.protocol, args.iter());
+        let hold = &self.holds[&id.partition][id.index];
+        let exec = self.encode(Command::Exec, 0, &[&batch.watched_keys, &batch.commands]);
         let mut options = TryOptions::new(self.last_try, hold.number, hold.draft);
         options.moves_within_nodes = self.moves_within_nodes == Some(true);
         options.moves_between_nodes = self.moves_within_nodes == Some(false);
@@ -433,10 +431,7 @@ impl Context {
 
     /// Encodes a command in `database`, with the protocol of the next `Try`.
     pub(super) fn encode(&self, command: Command, database: u8, args: &[&[u8]]) -> Vec<u8> {
-        let mut body = Vec::with_capacity(7 + args.iter().map(|arg| 4 + arg.len()).sum::<usize>());
-        CommandBody::encode(&mut body, command as u16, self.protocol, args.iter());
-        CommandBody::mark_database(&mut body, database);
-        body
+        encode_command(command, self.protocol, database, args)
     }
 }
 

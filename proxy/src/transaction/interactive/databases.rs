@@ -7,9 +7,8 @@
 use super::Stop;
 use super::context::{Context, Effect, HoldId};
 use crate::route;
-use crate::transaction::error_reply;
 use crate::transaction::plan::{Needs, needs_all_databases};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, error_reply};
 use ringfort_session::{ClientCommand, Slots};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::{FlushReach, FlushTime};

@@ -2,11 +2,12 @@
 //! [guests](ringfort_wire::distributed::guests). No command needs code of its own for that.
 
 use super::Stop;
-use super::commands::{bulk, is_nil};
+use super::commands::is_nil;
 use super::context::{Call, Context, Effect, HoldId};
 use crate::route;
 use ringfort_resp::commands::is_option;
-use ringfort_resp::{Command, parse_i64, reply};
+use ringfort_resp::reply::{self, bulk_content};
+use ringfort_resp::{Command, parse_i64};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::ClientCommand;
 use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
@@ -88,8 +89,11 @@ async fn export(
     let whole = route::encode_whole(command, Vec::new());
     let (mut args, mut bytes) = (vec![&whole[..]], 0);
     for ((database, key), reply) in guests.keys().zip(&replies) {
-        let record =
-            if is_nil(reply) { &[] } else { bulk(reply).ok_or_else(|| Stop::Refused(reply.clone()))? };
+        let record = if is_nil(reply) {
+            &[]
+        } else {
+            bulk_content(reply).ok_or_else(|| Stop::Refused(reply.clone()))?
+        };
         bytes += record.len();
         if bytes > GUESTS_BYTES_MAX {
             return Err(too_large(command, key, record.len()));
@@ -105,13 +109,13 @@ fn changes_of(context: &Context, answer: &[u8]) -> Option<(Vec<u8>, Vec<Call>)> 
     let (reply, changes) = elements.split_first()?;
     let put = |change: &[&[u8]]| {
         let [database, key, change] = *change else { return None };
-        let (database, key) = (u8::try_from(reply::integer(database)?).ok()?, bulk(key)?);
+        let (database, key) = (u8::try_from(reply::integer(database)?).ok()?, bulk_content(key)?);
         Some((
             context.hold_of(context.slot_of(key))?,
-            context.encode(Command::Put, database, &[key, bulk(change)?]),
+            context.encode(Command::Put, database, &[key, bulk_content(change)?]),
         ))
     };
-    Some((bulk(reply)?.to_vec(), changes.chunks(3).map(put).collect::<Option<_>>()?))
+    Some((bulk_content(reply)?.to_vec(), changes.chunks(3).map(put).collect::<Option<_>>()?))
 }
 
 #[cold]

@@ -3,9 +3,10 @@
 //! Each first reads both keys, which finds the errors in Redis's order, and then removes here and adds there.
 
 use super::Stop;
-use super::commands::{bulk, is_nil};
+use super::commands::is_nil;
 use super::context::{Context, Effect, HoldId};
 use ringfort_resp::commands::is_option;
+use ringfort_resp::reply::bulk_content;
 use ringfort_resp::{Command, timeout};
 use ringfort_ring::PartitionId;
 use ringfort_session::ClientCommand;
@@ -62,7 +63,7 @@ pub(super) async fn move_element(
         return Ok(length);
     }
     let push = if to == ListEnd::Left { Command::LPush } else { Command::RPush };
-    let text = bulk(&element).ok_or_else(Stop::malformed)?;
+    let text = bulk_content(&element).ok_or_else(Stop::malformed)?;
     let writes = vec![
         (destination_hold, context.encode(push, database, &[destination, text])),
         (source_hold, context.encode(pop, database, &[source])),

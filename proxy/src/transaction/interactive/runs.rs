@@ -297,10 +297,9 @@ async fn call_alone(
 /// The hashes of the keys in a reply to SCAN; `None` for an error.
 fn scanned_hashes(batch: &[u8]) -> Option<BTreeSet<u64>> {
     let keys = reply::array_elements(reply::array_elements(batch)?.pop()?)?;
-    Some(keys.into_iter().filter_map(commands::bulk).map(XxHash3_64::oneshot).collect())
+    Some(keys.into_iter().filter_map(reply::bulk_content).map(XxHash3_64::oneshot).collect())
 }
 
 fn key_hashes<'a>(command: &ClientCommand<'a>) -> impl Iterator<Item = u64> + use<'a> {
-    let args = command.args;
-    command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| XxHash3_64::oneshot(args.get(i)))
+    command.args.keys(command.spec).map(XxHash3_64::oneshot)
 }

@@ -4,23 +4,23 @@
 //! As in a partition, a script's own error keeps the writes before it, and a limit undoes them. Nothing here is replicated:
 //! the partitions log only the script's writes.
 
-use super::commands::{self, bulk};
 use super::context::{Context, Effect};
-use super::{Request, Stop};
+use super::{Request, Stop, commands};
 use crate::transaction::attempt::Publisher;
-use crate::transaction::error_reply;
 use crate::transaction::plan::{is_about_all_keys, key_slots};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_lua::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
-use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, Scope, discard_cause, lock};
+use ringfort_resp::reply::bulk_content;
+use ringfort_resp::{
+    Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, Scope, discard_cause, error_reply, lock,
+};
 use ringfort_ring::{ImpliedTags, PartitionId, Slot};
 use ringfort_session::script_client::{self, ScriptClient, ScriptPermissions};
-use ringfort_session::{ClientCommand, Slots, Ticket};
+use ringfort_session::{ClientCommand, Slots, Ticket, encode_command};
 use ringfort_wire::carried::reports;
 use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 use ringfort_wire::functions::NOT_FOUND;
 use ringfort_wire::monitored::ListBuilder;
-use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::{EVALUATED, NO_SCRIPT, count_keys, named_slot};
 use ringfort_wire::settings::MAXMEMORY;
 use std::sync::Arc;
@@ -81,9 +81,7 @@ pub(super) struct Ended {
 
 impl Ended {
     pub(super) fn with_error(error: &[u8]) -> Self {
-        let mut ended = Self::default();
-        ReplyWriter::new(&mut ended.reply, Protocol::Resp2).error_bytes(error);
-        ended
+        Self { reply: error_reply(error), published: Vec::new() }
     }
 }
 
@@ -159,10 +157,9 @@ fn start_function(
     input: &Input<'_>,
     limits: Limits,
 ) -> Result<Started, Stop> {
-    let found = context.map.functions().libraries.iter().find_map(|library| {
-        Some((library, library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?))
-    });
-    let Some((library, function)) = found else { return Ok(Err(NOT_FOUND.into())) };
+    let Some((library, function)) = context.map.functions().library_of(name) else {
+        return Ok(Err(NOT_FOUND.into()));
+    };
     let sha = context.shared.bodies().sha_of(library);
     let compiled = match Pool::local(|pool| pool.library(&sha, &library.code)) {
         Ok(compiled) => compiled,
@@ -187,7 +184,7 @@ async fn find_body(context: &mut Context, name: &[u8]) -> Result<Option<(Sha, Ar
     for partition in partitions {
         let read = context.encode(Command::ScriptBody, 0, &[&sha.hex()]);
         let reply = context.request(Request::ScriptBody(partition, read)).await?.concat();
-        if let Some(body) = bulk(&reply) {
+        if let Some(body) = bulk_content(&reply) {
             return Ok(Some((sha, context.shared.bodies().keep(sha, body, context.started_us))));
         }
         // Without this partition's answer, NOSCRIPT could be wrong.
@@ -336,12 +333,7 @@ impl ScriptHost {
             self.client.report_flush(spec.command);
         }
         let (args, protocol, database) = (&words[1..], reply.protocol(), self.client.database);
-        let encode = |args: &[&[u8]]| {
-            let mut body = Vec::new();
-            CommandBody::encode(&mut body, spec.command as u16, protocol, args.iter());
-            CommandBody::mark_database(&mut body, database);
-            body
-        };
+        let encode = |args: &[&[u8]]| encode_command(spec.command, protocol, database, args);
         match spec.command {
             Command::Info | Command::PubSub => Ok(Some(Waiting::Question(encode(args)))),
             Command::Publish | Command::SPublish => {

@@ -3,10 +3,10 @@
 //! The proxy holds those slots and fetches the strings, and the partition of the sorted key does the sorting. Only the named
 //! strings travel, and GET fetches them only for the elements that LIMIT has selected.
 
-use super::commands::bulk;
 use super::context::{Context, Effect, HoldId};
 use super::{Request, Stop, guests};
-use ringfort_resp::{Command, ReplyWriter, SortOption, SortPattern, reply, sort_options};
+use ringfort_resp::reply::{self, bulk_content};
+use ringfort_resp::{Command, ReplyWriter, SortOption, SortPattern, sort_options};
 use ringfort_session::{ClientCommand, OwnedCommand};
 use std::collections::BTreeSet;
 
@@ -112,7 +112,9 @@ async fn fetch(context: &mut Context, database: u8, mut lookups: Lookups<'_>) ->
             match pattern {
                 SortPattern::Own => writer.bulk(element),
                 // A key of another type has no string either.
-                SortPattern::Key { .. } if let Some(text) = replies.next().as_deref().and_then(bulk) => {
+                SortPattern::Key { .. }
+                    if let Some(text) = replies.next().as_deref().and_then(bulk_content) =>
+                {
                     writer.bulk(text)
                 }
                 _ => writer.null(),

@@ -15,7 +15,7 @@ use core::ops::RangeInclusive;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, parse_i64};
 use ringfort_ring::PartitionId;
-use ringfort_session::ClientCommand;
+use ringfort_session::{ClientCommand, encode_command};
 use ringfort_wire::distributed::guests::without_value;
 use ringfort_wire::distributed::{WRITES_BYTES_MAX, Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
@@ -204,9 +204,8 @@ fn emptied(copy: &[u8]) -> Option<Vec<u8>> {
     let write = Writes::new(copy).next()?;
     let body = body_of(&write)?;
     let [key, change] = body.two_args()?;
-    let (mut put, mut out) = (Vec::new(), Vec::new());
-    CommandBody::encode(&mut put, body.command, body.protocol, [key, &without_value(change)?].iter());
-    CommandBody::mark_database(&mut put, body.database());
+    let put = encode_command(Command::Put, body.protocol, body.database(), &[key, &without_value(change)?]);
+    let mut out = Vec::new();
     write.with_source(WriteSource::Command(&put)).encode(&mut out);
     Some(out)
 }

@@ -144,9 +144,8 @@ impl Parts {
 
     /// Adds the keys and slots of a command to their parts. Returns whether it has keys.
     fn add_keys(&mut self, command: &ClientCommand<'_>, partitions: PartitionCount) -> bool {
-        let args = command.args;
         let mut has_keys = false;
-        for key in command.spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i)) {
+        for key in command.args.keys(command.spec) {
             let slot =
                 if let Slots::One(slot) = command.slots { slot } else { command.implied_tags.slot_of(key) };
             self.of(partitions.of(slot)).add_key(slot, key);

@@ -44,6 +44,6 @@ pub(in crate::transaction) fn slot_of_pattern(command: &ClientCommand<'_>) -> Op
 pub(in crate::transaction) fn key_slots<'a>(
     command: &ClientCommand<'a>,
 ) -> impl Iterator<Item = Slot> + use<'a> {
-    let (args, tags) = (command.args, command.implied_tags);
-    command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| tags.slot_of(args.get(i)))
+    let tags = command.implied_tags;
+    command.args.keys(command.spec).map(|key| tags.slot_of(key))
 }

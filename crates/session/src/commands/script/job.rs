@@ -15,7 +15,7 @@ use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_lua::Sha;
-use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, reply};
+use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, error_reply, reply};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::request::{CommandBody, put_rights};
 use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, ROAMS, elsewhere, name_slot, named_slot};
@@ -267,7 +267,7 @@ impl Job {
                     self.send(Stage::Find(script_key, found.map(|(traits, _)| traits)), find)
                 }
             },
-            Stage::Find(script_key, probed) => match (bulk(answer), probed) {
+            Stage::Find(script_key, probed) => match (reply::bulk_content(answer), probed) {
                 (Some(body), _) => {
                     let spread = Request::new(Command::ScriptKeep, Slots::None, [LOADED, body]);
                     self.send(Stage::Keep(script_key, Traits::of(body).with_reach(Reach::of(body))), spread)
@@ -302,7 +302,11 @@ impl Job {
                 });
             }),
             Stage::Stats(protocol, counts) => answers(|reply| {
-                function::write_stats(bulk(answer), counts, &mut ReplyWriter::new(reply.buffer(), protocol));
+                function::write_stats(
+                    reply::bulk_content(answer),
+                    counts,
+                    &mut ReplyWriter::new(reply.buffer(), protocol),
+                );
             }),
             Stage::Flush => {
                 clients.all().forget_scripts();
@@ -362,7 +366,7 @@ impl Job {
         let Some(script) = self.last.take() else { return Progress::Answers(Vec::new()) };
         match row_for(script.spec, traits, mode) {
             Ok(spec) => self.send(Stage::Run(0), Request { spec, ..script }),
-            Err(error) => answers(|reply| reply.error(error)),
+            Err(error) => Progress::Answers(error_reply(error)),
         }
     }
 }
@@ -376,8 +380,4 @@ fn answers(write: impl FnOnce(&mut ReplyWriter<'_>)) -> Progress {
 
 fn integers(answer: &[u8]) -> Vec<i64> {
     reply::array_elements(answer).into_iter().flatten().map_while(reply::integer).collect()
-}
-
-fn bulk(answer: &[u8]) -> Option<&[u8]> {
-    answer.strip_prefix(b"$")?.splitn(2, |byte| *byte == b'\n').nth(1)?.strip_suffix(b"\r\n")
 }

@@ -9,7 +9,7 @@
 use crate::commands::pubsub::Query;
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::{Failure, LinkId};
-use ringfort_resp::{Glob, Protocol, ReplyWriter};
+use ringfort_resp::{Glob, Protocol, ReplyWriter, error_reply};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, RECEIVERS, Topic};
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,7 +116,7 @@ impl Hub {
     }
 
     pub(in crate::hub) fn settle_queries(&mut self, clients: &mut impl HubClients) {
-        let (mut ended, failure) = (Vec::new(), |error: &str| format!("-{error}\r\n").into_bytes());
+        let mut ended = Vec::new();
         for mut question in core::mem::take(&mut self.queries.unsent) {
             // Choose the partitions only now, because they may have split while the query waited.
             question.partitions = self.partitions_for(&question.query);
@@ -124,16 +124,16 @@ impl Hub {
                 None => self.send_query(question),
                 Some(_) if self.now_us < question.deadline_us => self.queries.unsent.push(question),
                 Some(&partition) => {
-                    ended.push((question.asker, failure(&Failure::NotExecuted.text(partition))))
+                    ended.push((question.asker, error_reply(Failure::NotExecuted.text(partition))))
                 }
             }
         }
         self.queries.asked.retain(|_, (PendingQuery { asker, query, deadline_us, .. }, answers)| {
             let reply = match answers.missing {
-                0 if answers.is_cut_short => failure(TOO_MANY),
+                0 if answers.is_cut_short => error_reply(TOO_MANY),
                 0 => reply(query, answers),
                 _ if self.now_us < *deadline_us => return true,
-                _ => failure("CLUSTERDOWN a node did not answer in time"),
+                _ => error_reply("CLUSTERDOWN a node did not answer in time"),
             };
             ended.push((*asker, reply));
             false

@@ -10,12 +10,11 @@ use super::{NO_LEADER, Next, PATIENCE_US, TOO_MANY};
 use crate::commands::blocking::Goal;
 use crate::hub::{Hub, HubClients, SWEEP_US};
 use crate::slab::Slab;
-use crate::{Session, Ticket};
+use crate::{Session, Ticket, encode_command};
 use core::mem::take;
 use core::ops::Range;
 use ringfort_resp::{Command, ErrorClass, Protocol, Value, lock, reply};
 use ringfort_ring::Slot;
-use ringfort_wire::request::CommandBody;
 use ringfort_wire::{EXPIRING, KeyExpiry, take_key_expiry};
 
 /// The client in whose name a host executes [`InternalCommand`]s; no [`Slab`] has this key.
@@ -168,8 +167,7 @@ impl Hub {
 
     /// Sends `ConfirmStamps` to the partition of `slot`.
     pub(in crate::hub) fn submit_confirmation(&mut self, slot: Slot, stamps: Vec<u8>) {
-        let mut body = Vec::new();
-        CommandBody::encode(&mut body, Command::ConfirmStamps as u16, Protocol::Resp2, [&stamps].iter());
+        let body = encode_command(Command::ConfirmStamps, Protocol::Resp2, 0, &[&stamps]);
         self.waits.claims.submit(Purpose::Confirmation(stamps), slot, false, body);
     }
 
@@ -216,14 +214,9 @@ impl Hub {
             return Next::error(NO_LEADER);
         }
         (waiter.probes, waiter.probe_us) = (waiter.probes + 1, self.now_us + SWEEP_US);
-        let (mut body, wait) = (Vec::new(), &waiter.wait);
-        CommandBody::encode(&mut body, Command::DbSize as u16, Protocol::Resp2, core::iter::empty::<&[u8]>());
-        self.waits.claims.submit(
-            Purpose::Probe { waiter: waiter.number },
-            wait.slots[position],
-            wait.is_tls,
-            body,
-        );
+        let (slot, body) =
+            (waiter.wait.slots[position], encode_command(Command::DbSize, Protocol::Resp2, 0, &[]));
+        self.waits.claims.submit(Purpose::Probe { waiter: waiter.number }, slot, waiter.wait.is_tls, body);
         Next::Until(waiter.probe_us)
     }
 
@@ -294,10 +287,8 @@ fn undo(
 ) -> Option<Vec<u8>> {
     if goal == Goal::Lock {
         let (release, token) = (Command::LockRelease.spec().name, reply::integer(answer)?.to_string());
-        return Some(encode_put_back(
-            database,
-            &[release.as_bytes(), lock_name, token.as_bytes(), lock::UNDELIVERED],
-        ));
+        let args = [release.as_bytes(), lock_name, token.as_bytes(), lock::UNDELIVERED];
+        return Some(encode_command(Command::PutBack, Protocol::Resp2, database, &args));
     }
     let Goal::Pop(push) = goal else { return None };
     let mut words = Vec::new();
@@ -315,14 +306,7 @@ fn undo(
     }
     // Reversing puts each score before its member, as ZADD expects, and restores a list's order.
     args.extend(popped.iter().rev().map(Vec::as_slice));
-    Some(encode_put_back(database, &args))
-}
-
-fn encode_put_back(database: u8, args: &[&[u8]]) -> Vec<u8> {
-    let mut body = Vec::new();
-    CommandBody::encode(&mut body, Command::PutBack as u16, Protocol::Resp2, args.iter());
-    CommandBody::mark_database(&mut body, database);
-    body
+    Some(encode_command(Command::PutBack, Protocol::Resp2, database, &args))
 }
 
 fn flatten(value: Value, words: &mut Vec<Vec<u8>>) {
