@@ -1,6 +1,6 @@
 //! The calls of scripts that travel together: those whose replies are ignored, and those of scripts that run at the same time.
 
-use super::context::{Context, Effect};
+use super::context::{CallMode, Context, Effect};
 use super::script::out_of_memory;
 use super::{Pace, Stop};
 use ringfort_resp::Protocol;
@@ -54,17 +54,18 @@ impl Calls {
     pub(super) async fn send(&mut self, context: &mut Context) -> Result<Vec<(usize, Vec<u8>)>, Stop> {
         let calls = core::mem::take(self).calls;
         let Some(first) = calls.first() else { return Ok(Vec::new()) };
-        let protocol = core::mem::replace(&mut context.protocol, first.protocol);
-        context.is_admitted = calls.iter().all(|call| call.is_admitted);
+        let mode =
+            CallMode { protocol: first.protocol, is_admitted: calls.iter().all(|call| call.is_admitted) };
         let (slots, waiters): (Vec<_>, Vec<_>) =
             calls.iter().map(|call| (call.slot, (call.waiter, call.guess))).unzip();
         let holds = context.hold(&slots).await?;
         let calls = holds.into_iter().zip(calls).map(|(hold, call)| (hold, call.body)).collect();
+        let outer_mode = core::mem::replace(&mut context.mode, mode);
         let replies = match context.call_all(calls, Effect::Keep).await {
             // A script may catch the refusal of its first write. But memory is judged for a whole `Try`, so only a call
             // that travels alone can tell.
             Err(Stop::Refused(refusal))
-                if !context.is_admitted
+                if !mode.is_admitted
                     && let Some(error) = out_of_memory(&refusal) =>
             {
                 match waiters[..] {
@@ -74,7 +75,7 @@ impl Calls {
             }
             replies => replies?,
         };
-        (context.protocol, context.is_admitted) = (protocol, false);
+        context.mode = outer_mode;
         let mut awaited = Vec::new();
         for ((waiter, guess), reply) in waiters.into_iter().zip(replies) {
             match waiter {

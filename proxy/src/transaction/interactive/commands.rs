@@ -74,7 +74,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
 
 /// Joins the replies to the parts of one command.
 pub(super) fn join(context: &Context, join: Join, replies: &[Vec<u8>]) -> Vec<u8> {
-    let mut gather = Gather::new(join, context.protocol, replies.len());
+    let mut gather = Gather::new(join, context.mode.protocol, replies.len());
     replies.iter().find_map(|reply| gather.push(reply)).unwrap_or_default()
 }
 
@@ -173,8 +173,8 @@ async fn read_streams(
         let head = reply::item(reply, 0).ok().flatten().filter(|_| !reply.starts_with(b"-"));
         streams.push(&reply[head.ok_or_else(Stop::malformed)?.1..]);
     }
-    let writer = &mut ReplyWriter::new(&mut out, context.protocol);
-    match context.protocol {
+    let writer = &mut ReplyWriter::new(&mut out, context.mode.protocol);
+    match context.mode.protocol {
         _ if streams.is_empty() => writer.null_array(),
         ringfort_resp::Protocol::Resp2 => writer.array(streams.len()),
         ringfort_resp::Protocol::Resp3 => writer.map(streams.len()),

@@ -62,6 +62,15 @@ pub(super) enum Effect {
     Discard,
 }
 
+/// What a `Try` takes from the client or the script that has called its commands.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CallMode {
+    /// The protocol of the replies.
+    pub(super) protocol: Protocol,
+    /// Whether the commands are executed although memory is full.
+    pub(super) is_admitted: bool,
+}
+
 /// What one `Try` carries.
 #[derive(Debug, Default)]
 struct Batch {
@@ -93,10 +102,8 @@ pub(super) struct Context {
     pub(super) map: Arc<ClusterMap>,
     pub(super) random: Random,
     pub(super) strategy: Strategy,
-    /// The protocol of the replies to the commands that are tried next.
-    pub(super) protocol: Protocol,
-    /// Whether the commands that are tried next are executed although memory is full.
-    pub(super) is_admitted: bool,
+    /// How the commands that are tried next are executed.
+    pub(super) mode: CallMode,
     /// The messages that scripts have published, encoded to travel in front of the reply.
     pub(super) published: Vec<u8>,
     /// The budget, which all scripts and commands of the transaction share.
@@ -141,8 +148,7 @@ impl Context {
         Self {
             random: Random::new(seed),
             strategy,
-            protocol: command.command().protocol,
-            is_admitted: false,
+            mode: CallMode { protocol: command.command().protocol, is_admitted: false },
             published: Vec::new(),
             limits: script_client::limits(map.feature_level, units, bytes),
             work: 0,
@@ -409,7 +415,7 @@ impl Context {
         let mut options = TryOptions::new(self.last_try, hold.number, hold.draft);
         options.moves_within_nodes = self.moves_within_nodes == Some(true);
         options.moves_between_nodes = self.moves_within_nodes == Some(false);
-        (id.partition, options.keeping_writes(effect == Effect::Keep).admitted(self.is_admitted), exec)
+        (id.partition, options.keeping_writes(effect == Effect::Keep).admitted(self.mode.is_admitted), exec)
     }
 
     /// Adds the encoded writes with which the last `Try` has changed the draft of a hold.
@@ -431,7 +437,7 @@ impl Context {
 
     /// Encodes a command in `database`, with the protocol of the next `Try`.
     pub(super) fn encode(&self, command: Command, database: u8, args: &[&[u8]]) -> Vec<u8> {
-        encode_command(command, self.protocol, database, args)
+        encode_command(command, self.mode.protocol, database, args)
     }
 }
 

@@ -41,13 +41,13 @@ pub(super) async fn execute(
     let (reply, changes) = changes_of(context, &answer).ok_or_else(Stop::malformed)?;
     drop(answer);
     // RENAME works while memory is full, and `Put` does not.
-    let was_admitted = context.is_admitted;
-    context.is_admitted |= !command.spec.may_need_memory();
+    let was_admitted = context.mode.is_admitted;
+    context.mode.is_admitted |= !command.spec.may_need_memory();
     match command.spec.command {
         Command::Rename | Command::RenameNx => context.move_all(changes).await?,
         _ => context.write_all(changes).await?,
     }
-    context.is_admitted = was_admitted;
+    context.mode.is_admitted = was_admitted;
     Ok(reply)
 }
 

@@ -100,9 +100,9 @@ pub(super) async fn move_member(
             (destination_hold, context.encode(Command::SAdd, database, &[destination, member])),
         ];
         // SMOVE works while memory is full, and SADD does not.
-        let was_admitted = core::mem::replace(&mut context.is_admitted, true);
+        let was_admitted = core::mem::replace(&mut context.mode.is_admitted, true);
         context.move_all(writes).await?;
-        context.is_admitted = was_admitted;
+        context.mode.is_admitted = was_admitted;
     }
     Ok(is_member)
 }

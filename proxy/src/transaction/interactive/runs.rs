@@ -12,7 +12,7 @@
 //! - Of two scripts that use one key, and not both only to read it, the earlier makes all those calls first.
 
 use super::calls::{Call, Calls};
-use super::context::Context;
+use super::context::{CallMode, Context};
 use super::script::{self, Ended, Run, SLICE_UNITS, Waiting};
 use super::{Pace, Request, Stop, commands};
 use crate::transaction::plan::is_about_all_keys;
@@ -276,8 +276,8 @@ async fn call_alone(
     command: &ClientCommand<'_>,
     is_admitted: bool,
 ) -> Result<Vec<u8>, Stop> {
-    let protocol = core::mem::replace(&mut context.protocol, command.protocol);
-    context.is_admitted = is_admitted;
+    let outer_mode =
+        core::mem::replace(&mut context.mode, CallMode { protocol: command.protocol, is_admitted });
     let reply = match commands::execute(context, command).await {
         // The script may catch the refusal of its first write, but only if a single `Try` was refused as a whole. Of a
         // command over several holds, such as LMOVE, the other part may have been kept.
@@ -290,7 +290,7 @@ async fn call_alone(
         }
         result => result?,
     };
-    (context.protocol, context.is_admitted) = (protocol, false);
+    context.mode = outer_mode;
     Ok(reply)
 }
 

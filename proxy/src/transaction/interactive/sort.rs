@@ -58,7 +58,7 @@ pub(super) async fn execute(
     let strings = fetch(context, database, Lookups { patterns: &gets, elements, next: 0 }).await?;
     let Some(destination) = command.spec.keys_among(args.len(), |i| args.get(i)).nth(1) else {
         let mut out = Vec::new();
-        ReplyWriter::new(&mut out, context.protocol).array(len * gets.len());
+        ReplyWriter::new(&mut out, context.mode.protocol).array(len * gets.len());
         out.extend(strings);
         return Ok(out);
     };
@@ -107,7 +107,7 @@ async fn fetch(context: &mut Context, database: u8, mut lookups: Lookups<'_>) ->
             reads.push((context.hold_of(context.slot_of(&key)).ok_or_else(Stop::malformed)?, read));
         }
         let mut replies = context.call_all(reads, Effect::Discard).await?.into_iter();
-        let mut writer = ReplyWriter::new(&mut strings, context.protocol);
+        let mut writer = ReplyWriter::new(&mut strings, context.mode.protocol);
         for Lookup { pattern, element } in round {
             match pattern {
                 SortPattern::Own => writer.bulk(element),
