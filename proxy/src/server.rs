@@ -9,7 +9,6 @@
 //! requests a turn. The turn reads from the clients that are ready, runs the core, and writes one buffer to each link
 //! and client. Inside a node, the node's workers run those of the proxy on their own threads.
 
-mod builder;
 mod client;
 mod clock;
 mod control;
@@ -19,14 +18,15 @@ mod identity;
 mod link;
 mod listen;
 mod readiness;
+mod start;
 mod stop_check;
 mod worker;
 
-pub use builder::ProxyBuilder;
 pub use first_map::{MapSource, give_map};
 pub use handover::Handover;
 pub use identity::ExpectedCluster;
 pub use listen::listen_among;
+pub use start::ProxyBuilder;
 pub use stop_check::{StopCheck, UnconfirmedWrites};
 pub use worker::{NewWorker, ProxyWorker};
 
