@@ -7,10 +7,10 @@
 //! In the order in which a command passes them:
 //!
 //! - [`server`]: the threads, listeners and *links*, which are the connections to the nodes. It alone does I/O.
-//! - [`core`]: one worker's state, [`Proxy`]. A *worker* is one thread. It has a session for each of its clients, a
+//! - `core`: one worker's state, [`Proxy`]. A *worker* is one thread. It has a session for each of its clients, a
 //!   *hub* that serves their subscriptions and blocking commands, and everything below.
 //! - [`route`]: which partitions a command goes to.
-//! - `lane`: the requests for one partition, each executed exactly once, within the [`limits`].
+//! - `lane`: the requests for one partition, each executed exactly once, within the [`Limits`].
 //! - `upstream`: which node a lane sends to, and what a node's reply means.
 //! - [`gather`]: joining the replies of a command that was split.
 //! - [`scan`]: a SCAN that goes on through several partitions.
@@ -20,12 +20,12 @@
 //!
 //! A node uses the lanes, through a [`forwarder`], for the commands that its own hub sends to other nodes.
 
-pub mod core;
+mod core;
 pub mod forwarder;
 pub mod gather;
 mod lane;
 mod large_reply;
-pub mod limits;
+mod limits;
 pub mod route;
 pub mod scan;
 pub mod server;
@@ -35,8 +35,6 @@ mod upstream;
 
 pub use crate::core::{ClientId, LocalReplicas, Proxy};
 pub use limits::Limits;
-pub use ringfort_session::link::LinkId;
-pub use server::{ProxyOptions, Running, ServerError, start};
 pub use upstream::{NODE_WORKERS_MAX, WantedLink};
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub use first_map::{MapSource, give_map};
 pub use handover::Handover;
 pub use identity::ExpectedCluster;
 pub use listen::listen_among;
-pub use start::ProxyBuilder;
+pub use start::{run, start, start_hosted};
 pub use stop_check::{StopCheck, UnconfirmedWrites};
 pub use worker::{NewWorker, ProxyWorker};
 
@@ -38,13 +38,14 @@ use core::time::Duration;
 use listen::serve_each;
 use ringfort_net::access_lease::{LeaseKeeper, LeasedPort};
 use ringfort_net::directory::Directory;
+use ringfort_net::front::Front;
 use ringfort_net::http::{self, Request, Response};
 use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::system::{boot_us, random};
 use ringfort_net::tls::{self, Tls};
 use ringfort_net::{LeaderContact, Registration, serve_cluster_queries};
-use ringfort_session::clients::{Clients, ConnectionPermit, SentinelRole};
+use ringfort_session::clients::{Clients, ConnectionPermit, MemoryLimit, SentinelRole};
 use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::io;
@@ -60,7 +61,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const STOP_GRACE: Duration = Duration::from_millis(5500);
 
 /// How to run a proxy.
-#[derive(Debug, Clone)]
 pub struct ProxyOptions {
     /// The address for clients; port 0 takes any free one.
     pub listen: SocketAddr,
@@ -78,6 +78,27 @@ pub struct ProxyOptions {
     pub client_connections_max: usize,
     /// The HTTP address for metrics and health checks.
     pub metrics: Option<SocketAddr>,
+    /// The page that the metrics port serves.
+    pub page: Option<Page>,
+    /// The further addresses and the advertised address.
+    pub front: Front,
+    /// How the proxy finds out which cluster it serves.
+    pub map_source: MapSource,
+    /// The map by which clients are served from the start.
+    pub first_map: Option<Arc<ClusterMap>>,
+    /// The JSON by which `ringfort plan` compares a config file with the one that this proxy has read.
+    pub started_with: Option<String>,
+    /// The limit on the memory of its clients, which a proxy inside a node shares with that node.
+    pub memory_limit: MemoryLimit,
+    /// Whether the proxy opens no port, and all clients pass through a [`Handover`]. Such a proxy neither registers
+    /// with the nodes nor takes an access lease, so no query and no change of the users ever waits for it.
+    pub is_private: bool,
+}
+
+impl core::fmt::Debug for ProxyOptions {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("ProxyOptions").field("listen", &self.listen).finish_non_exhaustive()
+    }
 }
 
 /// A proxy's TLS port.
@@ -101,6 +122,13 @@ impl ProxyOptions {
             deadline: Duration::from_secs(5),
             client_connections_max: 10_000,
             metrics: None,
+            page: None,
+            front: Front::default(),
+            map_source: MapSource::AnySeed,
+            first_map: None,
+            started_with: None,
+            memory_limit: MemoryLimit::default(),
+            is_private: false,
         }
     }
 }
@@ -135,9 +163,6 @@ struct Shared {
     started_us: u64,
     run_id: String,
     clients: Arc<Clients>,
-    /// See [`ProxyBuilder::started_with`].
-    started_with: Option<String>,
-    map_source: MapSource,
     /// The newest cluster map.
     maps: control::Maps,
     /// Asks the map fetcher to try another node.
@@ -196,12 +221,6 @@ impl Running {
         &self.shared.clients
     }
 
-    /// Shuts down gracefully like [`Running::finish`], and blocks until that is done.
-    pub fn stop(self) {
-        self.stop.send_replace(true);
-        self.join();
-    }
-
     /// Shuts down gracefully, within 5.5 s. The proxy frees its ports at once, answers every command that it has read,
     /// and closes each connection once its replies are sent. Later commands are not executed, so clients can safely
     /// resend them elsewhere. While a blocking pop is in flight to a stalled partition, it waits for up to 15 s.
@@ -212,10 +231,6 @@ impl Running {
         self.stop.send_replace(true);
         // Every thread holds a receiver for as long as it runs.
         self.stop.closed().await;
-        self.join();
-    }
-
-    fn join(self) {
         for thread in self.threads {
             if thread.join().is_err() {
                 tracing::error!("a thread of the proxy panicked");
@@ -224,22 +239,13 @@ impl Running {
     }
 }
 
-/// Starts a proxy on threads of its own.
-///
-/// # Errors
-/// The proxy cannot start; see [`ServerError`].
-pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
-    ProxyBuilder::new(options).start()
-}
-
 /// The body of the metrics thread. Runs until the proxy stops.
 async fn serve_metrics(
     shared: Arc<Shared>,
     listeners: Vec<std::net::TcpListener>,
-    page: Option<Page>,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let (shared, page) = (&shared, page.as_ref());
+    let (shared, page) = (&shared, shared.options.page.as_ref());
     let handler = move |request: Request| async move {
         match answer_http(shared, &request.path) {
             Some(response) => Some(response),
@@ -306,7 +312,7 @@ async fn accept_and_fetch(
 
 /// Answers the cluster queries of other processes, and keeps the access lease, until `work` ends.
 async fn stay_registered(shared: &Shared, work: impl Future<Output = ()>) {
-    let (is_in_node, now_us) = (matches!(shared.map_source, MapSource::Node), || shared.now_us());
+    let (is_in_node, now_us) = (matches!(shared.options.map_source, MapSource::Node), || shared.now_us());
     let registration = Registration { process: shared, address: shared.addr, is_in_node, now_us: &now_us };
     // The keeper notices if the map is refused.
     let take_map = |map| drop(control::take_map(map, &shared.maps));

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
-use ringfort_proxy::{ProxyOptions, Running, ServerError, start};
+use ringfort_proxy::server::{ProxyOptions, Running, ServerError, start};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_testing::client::Client;
@@ -320,6 +320,10 @@ impl Data {
     }
 }
 
+fn stop(running: Running) {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(running.finish());
+}
+
 fn options(seed: SocketAddr) -> ProxyOptions {
     let listen = (ringfort_testing::own_host(), 0).into();
     ProxyOptions { workers: 2, ..ProxyOptions::new(listen, vec![seed.to_string()]) }
@@ -371,7 +375,7 @@ fn pipelined_commands_in_odd_splits_are_answered_in_order() {
             assert_eq!(client.reply(), expected, "{command} in pieces of {piece}");
         }
     }
-    running.stop();
+    stop(running);
 }
 
 #[test]
@@ -402,7 +406,7 @@ fn large_values_and_deep_pipelines_pass() {
         assert_eq!(client.reply(), format!(":{n}\r\n"));
     }
     writer.join().unwrap();
-    running.stop();
+    stop(running);
 }
 
 #[test]
@@ -421,7 +425,7 @@ fn writes_are_counted_once_although_connections_break() {
         })
         .collect();
     clients.into_iter().for_each(|client| client.join().unwrap());
-    running.stop();
+    stop(running);
 }
 
 #[test]
@@ -436,7 +440,7 @@ fn one_connection_too_many_is_told_so() {
     assert_eq!(first.rest_until_eof(), "");
     // The connection permit is free again as soon as the worker has noticed the close.
     while !Client::connect(running.addr()).call_raw("PING\r\n").starts_with("+PONG") {}
-    running.stop();
+    stop(running);
 }
 
 #[test]
@@ -447,7 +451,7 @@ fn without_a_cluster_connections_are_served() {
     assert_eq!(client.call_raw("GET a\r\n"), "-LOADING Ringfort is starting: no cluster map yet\r\n");
     assert_eq!(client.call_raw("PING\r\n"), "+PONG\r\n");
     assert!(client.call_raw("INFO server\r\n").contains("redis_mode:standalone"));
-    running.stop();
+    stop(running);
 }
 
 #[test]
@@ -461,7 +465,7 @@ fn protocol_error_closes_and_a_half_closed_client_gets_its_replies() {
     client.send(b"GET k\r\nGET k\r\nGET").unwrap();
     client.sender().shutdown(Shutdown::Write).unwrap();
     assert_eq!(client.rest_until_eof(), "$1\r\nv\r\n$1\r\nv\r\n");
-    running.stop();
+    stop(running);
 }
 
 #[test]
@@ -479,7 +483,7 @@ fn silent_node_costs_an_error_in_time_and_stopping_is_bounded() {
     while client.call_raw("SET a 3\r\n") != "+OK\r\n" {}
     assert_eq!(client.call_raw("GET a\r\n"), "$1\r\n3\r\n");
     let addr = running.addr();
-    running.stop();
+    stop(running);
     assert_eq!(client.rest_until_eof(), "");
     assert!(TcpStream::connect(addr).is_err(), "nobody listens any more");
 }
@@ -501,7 +505,7 @@ fn a_stop_answers_all_that_was_read_and_executes_nothing_else() {
         std::thread::yield_now();
     }
     let listen = running.addr();
-    let stopping = std::thread::spawn(move || running.stop());
+    let stopping = std::thread::spawn(move || stop(running));
     assert_eq!(idle.rest_until_eof(), "");
     // Another proxy can take the port while this one is still answering a client.
     let next = loop {
@@ -522,7 +526,7 @@ fn a_stop_answers_all_that_was_read_and_executes_nothing_else() {
         || Some(replies.as_str()) == expected.strip_suffix(&format!("${}\r\n{value}\r\n", value.len()));
     assert!(is_answered, "{} bytes of replies, {} were expected", replies.len(), expected.len());
     assert!(node.number("n") < COUNT, "all was read before the stop");
-    next.stop();
+    stop(next);
 }
 
 #[test]

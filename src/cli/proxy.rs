@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use ringfort_proxy::server::{ExpectedCluster, MapSource, ProxyBuilder, ProxyOptions, TlsOptions};
+use ringfort_proxy::server::{self, ExpectedCluster, MapSource, ProxyOptions, TlsOptions};
 
 use ringfort_cluster::config::{Config, StartKeys};
 
@@ -74,15 +74,16 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     ringfort_engine::failpoint::watch().context("the control file of failpoints")?;
     let deadline_ms =
         ringfort_engine::failpoint::limit("request_deadline_ms", options.deadline.as_millis() as u64);
-    let options = ProxyOptions { deadline: Duration::from_millis(deadline_ms), ..options };
     let page = page::new(&config, &args.config, None, args.parent_pipe);
     let nodes = config.nodes.iter().map(|node| (node.id.clone(), node.advertised_peer())).collect();
-    let stop = ProxyBuilder::new(options)
-        .map_source(MapSource::File(ExpectedCluster { name: config.cluster.name.clone(), nodes }))
-        .started_with(serde_json::to_string(&StartKeys::of(&config, &args.config, None))?)
-        .front(proxy.named_front())
-        .page(Some(page))
-        .run()
-        .with_context(|| format!("the proxy of {}", args.config.display()))?;
+    let options = ProxyOptions {
+        deadline: Duration::from_millis(deadline_ms),
+        map_source: MapSource::File(ExpectedCluster { name: config.cluster.name.clone(), nodes }),
+        started_with: Some(serde_json::to_string(&StartKeys::of(&config, &args.config, None))?),
+        front: proxy.named_front(),
+        page: Some(page),
+        ..options
+    };
+    let stop = server::run(options).with_context(|| format!("the proxy of {}", args.config.display()))?;
     Ok(stop.result()?)
 }

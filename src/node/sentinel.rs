@@ -184,7 +184,7 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views, share
 /// Serves one client until it disconnects. A client that does not read is not read from either, and its events are
 /// not queued: it later gets the difference to the newest view.
 async fn answer(socket: ClientSocket, keepalive: Duration, mut views: Views) -> io::Result<()> {
-    let stream = ClientStream::with_keepalive(socket, keepalive)?;
+    let stream = ClientStream::new(socket, keepalive)?;
     let mut connection = Connection::new(Rc::clone(&views.borrow()), stream.is_tls());
     loop {
         let mut out = Vec::new();

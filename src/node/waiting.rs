@@ -4,7 +4,7 @@
 use super::listeners::{Listener, accept};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::shared::{Shared, View};
-use ringfort_net::stream::{self, ClientSocket, ClientStream};
+use ringfort_net::stream::{self, ClientSocket, ClientStream, KEEPALIVE};
 use ringfort_net::tls::Tls;
 use ringfort_resp::Scope;
 use ringfort_session::clients::Address;
@@ -58,7 +58,8 @@ async fn answer(
 ) -> io::Result<()> {
     // No limit here: `serve` already enforces `WAITING_MAX`.
     let Some(permit) = shared.clients.accept_socket(&socket, u64::MAX) else { return Ok(()) };
-    let (stream, worker) = (ClientStream::new(socket)?, shared.clients.worker(usize::from(shared.workers)));
+    let (stream, worker) =
+        (ClientStream::new(socket, KEEPALIVE)?, shared.clients.worker(usize::from(shared.workers)));
     let address = Address { peer: address.to_string(), ..Address::default() };
     let mut session = Session::new(Mode::Node, permit, &address, worker.clone());
     if stream.is_tls() {

@@ -3,7 +3,7 @@
 use crate::world::lost;
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::shard::raft::ELECTION_TICKS_MAX;
-use ringfort_proxy::limits::Limits as ProxyLimits;
+use ringfort_proxy::Limits as ProxyLimits;
 use ringfort_ring::ImpliedTags;
 use ringfort_store::Policy;
 use ringfort_testing::Rng;

@@ -34,7 +34,7 @@ impl Endpoint {
         let flags_apply_to_all = !has_tls_url || flags.is_demanded();
         let mut flags = flags.clone();
         flags.tls |= has_tls_url;
-        flags.install()?;
+        flags.install(None)?;
         let endpoints = urls.into_iter().map(|url| {
             Ok(Self {
                 login: login_of(&url)?.or_else(Login::current),

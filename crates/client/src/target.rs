@@ -35,7 +35,7 @@ pub fn install_targets(targets: Vec<&mut String>, tls: &Flags) -> Result<(), Tar
     }
     let mut flags = tls.clone();
     flags.tls |= url.is_tls;
-    Ok(flags.install()?)
+    Ok(flags.install(None)?)
 }
 
 /// Whether `text` is meant as a URL, even a mistyped one, and so must not appear in an error.

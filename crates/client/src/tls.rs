@@ -46,18 +46,12 @@ impl Flags {
     /// Makes the process connect by TLS from now on, if a flag or its environment variable asks for it. Does nothing
     /// once a connector is installed.
     ///
-    /// # Errors
-    /// A file is unreadable or invalid.
-    pub fn install(&self) -> Result<(), TlsError> {
-        self.install_for(None)
-    }
-
-    /// Like [`Self::install`], but a server's own `chain` of certificates asks for TLS too. Unless the user names the
-    /// authorities, the certificates in that PEM file are trusted beside the system's, if it can be read.
+    /// A server's own `chain` of certificates asks for TLS too. Unless the user names the authorities, the certificates
+    /// in that PEM file are trusted beside the system's, if it can be read.
     ///
     /// # Errors
     /// A file of the flags is unreadable or invalid.
-    pub fn install_for(&self, chain: Option<&Path>) -> Result<(), TlsError> {
+    pub fn install(&self, chain: Option<&Path>) -> Result<(), TlsError> {
         if INSTALLED.get().is_some() {
             return Ok(());
         }
@@ -107,7 +101,7 @@ pub struct Options {
     pub key: Option<PathBuf>,
     /// The name that a server's certificate must have. `None`: the host that is connected to.
     pub server_name: Option<String>,
-    /// See [`Flags::install_for`].
+    /// See [`Flags::install`].
     chain: Option<PathBuf>,
 }
 

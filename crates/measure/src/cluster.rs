@@ -231,7 +231,7 @@ impl Proxied {
     /// Starts a cluster and a proxy with `count` clients.
     pub fn with_clients(replicas: u16, count: usize) -> Self {
         let mut cluster = Cluster::new(replicas);
-        let shared = Clients::new(1);
+        let shared = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, DEADLINE_US, shared.worker(0));
         assert!(proxy.update_map(cluster.map.clone()), "the proxy had no map");
         let link = proxy.wanted_links()[0].link;
@@ -282,7 +282,8 @@ impl Proxied {
             self.proxy.client_data(client, pipeline.as_ref());
         }
         loop {
-            self.proxy.turn_with(NOW.boot_us, &mut self.cluster.nodes[0]);
+            self.proxy.serve_local_reads(NOW.boot_us, &mut self.cluster.nodes[0]);
+            self.proxy.turn(NOW.boot_us);
             self.take_requests();
             if self.to_node.is_empty() && !self.cluster.nodes[0].wants_turn() {
                 return self.take_replies(pipelines.len(), reply_bytes);

@@ -12,7 +12,7 @@ use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
 /// How long a client may be silent before TCP keepalive probes start, on a port that ignores `tcp-keepalive`.
-const KEEPALIVE: Duration = Duration::from_secs(300);
+pub const KEEPALIVE: Duration = Duration::from_secs(300);
 /// The longest keepalive time that Linux accepts.
 const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);
 /// The keepalive time of a client that has used a blocking command. It then has as long again to answer the probes.
@@ -122,16 +122,12 @@ impl ClientStream {
     /// Shortest buffer that [`ClientStream::try_read`] can use.
     pub const READ_BYTES_MIN: usize = 32 << 10;
 
-    /// Registers a connection with the calling thread's runtime, and turns on `TCP_NODELAY` and keepalive.
+    /// Registers a connection with the calling thread's runtime, and turns on `TCP_NODELAY` and keepalive. `time` is
+    /// the silence after which probes start; zero for none.
     ///
     /// # Errors
     /// The socket cannot be registered, or the client is gone.
-    pub fn new(socket: ClientSocket) -> io::Result<Self> {
-        Self::with_keepalive(socket, KEEPALIVE)
-    }
-
-    /// Like [`ClientStream::new`], with the silence after which probes start; zero for none.
-    pub fn with_keepalive(socket: ClientSocket, time: Duration) -> io::Result<Self> {
+    pub fn new(socket: ClientSocket, time: Duration) -> io::Result<Self> {
         let tcp = TcpStream::from_std(socket.tcp)?;
         let options = socket2::SockRef::from(&tcp);
         match tcp.set_nodelay(true) {

@@ -35,7 +35,7 @@ use crate::transaction_stats::TransactionCounts;
 use crate::{open_files, protected_mode};
 use admissions::Admissions;
 use core::sync::atomic::Ordering::Relaxed;
-use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
+use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
 use memory::SharedMemory;
 use parking_lot::Mutex;
 use pause::Pause;
@@ -55,7 +55,7 @@ pub(crate) use blocking::{Blocking, Unblock};
 pub use drain::Drain;
 pub use history::HISTORY_INTERVAL_S;
 pub use lease::{LeaseState, NO_LEASE_NEEDED};
-pub use memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
+pub use memory::{ClientMemory, HeldBytes, MemoryLimit, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
 pub(crate) use pushes::{DisconnectReason, Pushes};
 pub use record::Address;
 pub(crate) use record::{Held, Kind, Record};
@@ -125,9 +125,7 @@ pub struct Clients {
     limits: Limits,
     /// The epoch of the map from which the settings were copied.
     settings_epoch: Mutex<u64>,
-    /// Bytes held for all connections of the process. Above `held_max`, clients are disconnected.
-    held: Arc<AtomicUsize>,
-    held_max: usize,
+    memory_limit: MemoryLimit,
     memory: SharedMemory,
 }
 
@@ -211,11 +209,6 @@ fn wall_clock_ms() -> u64 {
 }
 
 impl Clients {
-    /// Creates the shared state for a process with this many workers.
-    pub fn new(workers: usize) -> Arc<Self> {
-        Self::with_held_max(workers, CLIENTS_BYTES_MAX)
-    }
-
     /// Sets how a proxy answers CLUSTER. Call it before the first client connects.
     pub fn set_advertised(&self, advertised: Advertised) {
         self.advertised.get_or_init(|| advertised);
@@ -247,21 +240,16 @@ impl Clients {
         self.advertised.get_or_init(Advertised::default)
     }
 
-    /// Like [`Clients::new`], with `held_max` in place of [`CLIENTS_BYTES_MAX`].
-    pub fn with_held_max(workers: usize, held_max: usize) -> Arc<Self> {
-        Self::counting_in(workers, Arc::default(), held_max)
+    /// The limit that these clients share with those of any other port that is given it.
+    pub fn memory_limit(&self) -> MemoryLimit {
+        self.memory_limit.clone()
     }
 
-    /// Creates the clients of another port of this process. The memory of both ports counts towards one limit.
-    pub fn of_other_port(&self, workers: usize) -> Arc<Self> {
-        Self::counting_in(workers, Arc::clone(&self.held), self.held_max)
-    }
-
-    fn counting_in(workers: usize, held: Arc<AtomicUsize>, held_max: usize) -> Arc<Self> {
+    /// Creates the shared state for a port with this many workers.
+    pub fn new(workers: usize, memory_limit: MemoryLimit) -> Arc<Self> {
         let OutputLimit { hard_bytes, soft_bytes, soft_s } = OutputLimit::default();
         Arc::new(Self {
-            held,
-            held_max,
+            memory_limit,
             memory: SharedMemory::default(),
             workers: (0..workers)
                 .map(|_| Worker { lease_until_us: NO_LEASE_NEEDED.into(), ..Worker::default() })
@@ -396,11 +384,6 @@ impl Clients {
         self.open.load(Relaxed)
     }
 
-    /// The number of keys that clients track, and the number of pairs of a key and a client that tracks it.
-    pub fn tracked_keys(&self) -> [u64; 2] {
-        self.pushes.tracked()
-    }
-
     /// The connections that were refused since the process started.
     pub fn rejected_connections(&self) -> u64 {
         self.turned_away.load(Relaxed)
@@ -451,13 +434,13 @@ impl Clients {
 
     /// Bytes held for all clients.
     pub fn held(&self) -> usize {
-        self.held.load(Relaxed)
+        self.memory_limit.held.load(Relaxed)
     }
 
     /// Whether clients may accumulate more replies. An eighth of the limit is left for replies in flight, so that those
     /// disconnect nobody.
     pub(crate) fn has_room_to_spare(&self) -> bool {
-        self.held() < self.held_max / 8 * 7
+        self.held() < self.memory_limit.bytes_max / 8 * 7
     }
 
     /// Updates a connection's share of the total from `counted` to `held` bytes. Returns whether the connection must be
@@ -465,12 +448,12 @@ impl Clients {
     pub(crate) fn count_held(&self, counted: &mut usize, held: usize) -> bool {
         let before = core::mem::replace(counted, held);
         if held <= before {
-            self.held.fetch_sub(before - held, Relaxed);
+            self.memory_limit.held.fetch_sub(before - held, Relaxed);
             ClientMemory(self).handle_freed();
             return false;
         }
-        let total = self.held.fetch_add(held - before, Relaxed) + held - before;
-        total > self.held_max && held > ClientMemory(self).equal_share()
+        let total = self.memory_limit.held.fetch_add(held - before, Relaxed) + held - before;
+        total > self.memory_limit.bytes_max && held > ClientMemory(self).equal_share()
     }
 
     /// Every connection, oldest first.

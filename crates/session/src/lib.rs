@@ -89,7 +89,7 @@ pub use platform::process_usage;
 pub use replies::Answer;
 pub use replies::room::{ReplyRoom, TOO_MANY_LARGE};
 pub use session::fast_path::{FastCommand, InFlight};
-pub use session::pending_reads::{PendingReads, oldest_read};
+pub use session::pending_reads::PendingReads;
 pub use session::{
     BULK_BYTES, Host, Mode, OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
 };

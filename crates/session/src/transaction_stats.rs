@@ -24,16 +24,6 @@ pub struct PartitionStats {
 }
 
 impl PartitionStats {
-    /// Creates the stats that have only these [gauges](Self::gauges).
-    pub fn of_gauges([held_slots, waiting_writes, decisions]: [u64; 3]) -> Self {
-        Self { held_slots, waiting_writes, decisions, ..Self::default() }
-    }
-
-    /// The held slots, the waiting writes and the decisions.
-    pub fn gauges(&self) -> [u64; 3] {
-        [self.held_slots, self.waiting_writes, self.decisions]
-    }
-
     /// Adds the stats of other partitions.
     pub fn add(&mut self, other: Self) {
         self.held_slots += other.held_slots;
@@ -108,8 +98,13 @@ impl TransactionCounts {
                 *count = count.saturating_sub(*before);
             }
         }
-        let names = ["transaction_held_slots", "transaction_waiting_writes", "transaction_decisions"];
-        names.into_iter().zip(host.transactions().gauges()).chain(counters).collect()
+        let stats = host.transactions();
+        let gauges = [
+            ("transaction_held_slots", stats.held_slots),
+            ("transaction_waiting_writes", stats.waiting_writes),
+            ("transaction_decisions", stats.decisions),
+        ];
+        gauges.into_iter().chain(counters).collect()
     }
 
     /// Restarts the counters of a port from zero, for CONFIG RESETSTAT.

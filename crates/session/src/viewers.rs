@@ -6,9 +6,7 @@ mod viewer;
 
 pub use viewer::{Refusal, Viewer};
 
-use crate::clients::Clients;
 pub(crate) use rights::restrict_largest;
-use ringfort_wire::ClusterMap;
 pub(crate) use top::drop_repeated_keys;
 
 /// Returns the part of `report` that `viewer` may see, with its ranked lists as `top`. `now_ms` is the time since 1970.
@@ -25,38 +23,10 @@ pub(crate) fn top_json(report: &str, viewer: Viewer, now_ms: u64) -> serde_json:
     Ok(top::rank(&rights::restrict(report.to_owned(), viewer)?, now_ms)?.to_string())
 }
 
-/// Whether somebody may see the page.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admission {
-    /// Yes, as a user who may run RINGFORT NODE and needs no password.
-    Open,
-    /// Yes, as a user who may run RINGFORT NODE.
-    Authenticated,
-    /// No: the credentials are missing or wrong, or their user may not run RINGFORT NODE.
-    Unauthenticated,
-    /// No: the viewer is on another machine, from which nobody can read the keys without a password either.
-    Protected,
-    /// Not yet: the process's map may have an outdated password.
-    Suspended,
-}
-
-/// Judges a viewer by its user name and password, and by whether it is on this machine.
-pub fn admit(
-    clients: &Clients,
-    map: &ClusterMap,
-    credentials: Option<(&[u8], &[u8])>,
-    is_loopback: bool,
-) -> Admission {
-    match Viewer::admit(clients, map, credentials, is_loopback) {
-        Ok(viewer) if viewer.has_password() => Admission::Authenticated,
-        Ok(_) => Admission::Open,
-        Err(refusal) => refusal.admission(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clients::Clients;
 
     #[test]
     fn the_lists_of_a_proxy_are_ranked_within_the_rights_of_the_viewer() {
@@ -84,9 +54,12 @@ mod tests {
 
     #[test]
     fn another_machine_sees_no_page_of_a_cluster_whose_keys_it_cannot_read() {
-        let (clients, map) = (Clients::new(1), crate::testing::map(3, 16));
-        assert_eq!(admit(&clients, &map, None, true), Admission::Open);
-        assert_eq!(admit(&clients, &map, None, false), Admission::Protected);
-        assert_eq!(admit(&clients, &map, Some((b"default", b"any")), false), Admission::Protected);
+        let (clients, map) = (Clients::new(1, Default::default()), crate::testing::map(3, 16));
+        let has_password = |credentials, is_loopback| {
+            Viewer::admit(&clients, &map, credentials, is_loopback).map(|viewer| viewer.has_password())
+        };
+        assert_eq!(has_password(None, true), Ok(false));
+        assert_eq!(has_password(None, false), Err(Refusal::Protected));
+        assert_eq!(has_password(Some((&b"default"[..], &b"any"[..])), false), Err(Refusal::Protected));
     }
 }

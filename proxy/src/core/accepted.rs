@@ -4,7 +4,6 @@ use super::Proxy;
 use super::deferred_reads::command_of;
 use crate::upstream::Origin;
 use ringfort_session::Answer;
-use ringfort_session::acknowledge::AcceptedCounts;
 use ringfort_session::link::LinkId;
 
 impl Proxy {
@@ -12,11 +11,6 @@ impl Proxy {
     /// wait until there is none, because nobody else would resend them to a new leader.
     pub fn unconfirmed_writes(&self) -> usize {
         self.unconfirmed_writes
-    }
-
-    /// What has become of the writes that all workers of this process have answered before their commit.
-    pub fn accepted_counts(&self) -> AcceptedCounts {
-        self.shared.all().accepted_writes().counts()
     }
 
     /// Answers the write of this request with OK. Its lane keeps it, even if the client has gone.

@@ -17,7 +17,7 @@ use crate::upstream::{Origin, WithdrawnRead};
 use ringfort_session::clients::{ClientMemory, PermitUse, ReplyPermit, WorkerClients};
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
-use ringfort_session::{ReplyRoom as _, Ticket, oldest_read};
+use ringfort_session::{ReplyRoom as _, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::request::ReplyPart;
 use std::collections::{BTreeMap, VecDeque};
@@ -59,7 +59,7 @@ pub(super) fn command_of(origin: Origin, gatherings: &Slab<Gathering>) -> Option
 
 impl Client {
     fn has_read_before(&self, ticket: Ticket) -> bool {
-        oldest_read(&self.reads).is_some_and(|oldest| oldest < ticket)
+        self.reads.oldest().is_some_and(|oldest| oldest < ticket)
     }
 }
 
@@ -238,7 +238,7 @@ impl Proxy {
     /// Returns the permit of a client's answered read. Returns whether the client still has deferred reads.
     fn settle_deferred(&mut self, id: u64) -> bool {
         if let Some((client, deferred)) = self.clients.get_mut(id).zip(self.deferred.by_client.get_mut(&id)) {
-            deferred.resent.take_if(|(ticket, _)| oldest_read(&client.reads) != Some(*ticket));
+            deferred.resent.take_if(|(ticket, _)| client.reads.oldest() != Some(*ticket));
             // A session that ends with an error ignores all its outstanding replies.
             let has_reads = deferred.reads.keys().any(|ticket| !client.session.ignores_reply(*ticket));
             if has_reads || deferred.resent.is_some() {

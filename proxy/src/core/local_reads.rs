@@ -46,21 +46,17 @@ pub trait LocalReplicas {
 
     /// Adds an MGET or EXISTS to the open batch, as one read for each key; `slots` has their slots. Returns `false`, and
     /// adds nothing, if any key is better sent to its leader.
-    fn add_keys(&mut self, _read: &ClientCommand<'_>, _slots: &[Slot]) -> bool {
-        false
-    }
+    fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool;
 
     /// Like [`Self::answer_read`], for a command that [`Self::add_keys`] has added from number `first` on. Its keys of
     /// one partition are read from one state.
     fn answer_keys(
         &mut self,
-        _first: usize,
-        _command: Command,
-        _args: Args<'_>,
-        _reply: &mut ReplyWriter<'_>,
-    ) -> bool {
-        false
-    }
+        first: usize,
+        command: Command,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool;
 }
 
 /// The runs that wait for their batches, by tag.
@@ -114,9 +110,9 @@ impl Runs {
 }
 
 impl Proxy {
-    /// Like [`Proxy::turn`], for a proxy inside a node. Call it before the node's turn, to hand over new reads, and after
-    /// that turn, to answer those that are ready.
-    pub fn turn_with(&mut self, now_us: u64, replicas: &mut dyn LocalReplicas) {
+    /// Answers the local reads that are ready, and hands over new ones. A proxy inside a node calls this before each
+    /// [`Proxy::turn`], and runs both before and after the node's turn.
+    pub fn serve_local_reads(&mut self, now_us: u64, replicas: &mut dyn LocalReplicas) {
         self.set_now(now_us);
         // A client that was killed or has lost its password must read nothing more.
         self.process_signalled_clients(now_us);
@@ -132,7 +128,6 @@ impl Proxy {
             to_decode.retain(|&id| !self.start_run(id, replicas));
             self.to_decode = to_decode;
         }
-        self.turn(now_us);
     }
 
     /// Submits a client's commands up to its first local read, and starts a run there. Returns `false` if there is no

@@ -163,7 +163,7 @@ struct Sim {
 impl Sim {
     fn new(seed: u64, chaos: Chaos, clients: usize) -> Self {
         let mut random = Rng::new(seed);
-        let mut proxy = Proxy::new(seed, DEADLINE_US, Clients::new(1).worker(0));
+        let mut proxy = Proxy::new(seed, DEADLINE_US, Clients::new(1, Default::default()).worker(0));
         assert!(proxy.update_map(testing::map(3, PARTITIONS)));
         let workers: Vec<u16> = (0..3).map(|_| 1 + random.below(3) as u16).collect();
         let groups = (0..PARTITIONS).map(|p| Group {

@@ -9,7 +9,7 @@ use ringfort_session::clients::Address;
 
 impl Worker {
     pub(super) fn accept_client(&self, (socket, permit): Accepted) {
-        let stream = match ClientStream::with_keepalive(socket, permit.keepalive()) {
+        let stream = match ClientStream::new(socket, permit.keepalive()) {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, "client is gone already"),
         };

@@ -45,7 +45,7 @@ pub fn give_map(proxy: &Running, map: ClusterMap, time_ms: Option<u64>) {
 
 /// Returns once the proxy has a map.
 pub(super) async fn wait(shared: &Shared, log: &mut FailureLog) {
-    let expected = match &shared.map_source {
+    let expected = match &shared.options.map_source {
         MapSource::AnySeed => None,
         MapSource::File(expected) => Some(expected),
         MapSource::Node => {

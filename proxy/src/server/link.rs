@@ -1,11 +1,12 @@
 //! One link to a node's worker: the handshake, and what the link's events mean to the proxy's core.
 
 use super::worker::Worker;
-use crate::{LinkId, WantedLink};
+use crate::WantedLink;
 use core::time::Duration;
 use ringfort_net::limit_unacknowledged;
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink, connect_within};
 use ringfort_net::peer::{self, invalid};
+use ringfort_session::link::LinkId;
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use std::io;

@@ -104,7 +104,7 @@ impl ProxyWorker {
             move || turns.request()
         });
         let core = Rc::new(RefCell::new(Proxy::new(random(), deadline_us, clients)));
-        core.borrow_mut().set_started_with(shared.started_with.clone());
+        core.borrow_mut().set_started_with(shared.options.started_with.clone());
         let worker = Rc::new(Worker {
             number,
             clients: Sockets::new(Rc::clone(&core), Arc::clone(&turns), pace),

@@ -18,6 +18,7 @@ use super::*;
 use crate::testing;
 use crate::upstream::Upstream;
 use StepAnswer::{Aborted, Committed, Done};
+use ringfort_resp::Protocol;
 use ringfort_ring::{PartitionCount, Slot};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::{Host as _, Mode, Session};
@@ -81,7 +82,7 @@ impl Bench {
     fn new() -> Self {
         let mut host = Upstream::new(1, DEADLINE_US);
         host.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, PARTITIONS) });
-        let clients = Clients::new(1).worker(0);
+        let clients = Clients::new(1, Default::default()).worker(0);
         let coordinator = Coordinator::new(1, DEADLINE_US, clients.clone());
         Self { coordinator, clients, host, now_us: 0, unreachable: Vec::new(), unanswered: Vec::new() }
     }
@@ -108,7 +109,7 @@ impl Bench {
     }
 
     fn begin_times(&mut self, commands: &str, times: usize) -> String {
-        let clients = Clients::new(1);
+        let clients = Clients::new(1, Default::default());
         let permit = clients.accept(1).unwrap();
         let mut session = Session::new(Mode::Proxy, permit, &Address::default(), clients.worker(0));
         for command in commands.split(';') {

@@ -7,7 +7,7 @@ use ringfort_session::hub::DatabaseCounts;
 use ringfort_session::link::LinkId;
 use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::WireError;
-use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::worker_stats::{KeyEvents, WorkerReport};
 use std::collections::BTreeMap;
 
@@ -95,11 +95,12 @@ impl Announcements {
 
     /// The gauges of transactions, summed over the workers whose links are up.
     pub(super) fn transactions(&self) -> PartitionStats {
-        PartitionStats::of_gauges([
-            self.sum(|report| report.held_slots),
-            self.sum(|report| report.waiting_writes),
-            self.sum(|report| report.decisions),
-        ])
+        PartitionStats {
+            held_slots: self.sum(|report| report.held_slots),
+            waiting_writes: self.sum(|report| report.waiting_writes),
+            decisions: self.sum(|report| report.decisions),
+            ..PartitionStats::default()
+        }
     }
 
     fn sum(&self, of: fn(&WorkerReport) -> u64) -> u64 {
@@ -172,7 +173,8 @@ impl Upstream {
         self.make_ready(p);
     }
 
-    /// The node that is known to lead partition `p`. Before the first announcement, this is the node that the lane sends to.
+    /// The node that is known to lead partition `p`. Before the first announcement, this is the node that the lane
+    /// sends to.
     pub(super) fn known_leader(&self, p: usize) -> Option<usize> {
         match self.announcements.terms.get(p) {
             Some(term) => term.map(|(_, link)| link.node),
@@ -227,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_lane_that_waits_for_a_silent_node_turns_to_the_one_that_announces_itself() {
-        let (clients, map) = (Clients::new(1), testing::map(3, 16));
+        let (clients, map) = (Clients::new(1, Default::default()), testing::map(3, 16));
         let partition = map.partitions.of(slot_of(b"k"));
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         assert!(proxy.update_map(map));

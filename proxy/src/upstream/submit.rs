@@ -9,7 +9,7 @@ use ringfort_resp::Command;
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::slab::Slab;
-use ringfort_session::{ClientCommand, PendingReads, Slots, oldest_read};
+use ringfort_session::{ClientCommand, PendingReads, Slots};
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody};
 
 /// The client whose command is submitted.
@@ -49,7 +49,7 @@ impl Upstream {
         let sender = &mut Sender { connection: self.connections.of(client), last_writes, is_lone: false };
         match route(command, self.map.as_ref()?.partitions) {
             Route::One(partition) => {
-                sender.is_lone = oldest_read(reads) == Some(command.ticket);
+                sender.is_lone = reads.oldest() == Some(command.ticket);
                 let body = encode_whole(command, self.spares.pop().unwrap_or_default());
                 let origin = Origin::Whole { client, ticket: command.ticket, slots: command.slots };
                 self.push(partition.0, origin, body, command, sender)

@@ -185,7 +185,7 @@ pub(in crate::cli) fn address_of(node: &MapNode) -> &str {
 /// A file of the flags is invalid.
 pub(in crate::cli) fn install_tls(flags: &tls::Flags, config: &Config) -> anyhow::Result<()> {
     let section = config.tls.as_ref().filter(|_| config.needs_tls());
-    Ok(flags.install_for(section.map(|section| section.cert_file.path.as_path()))?)
+    Ok(flags.install(section.map(|section| section.cert_file.path.as_path()))?)
 }
 
 /// Lets a subcommand that was given no login use the config's `password_file`. Often only the nodes can read that, so a

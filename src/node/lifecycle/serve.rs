@@ -13,7 +13,7 @@ use ringfort_engine::worker::shared::NodeState;
 use ringfort_engine::worker::shell::Inbox;
 use ringfort_net::current_map::survey;
 use ringfort_net::system::{random, wall_us};
-use ringfort_proxy::server::{MapSource, ProxyBuilder, ProxyOptions, Running, TlsOptions, give_map};
+use ringfort_proxy::server::{MapSource, ProxyOptions, Running, TlsOptions, give_map, start_hosted};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -113,14 +113,12 @@ fn start_proxy(node: &Node, inboxes: &[Arc<Inbox>]) -> anyhow::Result<Option<Run
         tls,
         workers: inboxes.len(),
         secret: control.secret.clone(),
+        front: control.config.front_within(&node.config),
+        map_source: MapSource::Node,
+        memory_limit: control.shared.clients.memory_limit(),
         ..ProxyOptions::new(listen, seeds)
     };
-    let (proxy, workers) = ProxyBuilder::new(options)
-        .front(control.config.front_within(&node.config))
-        .map_source(MapSource::Node)
-        .share_memory_limit(&control.shared.clients)
-        .start_hosted()
-        .context("the node's own proxy")?;
+    let (proxy, workers) = start_hosted(options).context("the node's own proxy")?;
     inboxes.iter().zip(workers).for_each(|(inbox, worker)| inbox.start_proxy(worker));
     control.metrics.proxy.get_or_init(|| Arc::clone(proxy.clients()));
     Ok(Some(proxy))

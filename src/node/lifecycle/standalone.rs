@@ -17,7 +17,7 @@ pub(crate) use first_load::FirstLoad;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::shell::Inbox;
 use ringfort_net::stream::ClientSocket;
-use ringfort_proxy::server::{Handover, POPS_GRACE, ProxyBuilder, ProxyOptions, Running};
+use ringfort_proxy::server::{Handover, POPS_GRACE, ProxyOptions, Running, start_hosted};
 use ringfort_resp::ErrorClass;
 use ringfort_session::clients::Clients;
 use ringfort_session::{FinalSave, Persistence, Saves, Standalone, StopMode};
@@ -309,12 +309,12 @@ fn start_proxy(
     let address = options.address.unwrap_or_else(|| SocketAddr::new(config.client.ip(), 0));
     let proxy_options = ProxyOptions {
         secret: control.secret.clone(),
+        first_map: Some(current_map(control)?),
+        memory_limit: control.shared.clients.memory_limit(),
+        is_private: true,
         ..ProxyOptions::new(address, vec![config.advertised_peer()])
     };
-    let (proxy, workers) = ProxyBuilder::new(proxy_options)
-        .share_memory_limit(&control.shared.clients)
-        .without_listeners(current_map(control)?)
-        .start_hosted()?;
+    let (proxy, workers) = start_hosted(proxy_options)?;
     let standalone = |request_stop| Standalone {
         request_stop,
         keeps_data: options.keeps_data,

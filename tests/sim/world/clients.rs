@@ -118,7 +118,7 @@ impl World {
             if self.now < self.proxies[proxy].paused_until {
                 return false;
             }
-            let place = Clients::new(1).accept(u64::MAX).expect("there is no limit");
+            let place = Clients::new(1, Default::default()).accept(u64::MAX).expect("there is no limit");
             c.id = Some(self.proxies[proxy].core.client_open(place, &Address::default()));
         }
         true

@@ -64,7 +64,9 @@ impl World {
     /// Connects to a proxy. Returns `None` if it is paused.
     pub(super) fn open_proxy_client(&mut self, proxy: usize) -> Option<LocalClient> {
         let state = self.proxies.get_mut(proxy).filter(|state| state.paused_until <= self.now)?;
-        let id = state.core.client_open(Clients::new(1).accept(u64::MAX)?, &Address::default());
+        let id = state
+            .core
+            .client_open(Clients::new(1, Default::default()).accept(u64::MAX)?, &Address::default());
         let local = LocalClient::Proxy { proxy, life: state.life, id };
         self.local_clients.open.insert(local, Connection::default());
         Some(local)

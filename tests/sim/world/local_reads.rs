@@ -194,7 +194,8 @@ impl World {
             report: &mut self.report,
             result: Ok(()),
         };
-        host.core.turn_with(self.now, &mut replicas);
+        host.core.serve_local_reads(self.now, &mut replicas);
+        host.core.turn(self.now);
         let wants_turn = replicas.core.is_some_and(|core| core.wants_turn());
         replicas.result.map_err(|violation| format!("n{}: {violation}", node + 1))?;
         if wants_turn {

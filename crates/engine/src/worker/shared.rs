@@ -262,7 +262,7 @@ impl Shared {
             proxy_scripts: (0..workers).map(|_| Mutex::default()).collect(),
             stuck_slots: (0..workers).map(|_| Mutex::default()).collect(),
             worker_statuses: (0..workers).map(|_| Mutex::default()).collect(),
-            clients: Clients::new(usize::from(workers) + 1),
+            clients: Clients::new(usize::from(workers) + 1, Default::default()),
             digests_asked: AtomicU64::new(0),
             digests: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             largest_keys: Searches::new(workers),

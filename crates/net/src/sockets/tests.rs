@@ -2,7 +2,7 @@
 //! out.
 
 use super::*;
-use crate::stream::ClientSocket;
+use crate::stream::{ClientSocket, KEEPALIVE};
 use core::task::Poll;
 use core::time::Duration;
 use ringfort_session::random::Random;
@@ -114,7 +114,7 @@ async fn crowd(sockets: Rc<Sockets<Echo>>, mut random: Random) {
             let socket = listener.accept().await.unwrap().0.into_std().unwrap();
             socket2::SockRef::from(&socket).set_send_buffer_size(32 << 10).unwrap();
             let id = sockets.core.borrow_mut().clients.insert(Default::default());
-            sockets.open(id, ClientStream::new(ClientSocket::plain(socket)).unwrap());
+            sockets.open(id, ClientStream::new(ClientSocket::plain(socket), KEEPALIVE).unwrap());
         }
         let talks = streams.into_iter().map(|stream| talk(stream, Random::new(random.next())));
         talks.collect::<JoinSet<()>>().join_all().await;

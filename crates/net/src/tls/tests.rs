@@ -1,7 +1,7 @@
 //! Handshakes and encrypted bytes over real sockets.
 
 use super::*;
-use crate::stream::{ClientSocket, ClientStream};
+use crate::stream::{ClientSocket, ClientStream, KEEPALIVE};
 use ringfort_session::random::Random;
 use ringfort_testing::TempFolder;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -111,7 +111,7 @@ fn echo_server(tls: Arc<Tls>) -> SocketAddr {
 /// Echoes a client's bytes the way a shell serves it, buffering at most 1 MiB.
 async fn echo(socket: ClientSocket) -> std::io::Result<()> {
     assert!(socket.is_tls());
-    let stream = ClientStream::new(socket)?;
+    let stream = ClientStream::new(socket, KEEPALIVE)?;
     let mut unsent = Vec::new();
     let mut buffer = vec![0; ClientStream::READ_BYTES_MIN];
     let mut is_open = true;
@@ -211,7 +211,7 @@ fn the_end_does_not_wait_for_a_client_that_does_not_read() {
             never = serve(&listener, &tls, admit) => match never {},
             socket = accepted.recv() => socket.unwrap(),
         };
-        let stream = ClientStream::new(socket).unwrap();
+        let stream = ClientStream::new(socket, KEEPALIVE).unwrap();
         let piece = vec![0; 64 << 10];
         // Keep writing until the kernel stops making room.
         let writable = || tokio::time::timeout(Duration::from_millis(200), stream.ready(false, true));

@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn an_interval_has_only_its_own_commands_and_lasts_an_hour() {
-        let clients = Clients::new(2);
+        let clients = Clients::new(2, Default::default());
         let intervals = || Vec::from(clients.history.lock().intervals.clone());
         clients.worker(0).stats().answered(Command::Get.spec(), 1000, false);
         clients.record_history(5);
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn errors_are_summed_by_kind_for_an_hour() {
-        let clients = Clients::new(2);
+        let clients = Clients::new(2, Default::default());
         let errors = |kind: &str, count, last_s| Errors { kind: kind.to_owned(), count, last_s };
         for (end_s, texts) in [(5, ["OOM a", "ERR b"]), (10, ["MOVED 1 x", "OOM c"])] {
             clients.worker(0).stats().failed_with(texts[0].as_bytes());

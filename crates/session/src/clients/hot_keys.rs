@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn the_page_sees_the_rates_of_all_workers_for_as_long_as_it_asks() {
-        let clients = Clients::new(2);
+        let clients = Clients::new(2, Default::default());
         send(&clients.worker(0), 10_000, |_| panic!("nobody wants a sample"));
         let hot_keys = |now_ms| -> Vec<(String, f64)> {
             let lists = clients.watch_load(now_ms).json(now_ms, 10, None);
@@ -363,7 +363,7 @@ mod tests {
 
     #[test]
     fn a_tracking_ends_at_its_time() {
-        let worker = Clients::new(1).worker(0);
+        let worker = Clients::new(1, Default::default()).worker(0);
         let slots = BTreeSet::from([ringfort_testing::slot_of(b"k0").0]);
         assert!(worker.start_tracking(Options {
             has_cpu: true,

@@ -8,7 +8,8 @@
 
 use super::{Clients, WorkerClients};
 use crate::Ticket;
-use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::Ordering::Relaxed;
+use core::sync::atomic::{AtomicU64, AtomicUsize};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +23,26 @@ const LARGEST_REPLIES: usize = 16;
 const FULL_WAIT_US: u64 = 8_000_000;
 /// How long a worker that has stopped asking keeps its place in the queue for permits, µs. A busy one asks after each turn.
 const PLACE_KEPT_US: u64 = 200_000;
+
+/// The limit on the memory of all clients of a process. Its clones count towards the same total.
+#[derive(Debug, Clone)]
+pub struct MemoryLimit {
+    pub(super) held: Arc<AtomicUsize>,
+    pub(super) bytes_max: usize,
+}
+
+impl MemoryLimit {
+    /// Creates a limit above which clients are disconnected.
+    pub fn new(bytes_max: usize) -> Self {
+        Self { held: Arc::default(), bytes_max }
+    }
+}
+
+impl Default for MemoryLimit {
+    fn default() -> Self {
+        Self::new(super::CLIENTS_BYTES_MAX)
+    }
+}
 
 /// The state that the workers share for this purpose.
 #[derive(Debug, Default)]
@@ -42,7 +63,7 @@ impl ClientMemory<'_> {
     /// Whether half of the limit is in use.
     #[inline]
     pub fn is_short(self) -> bool {
-        self.0.held() >= self.0.held_max / 2
+        self.0.held() >= self.0.memory_limit.bytes_max / 2
     }
 
     /// Whether the largest reply would exceed the limit.
@@ -63,7 +84,7 @@ impl ClientMemory<'_> {
     #[inline]
     pub fn read_room(self, client: (usize, u64), ticket: Ticket, now_us: u64) -> usize {
         // No client is limited below a quarter, so the lock is usually not needed.
-        let must_wait = self.0.held() >= self.0.held_max / 4
+        let must_wait = self.0.held() >= self.0.memory_limit.bytes_max / 4
             && (self.delays_large_replies(now_us)
                 || self.0.memory.limited.lock().get(&client).is_some_and(|free| *free != Some(ticket)));
         if must_wait { SMALL_REPLY_BYTES } else { usize::MAX }
@@ -80,7 +101,7 @@ impl ClientMemory<'_> {
 
     /// The limit divided among the open connections, bytes.
     pub(crate) fn equal_share(self) -> usize {
-        self.0.held_max / usize::try_from(self.0.open()).unwrap_or(usize::MAX).max(1)
+        self.0.memory_limit.bytes_max / usize::try_from(self.0.open()).unwrap_or(usize::MAX).max(1)
     }
 
     /// Lets the next wait for memory start afresh, if memory is no longer nearly full.
@@ -92,7 +113,8 @@ impl ClientMemory<'_> {
 
     /// How many replies of the largest size fit below the limit.
     fn free_replies(self) -> usize {
-        self.0.held_max.saturating_sub(self.0.held()) / (self.0.held_max / LARGEST_REPLIES).max(1)
+        self.0.memory_limit.bytes_max.saturating_sub(self.0.held())
+            / (self.0.memory_limit.bytes_max / LARGEST_REPLIES).max(1)
     }
 }
 

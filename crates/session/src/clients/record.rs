@@ -93,7 +93,7 @@ impl Kind {
 }
 
 /// One connection, written by its session and read by all.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Record {
     pub(crate) id: u64,
     pub(crate) address: Address,
@@ -146,35 +146,11 @@ impl Record {
             address,
             worker,
             opened_us: now_us,
-            key: AtomicU64::new(0),
             last_us: AtomicU64::new(now_us),
             row: AtomicU16::new(NO_COMMAND),
-            database: AtomicU8::new(0),
             queued: AtomicI64::new(-1),
-            queued_bytes: AtomicU64::new(0),
-            watched_keys: AtomicU64::new(0),
-            subscriptions: Default::default(),
             redirect: AtomicI64::new(-1),
-            is_redirect_broken: AtomicBool::new(false),
-            is_broadcast: AtomicBool::new(false),
-            redirected: Mutex::default(),
-            is_readonly: AtomicBool::new(false),
-            is_monitor: AtomicBool::new(false),
-            is_paused: AtomicBool::new(false),
-            blocking: Default::default(),
-            is_no_evict: AtomicBool::new(false),
-            is_no_touch: AtomicBool::new(false),
-            is_resp3: AtomicBool::new(false),
-            is_killed: AtomicBool::new(false),
-            may_have_writes: AtomicBool::new(false),
-            admission: Default::default(),
-            input: AtomicU64::new(0),
-            input_free: AtomicU64::new(0),
-            output: AtomicU64::new(0),
-            waiting: AtomicU64::new(0),
-            output_peak: AtomicU64::new(0),
-            names: Mutex::default(),
-            lines: Mutex::default(),
+            ..Self::default()
         }
     }
 
@@ -286,18 +262,18 @@ impl Record {
 
     fn flags(&self) -> String {
         let all = [
-            (&self.is_monitor, 'O'),
-            (&AtomicBool::new(self.kind() == Kind::Subscriber), 'P'),
-            (&AtomicBool::new(self.is_in_transaction()), 'x'),
-            (&AtomicBool::new(self.is_blocked()), 'b'),
-            (&AtomicBool::new(0 <= self.redirect()), 't'),
-            (&self.is_redirect_broken, 'R'),
-            (&self.is_broadcast, 'B'),
-            (&self.is_readonly, 'r'),
-            (&self.is_no_evict, 'e'),
-            (&self.is_no_touch, 'T'),
+            (self.is_monitor.load(Relaxed), 'O'),
+            (self.kind() == Kind::Subscriber, 'P'),
+            (self.is_in_transaction(), 'x'),
+            (self.is_blocked(), 'b'),
+            (self.redirect() >= 0, 't'),
+            (self.is_redirect_broken.load(Relaxed), 'R'),
+            (self.is_broadcast.load(Relaxed), 'B'),
+            (self.is_readonly.load(Relaxed), 'r'),
+            (self.is_no_evict.load(Relaxed), 'e'),
+            (self.is_no_touch.load(Relaxed), 'T'),
         ];
-        let flags: String = all.into_iter().filter(|(is, _)| is.load(Relaxed)).map(|(_, f)| f).collect();
+        let flags: String = all.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
         if flags.is_empty() { "N".to_owned() } else { flags }
     }
 

@@ -187,7 +187,7 @@ mod tests {
     /// Returns the waits, in ms, of a write that was decoded at 100 ms, sent at 110 ms and answered at 200 ms. Each timing
     /// has its time of arrival, and follows the reply if that is 200 ms or later.
     fn waits(timings: &[(u64, LinkId, Subject, [u64; 3])]) -> [u64; 5] {
-        let worker = Clients::new(1).worker(0);
+        let worker = Clients::new(1, Default::default()).worker(0);
         let add = |is_later: bool| {
             for (at_ms, link, subject, ms) in timings.iter().filter(|(at_ms, ..)| (*at_ms >= 200) == is_later)
             {

@@ -37,7 +37,7 @@ pub(crate) enum Step {
     Loaded(Box<[u8]>),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Transaction {
     pub(crate) steps: Vec<(&'static CommandSpec, Step)>,
     /// The encoded commands for the partition. [`Transaction::seal`] appends the watched keys and the name `EXEC`.
@@ -90,27 +90,9 @@ impl Transaction {
         Self {
             steps: Vec::with_capacity(8),
             bytes: Vec::with_capacity(1 << 10),
-            args: Default::default(),
-            home: None,
-            shared_slot: None,
-            rights: None,
-            first_database: None,
             can_be_distributed: can_distribute(host),
-            is_distributed: false,
             database,
-            shown: Vec::new(),
-            has_monitored_scripts: false,
-            may_roam: false,
-            held_bytes: 0,
-            is_aborted: false,
-            is_mixed: false,
-            returns_data: false,
-            publishes: None,
-            stamper: Stamper::default(),
-            may_script_publish: false,
-            calls_functions: false,
-            is_write: false,
-            evaluated: Evaluated::default(),
+            ..Self::default()
         }
     }
 

@@ -80,6 +80,12 @@ impl PendingReads {
         reads.drain(start..start + count);
     }
 
+    /// The ticket of the oldest unanswered read.
+    #[inline]
+    pub fn oldest(&self) -> Option<Ticket> {
+        self.reads.front().map(|(ticket, _)| *ticket)
+    }
+
     /// Whether an unanswered read touches `slot`.
     #[inline]
     pub fn has(&self, slot: Slot) -> bool {
@@ -114,12 +120,6 @@ impl PendingReads {
             write.args.keys(write.spec).next().is_some_and(|key| write.implied_tags.is_tagged(key));
         self.compares_keys |= is_tagged || unsharded_slot(write.database()).is_some();
     }
-}
-
-/// The ticket of a client's oldest unanswered read.
-#[inline]
-pub fn oldest_read(pending: &PendingReads) -> Option<Ticket> {
-    pending.reads.front().map(|(ticket, _)| *ticket)
 }
 
 /// Visits what a command may touch. `is_affordable` says whether so many keys of several slots are visited one by one.

@@ -92,7 +92,7 @@ fn address() -> Address {
 }
 
 fn session(mode: Mode) -> Session {
-    let clients = Clients::new(1);
+    let clients = Clients::new(1, Default::default());
     let permit = clients.accept(u64::MAX).unwrap();
     Session::new(mode, permit, &address(), clients.worker(0))
 }
@@ -150,7 +150,7 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let clients = Clients::new(2);
+        let clients = Clients::new(2, Default::default());
         let sessions = [0, 1].map(|worker| {
             let mut session =
                 Session::new(Mode::Proxy, clients.accept(9).unwrap(), &address(), clients.worker(worker));

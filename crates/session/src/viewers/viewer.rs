@@ -1,6 +1,5 @@
 //! The login and the rights of one request for the page.
 
-use super::Admission;
 use crate::clients::{Address, Clients, Record, parse_printable};
 use crate::protected_mode::{is_protected, open_addresses};
 use ringfort_resp::Command;
@@ -28,9 +27,9 @@ pub enum Refusal {
     Login,
     /// The user may not run RINGFORT NODE.
     Command,
-    /// See [`Admission::Protected`].
+    /// The viewer is on another machine, from which nobody can read the keys without a password either.
     Protected,
-    /// See [`Admission::Suspended`].
+    /// The process's map may have an outdated password.
     Suspended,
 }
 
@@ -118,14 +117,6 @@ impl Refusal {
                 log.add_denial(user, &denial, "toplevel", client, now_ms);
             }
             Self::Protected | Self::Suspended => {}
-        }
-    }
-
-    pub(super) fn admission(self) -> Admission {
-        match self {
-            Self::Login | Self::Command => Admission::Unauthenticated,
-            Self::Protected => Admission::Protected,
-            Self::Suspended => Admission::Suspended,
         }
     }
 }

@@ -62,7 +62,7 @@ fn published(number: u64) -> HubEvent<'static> {
 
 impl Bench {
     fn new() -> Self {
-        let clients = Clients::new(1);
+        let clients = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
         proxy.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) });
         (0..3).for_each(|node| assert!(proxy.link_up(link(node), 1, 0)));

@@ -3,10 +3,11 @@
 //! In commands, `@3` stands for a key of child 3. A request is shown with its number of splits and its partition: `1/3`.
 
 use super::PAUSE_US_MAX;
-use crate::{ClientId, Limits, LinkId, Proxy, testing};
+use crate::{ClientId, Limits, Proxy, testing};
 use ringfort_resp::{Command, Cursor};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::clients::{Address, Clients};
+use ringfort_session::link::LinkId;
 use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{StepAnswer, Writes};
 use ringfort_wire::hello::Channel;
@@ -31,8 +32,10 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let (clients, map) =
-            (Clients::new(1), ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) });
+        let (clients, map) = (
+            Clients::new(1, Default::default()),
+            ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) },
+        );
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         assert!(proxy.update_map(map.clone()) && proxy.link_up(LINK, 1, 0));
         let client = proxy.client_open(clients.accept(1).unwrap(), &Address::default());

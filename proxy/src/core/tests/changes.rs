@@ -66,7 +66,7 @@ fn a_node_that_several_replicas_leave_is_not_all_that_is_asked() {
 
 #[test]
 fn maps_only_grow() {
-    let mut proxy = Proxy::new(1, DEADLINE_US, Clients::new(1).worker(0));
+    let mut proxy = Proxy::new(1, DEADLINE_US, Clients::new(1, Default::default()).worker(0));
     assert!(proxy.take_map_wanted() && !proxy.take_map_wanted());
     let mut map = testing::map(3, PARTITIONS);
     map.epoch = 5;
@@ -87,7 +87,7 @@ fn maps_only_grow() {
 
 #[test]
 fn a_meta_request_is_answered_when_it_completes() {
-    let clients = Clients::new(1);
+    let clients = Clients::new(1, Default::default());
     let permit = || clients.accept(u64::MAX).unwrap();
     let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
     proxy.update_map(testing::map(3, PARTITIONS));

@@ -2,7 +2,7 @@
 
 use super::*;
 use ringfort_session::TOO_MANY_LARGE;
-use ringfort_session::clients::HeldBytes;
+use ringfort_session::clients::{HeldBytes, MemoryLimit};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::ReplyPart;
@@ -24,7 +24,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let clients = Clients::with_held_max(1, HELD_MAX);
+        let clients = Clients::new(1, MemoryLimit::new(HELD_MAX));
         let mut proxy = Proxy::new(1, u64::MAX / 2, clients.worker(0));
         proxy.update_map(testing::map(3, 16));
         (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));

@@ -12,7 +12,7 @@ const AT_LIMIT: StepAnswer<'static> = StepAnswer::Error(b"-EXECABORT limit\r\n")
 impl Bench {
     /// Submits the transactions that a session hands on of a client's pipeline, and returns their number.
     fn submit(&mut self, client: u64, commands: &str) -> usize {
-        let clients = Clients::new(1);
+        let clients = Clients::new(1, Default::default());
         let mut session =
             Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
         for command in commands.split(';') {

@@ -124,7 +124,7 @@ fn no_hold_is_kept_above_one_that_is_stuck_in_its_lane() {
 fn workers_with_different_seeds_use_different_ids() {
     let ids = [1, 2].map(|seed| {
         let mut bench = Bench {
-            coordinator: Coordinator::new(seed, DEADLINE_US, Clients::new(1).worker(0)),
+            coordinator: Coordinator::new(seed, DEADLINE_US, Clients::new(1, Default::default()).worker(0)),
             ..Bench::new()
         };
         bench.begin(PAIR);

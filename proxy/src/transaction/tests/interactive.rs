@@ -12,7 +12,7 @@ const INCREMENTS: &str = "for _, key in ipairs(ARGV) do local _ = redis.call('in
 impl Bench {
     /// Begins a command as if a session had handed it on. `script` comes before the other arguments.
     pub(super) fn begin_command(&mut self, name: &str, script: Option<&str>, args: &str) -> String {
-        let clients = Clients::new(1);
+        let clients = Clients::new(1, Default::default());
         let mut session =
             Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
         session.push_input(b"GET k\r\n");

@@ -12,7 +12,7 @@ struct Pipeline {
 impl Pipeline {
     /// Three scripts and a GET, after the scripts have left as one EXEC.
     fn new() -> Self {
-        let clients = Clients::new(1);
+        let clients = Clients::new(1, Default::default());
         let mut session =
             Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
         let scripts = "EVAL \"return redis.call('incr', ARGV[1])\" 1 a b\r\n".repeat(3);

@@ -33,7 +33,7 @@ fn text(body: &[u8]) -> String {
 
 impl Rig {
     fn new() -> Self {
-        let clients = Clients::new(1);
+        let clients = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
         assert!(proxy.update_map(testing::map(1, 16)));
         assert!(proxy.link_up(LINK, 1, 0));

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ringfort_net::stream::{ClientSocket, ClientStream};
+use ringfort_net::stream::{ClientSocket, ClientStream, KEEPALIVE};
 use ringfort_net::tls::{self, Tls};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -50,7 +50,7 @@ async fn accept(shared: &Arc<Shared>, listener: &TcpListener, tls: Option<&Tls>)
     let admit = |socket: ClientSocket, peer: SocketAddr| {
         if Rc::strong_count(&open) > CONNECTIONS_MAX {
             socket.turn_away(b"-ERR max number of clients reached\r\n");
-        } else if let Ok(stream) = ClientStream::new(socket) {
+        } else if let Ok(stream) = ClientStream::new(socket, KEEPALIVE) {
             let shared = Rc::clone(&open);
             tokio::task::spawn_local(async move { connection::serve(&shared, &stream, peer).await });
         }

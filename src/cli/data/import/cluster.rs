@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::{Mutex, MutexGuard};
 use ringfort_client::{Login, Transport};
-use ringfort_proxy::server::{Handover, ProxyBuilder, ProxyOptions, Running};
+use ringfort_proxy::server::{self, Handover, ProxyOptions, Running};
 use ringfort_resp::ErrorClass;
 use ringfort_ring::{PartitionCount, Slot};
 use ringfort_wire::following::databases_in;
@@ -71,9 +71,7 @@ impl Cluster {
             }
         };
         let options = ProxyOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), seeds);
-        let proxy = ProxyBuilder::new(ProxyOptions { secret, deadline: DEADLINE, ..options })
-            .private()
-            .start()
+        let proxy = server::start(ProxyOptions { secret, deadline: DEADLINE, is_private: true, ..options })
             .context("the import's proxy")?;
         let until_us = SystemClock.now().boot_us + START_US;
         let mut control = loop {

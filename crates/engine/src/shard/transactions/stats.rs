@@ -35,7 +35,8 @@ impl Group {
                 let queues = machine.queues();
                 let held_slots = count_slots(queues.granted().map(|(_, _, names)| names));
                 let gauges = [held_slots, queues.waiting_len(), machine.decisions().count()];
-                PartitionStats::of_gauges(gauges.map(|gauge| gauge as u64))
+                let [held_slots, waiting_writes, decisions] = gauges.map(|gauge| gauge as u64);
+                PartitionStats { held_slots, waiting_writes, decisions, ..PartitionStats::default() }
             }
             _ => PartitionStats::default(),
         }

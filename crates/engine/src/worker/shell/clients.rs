@@ -11,7 +11,7 @@ use std::io;
 
 impl Shell {
     pub(super) fn accept_client(&self, socket: ClientSocket, permit: ConnectionPermit) {
-        let stream = match ClientStream::with_keepalive(socket, permit.keepalive()) {
+        let stream = match ClientStream::new(socket, permit.keepalive()) {
             Ok(stream) => stream,
             // Returning drops the permit, which makes room for another client.
             Err(error) => {

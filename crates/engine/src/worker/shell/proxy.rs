@@ -6,8 +6,8 @@
 
 use super::Shell;
 use crate::clock::Clock as _;
-use ringfort_proxy::LinkId;
 use ringfort_proxy::server::{NewWorker, ProxyWorker};
+use ringfort_session::link::LinkId;
 use ringfort_wire::FEATURE_LEVEL;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -90,7 +90,8 @@ impl Shell {
     /// Runs a turn of the proxy, and sends its frames for this node. Returns whether this worker's core has got any.
     fn proxy_turn(&self, proxy: &mut HostedProxy, now_us: u64) -> bool {
         let Some(worker) = &proxy.worker else { return false };
-        worker.core().turn_with(now_us, &mut *self.core.borrow_mut());
+        worker.core().serve_local_reads(now_us, &mut *self.core.borrow_mut());
+        worker.core().turn(now_us);
         let mut has_own = false;
         for to in 0..self.shared.workers {
             let (Some(worker), Some(first)) = (&proxy.worker, proxy.link) else { break };

@@ -18,7 +18,8 @@ struct Process {
 impl Process {
     fn new(password: &str) -> Self {
         let current = testing::map(3, 16);
-        let mut process = Self { clients: Clients::new(1), host: proxy(), current, now_ms: 1_000_000 };
+        let mut process =
+            Self { clients: Clients::new(1, Default::default()), host: proxy(), current, now_ms: 1_000_000 };
         process.set("requirepass", password);
         process.catch_up();
         process

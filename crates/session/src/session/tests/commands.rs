@@ -288,7 +288,7 @@ fn a_node_that_leads_nothing_is_a_replica() {
 
 #[test]
 fn time_is_that_of_the_host() {
-    let clients = Clients::new(1);
+    let clients = Clients::new(1, Default::default());
     let worker = clients.worker(0);
     worker.set_now(5_000_000);
     worker.set_wall(1_700_000_000_000_123);
@@ -380,7 +380,7 @@ fn keyed_commands_wait_for_a_map() {
 
 #[test]
 fn commands_are_counted_with_the_time_to_their_answer() {
-    let clients = Clients::new(1);
+    let clients = Clients::new(1, Default::default());
     let worker = clients.worker(0);
     let mut session = Session::new(Mode::Proxy, clients.accept(1).unwrap(), &address(), worker.clone());
     assert!(clients.accept(1).is_none(), "one client too many");

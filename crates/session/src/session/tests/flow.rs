@@ -1,6 +1,7 @@
 //! Decoding, protocol errors, and back-pressure on a client that sends faster than it is answered.
 
 use super::*;
+use crate::clients::MemoryLimit;
 
 #[test]
 fn any_split_of_the_bytes_gives_the_same_replies() {
@@ -53,7 +54,7 @@ fn an_http_request_ends_the_connection_and_its_body_is_no_command() {
 
 #[test]
 fn warnings_of_http_requests_are_seconds_apart() {
-    let clients = Clients::new(2);
+    let clients = Clients::new(2, Default::default());
     let workers = [clients.worker(0), clients.worker(1)];
     let warned = |now_us: u64| {
         workers.iter().for_each(|worker| worker.set_now(now_us));
@@ -154,7 +155,7 @@ fn unread_output_stops_decoding() {
 #[test]
 fn a_client_above_its_share_is_disconnected_when_all_hold_too_much() {
     const MAX: usize = 1 << 20;
-    let clients = Clients::with_held_max(1, MAX);
+    let clients = Clients::new(1, MemoryLimit::new(MAX));
     let mut sessions: Vec<_> = (0..4)
         .map(|_| Session::new(Mode::Proxy, clients.accept(9).unwrap(), &address(), clients.worker(0)))
         .collect();
@@ -230,7 +231,7 @@ fn buffers_of_an_idle_session_are_freed() {
 
 #[test]
 fn a_blocked_clients_end_is_noticed_behind_megabytes_of_commands() {
-    let (clients, host) = (Clients::new(1), proxy());
+    let (clients, host) = (Clients::new(1, Default::default()), proxy());
     let mut session =
         Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
     session.push_input(b"PING\nGET k\n");

@@ -1,6 +1,7 @@
 //! Limits for unauthenticated clients, and for clients that do not read their replies.
 
 use super::*;
+use crate::clients::MemoryLimit;
 
 const PASSWORD: (&str, &str) = ("requirepass", "secret");
 const PROTECTED: (&str, &str) = ("protected-mode", "yes");
@@ -36,7 +37,8 @@ fn protected_mode_serves_other_machines_only_with_a_password() {
         ("[::1]:5", &[PROTECTED], "PING", "+PONG"),
         ("[::ffff:127.0.0.1]:5", &[PROTECTED], "PING", "+PONG"),
     ] {
-        let (clients, address) = (Clients::new(1), Address { peer: peer.to_owned(), ..address() });
+        let (clients, address) =
+            (Clients::new(1, Default::default()), Address { peer: peer.to_owned(), ..address() });
         let mut session = Session::new(Mode::Proxy, clients.accept(1).unwrap(), &address, clients.worker(0));
         session.push_input(format!("{input}\r\n").as_bytes());
         assert!(session.next(&with(settings)).is_none());
@@ -98,7 +100,9 @@ fn keep_writing(session: &mut Session) {
 
 #[test]
 fn a_client_that_only_writes_gets_the_replies_that_fit_and_then_an_error() {
-    for (clients, mib) in [(Clients::new(1), 256), (Clients::with_held_max(1, 80 << 20), 70)] {
+    for (clients, mib) in
+        [(Clients::new(1, Default::default()), 256), (Clients::new(1, MemoryLimit::new(80 << 20)), 70)]
+    {
         let mut session = write_without_reading(&clients);
         for second in 0..=3 {
             assert!(!session.wants_input());
@@ -114,7 +118,7 @@ fn a_client_that_only_writes_gets_the_replies_that_fit_and_then_an_error() {
 
 #[test]
 fn a_client_that_reads_slowly_while_it_writes_is_only_held_up() {
-    let clients = Clients::new(1);
+    let clients = Clients::new(1, Default::default());
     let mut session = write_without_reading(&clients);
     for second in 0..10 {
         clients.worker(0).set_now(second * 1_000_000);

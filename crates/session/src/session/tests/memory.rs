@@ -1,7 +1,7 @@
 //! What sessions do while the memory of all clients is short.
 
 use super::*;
-use crate::clients::{ClientMemory, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
+use crate::clients::{ClientMemory, MemoryLimit, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
 use std::sync::Arc;
 
 const HELD_MAX: usize = 16 << 20;
@@ -12,8 +12,8 @@ fn open(clients: &Arc<Clients>, mode: Mode) -> Session {
 
 #[test]
 fn the_ports_of_a_node_share_one_limit() {
-    let own = Clients::with_held_max(1, HELD_MAX);
-    let proxy = own.of_other_port(1);
+    let own = Clients::new(1, MemoryLimit::new(HELD_MAX));
+    let proxy = Clients::new(1, own.memory_limit());
     let mut session = open(&proxy, Mode::Proxy);
     hold(&mut session, HELD_MAX / 2);
     assert!(ClientMemory(&own).is_short());
@@ -23,7 +23,7 @@ fn the_ports_of_a_node_share_one_limit() {
 
 #[test]
 fn a_partly_sent_reply_counts_until_its_buffer_is_freed() {
-    let clients = Clients::new(1);
+    let clients = Clients::new(1, Default::default());
     let mut session = open(&clients, Mode::Proxy);
     hold(&mut session, 1 << 20);
     session.sent((1 << 20) - 1);
@@ -34,7 +34,7 @@ fn a_partly_sent_reply_counts_until_its_buffer_is_freed() {
 
 #[test]
 fn only_a_client_that_reads_nothing_is_disconnected_to_free_memory() {
-    let clients = Clients::with_held_max(1, HELD_MAX);
+    let clients = Clients::new(1, MemoryLimit::new(HELD_MAX));
     let [mut slow, mut stalled] = [(); 2].map(|()| open(&clients, Mode::Proxy));
     hold(&mut slow, HELD_MAX / 2);
     hold(&mut stalled, HELD_MAX / 2);
@@ -48,7 +48,7 @@ fn only_a_client_that_reads_nothing_is_disconnected_to_free_memory() {
 
 #[test]
 fn all_workers_see_that_a_client_of_a_node_has_no_room() {
-    let clients = Clients::with_held_max(2, HELD_MAX);
+    let clients = Clients::new(2, MemoryLimit::new(HELD_MAX));
     let mut session = open(&clients, Mode::Node);
     session.set_key(7);
     session.push_input(&b"GET a\r\n".repeat(3));
@@ -61,7 +61,7 @@ fn all_workers_see_that_a_client_of_a_node_has_no_room() {
 
 #[test]
 fn workers_take_turns_with_permits_and_wait_for_full_memory_only_for_a_while() {
-    let clients = Clients::with_held_max(2, HELD_MAX);
+    let clients = Clients::new(2, MemoryLimit::new(HELD_MAX));
     let mut session = open(&clients, Mode::Proxy);
     hold(&mut session, HELD_MAX);
     let acquire = |worker, now_us| ReplyPermit::acquire(&clients.worker(worker), PermitUse::Read, now_us);
@@ -89,7 +89,7 @@ fn few_sets_that_return_the_old_value_are_in_flight_after_small_replies() {
 
 #[test]
 fn two_writes_that_return_data_are_in_flight_while_memory_is_short() {
-    let (clients, host) = (Clients::with_held_max(1, HELD_MAX), proxy());
+    let (clients, host) = (Clients::new(1, MemoryLimit::new(HELD_MAX)), proxy());
     let [mut other, mut session] = [(); 2].map(|()| open(&clients, Mode::Proxy));
     hold(&mut other, HELD_MAX / 2);
     session.push_input("GETDEL k\r\n".repeat(10).as_bytes());

@@ -87,7 +87,7 @@ fn an_accepted_write_is_resent_long_after_its_deadline_and_its_client() {
     let copies = bench.requests();
     assert!(copies.iter().all(|copy| (copy.kind, copy.seq) == (RequestKind::Write, write.seq)), "{copies:?}");
     bench.reply_to(*copies.last().unwrap(), OK);
-    let counts = bench.proxy.accepted_counts();
+    let counts = bench.clients.accepted_writes().counts();
     assert_eq!([counts.accepted, counts.unconfirmed, counts.lost], [1, 0, 0]);
     assert_eq!((bench.proxy.unconfirmed_writes(), bench.proxy.unanswered()), (0, 0));
 }
@@ -132,7 +132,7 @@ fn the_next_wait_reports_a_write_that_was_refused_after_all() {
         bench.send(client, "WAIT 1 0\nWAIT 1 0");
         let replies = bench.read(client);
         assert!(replies.starts_with("-ERR outcome unknown") && replies.ends_with("lost :1"), "{replies}");
-        assert_eq!((bench.proxy.accepted_counts().lost, bench.proxy.unconfirmed_writes()), (1, 0));
+        assert_eq!((bench.clients.accepted_writes().counts().lost, bench.proxy.unconfirmed_writes()), (1, 0));
     }
 }
 

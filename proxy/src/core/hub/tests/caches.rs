@@ -122,10 +122,15 @@ fn a_cache_ends_with_its_leader_term_and_none_starts_without_one() {
 #[test]
 fn the_keys_go_with_the_last_client() {
     let (mut bench, client) = Bench::with("CLIENT TRACKING ON\nGET c");
-    assert_eq!(bench.clients.tracked_keys(), [1, 1]);
+    let shows = |bench: &mut Bench, count: u64| {
+        let asker = bench.open("INFO stats");
+        let info = bench.read(asker);
+        ["keys", "items"].iter().all(|what| info.contains(&format!("tracking_total_{what}:{count}")))
+    };
+    assert!(shows(&mut bench, 1));
     bench.send(client, "RESET");
     bench.wait(100_000, &[1]);
-    assert_eq!(bench.clients.tracked_keys(), [0, 0]);
+    assert!(shows(&mut bench, 0));
 }
 
 #[test]

@@ -3,8 +3,9 @@
 mod several_keys;
 
 use super::*;
-use ringfort_proxy::{ClientId, LinkId, Proxy};
+use ringfort_proxy::{ClientId, Proxy};
 use ringfort_session::clients::{Address, Clients};
+use ringfort_session::link::LinkId;
 use ringfort_testing::slot_of;
 
 struct Hosted {
@@ -25,15 +26,22 @@ impl Hosted {
         let map = ClusterMap { feature_level: FEATURE_LEVEL, ..map };
         let mut cluster = Cluster::new(&map, 1_000_000);
         cluster.run(2_000_000, |_| false);
-        let mut proxy = Proxy::new(1, 5_000_000, Clients::new(1).worker(0));
+        let mut proxy = Proxy::new(1, 5_000_000, Clients::new(1, Default::default()).worker(0));
         proxy.update_map(map);
         (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
         let links = [0, 1, 2].map(|node| cluster.nodes[node].link_open(FEATURE_LEVEL));
         Self { cluster, proxy, links, sent_bytes: 0 }
     }
 
+    fn proxy_turn(&mut self, now_us: u64) {
+        self.proxy.serve_local_reads(now_us, &mut self.cluster.nodes[0]);
+        self.proxy.turn(now_us);
+    }
+
     fn connect(&mut self) -> ClientId {
-        let client = self.proxy.client_open(Clients::new(1).accept(u64::MAX).unwrap(), &Address::default());
+        let client = self
+            .proxy
+            .client_open(Clients::new(1, Default::default()).accept(u64::MAX).unwrap(), &Address::default());
         // A connection's first command checks for a password, on the general path.
         self.send(client, &[]);
         self.proxy.turn(self.cluster.now_us);
@@ -75,7 +83,7 @@ impl Hosted {
     fn connect_with_open_write(&mut self, write: &str) -> ClientId {
         let client = self.connect();
         self.push(client, write);
-        self.proxy.turn_with(self.cluster.now_us, &mut self.cluster.nodes[0]);
+        self.proxy_turn(self.cluster.now_us);
         client
     }
 
@@ -84,16 +92,16 @@ impl Hosted {
     fn read_without_link(&mut self, client: ClientId, commands: &[&str]) -> u64 {
         let (before, now) = (self.lease_reads(), at(self.cluster.now_us));
         self.send(client, commands);
-        self.proxy.turn_with(now.boot_us, &mut self.cluster.nodes[0]);
+        self.proxy_turn(now.boot_us);
         self.cluster.nodes[0].turn(&At(now)).unwrap();
-        self.proxy.turn_with(now.boot_us, &mut self.cluster.nodes[0]);
+        self.proxy_turn(now.boot_us);
         self.lease_reads() - before
     }
 
     /// Runs the proxy and then the nodes for 1 ms. A node for which `is_off` holds gets no messages from its peers.
     fn step(&mut self, is_off: impl Fn(usize) -> bool) {
         let now = at(self.cluster.now_us);
-        self.proxy.turn_with(now.boot_us, &mut self.cluster.nodes[0]);
+        self.proxy_turn(now.boot_us);
         for node in 0..3 {
             let (link, mut bytes) = (LinkId { node, worker: 0 }, Vec::new());
             self.proxy.take_link_output(link, &mut bytes);
@@ -297,7 +305,7 @@ fn no_read_is_local_behind_a_script_that_may_roam() {
     }
     let client = hosted.connect();
     hosted.push(client, &format!("EVAL {script} 1 {{{other}}}x {own}"));
-    hosted.proxy.turn_with(hosted.cluster.now_us, &mut hosted.cluster.nodes[0]);
+    hosted.proxy_turn(hosted.cluster.now_us);
     hosted.send(client, &[&format!("GET {own}")]);
     let replies = hosted.replies(client, |_| false);
     assert!(replies.starts_with("-TRYAGAIN") && replies.ends_with("old\r\n"), "{replies}");
@@ -337,7 +345,7 @@ fn a_client_that_is_killed_while_its_reads_wait_gets_no_reply() {
     let key = hosted.key_led_by(1);
     let client = hosted.connect();
     hosted.send(client, &[&format!("GET {key}")]);
-    hosted.proxy.turn_with(hosted.cluster.now_us, &mut hosted.cluster.nodes[0]);
+    hosted.proxy_turn(hosted.cluster.now_us);
     hosted.proxy.client_finish(client);
     (0..5).for_each(|_| hosted.step(|_| false));
     assert!(hosted.proxy.client_output(client).is_empty() && hosted.proxy.client_is_over(client));

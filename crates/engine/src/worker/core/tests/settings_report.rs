@@ -39,7 +39,7 @@ fn an_older_map_does_not_undo_the_settings_of_a_port() {
     let old = sample_map();
     let mut new = ClusterMap { epoch: old.epoch + 1, ..old.clone() };
     new.settings.insert(settings::MAXCLIENTS.to_owned(), "7".to_owned());
-    let clients = ringfort_session::clients::Clients::new(2);
+    let clients = ringfort_session::clients::Clients::new(2, Default::default());
     clients.follow(&new);
     clients.follow(&old);
     assert_eq!(clients.max(100), 7);

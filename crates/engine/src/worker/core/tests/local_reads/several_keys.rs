@@ -179,7 +179,7 @@ fn no_read_overtakes_a_declined_command_on_any_of_its_slots() {
     hosted.push(client, &format!("MGET {{{a}}}hash {b}"));
     // The first GET is in the run of the MGET, and the second finds the MGET in its lane.
     hosted.push(client, &get);
-    hosted.proxy.turn_with(hosted.cluster.now_us, &mut hosted.cluster.nodes[0]);
+    hosted.proxy_turn(hosted.cluster.now_us);
     assert_eq!(hosted.read_without_link(client, &[&format!("EXISTS {{{b}}}none {b}"), &get]), 0);
     assert_eq!(hosted.proxy.unanswered(), 4);
     assert_eq!(hosted.replies(client, |_| false), format!("*2\r\n$-1\r\n{OLD}{OLD}:1\r\n{OLD}"));
