@@ -2,7 +2,9 @@
 //!
 //! - [`cli`]: the command line.
 //! - [`node`]: the process that starts and connects the workers of [`ringfort_engine`].
+//! - `page`: the status page that nodes and proxies serve.
 
 pub mod cli;
 pub mod node;
+mod page;
 mod platform;

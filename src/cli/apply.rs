@@ -9,22 +9,24 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
-use ringfort_wire::map::{DurabilityStep, LeaseStep, MapGroup};
-use ringfort_wire::{ClusterMap, MetaChange};
-
-use super::access::find::{Proposal, Target, address_of, connect, description, query_json};
-use super::access::meta_group::MetaGroup;
-use super::access::poller::Poller;
-use super::plan::{Planned, fetch_cluster};
-use super::settings;
-use super::status::{Moves, NodeState, Status, durability_sentence, split_progress};
-use super::terminal::confirm::{Consent, announcement};
-use super::terminal::output::{ColorChoice, Style, bar, bytes, counted, cut, out, out_in_place, width};
-use crate::cli::terminal::waiting::{Muted, name_wait};
-pub(super) use pace::Pace;
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::plan::split::listed;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_toolkit::access::find::{Proposal, Target, address_of, connect, description, query_json};
+use ringfort_toolkit::access::meta_group::MetaGroup;
+use ringfort_toolkit::access::poller::Poller;
+use ringfort_toolkit::settings;
+use ringfort_toolkit::status::{Moves, NodeState, Status, durability_sentence, split_progress};
+use ringfort_toolkit::terminal::confirm::{Consent, announcement};
+use ringfort_toolkit::terminal::output::{
+    ColorChoice, Style, bar, bytes, counted, cut, out, out_in_place, width,
+};
+use ringfort_toolkit::terminal::waiting::{Muted, name_wait};
+use ringfort_wire::map::{DurabilityStep, LeaseStep, MapGroup};
+use ringfort_wire::{ClusterMap, MetaChange};
+
+use super::plan::{Planned, fetch_cluster};
+pub(super) use pace::Pace;
 use steps::PlanSteps;
 
 /// Part of the meta group's error reply to a plan that was made from an outdated map.

@@ -2,14 +2,12 @@
 
 use std::net::UdpSocket;
 
-use ringfort_session::protected_mode;
-
 use ringfort_cluster::config::{Config, ConfigError, LogConfig, NodeConfig, Place};
-
-use super::access::config_path::ConfigPath;
-use super::access::find::{in_parallel, resolve};
-use super::process;
-use super::terminal::output::out;
+use ringfort_session::protected_mode;
+use ringfort_toolkit::access::config_path::ConfigPath;
+use ringfort_toolkit::access::find::{in_parallel, resolve};
+use ringfort_toolkit::process;
+use ringfort_toolkit::terminal::output::out;
 
 /// Check a config file without starting anything.
 ///

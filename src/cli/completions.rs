@@ -2,9 +2,9 @@
 
 use clap::CommandFactory as _;
 use clap_complete::Shell;
+use ringfort_toolkit::terminal::output::out;
 
 use super::Cli;
-use super::terminal::output::out;
 
 /// Print the completion script for a shell.
 ///

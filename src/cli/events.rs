@@ -1,21 +1,20 @@
 //! `ringfort events` fetches the events of all nodes, and prints them as one list.
 
-pub(super) mod merge;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::access::client::AccessDenied;
-use super::access::find::{Target, address_of, connect, in_parallel};
-use super::terminal::output::{ColorChoice, Paint, Style, err, grouped, out};
-use super::terminal::time;
 use anyhow::Context as _;
-use merge::{Merged, merge};
 use ringfort_client::terminal::{escape, escape_json};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_resp::{ErrorClass, Rejection};
 use ringfort_session::Event;
+use ringfort_toolkit::access::client::AccessDenied;
+use ringfort_toolkit::access::find::{Target, address_of, connect, in_parallel};
+use ringfort_toolkit::events::{EventId, Merged, merge};
+use ringfort_toolkit::terminal::output::{ColorChoice, Paint, Style, err, grouped, out};
+use ringfort_toolkit::terminal::time;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Time between two polls with `--follow`.
 const FOLLOW_PAUSE: Duration = Duration::from_secs(1);
@@ -50,7 +49,7 @@ pub(super) struct Args {
 }
 
 /// The count with which each node's version of an event was printed, and when.
-type Printed = BTreeMap<merge::EventId, (u64, u64)>;
+type Printed = BTreeMap<EventId, (u64, u64)>;
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let args = Args { target: args.target.or_installed(), ..args };
@@ -70,7 +69,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         if !args.follow || !is_open {
             return Ok(());
         }
-        super::process::pause(FOLLOW_PAUSE);
+        ringfort_toolkit::process::pause(FOLLOW_PAUSE);
         fetched = fetch(&args)
             .unwrap_or_else(|error| Fetched { events: Vec::new(), warnings: vec![format!("{error:#}")] });
     }
@@ -104,7 +103,7 @@ fn ask(node: &MapNode, since_ms: u64) -> anyhow::Result<Vec<Event>> {
     let reply = connect(address_of(node))?.try_call(&["RINGFORT", "EVENTS", &since_ms.to_string()])?;
     let reply = reply.map_err(|error| match ErrorClass::of_text(&error) {
         ErrorClass::Rejected(Rejection::UnknownSubcommand) => anyhow::anyhow!("it runs an older version"),
-        ErrorClass::NoPerm => super::access::client::not_permitted(&error),
+        ErrorClass::NoPerm => ringfort_toolkit::access::client::not_permitted(&error),
         _ => anyhow::anyhow!("it answers: {error}"),
     })?;
     serde_json::from_slice(reply.as_bytes().unwrap_or_default())

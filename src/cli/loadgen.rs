@@ -3,12 +3,11 @@
 use std::process::ExitCode;
 
 use ringfort_client::tls;
-use ringfort_loadgen::cli::{ConfigTarget, Tool};
-use ringfort_wire::ClusterMap;
-
-use super::access::find::{Target, address_of, connect, in_parallel, map_of};
-use super::terminal::output;
 use ringfort_cluster::config::Config;
+use ringfort_loadgen::cli::{ConfigTarget, Tool};
+use ringfort_toolkit::access::find::{Target, address_of, connect, in_parallel, map_of};
+use ringfort_toolkit::terminal::output;
+use ringfort_wire::ClusterMap;
 
 /// The load generator's exit code for a target that it cannot reach. From a check, 1 would mean lost data.
 const EXIT_NO_CONNECTION: u8 = 2;

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::CommandFactory as _;
+use ringfort_cluster::config::reason;
+use ringfort_toolkit::terminal::output::out;
 
 use super::Cli;
-use super::terminal::output::out;
-use ringfort_cluster::config::reason;
 
 /// Write the manual pages, one for each subcommand, into a folder.
 #[derive(Debug, clap::Args)]

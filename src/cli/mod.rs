@@ -1,49 +1,35 @@
-//! The command line: one file per subcommand, here or in `admin/` and `data/`. They share `access/` and `terminal/`.
+//! The command line: one file per subcommand, here or in `admin/`. Those that move data are in
+//! [`ringfort_transfer`], and what all of them share is in [`ringfort_toolkit`].
 //!
 //! The exit code is 0 for success, 1 for failure and 2 for wrong usage. `plan` also exits with 2 if there are changes.
 //! An error is one line on stderr that starts with `error: `.
 
-mod access;
 mod admin;
 mod apply;
 mod check_config;
 mod completions;
-mod data;
 mod events;
 mod loadgen;
 mod man;
 mod node;
-mod page;
 mod plan;
-mod process;
 mod proxy;
-mod settings;
 mod status;
-mod terminal;
 mod top;
 mod up;
 
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
 use ringfort_net::logging::{self, Format};
+use ringfort_toolkit::access::find::installed;
+use ringfort_toolkit::process;
+use ringfort_toolkit::terminal::{self, output};
+use ringfort_transfer::{backup, compare, feed, import, promote, restore};
 
-use access::find::installed;
 use admin::{drain, log_level, recover, restart_all, transfer, upgrade, users};
-use data::{backup, compare, feed, import, promote, restore};
-use terminal::output;
-
-/// The config file that is used without `--config`.
-const DEFAULT_CONFIG: &str = "configs/local.toml";
-
-/// Name of the built-in config in messages.
-const BUILT_IN_CONFIG: &str = "the built-in local.toml";
-
-/// Name of the cluster of the built-in config.
-const BUILT_IN_CLUSTER: &str = "demo";
 
 /// A sharded cache cluster for Redis clients, replicated by Raft: an acknowledged write is never lost.
 #[derive(Debug, Parser)]
@@ -224,22 +210,6 @@ pub fn run(cli: Cli) -> ExitCode {
     }
 }
 
-/// Chooses the config file: `named`, else [`DEFAULT_CONFIG`], else the copy of the built-in config that `up` wrote.
-/// Returns `None` if none is named and neither file exists.
-fn config_path(named: Option<PathBuf>, data_dir: Option<&Path>) -> Option<PathBuf> {
-    named.or_else(|| [DEFAULT_CONFIG.into(), built_in_path(data_dir)].into_iter().find(|path| path.exists()))
-}
-
-/// Returns the path where `up` writes the built-in config for the user to edit.
-fn built_in_path(data_dir: Option<&Path>) -> PathBuf {
-    data_dir.map_or_else(|| default_data_dir(BUILT_IN_CLUSTER), Path::to_path_buf).join("local.toml")
-}
-
-/// Returns a cluster's default data folder. Each node has a subfolder named after its id.
-fn default_data_dir(cluster: &str) -> PathBuf {
-    Path::new("data").join(cluster)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -275,10 +245,5 @@ mod tests {
         for command in Cli::command().get_subcommands() {
             assert!(!command.clone().render_long_help().to_string().contains("parent-pipe"));
         }
-    }
-
-    #[test]
-    fn a_named_config_wins_over_the_default() {
-        assert_eq!(config_path(Some("x.toml".into()), None), Some(PathBuf::from("x.toml")));
     }
 }

@@ -7,12 +7,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
+use ringfort_cluster::config::{Config, StartKeys};
 use ringfort_ring::NodeId;
+use ringfort_toolkit::access::defaults::default_data_dir;
+use ringfort_toolkit::process;
 
 use crate::node::{MustRestart, NodeOptions};
-use ringfort_cluster::config::{Config, StartKeys};
-
-use super::{default_data_dir, page, process};
+use crate::page;
 
 /// Run one node of a cluster.
 ///

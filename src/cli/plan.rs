@@ -10,24 +10,26 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use serde::Deserialize as _;
-
-use super::access::find::{IS_IT_RUNNING, OtherName, Proposal, Target, check_new_addresses, map_of};
-use super::process::pause;
-use super::status::{self, NodeState, Status, fetch_status_of};
-use super::terminal::output::{ColorChoice, Style, counted, out, width};
-use crate::cli::terminal::waiting::name_wait;
-use restarts::Restarts;
 use ringfort_cluster::config::{Config, ConfigError, Place};
 use ringfort_cluster::meta::plan::split::plan_split;
 use ringfort_cluster::meta::plan::{
     ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change,
 };
 use ringfort_ring::{NodeId, PartitionCount};
+use ringfort_toolkit::access::find::{
+    IS_IT_RUNNING, OtherName, Proposal, Target, check_new_addresses, map_of,
+};
+use ringfort_toolkit::process::pause;
+use ringfort_toolkit::status::{self, NodeState, Status, fetch_status_of};
+use ringfort_toolkit::terminal::output::{ColorChoice, Style, counted, out, width};
+use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::level::LEADERS;
 use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::settings::MAXMEMORY;
+use serde::Deserialize as _;
+
+use restarts::Restarts;
 pub(super) use settings::{SettingsMode, SettingsPlan};
 
 /// Maximum number of attempts to plan while the refusals are transient.

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-
-use ringfort_proxy::server::{self, ExpectedCluster, MapSource, ProxyOptions, TlsOptions};
-
 use ringfort_cluster::config::{Config, StartKeys};
+use ringfort_proxy::server::{self, ExpectedCluster, MapSource, ProxyOptions, TlsOptions};
+use ringfort_toolkit::process;
 
-use super::{page, process};
+use crate::page;
 
 /// Run one proxy, which serves the whole cluster to any Redis client at one address.
 ///

@@ -1,45 +1,15 @@
-//! `ringfort status` fetches the cluster map and each node's replicas, and merges them into one report.
-
-mod acknowledge;
-mod cuts;
-mod feeds;
-mod health;
-mod implied_tags;
-mod imports;
-mod leaders;
-mod lookups;
-mod memory;
-mod merge;
-pub(super) mod recovery;
-mod split;
-mod transactions;
-mod trouble;
-mod unreachable;
-mod view;
+//! `ringfort status` prints the cluster's status, once or every second.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::access::find::{self, Target, in_parallel, query_node, try_each_address};
-use super::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
-use health::Health;
-pub(super) use health::durability_sentence;
-pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
-use merge::{check_id, merge};
-use ringfort_engine::clock::{Clock as _, SystemClock};
-pub(super) use split::split_progress;
+use ringfort_toolkit::access::find::{self, Target};
+use ringfort_toolkit::status::{CONFIRM_US, Health, Status, fetch_confirmed, unreachable, view};
+use ringfort_toolkit::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
 
 /// Time between two refreshes with `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long the other nodes may go on naming a leader that has died, µs.
-const CONFIRM_US: u64 = 1_600_000;
-/// Time between two polls while a leader does not answer.
-const CONFIRM_POLL: Duration = Duration::from_millis(200);
-
-/// A title, and the sentences under it.
-pub(super) type Section = (&'static str, Vec<String>);
 
 /// Show nodes, groups, leaders and keys of a running cluster.
 ///
@@ -79,7 +49,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         return watch(args).map(|()| ExitCode::SUCCESS);
     }
     if !args.json {
-        super::terminal::waiting::start();
+        ringfort_toolkit::terminal::waiting::start();
     }
     let mut status = fetch_checked(&args.target, CONFIRM_US)?;
     if args.exit_code && status.health != Health::Down {
@@ -99,74 +69,6 @@ fn fetch_checked(target: &Target, wait_us: u64) -> anyhow::Result<Status> {
     let status = fetch_confirmed(target, wait_us)?;
     unreachable::check_hidden_nodes(target, &status)?;
     Ok(status)
-}
-
-/// Like [`fetch_status`], but believes in a cut, or in a leader that does not answer, only if it is still reported after `wait_us`.
-///
-/// # Errors
-/// No process answers.
-pub(super) fn fetch_confirmed(target: &Target, wait_us: u64) -> anyhow::Result<Status> {
-    let deadline_us = SystemClock.now().boot_us + wait_us;
-    loop {
-        // Read the clock first: the answers of a slow poll are as old as its start.
-        let is_last = SystemClock.now().boot_us >= deadline_us;
-        let status = fetch_status(target)?;
-        let leads = |node: &NodeStatus| node.leaders > 0 || status.meta_leader.as_ref() == Some(&node.id);
-        let has_silent_leader = status.nodes.iter().any(|node| node.state == NodeState::Down && leads(node));
-        // A node that has just returned answers before the others have linked to it again.
-        if is_last || !has_silent_leader && cuts::problems(&status.nodes).is_empty() {
-            return Ok(status);
-        }
-        super::process::pause(CONFIRM_POLL);
-    }
-}
-
-/// Fetches the newest map and queries all its nodes.
-///
-/// # Errors
-/// No process answers.
-pub(super) fn fetch_status(target: &Target) -> anyhow::Result<Status> {
-    fetch_status_of(&target.map(|map: &ClusterMap| map.epoch)?)
-}
-
-/// Queries the nodes of `map` and merges their replies. A node that does not answer is reported as down.
-///
-/// # Errors
-/// The map is inconsistent, or a missing leader may be on a node that this process has no access to.
-pub(super) fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
-    let answers = in_parallel(&map.nodes, |node| {
-        // A host name may still resolve to an address that now belongs to another node.
-        try_each_address(node.address(), |mut client| check_id(node, query_node(&mut client)?))
-    });
-    let obstacle = unreachable::obstacle(map, &answers, ringfort_client::tls::installed().is_some());
-    let mut status = merge(map, answers)?;
-    if let Some(error) = obstacle.filter(|_| status.health == Health::Down) {
-        return Err(error);
-    }
-    let own = ringfort_net::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));
-    if let Some(problem) = lookups::of_this_machine(map, &status.nodes, own.collect()) {
-        status.problems.push(problem);
-        status.health = Health::of(&status.partitions, &status.problems);
-    }
-    status.at_ms = SystemClock.now().wall_ms;
-    Ok(status)
-}
-
-/// Merges a reply to RINGFORT MAP with each node's reply to RINGFORT NODE, in the order of the map. Also returns what
-/// `ringfort status` says beside the problems.
-///
-/// # Errors
-/// The map is inconsistent.
-pub(super) fn merge_json(
-    map: &str,
-    nodes: impl Iterator<Item = anyhow::Result<impl AsRef<[u8]>>>,
-) -> anyhow::Result<(Status, Vec<Section>)> {
-    let answers = nodes.map(|json| Ok(serde_json::from_slice(json?.as_ref())?));
-    let mut status = merge(&serde_json::from_str(map)?, answers.collect())?;
-    status.at_ms = SystemClock.now().wall_ms;
-    let mut notes = view::sections(&status);
-    notes.push(("upgrade", super::admin::upgrade::Upgrade::of(&status).sentence().into_iter().collect()));
-    Ok((status, notes))
 }
 
 /// Refreshes the status until Ctrl-C: in place on a terminal, otherwise one report after another. If the cluster does
@@ -231,13 +133,6 @@ pub(super) fn in_place(text: &str, height: usize, is_first: bool) -> String {
         bytes += "\x1b[K\r\n";
     }
     bytes + "\x1b[J"
-}
-
-/// Returns the status of a cluster with two nodes, one of which is down.
-#[cfg(test)]
-pub(super) fn sample() -> Status {
-    let (map, answers) = merge::tests::two_nodes_one_down();
-    merge(&map, answers).expect("the map is right")
 }
 
 #[cfg(test)]

@@ -2,17 +2,19 @@
 
 mod view;
 
-use super::access::client::Client;
-use super::access::find::{self, Target, in_parallel, query_json};
-use super::process::pause;
-use super::status::in_place;
-use super::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, out, terminal_size};
-use anyhow::Context as _;
-use ringfort_client::terminal::escape;
-use ringfort_wire::{ClusterMap, level};
-use serde_json::{Value, json};
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_client::terminal::escape;
+use ringfort_toolkit::access::client::Client;
+use ringfort_toolkit::access::find::{self, Target, in_parallel, query_json};
+use ringfort_toolkit::process::pause;
+use ringfort_toolkit::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, out, terminal_size};
+use ringfort_wire::{ClusterMap, level};
+use serde_json::{Value, json};
+
+use super::status::in_place;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a single report lets the processes sample densely and search for large keys.

@@ -24,23 +24,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_cluster::config::{Config, Durability};
+use ringfort_net::logging::{self, Format};
+use ringfort_ring::NodeId;
+use ringfort_toolkit::access::defaults::default_data_dir;
+use ringfort_toolkit::access::find;
+use ringfort_toolkit::access::port_offset::PortOffset;
+use ringfort_toolkit::process;
+use ringfort_toolkit::terminal::output::{ColorChoice, Style, counted, labelled, out};
+use ringfort_toolkit::terminal::program;
+use ringfort_wire::level;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use ringfort_net::logging::{self, Format};
-
-use ringfort_cluster::config::{Config, Durability};
-
-use super::access::find;
-use super::access::port_offset::PortOffset;
-use super::terminal::output::{ColorChoice, Style, counted, labelled, out};
-use super::terminal::program;
-use super::{default_data_dir, process};
 use child::{Child, ChildSpec, Phase};
 use follow::Reconciler;
 use logs::LogTo;
-use ringfort_ring::NodeId;
-use ringfort_wire::level;
 
 /// Prefix of the supervisor's own output lines.
 const LABEL: &str = "[up] ";
@@ -253,7 +252,9 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
 async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     let program = program::typed();
     let pids: Vec<(String, Option<u32>)> = nodes.map(|node| (node.label().to_owned(), node.pid())).collect();
-    let default = find::config_file(super::config_path(None, None).or_else(find::installed::config));
+    let default = find::config_file(
+        ringfort_toolkit::access::defaults::config_path(None, None).or_else(find::installed::config),
+    );
     let map = prepare::newest_map(&plan.data_dir).ok().flatten();
     let banner = ready::Banner {
         can_gather: map

@@ -1,11 +1,11 @@
 //! Keeps this node's addresses in the cluster map in line with its config file.
 
 use super::control::Control;
-use super::presence::PeerAddress;
 use ringfort_cluster::config::NodeConfig;
 use ringfort_cluster::folders::{FolderState, shares_an_address};
 use ringfort_cluster::meta::addresses::{is_from_member, next_write};
 use ringfort_cluster::meta::form::NOT_JOINED;
+use ringfort_net::presence::PeerAddress;
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{ClusterMap, MetaChange};

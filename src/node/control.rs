@@ -4,7 +4,6 @@
 //! here. All other links are passed to their worker.
 
 use super::folder::Folder;
-use super::presence::PeerAddress;
 use super::settle::{LOADING, Unsettled};
 use super::witness::Witness;
 use ringfort_cluster::config::Config;
@@ -17,6 +16,7 @@ use ringfort_engine::worker::shared::{LINKS_MAX, Links, Shared};
 use ringfort_engine::worker::shell::refusals::STARTING;
 use ringfort_engine::worker::shell::{AcceptedLink, Inbox, Input};
 use ringfort_net::link::{self, Link};
+use ringfort_net::presence::PeerAddress;
 use ringfort_net::{ProxyRegistry, decode_events, faults, gate, meta, peer};
 use ringfort_ring::NodeId;
 use ringfort_session::{journal, open_files};
@@ -136,7 +136,7 @@ impl Control {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the peer port cannot accept");
-                    tokio::time::sleep(super::ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ringfort_net::accept::ACCEPT_PAUSE).await;
                 }
             }
         }
@@ -421,7 +421,7 @@ impl Control {
         frame::put(&mut question, FrameKind::MetaReport, |o| o.extend_from_slice(&write.to_json()));
         let mut why = None;
         // The meta group's leader may be a node that is leaving, which the config file no longer lists.
-        let others = PeerAddress::all(&self.config, map).into_iter().filter(|at| at.node != self.node);
+        let others = self.config.peer_addresses(map).into_iter().filter(|at| at.node != self.node);
         for PeerAddress { node, address } in others {
             let mut answer = Vec::new();
             let asked = self.query(&node, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;

@@ -10,39 +10,34 @@
 //! | `run`, `behind` | see [`progress`] |
 //! | `peers.json` | see [`super::witness`] |
 //! | `diverged.json` | see [`diverged`] |
-//! | `skips.json` | see [`super::skips`] |
+//! | `skips.json` | see [`ringfort_engine::folder::skips`] |
 //! | `logs-G/worker-W/` | log and snapshots of worker W; G is the generation in `node.json` |
-//! | `before-flush-N/` | see [`kept`] |
+//! | `before-flush-N/` | see [`ringfort_engine::folder::kept`] |
 //! | `damaged-ID/`, `rebuilding.json` | see [`rebuild`] |
 //!
 //! The JSON files have a [`checksum`]. Everything else in the folder is foreign and is left alone: see [`layout`].
 
-pub(super) mod checksum;
 mod diverged;
 mod keeper;
-mod kept;
-pub(super) mod layout;
 mod note;
 pub(super) mod progress;
 mod rebuild;
-mod stopped;
 
 pub(crate) use rebuild::delete_data;
 pub(super) use rebuild::set_aside;
-pub(crate) use stopped::StoppedFolder;
 
 use super::witness::SeenFolders;
 use anyhow::Context as _;
-use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE, PEERS_FILE};
 use note::Note;
 use parking_lot::Mutex;
 use ringfort_engine::failpoint::{self, Point};
 use ringfort_engine::files::{self, PathContext as _, Readers, ReplaceOptions};
+use ringfort_engine::folder::layout::{self, BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE, PEERS_FILE};
+use ringfort_engine::folder::{CLEAN, Identity, checksum, read_identity, read_map};
 use ringfort_engine::log::names::{is_recordings, is_segment, parse_snapshot_name};
 use ringfort_engine::log::{FsDisk, LastStop, Log, LogError, LogOptions, SyncJob, parse_stored_id};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
-use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -52,68 +47,6 @@ use std::thread::JoinHandle;
 
 /// The path of a [`Folder::without_disk`]. No real folder can have it.
 const NO_FOLDER: &str = "/dev/null";
-/// Suffix of the boot file after a planned stop.
-const CLEAN: &str = " clean";
-const RESTORE_NODE_FILE: &str = "restore the file, or correct it and delete the blank last line, or \
-    start once with --rebuild if the other nodes have the data";
-const RESTORE_MAP_FILE: &str = "restore the file, or copy it from another node's folder";
-
-/// The content of `node.json`: which node owns the folder, and how its logs are laid out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Identity {
-    /// The node.
-    node: NodeId,
-    /// Random id of this folder, in hexadecimal. It lets the cluster notice that a node's disk was replaced.
-    store_id: String,
-    /// Number of workers among which the logs are divided.
-    workers: u16,
-    /// Raised each time the logs are redistributed among another number of workers.
-    generation: u32,
-    /// Whether replicas have run on these logs. If so, a missing log means lost data and not a first start.
-    #[serde(default)]
-    has_run: bool,
-}
-
-impl Identity {
-    /// `folder` is the path of the data folder.
-    fn store_id(&self, folder: &Path) -> anyhow::Result<u128> {
-        u128::from_str_radix(&self.store_id, 16).with_context(|| {
-            format!(
-                "{}/{NODE_FILE} is damaged: store_id is not hexadecimal; {RESTORE_NODE_FILE}",
-                folder.display()
-            )
-        })
-    }
-
-    /// Checks that the data folder at `folder` has the logs of exactly these workers. A `node.json` of an older version has no
-    /// checksum, and a wrong number in it would have intact logs removed.
-    fn check_layout(&self, folder: &Path) -> anyhow::Result<()> {
-        if !self.has_run {
-            return Ok(());
-        }
-        let logs = layout::generation_path(folder, self.generation);
-        let own: Vec<_> = (0..self.workers).map(|worker| layout::worker_path(&logs, worker)).collect();
-        for (worker, path) in own.iter().enumerate() {
-            // An empty folder, such as a mount point without its volume, is no empty log: the replicas would forget their votes.
-            anyhow::ensure!(
-                path.try_exists().at("examine", path)? && !files::list(path, is_segment)?.is_empty(),
-                "the log in {} is missing: the logs of worker {worker} are lost, or {NODE_FILE} is damaged; if the disk \
-                 cannot be restored, start once with --rebuild",
-                path.display()
-            );
-        }
-        for other in layout::workers(&logs)?.iter().filter(|path| !own.contains(path)) {
-            anyhow::ensure!(
-                layout::log_files(other).unwrap_or_default().is_empty(),
-                "{}/{NODE_FILE} is damaged: it does not count the worker whose log is in {}; {RESTORE_NODE_FILE}",
-                folder.display(),
-                other.display()
-            );
-        }
-        Ok(())
-    }
-}
 
 /// An open, locked data folder.
 #[derive(Debug)]
@@ -137,31 +70,6 @@ impl Drop for Folder {
     fn drop(&mut self) {
         self.join_map_thread();
     }
-}
-
-/// Returns the cluster map in the data folder at `path`, or `None` if it is missing or unreadable.
-pub(crate) fn kept_map(path: &Path) -> Option<ClusterMap> {
-    read_map(path).ok().flatten()
-}
-
-/// Reads the cluster map in the data folder at `path`. Returns `None` if the node has not joined a cluster yet.
-///
-/// # Errors
-/// The file is unreadable or damaged, or has a format that this version does not support.
-pub(crate) fn read_map(path: &Path) -> anyhow::Result<Option<ClusterMap>> {
-    checksum::read(&path.join(MAP_FILE), RESTORE_MAP_FILE, ClusterMap::from_json)
-}
-
-/// Returns the node that owns the data folder at `path`, or `None` if it is not a data folder.
-///
-/// # Errors
-/// `node.json` is unreadable or damaged.
-pub(crate) fn owner(path: &Path) -> anyhow::Result<Option<NodeId>> {
-    Ok(read_identity(path)?.map(|identity| identity.node))
-}
-
-fn read_identity(path: &Path) -> anyhow::Result<Option<Identity>> {
-    checksum::read(&path.join(NODE_FILE), RESTORE_NODE_FILE, |json| serde_json::from_slice(json))
 }
 
 /// Keeps other processes out of the data folder for as long as the returned file is open.
@@ -518,14 +426,6 @@ fn last_stop(path: &Path, identity: &Identity, boot_id: Option<&str>) -> LastSto
     if then.ends_with(CLEAN) || boot_id == Some(&then) { LastStop::Process } else { LastStop::Machine }
 }
 
-/// The number of each worker's last write, if the last process has recorded a planned stop with these logs.
-fn writes_at_planned_stop(path: &Path, identity: &Identity) -> Option<Vec<u64>> {
-    let boot = fs::read_to_string(path.join(BOOT_FILE)).ok()?;
-    let (_boot_id, record) = boot.strip_suffix(CLEAN)?.split_once(' ')?;
-    let (generation, writes): (u32, _) = serde_json::from_str(record).ok()?;
-    (generation == identity.generation).then_some(writes)
-}
-
 fn copy_snapshots(from: &Path, to: &Path, group: u16) -> anyhow::Result<()> {
     for name in files::list(from, |name| parse_snapshot_name(name).is_some_and(|(of, _)| of == group))? {
         let (source, target) = (from.join(&name), to.join(&name));
@@ -538,7 +438,7 @@ fn copy_snapshots(from: &Path, to: &Path, group: u16) -> anyhow::Result<()> {
 
 /// Returns the machine's current boot id, or `None` if the system does not expose it.
 pub(super) fn boot_id() -> Option<String> {
-    let id = crate::platform::boot_id();
+    let id = ringfort_net::boot_id();
     if id.is_none() {
         tracing::warn!(
             "the machine's boot id cannot be read: an unplanned end of this process will count as a stop of the machine"

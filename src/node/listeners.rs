@@ -1,22 +1,20 @@
 //! Accepts clients, with or without TLS. The node's port assigns them to workers round-robin, and a worker's own port
 //! to that worker.
 
-use super::{ACCEPT_PAUSE, bind};
+use super::bind;
 use ringfort_cluster::config::{Config, NodeConfig};
 use ringfort_engine::failpoint::{self, Point};
 use ringfort_engine::worker::shared::Shared;
 use ringfort_engine::worker::shell::{Inbox, Input};
+use ringfort_net::accept::accept;
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::tls::{self, Tls};
-use ringfort_wire::ClusterMap;
 use ringfort_wire::map::WorkerPorts;
-use ringfort_wire::settings::TCP_KEEPALIVE;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
@@ -119,31 +117,6 @@ pub(super) async fn accept_clients(listener: Listener, acceptor: Arc<ClientAccep
         acceptor.admit(socket, listener.worker);
     };
     accept(&listener.socket, None, &admit).await;
-}
-
-/// Accepts clients, by TLS if there is a certificate, and passes them to `admit`.
-pub(crate) async fn accept(
-    listener: &TcpListener,
-    tls: Option<&Tls>,
-    admit: &impl Fn(ClientSocket, SocketAddr),
-) -> Infallible {
-    if let Some(tls) = tls {
-        return tls::serve(listener, tls, admit).await;
-    }
-    loop {
-        match listener.accept().await.and_then(|(stream, address)| Ok((stream.into_std()?, address))) {
-            Ok((stream, address)) => admit(ClientSocket::plain(stream), address),
-            Err(error) => {
-                tracing::warn!(%error, "a client port cannot accept");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-}
-
-/// The setting `tcp-keepalive`, for a port whose clients no worker serves.
-pub(crate) fn keepalive(map: &ClusterMap) -> Duration {
-    Duration::from_secs(map.setting_integer(TCP_KEEPALIVE).unsigned_abs())
 }
 
 /// Starts the thread that accepts TLS clients. It ends when the returned sender is dropped.

@@ -12,22 +12,20 @@ mod folder;
 mod key_history;
 mod leaders;
 mod lifecycle;
-pub(crate) mod listeners;
-pub(crate) mod memory;
+mod listeners;
+mod memory;
 mod metrics;
-pub(crate) mod presence;
 mod readiness;
 mod refusals;
 mod report;
 mod sentinel;
 mod settle;
-pub(crate) mod skips;
 mod succession;
 mod waiting;
 mod witness;
 
 use anyhow::Context as _;
-pub(crate) use folder::{StoppedFolder, delete_data, kept_map, owner, read_map};
+pub(crate) use folder::delete_data;
 pub(crate) use lifecycle::MustRestart;
 pub(crate) use lifecycle::standalone::{
     FirstLoad, OwnPorts, OwnServer, Save, StandaloneOptions, run_standalone,
@@ -39,15 +37,9 @@ use ringfort_ring::NodeId;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 pub(crate) use succession::GivenUp;
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
-
-/// Maximum number of client connections to one node, like Redis's `maxclients`.
-pub const CLIENTS_MAX: u64 = 10_000;
-/// Pause after a failed accept, such as when file descriptors run out, so that the loop does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The options that a node is started with.
 #[derive(Debug, Clone)]

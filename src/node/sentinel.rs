@@ -14,10 +14,9 @@ mod peers;
 mod reach;
 mod replies;
 
+use super::bind;
 use super::control::Control;
-use super::listeners::{self, accept};
 use super::waiting::unless_blocked;
-use super::{CLIENTS_MAX, bind};
 use connection::{Connection, Step};
 use masters::{Masters, Readiness, View};
 use peers::Peers;
@@ -26,10 +25,12 @@ pub(super) use reach::reached_partitions;
 use ringfort_cluster::config::NodeConfig;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::shared::{NodeState, Shared};
+use ringfort_net::accept::{self, accept};
 use ringfort_net::stream::{ClientSocket, ClientStream};
 use ringfort_net::tls::Tls;
 use ringfort_session::clients::SentinelRole;
 use ringfort_session::open_files;
+use ringfort_session::open_files::CLIENTS_MAX;
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
@@ -172,7 +173,7 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views, share
         let mut clients = clients.borrow_mut();
         while clients.try_join_next().is_some() {}
         if (clients.len() as u64) < CLIENTS_MAX && !open_files::is_reserved(&socket) {
-            let keepalive = shared.map().map_or(Duration::ZERO, |map| listeners::keepalive(&map));
+            let keepalive = shared.map().map_or(Duration::ZERO, |map| accept::keepalive(&map));
             clients.spawn_local(answer(socket, keepalive, views.clone()));
         } else {
             socket.turn_away(b"-ERR max number of clients reached\r\n");

@@ -8,9 +8,9 @@
 //! stops, because it was given the wrong data folder.
 
 use super::control::Control;
-use super::presence::{PeerAddress, Prober};
 use ringfort_cluster::meta::successor::JUMP;
 use ringfort_net::next_finished;
+use ringfort_net::presence::{PeerAddress, Prober};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::succession::{replaces, succeeds};
@@ -54,7 +54,7 @@ impl Control {
             let store_id = own.node(node)?.store_id;
             (store_id != 0 && map.node(node).is_some_and(|node| node.store_id == 0)).then_some(store_id)
         };
-        let mut addresses = PeerAddress::all(&self.config, &own);
+        let mut addresses = self.config.peer_addresses(&own);
         addresses.retain(|at| lost_store(&at.node).is_some());
         for (PeerAddress { node, address }, presence) in self.prober().probe_all(addresses).await {
             let is_running = lost_store(&node).is_some_and(|store_id| presence.may_have(store_id));
@@ -119,7 +119,7 @@ impl Control {
             let (mut link, ack) = connected.filter(|(_, ack)| ack.cluster_id != own.cluster_id)?;
             Some((NodeId(ack.node), prober.map(&mut link).await.ok()??))
         };
-        let others = PeerAddress::all(&self.config, own).into_iter().filter(|at| at.node != self.node);
+        let others = self.config.peer_addresses(own).into_iter().filter(|at| at.node != self.node);
         let mut running: Vec<_> = others.map(|at| Box::pin(ask(at))).collect();
         let mut unrelated = BTreeMap::<u128, BTreeSet<NodeId>>::new();
         while let Some(answer) = next_finished(&mut running).await {

@@ -1,9 +1,10 @@
 //! Answers clients while the node is starting. A command with keys is redirected if another node is known to lead its
 //! partition. Otherwise it gets LOADING, as from a Redis that is loading its data.
 
-use super::listeners::{Listener, accept};
+use super::listeners::Listener;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::worker::shared::{Shared, View};
+use ringfort_net::accept::accept;
 use ringfort_net::stream::{self, ClientSocket, ClientStream, KEEPALIVE};
 use ringfort_net::tls::Tls;
 use ringfort_resp::Scope;

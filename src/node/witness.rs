@@ -6,9 +6,9 @@
 //! request holds the sender's [`Progress`] or `null`, and the answer a [`Report`], both as JSON.
 
 use super::control::Control;
-use super::presence::PeerAddress;
 use ringfort_cluster::folders::{FolderState, Progress};
 use ringfort_net::next_finished;
+use ringfort_net::presence::PeerAddress;
 use ringfort_ring::NodeId;
 use ringfort_wire::level::FOLDER_EVIDENCE;
 use ringfort_wire::{ClusterMap, FrameKind, frame};
@@ -64,7 +64,7 @@ pub(super) struct Answer {
 impl Control {
     /// Asks all other members of `map` about their folders and this one. Those that stay silent are left out.
     pub(super) async fn ask_about_folders(&self, map: &ClusterMap) -> BTreeMap<NodeId, Answer> {
-        let mut addresses = PeerAddress::all(&self.config, map);
+        let mut addresses = self.config.peer_addresses(map);
         addresses.retain(|at| at.node != self.node);
         let mut running: Vec<_> =
             addresses.iter().map(|at| Box::pin(self.ask_about_folder(map, at))).collect();

@@ -42,6 +42,7 @@ use std::path::{Path, PathBuf};
 
 use ringfort_net::front::Front;
 use ringfort_net::logging::{Format, LEVELS_DEFAULT};
+use ringfort_net::presence::PeerAddress;
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
 use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount};
@@ -255,6 +256,13 @@ impl NodeConfig {
 }
 
 impl Config {
+    /// The peer addresses in this file and in `map`. Either may be out of date.
+    pub fn peer_addresses(&self, map: &ringfort_wire::ClusterMap) -> std::collections::BTreeSet<PeerAddress> {
+        let configured = self.nodes.iter().map(|node| (&node.id, node.advertised_peer()));
+        let mapped = map.nodes.iter().map(|node| (&node.id, node.peer.clone()));
+        configured.chain(mapped).map(|(node, address)| PeerAddress { node: node.clone(), address }).collect()
+    }
+
     /// Reads and validates the file at `path`. Relative paths in it are resolved against its folder.
     ///
     /// # Errors

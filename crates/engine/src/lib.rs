@@ -1,18 +1,16 @@
-//! The engine of a node, and the cores of the tools that follow a stream of changes.
+//! The engine of a node.
 //!
 //! - [`shard`] and [`log`]: the Raft groups, and their log on disk.
 //! - [`worker`]: one thread that drives many groups.
-//! - [`replication`] and `feed`: the cores of `ringfort import` and `ringfort feed`.
+//! - [`folder`] and [`files`]: the other files of a data folder.
 //! - [`clock`] and [`failpoint`]: the source of time, and the steps at which a test can inject a fault.
 
 pub mod clock;
 pub mod failpoint;
-pub mod feed;
 pub mod files;
+pub mod folder;
 pub mod log;
 mod platform;
-pub mod replication;
-pub mod segments;
 pub mod shard;
 pub mod worker;
 

@@ -1,5 +1,6 @@
 //! A small HTTP/1.1 responder for metrics, health and the page: GET and HEAD, one request on each connection, everything bounded.
 
+use crate::accept::ACCEPT_PAUSE;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use core::convert::Infallible;
@@ -25,8 +26,6 @@ const CONNECTIONS_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum bytes of unread input that are drained before closing, so that a reset does not destroy the response.
 const DRAIN_BYTES_MAX: u64 = 64 << 10;
-/// Pause after a failed accept (no file descriptors left), so that it does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Lets a browser load scripts, styles and data from this address only, and run nothing that is written into a page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";

@@ -6,7 +6,7 @@
 //! Towards clients:
 //!
 //! - [`turns`]: a worker's event loop. [`sockets`]: reading and writing all of its clients in each turn.
-//! - [`stream`], [`tls`]: one client's connection, with or without TLS.
+//! - [`accept`], [`stream`], [`tls`]: one client's connection, with or without TLS.
 //! - [`front`]: the addresses at which clients find a proxy.
 //! - [`pace`]: keeping large replies from delaying small ones.
 //! - [`http`]: the server for metrics and health checks. [`page`]: what a process offers to the page there.
@@ -17,6 +17,7 @@
 //!   the process's [`resolver()`].
 //! - [`gate`]: refusing versions and feature levels that are too old.
 //! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
+//! - [`presence`]: finding out what runs at the peer addresses.
 //! - [`meta`], [`meta_request`]: sending a change of the cluster map to the meta group's leader.
 //! - [`access_lease`]: making sure that a port has missed no change of the users or functions.
 //! - `cluster_queries`: asking all nodes, and through them all proxies.
@@ -24,6 +25,7 @@
 //! The process: [`logging`], [`process`] (its use of memory and CPU), [`system`] (clocks and seeds), and [`faults`], which
 //! injects failures for tests.
 
+pub mod accept;
 pub mod access_lease;
 mod cluster_queries;
 pub mod current_map;
@@ -42,6 +44,7 @@ pub mod pace;
 pub mod page;
 pub mod peer;
 mod platform;
+pub mod presence;
 pub mod process;
 pub mod sockets;
 pub mod stream;
@@ -57,7 +60,7 @@ pub use events::{
 };
 pub use leader_contact::LeaderContact;
 pub use platform::tcp::SentSegments;
-pub use platform::{can_cut, limit_unacknowledged, sysctl};
+pub use platform::{boot_id, can_cut, limit_unacknowledged, sysctl};
 pub use ringfort_resolver::{
     LOOKUP_WAIT_MAX, LookupProblem, Resolver, SLOW_LOOKUP, next_finished, resolver, set_resolver,
 };

@@ -105,3 +105,16 @@ mod tests {
         assert_eq!(probe(address, Duration::from_millis(20)).await.unwrap_err().kind(), ErrorKind::TimedOut);
     }
 }
+
+/// A text that changes with each boot of the machine. `None` if the system hides it, as some containers do.
+pub fn boot_id() -> Option<String> {
+    if is_portable() {
+        return sysctl(if cfg!(target_os = "linux") {
+            "kernel.random.boot_id"
+        } else {
+            "kern.bootsessionuuid"
+        });
+    }
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(id.trim().to_owned()).filter(|id| !id.is_empty())
+}

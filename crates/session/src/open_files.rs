@@ -8,6 +8,9 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 use std::os::fd::{AsFd, AsRawFd as _};
 
+/// Maximum number of client connections to one node, like Redis's `maxclients`.
+pub const CLIENTS_MAX: u64 = 10_000;
+
 /// Fewest and most files that are kept for logs, snapshots and links. Between the two it is an eighth of the limit.
 const RESERVED: (u64, u64) = (128, 4096);
 

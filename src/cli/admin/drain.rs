@@ -4,12 +4,11 @@
 use std::io::IsTerminal as _;
 
 use anyhow::Context as _;
-
-use crate::cli::access::find::{Target, connect};
-use crate::cli::access::poller::Poller;
-use crate::cli::status::{NodeState, NodeStatus, Status, fetch_status};
-use crate::cli::terminal::output::{bar, out, out_in_place};
-use crate::cli::terminal::waiting::name_wait;
+use ringfort_toolkit::access::find::{Target, connect};
+use ringfort_toolkit::access::poller::Poller;
+use ringfort_toolkit::status::{NodeState, NodeStatus, Status, fetch_status};
+use ringfort_toolkit::terminal::output::{bar, out, out_in_place};
+use ringfort_toolkit::terminal::waiting::name_wait;
 
 /// Move all leaderships off a node, so that it can be stopped.
 ///

@@ -2,10 +2,9 @@
 
 use anyhow::Context as _;
 use ringfort_net::logging::check_levels;
-
-use crate::cli::access::client::{AccessDenied, Client};
-use crate::cli::access::find::{OtherCluster, Process, Target};
-use crate::cli::terminal::output::{Cell, ColorChoice, Style, err, out, table};
+use ringfort_toolkit::access::client::{AccessDenied, Client};
+use ringfort_toolkit::access::find::{OtherCluster, Process, Target};
+use ringfort_toolkit::terminal::output::{Cell, ColorChoice, Style, err, out, table};
 
 /// Show or change the log levels of running nodes and the proxy.
 ///

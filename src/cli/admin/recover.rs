@@ -8,15 +8,14 @@ mod survey;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringfort_wire::map::MapGroup;
-
-use crate::cli::access::find::Target;
-use crate::cli::process::pause;
-use crate::cli::status::{PartitionStatus, Status, fetch_confirmed, fetch_status};
-use crate::cli::terminal::confirm::Consent;
-use crate::cli::terminal::waiting::name_wait;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::skip::LogPosition;
+use ringfort_toolkit::access::find::Target;
+use ringfort_toolkit::process::pause;
+use ringfort_toolkit::status::{PartitionStatus, Status, fetch_confirmed, fetch_status};
+use ringfort_toolkit::terminal::confirm::Consent;
+use ringfort_toolkit::terminal::waiting::name_wait;
+use ringfort_wire::map::MapGroup;
 
 /// How long a partition must be leaderless to count as lost. An election takes far less, so it is not mistaken for a
 /// loss.

@@ -5,15 +5,15 @@ mod lock_out;
 use std::process::Command;
 
 use anyhow::Context as _;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_toolkit::access::client::AccessDenied;
+use ringfort_toolkit::access::find::{Target, connect, in_parallel, query_json};
+use ringfort_toolkit::access::poller::Poller;
+use ringfort_toolkit::status::{NodeState, NodeStatus, Status, fetch_status};
+use ringfort_toolkit::terminal::output::{counted, out};
 use serde::Deserialize;
 
 use super::drain::{check_node_exists, leads};
-use crate::cli::access::client::AccessDenied;
-use crate::cli::access::find::{Target, connect, in_parallel, query_json};
-use crate::cli::access::poller::Poller;
-use crate::cli::status::{NodeState, NodeStatus, Status, fetch_status};
-use crate::cli::terminal::output::{counted, out};
-use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Time between two lines that say what is being waited for.
 const REPORT_US: u64 = 5_000_000;
@@ -269,9 +269,17 @@ mod tests {
         assert!(template("systemctl restart ringfort").is_err());
     }
 
+    /// The status of a cluster whose nodes do not answer.
+    fn sample() -> Status {
+        let map = ringfort_cluster::samples::sample_map();
+        let answers = map.nodes.iter().map(|_| Err::<String, _>(anyhow::anyhow!("connection refused")));
+        let map = ringfort_session::map_json(&map, |_| None);
+        ringfort_toolkit::status::merge_json(&map, answers).unwrap().0
+    }
+
     #[test]
     fn no_command_stands_for_two_nodes() {
-        let mut nodes = crate::cli::status::sample().nodes;
+        let mut nodes = sample().nodes;
         nodes.iter_mut().for_each(|node| node.client = "cache:7000".to_owned());
         assert!(commands_for("ssh {host} reboot", &nodes).is_err());
         assert!(commands_for("ssh {host} restart {id}", &nodes).is_ok());
@@ -279,6 +287,6 @@ mod tests {
 
     #[test]
     fn no_node_is_stopped_while_another_is_down() {
-        assert_eq!(check_settled(&crate::cli::status::sample()).unwrap_err().to_string(), "n2 is down");
+        assert_eq!(check_settled(&sample()).unwrap_err().to_string(), "n1 is down");
     }
 }

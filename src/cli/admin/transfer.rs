@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-
-use crate::cli::access::find::{Target, connect};
-use crate::cli::process::pause;
-use crate::cli::status::{NodeState, NodeStatus, PartitionStatus, Status, fetch_status};
-use crate::cli::terminal::output::out;
-use crate::cli::terminal::waiting::name_wait;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_toolkit::access::find::{Target, connect};
+use ringfort_toolkit::process::pause;
+use ringfort_toolkit::status::{NodeState, NodeStatus, PartitionStatus, Status, fetch_status};
+use ringfort_toolkit::terminal::output::out;
+use ringfort_toolkit::terminal::waiting::name_wait;
 
 /// Timeout for the new leader to take over. A leader transfers its leadership only after it has led for 5 s.
 const WAIT_US: u64 = 10_000_000;

@@ -1,6 +1,6 @@
 //! Follows how the moves advance, so that no time is estimated for moves that stand still.
 
-use crate::cli::status::Moves;
+use ringfort_toolkit::status::Moves;
 
 /// The least time without progress after which the moves count as stalled.
 const STALLED_S: f64 = 10.0;

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
+use ringfort_cluster::meta::plan::Wanted;
+use ringfort_cluster::meta::split::needs_placement;
 use ringfort_ring::PartitionCount;
+use ringfort_toolkit::process::pause;
+use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::{ClusterMap, MetaChange};
 
 use super::PLAN_AGAIN;
 use super::steps::PlanSteps;
-use crate::cli::process::pause;
-use crate::cli::terminal::waiting::name_wait;
-use ringfort_cluster::meta::plan::Wanted;
-use ringfort_cluster::meta::split::needs_placement;
 
 /// Attempts before giving up. Each can make clients wait for a second.
 const ATTEMPTS: usize = 3;

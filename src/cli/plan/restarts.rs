@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::cli::access::find::{Target, connect, proxy_address, query_json};
-use crate::cli::settings;
-use crate::cli::status::Status;
 use ringfort_cluster::config::{Config, StartKeys};
+use ringfort_toolkit::access::find::{Target, connect, proxy_address, query_json};
+use ringfort_toolkit::settings;
+use ringfort_toolkit::status::Status;
 
 const HOW_TO_RESTART: &str = "give these processes the file, and restart them: nodes by `ringfort restart-all --with \
                               COMMAND`, proxies one by one; under `ringfort up`, stop it and start it again";

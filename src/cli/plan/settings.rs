@@ -2,16 +2,15 @@
 
 use std::path::Path;
 
-use ringfort_wire::settings::{ACKNOWLEDGE, MAXMEMORY, MAXMEMORY_POLICY};
-use ringfort_wire::{ClusterMap, budget};
-
-use crate::cli::access::client::AccessDenied;
-use crate::cli::data::load::EVICTION_RATIO;
-use crate::cli::settings::{self, SettingChange, SettingValues, compare, shown, values_of};
-use crate::cli::status::Status;
-use crate::cli::terminal::output::bytes;
 use ringfort_cluster::config::{Config, Place};
 use ringfort_cluster::meta::plan::{Difference, NodeChange, Plan, Refusal};
+use ringfort_toolkit::access::client::AccessDenied;
+use ringfort_toolkit::settings::{self, SettingChange, SettingValues, compare, shown, values_of};
+use ringfort_toolkit::status::Status;
+use ringfort_toolkit::terminal::output::bytes;
+use ringfort_transfer::load::EVICTION_RATIO;
+use ringfort_wire::settings::{ACKNOWLEDGE, MAXMEMORY, MAXMEMORY_POLICY};
+use ringfort_wire::{ClusterMap, budget};
 
 /// What a plan does about a difference in `[settings]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

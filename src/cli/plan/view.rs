@@ -1,10 +1,10 @@
 //! Formats a [`Plan`] as text. Does no I/O.
 
-use crate::cli::settings::shown;
-use crate::cli::terminal::output::{
+use ringfort_cluster::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
+use ringfort_toolkit::settings::shown;
+use ringfort_toolkit::terminal::output::{
     Cell, Column, Paint, Style, bytes, counted, cut, fitted_table, grouped, wrap,
 };
-use ringfort_cluster::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::Moving;
 

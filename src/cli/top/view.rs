@@ -1,7 +1,7 @@
 //! Formats the report of `ringfort top` as tables.
 
-use crate::cli::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped};
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_toolkit::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped};
 use serde_json::Value;
 
 /// Most rows of a list in the report.

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_ring::NodeId;
+use ringfort_toolkit::status::recovery::{self, Recovery, Waiting};
 use ringfort_wire::ClusterMap;
-
-use crate::cli::status::recovery::{self, Recovery, Waiting};
 
 /// Remembers what has already been announced.
 #[derive(Debug, Default)]

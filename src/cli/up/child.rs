@@ -7,18 +7,17 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use ringfort_cluster::config::reason;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::cli::EXIT_GIVEN_UP;
-use ringfort_cluster::config::reason;
-use ringfort_engine::clock::{Clock as _, SystemClock};
-
 use super::relay::Relay;
 use super::{readable, report};
+use crate::cli::EXIT_GIVEN_UP;
 
 /// Initial delay before a dead child is restarted. It doubles each time the child dies early.
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
@@ -200,7 +199,7 @@ async fn reached<T>(value: &mut watch::Receiver<T>, is_wanted: impl FnMut(&T) ->
 struct Running {
     process: tokio::process::Child,
     /// The child's stdin. The child stops when this pipe closes for any reason
-    /// ([`crate::cli::process::stop_with_parent`]).
+    /// ([`ringfort_toolkit::process::stop_with_parent`]).
     _stdin: Option<tokio::process::ChildStdin>,
     relays: [JoinHandle<()>; 2],
 }
@@ -210,7 +209,7 @@ impl Running {
         let mut process = Command::new(&spec.program)
             .arg0(&spec.arg0)
             .args(&spec.args)
-            .env(crate::cli::page::LOG_DIR_VARIABLE, spec.log_dir.clone().unwrap_or_default())
+            .env(crate::page::LOG_DIR_VARIABLE, spec.log_dir.clone().unwrap_or_default())
             // Use a separate process group, so that Ctrl-C in the terminal reaches only the supervisor.
             .process_group(0)
             .stdin(Stdio::piped())

@@ -6,10 +6,9 @@ use std::num::NonZeroU16;
 use std::path::Path;
 use std::time::Duration;
 
-use ringfort_proxy::server::listen_among;
-
-use crate::cli::access::port_offset::PortOffset;
 use ringfort_cluster::config::{Config, NodeConfig, reason};
+use ringfort_proxy::server::listen_among;
+use ringfort_toolkit::access::port_offset::PortOffset;
 
 /// Offsets at which to search for free ports. They are round, so that the file's ports stay recognisable.
 const DISTANCES: [u16; 6] = [10_000, 20_000, 1_000, 2_000, 3_000, 4_000];

@@ -5,15 +5,15 @@ use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-
-use super::follow::{Stamp, stamp};
-use crate::cli::terminal::output::bytes;
-use crate::cli::{built_in_path, config_path};
-use crate::node::{owner, read_map};
 use ringfort_cluster::config::{Config, LOCAL_TOML, reason};
 use ringfort_engine::files::{self, ReplaceOptions};
+use ringfort_engine::folder::{owner, read_map};
 use ringfort_engine::worker::core::DISK_FREE_MIN;
+use ringfort_toolkit::access::defaults::{built_in_path, config_path};
+use ringfort_toolkit::terminal::output::bytes;
 use ringfort_wire::ClusterMap;
+
+use super::follow::{Stamp, stamp};
 
 /// Loads the named config, else `configs/local.toml`, else the built-in one, which is first written to the data folder
 /// unless an earlier start did that. Returns the config, its path and its stamp.

@@ -6,16 +6,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tokio::time::sleep;
-
-use crate::cli::access::client::{AccessDenied, Client};
-use crate::cli::access::find::{query_json, try_each_address};
-use crate::cli::status::ClusterMap;
-use crate::cli::terminal::output::{Paint, Style, counted, wrap};
-use crate::cli::terminal::program::word;
 use ringfort_cluster::config::{Config, Durability, NodeConfig};
 use ringfort_cluster::meta::leaders::Succession;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_toolkit::access::client::{AccessDenied, Client};
+use ringfort_toolkit::access::find::{query_json, try_each_address};
+use ringfort_toolkit::status::ClusterMap;
+use ringfort_toolkit::terminal::output::{Paint, Style, counted, wrap};
+use ringfort_toolkit::terminal::program::word;
+use tokio::time::sleep;
 
 /// Time between two readiness probes.
 const POLL: Duration = Duration::from_millis(50);

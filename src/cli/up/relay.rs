@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use ringfort_client::terminal::{escape, escape_json};
+use ringfort_cluster::config::reason;
+use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_net::logging::{self, Format};
+use ringfort_toolkit::terminal::output::{err, labelled, relay};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::sync::watch;
 
 use super::child::Phase;
 use super::logs::{LogFile, LogFilter};
 use super::report;
-use crate::cli::terminal::output::{err, labelled, relay};
-use ringfort_cluster::config::reason;
-use ringfort_engine::clock::{Clock as _, SystemClock};
 
 /// Maximum length of a relayed line. A longer line is split.
 const LINE_BYTES_MAX: usize = 4096;

@@ -28,10 +28,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use ringfort_cluster::config::Config;
+use ringfort_engine::files::{self, PathContext as _};
 use ringfort_ring::NodeId;
+use ringfort_toolkit::process;
+use ringfort_toolkit::terminal::output::{err, out};
 
-use crate::cli::process;
-use crate::cli::terminal::output::{err, out};
 use crate::node::{self, NodeOptions, OwnPorts, StandaloneOptions};
 pub(in crate::cli) use arguments::for_clap;
 use directives::Directive;
@@ -39,10 +41,7 @@ use folder::DataFolder;
 use listen::Listeners;
 use notices::Notices;
 use options::{Defaults, Options};
-pub(in crate::cli) use record::is_half_loaded;
 use redis_files::RedisFiles;
-use ringfort_cluster::config::Config;
-use ringfort_engine::files::{self, PathContext as _};
 use save::Saver;
 use systemd::Systemd;
 

@@ -1,7 +1,7 @@
 //! Keeps a copy of the journal in the data folder. The whole file is replaced, so it has the journal's bounds.
 
-use crate::node::folder::layout::EVENTS_FILE;
 use ringfort_engine::files::{self, Readers, ReplaceOptions};
+use ringfort_engine::folder::layout::EVENTS_FILE;
 use ringfort_net::{decode_events, encode_events, until_next_look};
 use ringfort_session::journal;
 use std::fs::File;

@@ -3,8 +3,9 @@
 //! A diverged replica may have the only copy of some writes, so it must stay stopped after a restart. Otherwise a leader that
 //! has compacted its log would replace the replica's data by a snapshot, before the replica noticed the difference again.
 
-use super::layout::DIVERGED_FILE;
-use super::{Folder, checksum, write_durably};
+use super::{Folder, write_durably};
+use ringfort_engine::folder::checksum;
+use ringfort_engine::folder::layout::DIVERGED_FILE;
 use std::collections::BTreeMap;
 
 impl Folder {

@@ -1,13 +1,13 @@
-//! Decides for which flushes a node [keeps its files](super::kept), and for how long (`docs/internals/backup.md`).
+//! Decides for which flushes a node [keeps its files](ringfort_engine::folder::kept), and for how long (`docs/internals/backup.md`).
 //!
 //! A thread links the files shortly after a flush, syncs them and deletes them. A worker links them itself only if it is
 //! about to begin a snapshot.
 
 use super::Folder;
-use super::kept::{Flushed, KeptFiles};
 use crossbeam::channel::{Receiver, Sender, bounded, never};
 use parking_lot::Mutex;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::folder::kept::{Flushed, KeptFiles};
 use ringfort_engine::worker::core::FlushKeeper;
 use ringfort_engine::worker::shared::Shared;
 use ringfort_store::AppliedFlush;

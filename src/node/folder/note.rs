@@ -103,7 +103,7 @@ fn remove_oldest(folder: &Path, kept: usize) {
         let id = name.strip_prefix("ringfort-").and_then(|rest| rest.split_once('-'));
         id.is_some_and(|(id, _)| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
     };
-    let paths = super::layout::paths(folder, is_note).unwrap_or_default();
+    let paths = ringfort_engine::folder::layout::paths(folder, is_note).unwrap_or_default();
     if paths.len() <= kept {
         return;
     }

@@ -4,14 +4,13 @@
 //! [`Progress`] is compared with records outside it: the [note](super::note), and [what the peers
 //! remember](crate::node::witness). The record of a planned stop shows only that a log has lost its end.
 
-use super::layout::{self, BEHIND_FILE, RUN_FILE};
 use super::note::NoteFile;
-use super::{
-    Folder, Identity, last_stop, lock, read_identity, rebuild, write_durably, writes_at_planned_stop,
-};
+use super::{Folder, last_stop, lock, rebuild, write_durably};
 use ringfort_cluster::folders::Progress;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::files;
+use ringfort_engine::folder::layout::{self, BEHIND_FILE, RUN_FILE};
+use ringfort_engine::folder::{Identity, read_identity, writes_at_planned_stop};
 use ringfort_engine::log::{LastStop, LogError, ReadOnlyDisk, Recovered};
 use ringfort_engine::worker::Shared;
 use ringfort_ring::NodeId;
@@ -70,7 +69,7 @@ impl<'a> FoundFolder<'a> {
             return Ok(None);
         };
         // A folder of a later version must be refused as such, and not for its logs.
-        super::read_map(path)?;
+        ringfort_engine::folder::read_map(path)?;
         let store_id = identity.store_id(path)?;
         let last_stop = last_stop(path, &identity, boot_id);
         let run = read_number(path, RUN_FILE)?.unwrap_or(0);

@@ -1,5 +1,5 @@
 //! `ringfort node --rebuild`: moves a node's own files into the subfolder `damaged-ID`, so that it starts empty and is seeded
-//! from the other nodes. Foreign entries stay where they are ([`super::layout`]).
+//! from the other nodes. Foreign entries stay where they are ([`layout`]).
 //!
 //! A node must never run on only some of its files, because it would have forgotten votes and acknowledged entries.
 //! Hence these steps:
@@ -11,12 +11,15 @@
 //!
 //! If an entry can be neither moved nor renamed, all steps are undone.
 
-use super::kept::KeptFiles;
-use super::layout::{self, LOCK_FILE, MAP_FILE, NODE_FILE};
-use super::{Identity, checksum, lock, read_map};
+use super::lock;
 use anyhow::Context as _;
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::files::{self, PathContext as _};
+use ringfort_engine::folder::kept::KeptFiles;
+use ringfort_engine::folder::layout::{
+    self, DAMAGED_UNKNOWN, LOCK_FILE, MAP_FILE, NODE_FILE, is_damaged_name,
+};
+use ringfort_engine::folder::{Identity, checksum, read_map};
 use ringfort_engine::log::names::is_log_file;
 use ringfort_ring::NodeId;
 use rustix::fs::Access;
@@ -27,8 +30,6 @@ use std::{fs, io};
 
 /// The name of `node.json` while the other files are moved.
 const MARKER_FILE: &str = "rebuilding.json";
-/// The subfolder's name if the store id cannot be read from `node.json`.
-const DAMAGED_UNKNOWN: &str = "damaged-unknown";
 
 /// Sets the data of `node` aside, and removes the data that an earlier rebuild has set aside.
 ///
@@ -261,11 +262,6 @@ pub(super) fn remove_damaged(folder: &Path, kept: Option<&str>) -> io::Result<()
         }
     }
     Ok(())
-}
-
-pub(super) fn is_damaged_name(name: &str) -> bool {
-    let is_store_id = |id: &str| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    name == DAMAGED_UNKNOWN || name.strip_prefix("damaged-").is_some_and(is_store_id)
 }
 
 /// Whether there is an entry of this name, even a broken symbolic link.

@@ -8,16 +8,17 @@ use crate::node::folder::progress::{Contents, FoundFolder};
 use crate::node::folder::{self, Folder};
 use crate::node::metrics::Metrics;
 use crate::node::witness::Witness;
-use crate::node::{
-    CLIENTS_MAX, NodeOptions, addresses, ballast, bind, events, listeners, random, sentinel, settle, skips,
-};
+use crate::node::{NodeOptions, addresses, ballast, bind, events, listeners, random, sentinel, settle};
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::failpoint;
+use ringfort_engine::folder::read_map;
+use ringfort_engine::folder::skips;
 use ringfort_engine::worker::core::check_diverged;
 use ringfort_engine::worker::shared::{Links, Shared};
 use ringfort_net::page::Page;
 use ringfort_net::{LeaderContact, ProxyRegistry, http, serve_cluster_queries};
+use ringfort_session::open_files::CLIENTS_MAX;
 use ringfort_wire::PeerSecret;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -71,7 +72,7 @@ pub(super) async fn open(
     let boot_id = has_disk.then(folder::boot_id).flatten();
     let (mut found, mut may_be_stale) = (Contents::default(), false);
     if has_disk && let Some(mut folder) = FoundFolder::read(&data_dir, &id, boot_id.as_deref(), &place)? {
-        let stored = folder::read_map(&data_dir)?;
+        let stored = read_map(&data_dir)?;
         // The folder of another cluster is refused later, unchanged.
         if stored.as_ref().is_none_or(|map| map.name == config.cluster.name) {
             if let Some(map) = stored.as_ref().filter(|map| !map.empties_lost_partitions()) {

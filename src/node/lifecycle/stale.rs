@@ -3,11 +3,11 @@
 
 use crate::node::control::{Control, control_hello};
 use crate::node::folder::progress::{FolderAge, FoundFolder};
-use crate::node::presence::{PeerAddress, Presence, Prober};
 use ringfort_cluster::config::{Config, NodeConfig};
 use ringfort_cluster::meta::form::NOT_JOINED;
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::worker::MetaVote;
+use ringfort_net::presence::{Presence, Prober};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::collections::BTreeMap;
@@ -186,7 +186,7 @@ fn newest_map<'a>(stored: &'a ClusterMap, answers: &'a Answers) -> &'a ClusterMa
 }
 
 async fn ask_others(prober: &Prober<'_>, config: &Config, stored: &ClusterMap) -> Answers {
-    let mut addresses = PeerAddress::all(config, stored);
+    let mut addresses = config.peer_addresses(stored);
     addresses.retain(|at| at.node.0 != prober.hello.node);
     let member = |(_, presence)| match presence {
         Presence::Answered(ack, Some(map)) if map.cluster_id == stored.cluster_id => {

@@ -7,11 +7,11 @@
 use ringfort_cluster::config::{Config, LOCAL_TOML};
 use ringfort_cluster::meta::form::first_map;
 use ringfort_engine::clock::Now;
-use ringfort_engine::feed::{
-    Batch, Checkpoint, Dialect, Feed, ReaderRequest, Recovered, RequestDecoder, Server,
-};
 use ringfort_resp::ProtocolError;
 use ringfort_resp::reply::frame_len;
+use ringfort_transfer::feed::core::{
+    Batch, Checkpoint, Dialect, Feed, ReaderRequest, Recovered, RequestDecoder, Server,
+};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::Position;
 use std::sync::{Arc, LazyLock};

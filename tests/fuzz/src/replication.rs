@@ -3,8 +3,8 @@
 //! - The file, the actions and the error do not depend on how the input is split.
 //! - An action is never a command that blocks, runs a script or changes anything but keys and functions.
 
-use ringfort_engine::replication::{Action, Piece, Rewriter, Transfer};
 use ringfort_resp::{Limits, commands};
+use ringfort_transfer::import::core::{Action, Piece, Rewriter, Transfer};
 
 use super::input::{Input, pieces};
 

@@ -7,9 +7,9 @@ mod source;
 
 use crate::laws;
 use anyhow::{Result, ensure};
-use ringfort_engine::replication::Info;
-use ringfort_engine::replication::cut_over::*;
 use ringfort_testing::Rng;
+use ringfort_transfer::import::core::Info;
+use ringfort_transfer::import::core::cut_over::*;
 use source::{ADDRESSES, ReplicaSet, Server};
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,8 +1,8 @@
 //! A primary and its replica, with their clients and the import's stream. An offset is a number of commands.
 
-use ringfort_engine::replication::Info;
-use ringfort_engine::replication::cut_over::{Deletion, StreamView, Writes};
 use ringfort_testing::Rng;
+use ringfort_transfer::import::core::Info;
+use ringfort_transfer::import::core::cut_over::{Deletion, StreamView, Writes};
 use std::time::Duration;
 
 pub(crate) const ADDRESSES: [&str; 2] = ["a:1", "b:1"];

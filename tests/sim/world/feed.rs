@@ -24,9 +24,11 @@ use crate::node::{Clocks, Death};
 use crate::options::{Options, SECOND};
 use losses::Losses;
 use reader::{Contents, DATABASE, Reader};
-use ringfort_engine::feed::{Backlog, Batch, Checkpoint, Dialect, Feed, QUEUED_BYTES_MAX, Server, WAIT_MS};
 use ringfort_resp::{Value, write_command};
 use ringfort_testing::{MemDisk, Rng};
+use ringfort_transfer::feed::core::{
+    Backlog, Batch, Checkpoint, Dialect, Feed, QUEUED_BYTES_MAX, Server, WAIT_MS,
+};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Cursor, HAS_FEED, Position, Request};
 use ringfort_wire::following::{Change, Fence, FenceStep};

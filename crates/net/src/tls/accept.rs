@@ -1,6 +1,7 @@
 //! The TLS port: accepts connections, does their handshakes, and passes them on.
 
 use super::{Tls, TlsSession};
+use crate::accept::ACCEPT_PAUSE;
 use crate::stream::ClientSocket;
 use core::convert::Infallible;
 use core::net::SocketAddr;
@@ -22,8 +23,6 @@ pub const HANDSHAKES_MAX: usize = 1024;
 
 /// Maximum number of concurrent handshakes on one port while the process is short of file descriptors.
 const HANDSHAKES_RESERVED_MAX: usize = 8;
-/// Pause after a failed accept (no file descriptors left), so that it does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Minimum time between two log lines about failed handshakes.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of a handshake read at a time.

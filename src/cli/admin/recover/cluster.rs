@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
-
-use super::survey::{Survey, names};
-use crate::cli::access::find::Target;
-use crate::cli::access::meta_group::MetaGroup;
-use crate::cli::process::pause;
-use crate::cli::status::{NodeState, Status};
-use crate::cli::terminal::confirm::Consent;
-use crate::cli::terminal::output::out;
-use crate::cli::terminal::waiting::name_wait;
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::partitions_named;
 use ringfort_cluster::meta::successor::{self, Remains};
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ring::NodeId;
+use ringfort_toolkit::access::find::Target;
+use ringfort_toolkit::access::meta_group::MetaGroup;
+use ringfort_toolkit::process::pause;
+use ringfort_toolkit::status::{NodeState, Status};
+use ringfort_toolkit::terminal::confirm::Consent;
+use ringfort_toolkit::terminal::output::out;
+use ringfort_toolkit::terminal::waiting::name_wait;
+use ringfort_wire::ClusterMap;
+
+use super::survey::{Survey, names};
 
 /// Time between two looks at the recovery's progress.
 const POLL: Duration = Duration::from_millis(200);

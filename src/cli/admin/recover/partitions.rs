@@ -1,25 +1,24 @@
 //! Restarts partitions that have lost their majority, in a cluster whose meta group still has one.
 
-use ringfort_wire::MetaChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_ring::{NodeId, PartitionId};
-use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, GroupId};
-
-use super::survey::{Survey, names};
-use crate::cli::access::find::Target;
-use crate::cli::access::meta_group::MetaGroup;
-use crate::cli::process::pause;
-use crate::cli::status::{NodeState, PartitionStatus, Status};
-use crate::cli::terminal::confirm::Consent;
-use crate::cli::terminal::output::{counted, out};
-use crate::cli::terminal::waiting::name_wait;
 use ringfort_cluster::meta::partitions_named;
 use ringfort_cluster::meta::recover::unreported;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_toolkit::access::find::Target;
+use ringfort_toolkit::access::meta_group::MetaGroup;
+use ringfort_toolkit::process::pause;
+use ringfort_toolkit::status::{NodeState, PartitionStatus, Status};
+use ringfort_toolkit::terminal::confirm::Consent;
+use ringfort_toolkit::terminal::output::{counted, out};
+use ringfort_toolkit::terminal::waiting::name_wait;
+use ringfort_wire::map::MapGroup;
+use ringfort_wire::{ClusterMap, GroupId, MetaChange};
+
+use super::survey::{Survey, names};
 
 /// Timeout for the partitions to restart. The surviving replicas need a few seconds to report where their logs end.
 const WAIT_US: u64 = 60_000_000;

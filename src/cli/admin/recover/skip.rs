@@ -4,13 +4,12 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-
-use crate::cli::access::client::AccessDenied;
-use crate::cli::access::find::{SeveralClusters, Target};
-use crate::cli::status::{NodeState, fetch_status};
-use crate::cli::terminal::output::out;
-use crate::node::{read_map, skips};
+use ringfort_engine::folder::{read_map, skips};
 use ringfort_engine::shard::skip::LogPosition;
+use ringfort_toolkit::access::client::AccessDenied;
+use ringfort_toolkit::access::find::{SeveralClusters, Target};
+use ringfort_toolkit::status::{NodeState, fetch_status};
+use ringfort_toolkit::terminal::output::out;
 
 pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: LogPosition) -> anyhow::Result<()> {
     let shown = folder.display();

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_client::terminal::escape;
-use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
-
-use crate::cli::access::meta_group::MetaGroup;
-use crate::node::presence::{PeerAddress, Presence};
 use ringfort_cluster::config::Config;
+use ringfort_net::presence::Presence;
+use ringfort_ring::NodeId;
+use ringfort_toolkit::access::meta_group::MetaGroup;
+use ringfort_wire::ClusterMap;
 
 /// What the members of one cluster have answered.
 pub(super) struct Survey {
@@ -23,7 +22,7 @@ pub(super) struct Survey {
 impl Survey {
     /// Asks the members of the cluster of `known`, at their addresses in that map and in `config`.
     pub(super) fn of(meta_group: &MetaGroup, config: &Config, known: &ClusterMap) -> Self {
-        let mut addresses = PeerAddress::all(config, known);
+        let mut addresses = config.peer_addresses(known);
         // A member without a data folder has nothing to say, and its silence would cost a timeout.
         addresses.retain(|at| known.node(&at.node).is_none_or(|member| member.store_id != 0));
         let answers = meta_group.probe_all(addresses);

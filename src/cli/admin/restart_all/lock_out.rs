@@ -5,13 +5,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use ringfort_wire::settings::PROTECTED_MODE;
-
-use crate::cli::access::find::Target;
-use crate::cli::access::meta_group::MetaGroup;
-use crate::cli::settings;
-use crate::cli::status::{NodeStatus, Status};
 use ringfort_cluster::config::Config;
+use ringfort_toolkit::access::find::Target;
+use ringfort_toolkit::access::meta_group::MetaGroup;
+use ringfort_toolkit::settings;
+use ringfort_toolkit::status::{NodeStatus, Status};
+use ringfort_wire::settings::PROTECTED_MODE;
 
 /// The feature level of the first version in which protected mode is on by default.
 const PROTECTED_BY_DEFAULT: u16 = 10;

@@ -2,14 +2,13 @@
 
 use anyhow::Context as _;
 use ringfort_client::{PASSWORD, login};
+use ringfort_cluster::config::Config;
 use ringfort_net::gate;
+use ringfort_toolkit::access::find::Target;
+use ringfort_toolkit::access::meta_group::MetaGroup;
+use ringfort_toolkit::terminal::output::out;
 use ringfort_wire::MetaChange;
 use ringfort_wire::acl::{Change, DEFAULT_USER, Request};
-
-use crate::cli::access::find::Target;
-use crate::cli::access::meta_group::MetaGroup;
-use crate::cli::terminal::output::out;
-use ringfort_cluster::config::Config;
 
 pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     let (config, _) = target.file()?;

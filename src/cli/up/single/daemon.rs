@@ -10,14 +10,14 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail};
+use ringfort_toolkit::platform;
+use ringfort_toolkit::process::LogArgs;
+use ringfort_toolkit::terminal::output::{err, out};
 
 use super::arguments::program_name;
 use super::directives::Arguments;
 use super::notices::Notices;
 use super::options::{Defaults, Options};
-use crate::cli::process::LogArgs;
-use crate::cli::terminal::output::{err, out};
-use crate::platform;
 
 /// The line by which the daemon reports that it serves. Without it, all that the daemon has printed is an error.
 const READY: &str = "+ready";

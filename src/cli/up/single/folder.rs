@@ -6,15 +6,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
+use ringfort_engine::files::{self, PathContext as _};
+use ringfort_engine::folder::is_half_loaded;
+use ringfort_toolkit::process;
 use rustix::fs::Access;
 
 use super::notices::Notices;
 use super::options::{Defaults, Options};
 use super::record;
 use super::redis_files::RedisFiles;
-use crate::cli::process;
 use crate::cli::up::prepare;
-use ringfort_engine::files::{self, PathContext as _};
 
 /// Ends the name of a folder that is kept.
 const SUFFIX: &str = ".ringfort";
@@ -70,7 +71,7 @@ fn is_in_use(path: &Path) -> bool {
 
 /// Whether a server that is gone has left writes in the folder at `path` that may be in no file of Redis.
 fn has_unsaved_writes(path: &Path) -> bool {
-    has_data(path) && !record::is_saved(path) && !record::is_half_loaded(path) && !is_in_use(path)
+    has_data(path) && !record::is_saved(path) && !is_half_loaded(path) && !is_in_use(path)
 }
 
 /// Refuses append-only files whose latest writes may be only in a folder beside `path`. Redis would find those writes under any

@@ -6,21 +6,23 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, ensure};
+use ringfort_engine::files;
+use ringfort_engine::folder::is_half_loaded;
+use ringfort_engine::folder::layout::LOADING_FILE;
+use ringfort_toolkit::access::find::Target;
+use ringfort_toolkit::terminal::progress::{self, Progress, Stdout};
+use ringfort_transfer::import::append_only::{self, AppendOnly};
+use ringfort_transfer::import::core::SourceModules;
+use ringfort_transfer::load::{self, Scope, Setup};
 use ringfort_wire::PeerSecret;
 
 use super::folder::{self, DataFolder};
 use super::notices::Notices;
 use super::options::Options;
 use super::origin::{self, Origin};
-use super::record::{self, LOADED_FILE, LOADING_FILE, Record};
+use super::record::{self, LOADED_FILE, Record};
 use super::redis_files::{Chosen, RedisFile, RedisFiles};
-use crate::cli::access::find::Target;
-use crate::cli::data::import::append_only::{self, AppendOnly};
-use crate::cli::data::load::{self, Scope, Setup};
-use crate::cli::terminal::progress::{self, Progress, Stdout};
 use crate::node::{self, FirstLoad};
-use ringfort_engine::files;
-use ringfort_engine::replication::SourceModules;
 
 /// Where the data of a run comes from.
 pub(super) struct Start {
@@ -63,8 +65,7 @@ pub(super) fn prepare(
     if let Some(path) = files.passed_over().filter(|_| !appends) {
         notices.warn(&format!("{} is not loaded, because appendonly is off", path.display()));
     }
-    let used_folder =
-        folder.path.as_deref().filter(|path| folder::has_data(path) && !record::is_half_loaded(path));
+    let used_folder = folder.path.as_deref().filter(|path| folder::has_data(path) && !is_half_loaded(path));
     if let Some(folder) = used_folder {
         let record = Record::read(folder)?;
         let changed: Vec<&RedisFile> = present.iter().filter(|file| record.lacks(file)).collect();
@@ -149,7 +150,7 @@ fn check_replacement(
 
 /// Deletes the data of earlier runs. The record comes first, so that the next start finishes this after a crash.
 fn empty_folder(folder: &Path, record: &mut Record, will_load: bool) -> anyhow::Result<()> {
-    let has_data = record::is_half_loaded(folder) || folder::has_data(folder);
+    let has_data = is_half_loaded(folder) || folder::has_data(folder);
     if has_data || will_load {
         record.write(folder, LOADING_FILE)?;
     }

@@ -5,8 +5,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use ringfort_client::terminal::escape;
-
-use crate::cli::terminal::output::{err, out};
+use ringfort_toolkit::terminal::output::{err, out};
 
 const NOTE: &str = "note: ";
 const WARNING: &str = "warning: ";

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use ringfort_session::{Persistence, StopMode};
+use ringfort_toolkit::users::Users;
 use ringfort_wire::acl::{DEFAULT_USER, User, check_name};
 use ringfort_wire::request::DATABASES;
 use ringfort_wire::settings::{
@@ -13,7 +14,6 @@ use ringfort_wire::settings::{
 };
 
 use super::directives::{self, Arguments, Directive};
-use crate::cli::admin::users::Users;
 
 const DEFAULT_PORT: u16 = 6379;
 /// The value of `save` in Redis, unless an option gives another.

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-use crate::cli::data::backup::{SAVE_AUX_NAME, Server};
-use ringfort_engine::replication::SourceModules;
+use ringfort_transfer::backup::{SAVE_AUX_NAME, Server};
+use ringfort_transfer::import::core::SourceModules;
 
 /// Bytes at the start of an RDB file that have the version of its writer.
 const HEAD_BYTES: u64 = 256;

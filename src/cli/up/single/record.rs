@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use super::redis_files::RedisFile;
 use ringfort_engine::files::{self, PathContext as _, ReplaceOptions};
 
-pub(super) const LOADING_FILE: &str = "loading.json";
 pub(super) const LOADED_FILE: &str = "loaded.json";
 const SAVED_FILE: &str = "saved";
 const APPENDS_FILE: &str = "appends";
@@ -72,11 +71,6 @@ impl Record {
         };
         !self.files.iter().any(is_same)
     }
-}
-
-/// Whether `folder` is that of a single server which has only a part of the files of Redis.
-pub(in crate::cli) fn is_half_loaded(folder: &Path) -> bool {
-    folder.join(LOADING_FILE).exists()
 }
 
 /// Whether the server has left all the data of `folder` in the files of Redis.

@@ -12,7 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::files::{self, PathContext as _};
 use ringfort_session::{SaveJob, Saves};
+use ringfort_toolkit::access::find::OWN_SERVER;
+use ringfort_transfer::backup::{self, ServerSave};
 use ringfort_wire::ClusterMap;
 
 use super::RemovedOnDrop;
@@ -21,11 +25,7 @@ use super::origin::Origin;
 use super::record::{self, LOADED_FILE, Record};
 use super::redis_files::{RedisFile, RedisFiles};
 use super::systemd::Systemd;
-use crate::cli::access::find::OWN_SERVER;
-use crate::cli::data::backup::{self, ServerSave};
 use crate::node::OwnServer;
-use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_engine::files::{self, PathContext as _};
 
 /// The saves of one run.
 pub(super) struct Saver {
@@ -66,7 +66,8 @@ impl Saver {
         let mut new_files = names.map(|name| self.new_file(&name)).collect::<io::Result<Vec<_>>>()?;
         let (first, others) = new_files.split_first().context("the save has no file to write")?;
 
-        OWN_SERVER.get_or_init(|| server.clone());
+        let server = server.clone();
+        OWN_SERVER.get_or_init(|| Box::new(move || server.connect()));
         let save = ServerSave { origin: self.origin.text(), cut_taken: Box::new(move || saves.cut_taken()) };
         let progress = super::load::progress();
         let mut written = backup::save(map, &first.temporary.0, self.origin.server(), save, &progress)?;

@@ -4,7 +4,7 @@
 use super::positions_of;
 use crate::options::SECOND;
 use crate::world::World;
-use ringfort_engine::feed::Checkpoint;
+use ringfort_transfer::feed::core::Checkpoint;
 use ringfort_wire::GroupId;
 use ringfort_wire::feed::Position;
 use std::collections::BTreeMap;

@@ -1,12 +1,13 @@
 //! A replica of the feed: one store for all slots, in which nothing expires by itself.
 
-use ringfort_engine::feed::{BacklogReader, Extent};
 use ringfort_rdb::write::file::{self, Format};
 use ringfort_rdb::{Dialect, FileError, FileLimits, FileReader, Record, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Exported, Store};
 use ringfort_testing::{MemDisk, Rng};
+use ringfort_transfer::feed::core::BacklogReader;
+use ringfort_transfer::segments::Extent;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -1,0 +1,27 @@
+//! Estimates the memory that a node needs for its budget.
+
+/// The memory of a lightly loaded node besides its data.
+const BUFFER_BYTES: u64 = 32 << 20;
+
+/// The memory of one replica besides its data. A node with 1,024 of them takes about 75 MiB more than one with 16.
+const REPLICA_BYTES: u64 = 76 << 10;
+
+/// The resident memory that a node may need for `budget_bytes` of data in `replicas`, if that exceeds its `memory_bytes`.
+pub fn unmet_need(budget_bytes: u64, replicas: usize, memory_bytes: u64) -> Option<u64> {
+    let need = budget_bytes.saturating_add(budget_bytes / 2 + BUFFER_BYTES + replicas as u64 * REPLICA_BYTES);
+    (budget_bytes != 0 && need > memory_bytes).then_some(need)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::unmet_need;
+
+    #[test]
+    fn a_budget_needs_half_as_much_again_and_buffers() {
+        assert_eq!(unmet_need(96 << 20, 0, 176 << 20), None);
+        assert_eq!(unmet_need(96 << 20, 0, 175 << 20), Some(176 << 20));
+        assert_eq!(unmet_need(u64::MAX, 16, 1), Some(u64::MAX));
+        assert_eq!(unmet_need(96 << 20, 1024, 176 << 20), Some(252 << 20));
+        assert_eq!(unmet_need(0, 16, 1), None, "there is no limit");
+    }
+}

@@ -1,0 +1,267 @@
+//! Asks the processes of a config file, or the one at `--at`, which cluster they belong to.
+
+use anyhow::Context as _;
+use ringfort_client::terminal::escape;
+use ringfort_client::tls;
+use ringfort_cluster::config::Config;
+use ringfort_cluster::meta::form::{NOT_FORMED, NOT_JOINED};
+use ringfort_resp::ErrorClass;
+use ringfort_wire::ClusterMap;
+use serde::de::DeserializeOwned;
+
+use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
+use super::{IS_IT_RUNNING, address_of, in_parallel, installed, query_json, resolve, try_each_address};
+use crate::access::client::{AccessDenied, Client, not_permitted};
+use crate::access::meta_group::{MetaGroup, PeerPortsUnreachable};
+use crate::terminal::output::err;
+
+/// A node or proxy that the command line names, itself or through its config file.
+pub struct Process {
+    /// The process as messages name it.
+    pub name: String,
+    /// Its client address.
+    pub address: String,
+    /// Whether this is the `[proxy]` of the file, whose address the files of other clusters may have too.
+    pub is_proxy: bool,
+}
+
+/// Processes, each with a connection or the reason why it cannot be used.
+pub type Connections = Vec<(Process, anyhow::Result<Client>)>;
+
+/// A process's map, and the connection on which it came.
+type Reply = anyhow::Result<(Answer, Client)>;
+
+/// Finds the cluster of `config`, and returns its map with the greatest `order`. `file` names the config in messages.
+///
+/// # Errors
+/// No process of that cluster answers, or the file leads to another cluster too. The message says what to do.
+pub fn map_of<T: DeserializeOwned, K: Ord>(
+    config: &Config,
+    file: &str,
+    order: impl Fn(&T) -> K,
+) -> anyhow::Result<T> {
+    let (mut maps, mut failures) = (Vec::new(), Vec::new());
+    for (process, reply) in search(config, file)? {
+        match reply.and_then(|(answer, _)| parse(answer)) {
+            Ok(map) => maps.push(map),
+            Err(error) => failures.push((process, error)),
+        }
+    }
+    maps.into_iter().max_by_key(order).ok_or_else(|| explain(file, &failures))
+}
+
+/// Returns the map of the process at `at`.
+pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
+    resolve(at)?;
+    let reply = search_at(at);
+    // The caller asks the nodes next, and would send its password in the clear to their TLS ports.
+    let nodes = reply.as_ref().ok().and_then(|(answer, _)| answer.map["nodes"].as_array());
+    let is_tls_only =
+        |node: &serde_json::Value| node["tls_client"].as_str().is_some_and(|tls| node["client"] == tls);
+    anyhow::ensure!(
+        tls::installed().is_some() || !nodes.into_iter().flatten().any(is_tls_only),
+        "the cluster at {at} has nodes that speak only TLS: give --config, or a TLS address with --tls"
+    );
+    match reply.and_then(|(answer, _)| parse(answer)) {
+        Err(error) if let Some(text) = forming(&error) => anyhow::bail!(text),
+        Err(error) if error.is::<OtherCluster>() => {
+            Err(error.context(format!("the process at {at} has changed")))
+        }
+        Err(error) if !error.is::<AccessDenied>() => {
+            anyhow::bail!("{at} does not answer: {error:#}; {}", advice(at))
+        }
+        outcome => outcome,
+    }
+}
+
+/// Checks that `config` is not the file of another running cluster than that of `map`, which `--at` has chosen.
+///
+/// # Errors
+/// Another cluster answers at one of the file's node addresses.
+pub fn check_new_addresses(config: &Config, file: &str, map: &ClusterMap) -> anyhow::Result<()> {
+    // A file without TLS addresses names nothing that a tool with TLS could ask.
+    let mut new = processes_of(config).unwrap_or_default();
+    new.retain(|process| {
+        !process.is_proxy && map.nodes.iter().all(|node| address_of(node) != process.address)
+    });
+    for (Process { name, address, .. }, reply) in
+        new.iter().zip(in_parallel(&new, |process| ask(&process.address)))
+    {
+        if let Err(error) = reply
+            && error.is::<OtherCluster>()
+        {
+            anyhow::bail!("{file} has node {name} at {address}, but {error}: correct --at or the file");
+        }
+    }
+    Ok(())
+}
+
+/// Finds the cluster of `config`, and connects to each of its processes.
+pub(super) fn connections_of(config: &Config, file: &str) -> anyhow::Result<Connections> {
+    let replies = search(config, file)?;
+    let is_denied =
+        |(process, reply): &(Process, Reply)| !process.is_proxy && reply.as_ref().is_err_and(lacks_right);
+    let is_map_denied = !is_chosen() && replies.iter().any(is_denied);
+    if is_map_denied {
+        search_peer_ports(config, file)?;
+    }
+    let connect = |(process, reply): (Process, Reply)| {
+        let client = match reply {
+            // Without a map, only the address speaks for a process. That is too little for a proxy.
+            Err(error)
+                if !process.is_proxy
+                    && (forming(&error).is_some() || is_map_denied && lacks_right(&error)) =>
+            {
+                try_each_address(&process.address, Ok)
+            }
+            reply => reply.map(|(_, client)| client),
+        };
+        (process, client)
+    };
+    Ok(replies.into_iter().map(connect).collect())
+}
+
+/// Connects to the process at `at`. If that is the first contact, the process need not show a map.
+pub(super) fn connection_at(at: &str) -> anyhow::Result<Connections> {
+    resolve(at)?;
+    let client = match search_at(at) {
+        Err(error) if !is_chosen() && (lacks_right(&error) || !error.is::<AccessDenied>()) => {
+            try_each_address(at, Ok)
+        }
+        reply => reply.map(|(_, client)| client),
+    };
+    Ok(vec![(Process { name: at.to_owned(), address: at.to_owned(), is_proxy: false }, client)])
+}
+
+/// Asks all processes of `config` and chooses its cluster. The reply of any other cluster becomes [`OtherCluster`].
+fn search(config: &Config, file: &str) -> anyhow::Result<Vec<(Process, Reply)>> {
+    let processes = processes_of(config)?;
+    let replies = in_parallel(&processes, |process| -> Reply {
+        let (mut answer, mut client) = ask(&process.address)?;
+        if process.is_proxy {
+            answer.origin = Origin::Proxy;
+        } else if !is_chosen() && !answer.identity.is_described_by(config) && is_proxy(&mut client)? {
+            answer.origin = Origin::ProxyAtNodeAddress;
+        }
+        Ok((answer, client))
+    });
+    choose(config, file, &replies.iter().flatten().map(|(answer, _)| answer).collect::<Vec<_>>())?;
+    let checked = |reply: Reply| -> Reply {
+        let (answer, client) = reply?;
+        answer.check()?;
+        Ok((answer, client))
+    };
+    Ok(processes.into_iter().zip(replies.into_iter().map(checked)).collect())
+}
+
+fn search_at(at: &str) -> Reply {
+    ask(at).inspect(|(answer, _)| answer.adopt())
+}
+
+/// Chooses the cluster for a user who may not read the map: `ringfort users` needs no right but `+acl`. It needs no peer
+/// secret either, so without access to the peer ports the login at the file's node addresses has to be enough.
+fn search_peer_ports(config: &Config, file: &str) -> anyhow::Result<()> {
+    let unchecked =
+        format!("without the right +ringfort|map, it is not certain that this is the cluster of {file}");
+    match MetaGroup::of(config, "users").map(|meta_group| meta_group.map(config)) {
+        Ok(Ok(_)) => {}
+        Ok(Err(error)) if !error.is::<PeerPortsUnreachable>() => return Err(error.context(unchecked)),
+        _ => err(&format!("warning: {unchecked}")),
+    }
+    Ok(())
+}
+
+fn ask(address: &str) -> Reply {
+    try_each_address(address, |mut client| {
+        let answer = Answer::new(address, query_json(&mut client, "MAP")?)?;
+        // A host name may have several addresses, of which only a later one leads to the chosen cluster.
+        if is_chosen() {
+            answer.check()?;
+        }
+        Ok((answer, client))
+    })
+}
+
+/// Whether a process refuses `RINGFORT NODE` as only a proxy does.
+fn is_proxy(client: &mut Client) -> anyhow::Result<bool> {
+    let reply = client.try_call(&["RINGFORT", "NODE"])?;
+    Ok(matches!(reply.map_err(ErrorClass::of_text), Err(ErrorClass::Rejected(_))))
+}
+
+fn parse<T: DeserializeOwned>(answer: Answer) -> anyhow::Result<T> {
+    serde_json::from_value(answer.map).context("RINGFORT MAP returned JSON of another version")
+}
+
+/// Returns the address at which this process reaches the `[proxy]` of `config`, if there is one.
+pub fn proxy_address(config: &Config) -> Option<String> {
+    Some(processes_of(config).ok()?.into_iter().find(|process| process.is_proxy)?.address)
+}
+
+/// Lists the processes of `config` with their client addresses, or with TLS those that have a TLS address.
+fn processes_of(config: &Config) -> anyhow::Result<Vec<Process>> {
+    let is_tls = tls::installed().is_some();
+    let nodes = config.nodes.iter().filter_map(|node| {
+        let address = if is_tls { node.advertised_tls_client()? } else { node.advertised_client() };
+        Some(Process { name: node.id.to_string(), address, is_proxy: false })
+    });
+    let proxy = config.proxy.iter().filter_map(|proxy| {
+        Some(Process { name: "proxy".to_owned(), address: proxy.address(is_tls)?, is_proxy: true })
+    });
+    let all: Vec<_> = nodes.chain(proxy).collect();
+    anyhow::ensure!(!all.is_empty(), "the config file has no TLS address: give each node a `tls_client`");
+    Ok(all)
+}
+
+/// Returns the most useful error for a file of which no process has answered with a map.
+fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
+    // A proxy that denies access may be another cluster's, so it does not show that this one is running.
+    let mut own = failures.iter().filter(|(process, _)| !process.is_proxy || failures.len() == 1);
+    if let Some((&denied, error)) =
+        own.find_map(|(_, error)| Some((error.downcast_ref::<AccessDenied>()?, error)))
+    {
+        // The server's reply names the missing right.
+        return if lacks_right(error) { not_permitted(&error.to_string()) } else { denied.into() };
+    }
+    if let Some(text) = failures.iter().find_map(|(_, error)| forming(error)) {
+        return anyhow::anyhow!(text);
+    }
+    // An error from a process that listens but cannot answer is more useful than "connection refused".
+    let listening = failures.iter().find(|(_, error)| error.to_string() != "connection refused");
+    let why =
+        listening.map(|(process, error)| format!(" ({}: {error:#})", process.address)).unwrap_or_default();
+    // A proxy, or another cluster, may well listen while this cluster is stopped.
+    let node = listening.filter(|(process, error)| !process.is_proxy && !error.is::<OtherCluster>());
+    let advice = match node {
+        None => installed::how_to_start(file),
+        Some(_) if why.contains("LOADING") => "the node is starting: try again shortly",
+        Some((process, _)) => advice(&process.address),
+    };
+    anyhow::anyhow!("no node of {file} answers{why}; {advice}")
+}
+
+/// Says what to check about an address that has given no map. Starting a cluster does not help if something listens there.
+fn advice(at: &str) -> &'static str {
+    if resolve(at).unwrap_or_default().into_iter().any(|address| Client::open(at, address, None).is_ok()) {
+        match tls::installed() {
+            Some(_) => {
+                "a process listens there: check --cacert and --cert, and that it was restarted since TLS was set up"
+            }
+            None => "a process listens there: is this a node's `client` port or a proxy, and is it ready?",
+        }
+    } else {
+        IS_IT_RUNNING
+    }
+}
+
+fn lacks_right(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted))
+}
+
+/// If `error` is the reply of a node that is still forming or joining its cluster, returns what that node waits for.
+fn forming(error: &anyhow::Error) -> Option<String> {
+    let text = format!("{error:#}");
+    let said = &text[text.find(NOT_FORMED).or_else(|| text.find(NOT_JOINED))?..];
+    let advice =
+        "; every node in the file must run, and reach the others' `peer` addresses with the same peer secret";
+    Some(format!("{}{}", escape(said), if said.ends_with("answer yet") { advice } else { "" }))
+}

@@ -1,0 +1,96 @@
+//! Tells from the status how far a rolling upgrade has got.
+
+use ringfort_wire::level;
+
+use super::{NodeState, Status};
+
+/// The state of a rolling upgrade.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Upgrade {
+    /// No upgrade is in progress.
+    Done,
+    /// Every process supports this level, and the cluster is still below it.
+    Ready(u16),
+    /// Some nodes support a newer level. The strings describe the processes that do not, or that are down.
+    Waits(Vec<String>),
+}
+
+impl Upgrade {
+    /// Derives the state of the upgrade from the cluster's status.
+    pub fn of(status: &Status) -> Self {
+        let newest = status.nodes.iter().filter_map(|node| node.feature_level).max().unwrap_or(0);
+        if newest <= status.feature_level {
+            return Self::Done;
+        }
+        let behind = |known: Option<u16>| known.is_none_or(|known| known <= status.feature_level);
+        let mut waits: Vec<String> = status
+            .nodes
+            .iter()
+            .filter(|node| behind(node.feature_level))
+            .map(|node| match (node.state, &node.version) {
+                (NodeState::Down, _) | (_, None) => format!("{} is down", node.id),
+                (_, Some(version)) => format!("{} runs version {version}", node.id),
+            })
+            .collect();
+        let proxies = status.nodes.iter().filter_map(|node| node.proxy_level).min();
+        if proxies.is_some_and(|known| known <= status.feature_level) {
+            waits.push("a proxy runs an older version".to_owned());
+        }
+        if !waits.is_empty() {
+            return Self::Waits(waits);
+        }
+        let known = status.nodes.iter().filter_map(|node| node.feature_level).chain(proxies);
+        Self::Ready(known.min().unwrap_or(newest))
+    }
+
+    /// Describes the next step, or returns `None` if no upgrade is in progress.
+    pub fn sentence(&self) -> Option<String> {
+        match self {
+            Self::Done => None,
+            Self::Ready(level) => Some(format!(
+                "all processes support feature level {level}: `ringfort upgrade --finish` raises the cluster to it{}",
+                draft_warning(*level)
+            )),
+            Self::Waits(who) => Some(format!("the new version is not everywhere yet: {}", who.join(", "))),
+        }
+    }
+}
+
+/// Returns a warning about a draft level, to append to a sentence. Empty for a final level.
+pub fn draft_warning(level: u16) -> String {
+    match level::draft_of(level) {
+        0 => String::new(),
+        draft => format!(
+            "; the level is still a draft (number {draft}), and builds with another draft will refuse its data"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::sample;
+
+    /// Returns the upgrade state of a cluster at level 1, given the levels that each node and its proxies support.
+    fn upgrade(known: [(Option<u16>, Option<u16>); 2]) -> Upgrade {
+        let mut status = sample();
+        for (node, (known, proxy)) in status.nodes.iter_mut().zip(known) {
+            node.state = if known.is_some() { NodeState::Up } else { NodeState::Down };
+            node.version = known.map(|level| format!("0.{level}.0"));
+            (node.feature_level, node.proxy_level) = (known, proxy);
+        }
+        Upgrade::of(&status)
+    }
+
+    #[test]
+    fn an_upgrade_is_ready_when_every_node_and_every_proxy_knows_a_newer_level() {
+        assert_eq!(upgrade([(Some(1), None), (Some(1), Some(1))]), Upgrade::Done);
+        assert_eq!(upgrade([(Some(1), Some(2)), (None, None)]), Upgrade::Done, "nobody knows more");
+        assert_eq!(upgrade([(Some(2), None), (Some(3), Some(2))]), Upgrade::Ready(2));
+        assert_eq!(upgrade([(Some(3), None), (Some(3), Some(2))]), Upgrade::Ready(2));
+        let waits = |known| upgrade(known).sentence().expect("something is to be done");
+        assert!(waits([(Some(2), None), (Some(1), None)]).ends_with("yet: n2 runs version 0.1.0"));
+        assert!(waits([(Some(2), None), (None, None)]).ends_with("yet: n2 is down"));
+        assert!(waits([(Some(2), Some(2)), (Some(2), Some(1))]).ends_with("a proxy runs an older version"));
+    }
+}

@@ -1,0 +1,143 @@
+//! Probes the leaders in rounds, until their log indexes [divide no transaction](ringfort_engine::shard::backup::is_cut).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use parking_lot::Mutex;
+use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_engine::shard::backup::{Probe, is_cut};
+use ringfort_ring::PartitionId;
+use ringfort_toolkit::access::cluster::{Cluster, name_of};
+use ringfort_toolkit::access::find::in_parallel;
+use ringfort_toolkit::process::pause;
+use ringfort_wire::backup::Request;
+use ringfort_wire::map::MapNode;
+
+use super::nodes::{Node, unexpected};
+
+/// The waits, in ms, before the rounds that pause commits. Together they stay below the second that a pause lasts.
+const PAUSED_ROUNDS_MS: [u64; 12] = [0, 1, 1, 2, 4, 8, 16, 32, 64, 128, 128, 256];
+/// Time between two questions whether a node has compacted its long logs, and the most questions.
+const COMPACTION_POLLS: (Duration, u32) = (Duration::from_millis(100), 100);
+
+/// The state of each partition that a backup shows.
+pub(super) struct Cut {
+    /// A random number that names the backup in requests.
+    pub(super) backup: u64,
+    /// By partition.
+    pub(super) probes: Vec<Probe>,
+    /// The time before which all acknowledged writes are in the cut, in ms since 1970.
+    pub(super) at_ms: u64,
+}
+
+/// A node and the partitions that it leads.
+struct Leader<'a> {
+    node: &'a MapNode,
+    connection: Mutex<Node>,
+    partitions: Vec<PartitionId>,
+}
+
+impl Cut {
+    /// Makes one attempt.
+    ///
+    /// # Errors
+    /// A leader is missing or has changed, or a committed transaction does not finish.
+    pub(super) fn take(cluster: &Cluster) -> anyhow::Result<Self> {
+        let backup = getrandom::u64().map_err(|error| anyhow::anyhow!("no random number: {error}"))?;
+        let at_ms = SystemClock.now().wall_ms;
+        let leaders = connect_to_leaders(cluster)?;
+        // Without transactions over several slots two rounds suffice, and nobody waits.
+        let (first, second) = (probe_all(&leaders, Request::Probe)?, probe_all(&leaders, Request::Probe)?);
+        if is_cut(&first, &second) {
+            return Ok(Self { backup, probes: second, at_ms });
+        }
+        let probes = probe_with_pause(&leaders, second);
+        // A leader that this does not reach ends its pause by itself.
+        in_parallel(&leaders, |leader| {
+            leader.connection.lock().exchange(&leader.requests(Request::Resume)).is_ok()
+        });
+        Ok(Self { backup, probes: probes?, at_ms })
+    }
+
+    /// The request that pins a partition at this cut.
+    pub(super) fn pin(&self, partition: PartitionId) -> (PartitionId, Request) {
+        let Probe { incarnation, index, .. } = self.probes[usize::from(partition.0)];
+        (partition, Request::Pin { backup: self.backup, incarnation, index })
+    }
+}
+
+/// Runs a single round, whose indexes cover all acknowledged writes but need not be a cut.
+pub(super) fn probe_once(cluster: &Cluster) -> anyhow::Result<Vec<Probe>> {
+    probe_all(&connect_to_leaders(cluster)?, Request::Probe)
+}
+
+fn probe_with_pause(leaders: &[Leader<'_>], mut previous: Vec<Probe>) -> anyhow::Result<Vec<Probe>> {
+    for wait_ms in PAUSED_ROUNDS_MS {
+        pause(Duration::from_millis(wait_ms));
+        let probes = probe_all(leaders, Request::Pause)?;
+        if is_cut(&previous, &probes) {
+            return Ok(probes);
+        }
+        previous = probes;
+    }
+    anyhow::bail!("a transaction over several slots does not finish: see `ringfort status`")
+}
+
+fn connect_to_leaders(cluster: &Cluster) -> anyhow::Result<Vec<Leader<'_>>> {
+    let mut led = BTreeMap::new();
+    for partition in cluster.map.partitions.iter() {
+        let node = cluster.leader_of(partition);
+        let node =
+            node.with_context(|| format!("partition {} has no leader: see `ringfort status`", partition.0))?;
+        led.entry(&node.id).or_insert_with(|| (node, Vec::new())).1.push(partition);
+    }
+    let leaders = in_parallel(&led.into_values().collect::<Vec<_>>(), |&(node, ref partitions)| {
+        let connection =
+            Mutex::new(Node::connect(node, cluster.map.splits()).with_context(|| name_of(node))?);
+        Ok(Leader { node, connection, partitions: partitions.clone() })
+    });
+    leaders.into_iter().collect()
+}
+
+/// Runs one round, on all leaders at once. Returns the probes by partition.
+fn probe_all(leaders: &[Leader<'_>], request: Request) -> anyhow::Result<Vec<Probe>> {
+    let answers = in_parallel(leaders, |leader| leader.connection.lock().exchange(&leader.requests(request)));
+    let mut probes = BTreeMap::new();
+    for (leader, replies) in leaders.iter().zip(answers) {
+        for (partition, reply) in leader.partitions.iter().zip(replies.with_context(|| name_of(leader.node))?)
+        {
+            let probe = Probe::of_reply(&reply).ok_or_else(|| unexpected(&reply));
+            probes.insert(
+                partition.0,
+                probe.with_context(|| format!("partition {} on {}", partition.0, name_of(leader.node)))?,
+            );
+        }
+    }
+    Ok(probes.into_values().collect())
+}
+
+impl Leader<'_> {
+    fn requests(&self, request: Request) -> Vec<(PartitionId, Request)> {
+        self.partitions.iter().map(|partition| (*partition, request)).collect()
+    }
+}
+
+/// Has all replicas compact the logs that are much longer than their data, and waits a while for that. This only saves
+/// time later, so failures are ignored.
+pub(super) fn shorten_logs(cluster: &Cluster) {
+    in_parallel(&cluster.answering().collect::<Vec<_>>(), |node| {
+        let mut connection = Node::connect(node, cluster.map.splits()).ok()?;
+        let mut long: Vec<_> =
+            cluster.partitions_on(node).into_iter().map(|p| (p, Request::Compact)).collect();
+        for _ in 0..COMPACTION_POLLS.1 {
+            let mut replies = connection.exchange(&long).ok()?.into_iter();
+            long.retain(|_| replies.next().is_some_and(|reply| reply.as_integer() == Some(1)));
+            if long.is_empty() {
+                break;
+            }
+            pause(COMPACTION_POLLS.0);
+        }
+        Some(())
+    });
+}

@@ -1,0 +1,113 @@
+//! Rebuilds each partition of a cut from the pinned files of one of its replicas, and turns to the others if that fails.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use ringfort_engine::shard::backup::Replay;
+use ringfort_engine::shard::machine::PartitionMachine;
+use ringfort_resp::reply::Value;
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_toolkit::access::cluster::{Cluster, name_of};
+use ringfort_toolkit::terminal::progress::Progress;
+use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
+use ringfort_wire::map::MapNode;
+use ringfort_wire::map::split::with_splits;
+
+use super::cut::Cut;
+use super::nodes::{Node, RETRY, unexpected};
+
+/// Most pieces that are requested and not yet received. They keep the node reading while the tool replays, and stay below
+/// the size from which a node paces its replies.
+const PIECES_IN_FLIGHT: u64 = 6;
+
+pub(super) struct Reader<'a> {
+    cluster: &'a Cluster,
+    cut: &'a Cut,
+    progress: &'a Progress,
+    /// The connections that have no request in flight.
+    connections: BTreeMap<&'a NodeId, Node>,
+    /// How often each node has failed.
+    failures: BTreeMap<&'a NodeId, u32>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(cluster: &'a Cluster, cut: &'a Cut, progress: &'a Progress) -> Self {
+        Self { cluster, cut, progress, connections: BTreeMap::new(), failures: BTreeMap::new() }
+    }
+
+    /// Returns a partition as it was at the cut.
+    ///
+    /// # Errors
+    /// No replica has delivered it for a minute, or it is lost.
+    pub(super) fn read(&mut self, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
+        let (cluster, mut retry) = (self.cluster, RETRY);
+        let leader = cluster.leader_of(partition).map(|node| &node.id);
+        loop {
+            // A node that hangs costs a timeout, so it comes last once it has failed. The leader is sure to have the cut.
+            let mut nodes: Vec<_> = cluster.replicas_of(partition).collect();
+            nodes.sort_by_key(|node| (self.failures.get(&node.id).copied(), Some(&node.id) != leader));
+            let mut errors = Vec::new();
+            for node in nodes {
+                match self.read_from(node, partition) {
+                    Ok(machine) => return Ok(machine),
+                    Err(error) => errors.push(self.note_failure(node, partition, &error)),
+                }
+            }
+            let incarnation = self.cut.probes[usize::from(partition.0)].incarnation;
+            if cluster.map.empties_lost_partitions() && cluster.has_restarted(partition, incarnation) {
+                return Err(super::restarted_empty(partition.0.into()));
+            }
+            let error = anyhow::anyhow!("{}", errors.join("\n"));
+            retry.wait_after(error).with_context(|| format!("partition {} cannot be read", partition.0))?;
+        }
+    }
+
+    /// Counts a node's failure, and warns of its first. Returns its description.
+    fn note_failure(&mut self, node: &'a MapNode, partition: PartitionId, error: &anyhow::Error) -> String {
+        let (text, failures) =
+            (format!("{}: {error:#}", name_of(node)), self.failures.entry(&node.id).or_default());
+        *failures += 1;
+        if *failures == 1 {
+            self.progress
+                .warn(&format!("trying another replica of partition {}, because of {text}", partition.0));
+        }
+        text
+    }
+
+    fn read_from(&mut self, node: &'a MapNode, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
+        let splits = self.cluster.map.splits();
+        // After an error the connection is dropped, since replies may still be on their way.
+        let mut connection =
+            self.connections.remove(&node.id).map_or_else(|| Node::connect(node, splits), Ok)?;
+        let (backup, bytes) = (self.cut.backup, PIECE_BYTES_MAX as u64);
+        let piece = |number: u64| (partition, Request::Read { backup, offset: number * bytes, bytes });
+        let first: Vec<_> =
+            [self.cut.pin(partition)].into_iter().chain((0..PIECES_IN_FLIGHT).map(piece)).collect();
+        connection.send(&first)?;
+        let reply = connection.receive()?;
+        let snapshot_bytes = reply.as_integer().ok_or_else(|| unexpected(&reply))?.cast_unsigned();
+        let mut replay = Replay::new(
+            self.cluster.map.implied_tags(),
+            self.cluster.map.partitions,
+            PartitionId(with_splits(partition.0, splits)),
+            snapshot_bytes,
+        );
+        let unusable = |why: String| anyhow::anyhow!("its copy is unusable: {why}");
+        for next in PIECES_IN_FLIGHT.. {
+            let reply = connection.receive()?;
+            let Value::Bulk(data) = &reply else { return Err(unexpected(&reply)) };
+            let is_last = data.len() < PIECE_BYTES_MAX;
+            if !is_last {
+                connection.send(&[piece(next)])?;
+            }
+            replay.push(data).map_err(unusable)?;
+            if is_last {
+                break;
+            }
+        }
+        // These pieces lie beyond the end.
+        (1..PIECES_IN_FLIGHT).try_for_each(|_| connection.receive().map(drop))?;
+        self.connections.insert(&node.id, connection);
+        replay.finish(&self.cut.probes[usize::from(partition.0)]).map_err(unusable)
+    }
+}

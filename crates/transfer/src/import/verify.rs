@@ -1,0 +1,146 @@
+//! The [checks](crate::checks) of an import's cut-over. All its errors are [refusals](Refusal).
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_client::terminal::escape;
+use ringfort_resp::write_command;
+use ringfort_toolkit::access::find::query_json;
+use ringfort_toolkit::status::fetch_status_of;
+use ringfort_toolkit::terminal::output::bytes;
+use ringfort_wire::following::databases_in;
+
+use super::access::Access;
+use super::cluster::DEADLINE;
+use super::live::Live;
+use super::pool::Pool;
+use super::source::Primary;
+use crate::checks::{KeyCounts, Omission, Omissions, Sample, Tolerance};
+use crate::compare::{Databases, Key, Side};
+use crate::import::core::Info;
+use crate::import::core::cut_over::Refusal;
+use crate::load::Slots;
+
+/// What an import has left out on purpose, apart from the commands that it has skipped.
+#[derive(Default)]
+pub(super) struct LeftOut {
+    /// An upper bound on the unsupported keys of the copies, and on the keys outside their primaries' slots.
+    pub(super) keys: AtomicU64,
+    /// Whether an earlier process may have skipped something.
+    pub(super) is_unknown: AtomicBool,
+}
+
+/// Checks that the cluster can take over. Call it before the source's writes stop, since it waits for all partitions.
+pub(super) fn check_cluster(live: &Live<'_>) -> anyhow::Result<()> {
+    count_cluster(live, DEADLINE)?;
+    let status = live.with_connection(|connection| fetch_status_of(&query_json(connection, "MAP")?));
+    for node in status.map_err(|error| Refusal::Cluster.because(error))?.nodes {
+        // Nothing is evicted from a following database, so all of the excess would go right after the promotion.
+        if let Some((used, budget)) = node.bytes.zip(node.budget_bytes).filter(|(used, budget)| used > budget)
+        {
+            let details = format!("node {} holds {} of a budget of {}", node.id, bytes(used), bytes(budget));
+            return Err(Refusal::Memory.because(details));
+        }
+    }
+    Ok(())
+}
+
+/// Compares a sample while the source's clients write, or says why there is none. `counts` are those of the source.
+pub(super) fn take_sample<'a>(
+    live: &'a Live<'a>,
+    counts: Option<&KeyCounts>,
+    catch_up: impl FnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<Result<Sample<'a>, Omission>> {
+    let tolerance = tolerance(live);
+    if live.source.is_feed() {
+        return Ok(Err(Omission::FeedValues));
+    } else if tolerance.missing == u64::MAX {
+        return Ok(Err(Omission::Skipped));
+    }
+    let primaries =
+        live.feeds.iter().map(|feed| Primary { address: feed.servers.primary(), ..feed.primary.clone() });
+    let source = Side::of_primaries("the source", primaries.collect(), Access::connect_without_waiting);
+    let proxy = vec![("the import's proxy".to_owned(), Slots(None))];
+    let cluster = Side::of_servers("the cluster", proxy, Box::new(|_| live.cluster.open()));
+    let sources = *live.sources.lock();
+    let pairs =
+        (0..).zip(sources).filter_map(|(cluster, source)| Some(Databases { other: source?, cluster }));
+    let databases: Vec<_> =
+        pairs.filter(|pair| counts.is_none_or(|counts| counts.of(pair.cluster) != 0)).collect();
+    let is_dropped = |key: &Key| {
+        live.pool.as_ref().is_some_and(|pool| pool.is_dropped(key.databases.cluster as u8, &key.name))
+    };
+    let sample = Sample::take([source, cluster], &databases, tolerance, Box::new(is_dropped), catch_up)?;
+    if let Some(failure) = &sample.failure {
+        live.progress.warn(&format!("the sample of keys is incomplete: {failure}"));
+    }
+    Ok(Ok(sample))
+}
+
+/// Compares the numbers of keys, once the cluster has applied all that the primaries had when they answered with `before`.
+/// `ask_again` returns their present INFO.
+pub(super) fn compare_counts(
+    live: &Live<'_>,
+    before: Option<KeyCounts>,
+    timeout: Duration,
+    ask_again: impl FnOnce() -> anyhow::Result<Vec<Info>>,
+) -> anyhow::Result<Omissions> {
+    let Some(before) = before else { return Ok(Omission::Counts.into()) };
+    let mut tolerance = tolerance(live);
+    tolerance.missing = tolerance.missing.saturating_add(live.pool.as_ref().map_or(0, Pool::dropped_copies));
+    let own = count_cluster(live, timeout)?;
+    let exact = Tolerance { missing: 0, has_own_data: live.args.load.merge };
+    let mut omissions = if live.args.load.merge { Omission::Merged.into() } else { Omissions::default() };
+    if own.difference([&before; 2], exact).is_none() {
+        return Ok(omissions);
+    }
+    let after = count_source(live, &ask_again()?).ok_or(Refusal::Unavailable)?;
+    if let Some(difference) = own.difference([&before, &after], tolerance) {
+        return Err(Refusal::Different.because(difference));
+    }
+    if own.difference([&before, &after], exact).is_some() {
+        omissions.add(Omission::Skipped);
+    }
+    Ok(omissions)
+}
+
+/// Adds up the keys of the primaries by their databases in the cluster. `None` if one does not show them.
+pub(super) fn count_source<'a>(
+    live: &Live<'_>,
+    infos: impl IntoIterator<Item = &'a Info>,
+) -> Option<KeyCounts> {
+    let all: Vec<KeyCounts> = infos.into_iter().map(KeyCounts::of_info).collect::<Option<_>>()?;
+    let imported = all.iter().flat_map(KeyCounts::iter).filter(|(source, _)| live.filter.includes(*source));
+    Some(imported.filter_map(|(source, keys)| Some((live.filter.database(source)?.into(), keys))).collect())
+}
+
+fn tolerance(live: &Live<'_>) -> Tolerance {
+    // A command that Ringfort lacks may have created, changed or deleted any number of keys.
+    if live.skipped.load(SeqCst) != 0 || live.left_out.is_unknown.load(SeqCst) {
+        return Tolerance { missing: u64::MAX, has_own_data: true };
+    }
+    Tolerance { missing: live.left_out.keys.load(SeqCst), has_own_data: live.args.load.merge }
+}
+
+/// Uses DBSIZE, because INFO of version 0.5 shows no keys instead of an error while a partition is away.
+fn count_cluster(live: &Live<'_>, timeout: Duration) -> anyhow::Result<KeyCounts> {
+    let databases: Vec<u8> = databases_in(live.cluster.databases()).collect();
+    let mut commands = Vec::new();
+    for database in &databases {
+        write_command(&["SELECT", &database.to_string()], &mut commands);
+        write_command(&["DBSIZE"], &mut commands);
+    }
+    let counts = live.cluster.open().and_then(|mut connection| {
+        let replies = connection.pipeline(&commands, 2 * databases.len(), timeout)?;
+        if let Some(error) = replies.iter().find_map(|reply| reply.as_error()) {
+            anyhow::bail!("it answers: {}", escape(error));
+        }
+        let sizes = databases.iter().zip(replies.as_chunks::<2>().0);
+        let counts = sizes
+            .map(|(database, [_, size])| Some((u64::from(*database), size.as_integer()?.unsigned_abs())));
+        counts.collect::<Option<_>>().context("DBSIZE returned no number")
+    });
+    counts.map_err(|error| Refusal::Cluster.because(error))
+}
