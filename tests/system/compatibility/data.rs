@@ -7,14 +7,18 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::note::remove_note;
 use crate::support::tool::{ringfort, stdout_of};
 use crate::support::wait::{equals, eventually};
-use ringfort_wire::{FEATURE_LEVEL, level};
+use ringfort_resp::level;
+use ringfort_wire::ClusterMap;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 /// A folder of the first release.
 const OLDEST: &str = "34473f5/planned";
+/// The releases that could not write a backup.
+const RELEASES_WITHOUT_BACKUPS: [&str; 2] = ["0.1.0", "0.2.0"];
 /// Number of keys that are written on top of the old data, enough to reach every partition.
 const NEW_KEYS: usize = 200;
 
@@ -46,10 +50,18 @@ pub(crate) fn entries(folder: &Path) -> Vec<PathBuf> {
     paths
 }
 
+fn data_folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
+}
+
+/// A folder for each commit that has stored something.
+pub(super) fn stored_versions() -> Vec<PathBuf> {
+    entries(&data_folder())
+}
+
 /// The folders that `scripts/data-fixture` has written.
 pub(crate) fn stored_clusters() -> Vec<PathBuf> {
-    let versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
-    let folders = versions.iter().flat_map(|version| entries(version));
+    let folders = stored_versions().into_iter().flat_map(|version| entries(&version));
     folders.filter(|folder| folder.ends_with("planned") || folder.ends_with("killed")).collect()
 }
 
@@ -71,6 +83,31 @@ pub(super) fn copy_stored(from: &Path, to: &Path) {
     folders.filter(|folder| folder.join("node.json").exists()).for_each(|folder| remove_note(&folder));
 }
 
+/// The map in a node's data folder.
+pub(super) fn stored_map(node: &Path) -> ClusterMap {
+    ClusterMap::from_json(&fs::read(node.join("cluster.json")).expect("a stored map")).expect("a valid map")
+}
+
+/// The feature level at which a stored cluster serves, until an operator raises it further.
+pub(super) fn level_after_start(folder: &Path) -> u16 {
+    stored_map(&folder.join("n1")).feature_level.max(level::OLDEST_SERVED)
+}
+
+pub(super) fn contents_of(folder: &Path) -> String {
+    fs::read_to_string(folder.join("contents")).expect("the list of contents")
+}
+
+/// Returns a cluster with copies of the nodes' data in `folder`, without starting it.
+#[expect(clippy::print_stdout, reason = "which folder a failure is about")]
+pub(super) fn prepare(folder: &Path) -> Cluster {
+    println!("{}", folder.display());
+    let cluster = Cluster::of_file(&folder.join("cluster.toml"));
+    for n in 0..cluster.options.nodes {
+        copy_stored(&folder.join(format!("n{}", n + 1)), &cluster.node_folder(n));
+    }
+    cluster
+}
+
 /// Takes a machine-wide lock on the stored clusters' addresses. These are part of the data, so only one test run may
 /// use them at a time.
 fn claim_addresses() -> File {
@@ -84,7 +121,7 @@ fn claim_addresses() -> File {
 /// Sends each command of `contents` and compares the reply. A line is a command, a tab, and the expected reply with
 /// ASCII escapes.
 #[track_caller]
-fn assert_contents(client: &mut Client, contents: &str) {
+pub(super) fn assert_contents(client: &mut Client, contents: &str) {
     for line in contents.lines() {
         let (command, expected) = line.split_once('\t').expect("a command and its reply");
         client.send(format!("{command}\r\n").as_bytes()).expect("sent");
@@ -101,19 +138,15 @@ fn assert_new(client: &mut Client, value: &str) {
     }
 }
 
-/// Starts a cluster on a copy of `folder`. Checks its contents through new writes, a kill, the end of the upgrade, a
-/// split and a planned restart.
-#[expect(clippy::print_stdout, reason = "which folder a failure is about")]
+/// Starts a cluster on a copy of `folder`. Checks its contents through the automatic raise of an old level, new writes,
+/// a kill, the end of the upgrade, a split and a planned restart.
 fn open(folder: &Path) {
-    println!("{}", folder.display());
-    let mut cluster = Cluster::of_file(&folder.join("cluster.toml"));
-    for n in 0..cluster.options.nodes {
-        copy_stored(&folder.join(format!("n{}", n + 1)), &cluster.node_folder(n));
-    }
-    let contents = fs::read_to_string(folder.join("contents")).expect("the list of contents");
+    let mut cluster = prepare(folder);
+    let contents = contents_of(folder);
     cluster.start_all();
     // A killed node starts with the map that it had saved, and so with older settings.
     cluster.wait_until_the_map_has_spread();
+    assert_eq!(cluster.map_json()["feature_level"], level_after_start(folder));
     assert_contents(&mut cluster.client(), &contents);
     cluster.wait_until_whole();
     cluster.wait_until_digests_are_equal();
@@ -169,7 +202,7 @@ fn open(folder: &Path) {
 fn finish_upgrade(cluster: &Cluster) {
     stdout_of(&mut cluster.tool("upgrade --finish"));
     eventually("the newest level", START, || {
-        equals(cluster.map_json()["feature_level"].take(), FEATURE_LEVEL)
+        equals(cluster.map_json()["feature_level"].take(), level::NEWEST)
     });
     cluster.wait_until_the_map_has_spread();
 }
@@ -181,89 +214,138 @@ fn data_of_released_versions_still_works() {
     let _claim = claim_addresses();
     super::tools::a_second_site_continues_without_a_new_copy();
     folders_of_earlier_versions_open_whole_and_go_on();
+    super::interrupted::interrupted_clusters_go_on();
     logs_replay_to_the_digests_that_released_versions_computed();
     up_raises_an_existing_cluster_only_to_the_newest_final_level();
 }
 
 fn folders_of_earlier_versions_open_whole_and_go_on() {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
-    let folders = stored_clusters();
-    assert!(folders.iter().any(|folder| folder.ends_with("planned")), "{folders:?}");
-    assert!(folders.iter().any(|folder| folder.ends_with("killed")), "{folders:?}");
     if ringfort_testing::is_long_run() {
-        folders.iter().for_each(|folder| open(folder));
+        stored_clusters().iter().for_each(|folder| open(folder));
     } else {
         // The versions between these two are only replayed.
-        open(&data.join(OLDEST));
-        open(&data.join(replayed_releases().next().expect("a release")).join("killed"));
+        let newest = releases().find_map(|release| release.replay).expect("a release");
+        open(&data_folder().join(OLDEST));
+        open(&data_folder().join(newest).join("killed"));
+    }
+}
+
+#[test]
+fn every_earlier_level_has_its_folders() {
+    for stop in ["planned", "killed"] {
+        let folders = stored_clusters().into_iter().filter(|folder| folder.ends_with(stop));
+        let levels: BTreeSet<_> =
+            folders.map(|folder| stored_map(&folder.join("n1")).feature_level).collect();
+        for level in level::FIRST..level::NEWEST {
+            assert!(levels.contains(&level), "no folder `{stop}` has feature level {level}");
+        }
     }
 }
 
 #[test]
 fn backups_of_released_versions_are_restored() {
-    let versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
-    let backups: Vec<_> = versions.iter().map(|it| it.join("backup")).filter(|it| it.exists()).collect();
-    assert!(!backups.is_empty());
-    for folder in backups {
+    for release in releases().filter(|release| !RELEASES_WITHOUT_BACKUPS.contains(&release.version)) {
+        let folder = data_folder().join(release.commit).join("backup");
         let mut cluster = Cluster::prepare(Options::one_node());
         cluster.write_config(
             cluster.config_text().replace("[cluster]\n", "[cluster]\nimplied_tags = ['jobs:']\n"),
         );
         cluster.start_all();
         stdout_of(cluster.tool("restore").arg(folder.join("backup.rdb")));
-        let contents = fs::read_to_string(folder.join("contents")).expect("the list of contents");
-        assert_contents(&mut cluster.client(), &contents);
+        assert_contents(&mut cluster.client(), &contents_of(&folder));
     }
 }
 
-/// Returns the names of the releases' folders in `tests/replay`, newest first.
-fn replayed_releases() -> impl Iterator<Item = &'static str> {
-    let releases = include_str!("../../releases.txt").lines().filter(|line| !line.starts_with('#'));
-    releases.filter_map(|line| line.split(' ').nth(2))
+/// A line of `tests/releases.txt`.
+struct Release {
+    commit: &'static str,
+    version: &'static str,
+    /// The name of the release's folder in `tests/replay`.
+    replay: Option<&'static str>,
 }
 
-/// Returns `PARTITION:APPLIED:DIGEST` for each partition on node `n`, as `scripts/replay-fixture` records it.
-fn digests(cluster: &Cluster, n: usize) -> Result<String, String> {
+/// Returns the releases, newest first.
+fn releases() -> impl Iterator<Item = Release> {
+    let lines = include_str!("../../releases.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split(' ')).map(|mut words| Release {
+        commit: words.next().expect("a commit"),
+        version: words.next().expect("a version"),
+        replay: words.next(),
+    })
+}
+
+/// Returns `GROUP:APPLIED:DIGEST` for each group on node `n`, as `scripts/replay-fixture` records it.
+fn digests(cluster: &Cluster, n: usize) -> Result<Vec<String>, String> {
     let json = json_at(cluster.addresses[n].client, "RINGFORT DIGEST")?;
-    let groups =
-        json["groups"].as_array().into_iter().flatten().filter(|group| !group["partition"].is_null());
     let describe = |group: &Json| {
-        format!(
-            "{}:{}:{}",
-            group["partition"],
-            group["applied"],
-            group["digest"].as_str().unwrap_or_default()
-        )
+        let name = group["partition"].as_u64().map_or_else(|| "meta".to_owned(), |number| number.to_string());
+        format!("{name}:{}:{}", group["applied"], group["digest"].as_str().unwrap_or_default())
     };
-    Ok(groups.map(describe).collect::<Vec<_>>().join(" "))
+    Ok(json["groups"].as_array().into_iter().flatten().map(describe).collect())
+}
+
+/// The lines of all files `tests/replay/*/digests`. Several releases record the same line.
+fn recorded_digests() -> BTreeSet<String> {
+    let releases = entries(&data_folder().with_file_name("replay"));
+    let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
+    releases.iter().map(read).collect::<String>().lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn every_stored_node_has_its_digests() {
+    let recorded = recorded_digests();
+    let tests = data_folder().with_file_name("");
+    let replayed = releases().filter_map(|release| release.replay);
+    let mut nodes: Vec<_> = replayed.map(|name| tests.join("replay").join(name).join("n1")).collect();
+    for folder in stored_versions().iter().flat_map(|version| entries(version)) {
+        // A cluster of one node cannot be replayed without a majority.
+        if folder.join("n3").exists() {
+            nodes.extend(["n1", "n2", "n3"].map(|node| folder.join(node)));
+        }
+    }
+    for node in nodes {
+        let start = format!("{} ", node.strip_prefix(&tests).expect("a folder of the tests").display());
+        assert!(recorded.iter().any(|line| line.starts_with(&start)), "no digests of {start}");
+    }
 }
 
 /// A digest covers the keys, the replies that sessions keep, and where scripts hit their limits. Each node is started
 /// alone: without a majority it appends nothing, so its state comes only from its files.
 fn logs_replay_to_the_digests_that_released_versions_computed() {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
-    let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
-    let recorded: String = entries(&tests.join("replay")).iter().map(read).collect();
-    for name in replayed_releases() {
-        assert!(recorded.contains(&format!("replay/{name}/n1 ")), "{name}: {recorded}");
-    }
-    // Several releases record the same line.
-    for line in recorded.lines().collect::<BTreeSet<_>>() {
+    for line in recorded_digests() {
         let (name, expected) = line.split_once(' ').expect("a folder and its digests");
-        let folder = tests.join(name);
+        // A short run takes n3, which was seeded by snapshots or has crashed first.
+        let is_sample = name.starts_with("replay/") || name.ends_with("/n3") && !name.contains("/killed/");
+        if !is_sample && !ringfort_testing::is_long_run() {
+            continue;
+        }
+        let folder = data_folder().with_file_name(name);
         let n = ["n1", "n2", "n3"].iter().position(|node| folder.ends_with(node)).expect("a node's folder");
         let mut cluster = Cluster::of_file(&folder.with_file_name("cluster.toml"));
         copy_stored(&folder, &cluster.node_folder(n));
+        if name.contains("/killed/") {
+            claim_this_boot(&cluster.node_folder(n));
+        }
         cluster.start_node(n);
-        eventually(name, START, || match digests(&cluster, n)? {
-            found if found == expected => Ok(()),
-            found => Err(format!("found    {found}\nexpected {expected}")),
+        eventually(name, START, || {
+            let found = digests(&cluster, n)?;
+            match expected.split(' ').find(|digest| !found.iter().any(|own| own == digest)) {
+                Some(missing) => Err(format!("{missing} is not among {found:?}")),
+                None => Ok(()),
+            }
         });
     }
 }
 
+/// Lets a killed node believe that its machine has not booted since. Otherwise it quarantines its replicas.
+fn claim_this_boot(node: &Path) {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("the id of this boot");
+    let file = File::options().write(true).open(node.join("boot")).expect("the boot file");
+    file.write_all_at(id.trim().as_bytes(), 0).expect("the id is written");
+}
+
 fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(OLDEST);
+    let folder = data_folder().join(OLDEST);
     let cluster = Cluster::of_file(&folder.join("cluster.toml"));
     let data = cluster.folder.0.join("up");
     copy_stored(&folder, &data);
@@ -280,21 +362,17 @@ fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
         level::NEWEST_FINAL,
         "the first client can use the level"
     );
-    up.wait_until_it_says(&format!(
-        "the upgrade is finished: the cluster is at feature level {}",
-        level::NEWEST_FINAL
-    ));
+    // The nodes raise the level themselves, but only to the oldest that is served.
+    if level::NEWEST_FINAL > level::OLDEST_SERVED {
+        let level = level::NEWEST_FINAL;
+        up.wait_until_it_says(&format!("the upgrade is finished: the cluster is at feature level {level}"));
+    }
     if level::DRAFT != 0 {
         up.wait_until_it_says(&format!("the cluster stays at feature level {}", level::NEWEST_FINAL));
     }
     // The old level refuses a change of the durability.
     up.wait_until_it_says("done in");
     assert_eq!(cluster.status()["durability"], "fsync");
-    // A key above the cluster's level waits for that level.
-    if level::NEWEST_FINAL < level::LEADERS {
-        up.wait_until_it_says("leaders = \"auto\" needs feature level");
-        finish_upgrade(&cluster);
-    }
     eventually("the key in the map", START, || {
         equals(cluster.status()["leadership"]["configured"].take(), "auto")
     });

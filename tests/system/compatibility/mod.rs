@@ -1,6 +1,7 @@
-//! What released versions wrote and offered still works: data folders, interfaces and public Rust paths.
+//! What released versions wrote and offered still works: data folders and interfaces.
 
 pub(crate) mod data;
+mod interrupted;
 mod promises;
 mod tools;
 mod upgrade;

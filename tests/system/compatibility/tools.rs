@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::data::{copy_stored, entries};
+use super::data::copy_stored;
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::feed::Feed;
@@ -14,7 +14,7 @@ use crate::support::wait::eventually;
 
 /// The folders of the versions that `scripts/tools-fixture` has run with.
 fn stored_versions() -> Vec<PathBuf> {
-    let mut versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
+    let mut versions = super::data::stored_versions();
     versions.retain(|version| version.join("single").exists());
     assert!(!versions.is_empty());
     versions
