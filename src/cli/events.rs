@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_client::terminal::{escape, escape_json};
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_resp::{ErrorClass, Rejection};
 use ringfort_session::Event;
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::access::find::{Target, address_of, connect, in_parallel};
@@ -100,12 +99,7 @@ fn fetch(args: &Args) -> anyhow::Result<Fetched> {
 }
 
 fn ask(node: &MapNode, since_ms: u64) -> anyhow::Result<Vec<Event>> {
-    let reply = connect(address_of(node))?.try_call(&["RINGFORT", "EVENTS", &since_ms.to_string()])?;
-    let reply = reply.map_err(|error| match ErrorClass::of_text(&error) {
-        ErrorClass::Rejected(Rejection::UnknownSubcommand) => anyhow::anyhow!("it runs an older version"),
-        ErrorClass::NoPerm => ringfort_toolkit::access::client::not_permitted(&error),
-        _ => anyhow::anyhow!("it answers: {error}"),
-    })?;
+    let reply = connect(address_of(node))?.call(&["RINGFORT", "EVENTS", &since_ms.to_string()])?;
     serde_json::from_slice(reply.as_bytes().unwrap_or_default())
         .context("RINGFORT EVENTS returned JSON of another version")
 }

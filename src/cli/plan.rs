@@ -24,7 +24,6 @@ use ringfort_toolkit::status::{self, NodeState, Status, fetch_status_of};
 use ringfort_toolkit::terminal::output::{ColorChoice, Style, counted, out, width};
 use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::LEADERS;
 use ringfort_wire::map::LeaderPreference;
 use ringfort_wire::settings::MAXMEMORY;
 use serde::Deserialize as _;
@@ -206,17 +205,9 @@ impl Planned {
             ));
             wanted.partitions = map.partitions;
         }
-        let wants_empty =
+        let empties_lost_partitions =
             leaders.map_or_else(|| map.empties_lost_partitions(), |_| config.cluster.empties_lost_partitions);
         let leaders = match leaders {
-            Some(name) if !name.is_empty() && map.feature_level < LEADERS => {
-                notes.push(format!(
-                    "leaders = \"{name}\" needs feature level {LEADERS}, and the cluster is at level {}: the leaders stay \
-                     spread until the file is applied after `ringfort upgrade --finish`",
-                    map.feature_level
-                ));
-                LeaderPreference::default()
-            }
             Some(name) => LeaderPreference { name: name.to_owned(), ..LeaderPreference::default() },
             None => map.leader_preference().clone(),
         };
@@ -233,7 +224,7 @@ impl Planned {
             );
             return Err(vec![Refusal { place: Place::File, text, may_pass: false }]);
         }
-        let empties_lost_partitions = lost_partitions::add_to(&mut plan, &mut notes, &map, wants_empty);
+        lost_partitions::add_to(&mut plan, &map, empties_lost_partitions);
         lost_partitions::check(&map, empties_lost_partitions)?;
         let changes_members = !plan.is_empty();
         settings.add_to(&mut plan, &map);

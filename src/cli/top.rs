@@ -11,7 +11,7 @@ use ringfort_toolkit::access::client::Client;
 use ringfort_toolkit::access::find::{self, Target, in_parallel, query_json};
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, out, terminal_size};
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::ClusterMap;
 use serde_json::{Value, json};
 
 use super::status::in_place;
@@ -123,11 +123,6 @@ impl Source<'_> {
 
     fn connect(&self) -> anyhow::Result<Client> {
         let map = self.target.map(|map: &ClusterMap| map.epoch)?;
-        anyhow::ensure!(
-            map.feature_level >= level::CLUSTER_QUERIES,
-            "the cluster's feature level {} has no `top`: use the status page, or see `ringfort upgrade`",
-            map.feature_level
-        );
         if let Some(at) = self.target.address()? {
             return find::connect(&at);
         }

@@ -33,7 +33,6 @@ use ringfort_toolkit::access::port_offset::PortOffset;
 use ringfort_toolkit::process;
 use ringfort_toolkit::terminal::output::{ColorChoice, Style, counted, labelled, out};
 use ringfort_toolkit::terminal::program;
-use ringfort_wire::level;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -257,9 +256,6 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     );
     let map = prepare::newest_map(&plan.data_dir).ok().flatten();
     let banner = ready::Banner {
-        can_gather: map
-            .as_ref()
-            .is_none_or(|map| map.feature_level.max(level::NEWEST_FINAL) >= level::LEADERS),
         durability: map.map_or(plan.config.cluster.durability, |map| Durability::of(map.fsync)),
         config: &plan.config,
         file: &plan.file,

@@ -12,7 +12,7 @@ use ringfort_toolkit::events::{Merged, merge};
 use ringfort_toolkit::status::{self, Section, Status};
 use ringfort_wire::frame::{self, Reader};
 use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, FrameKind, level, settings};
+use ringfort_wire::{ClusterMap, FrameKind, settings};
 use serde::Serialize;
 
 use super::Server;
@@ -57,11 +57,6 @@ struct Answer {
     events: Vec<Event>,
 }
 
-/// A node of an earlier version has no report.
-#[derive(Debug, thiserror::Error)]
-#[error("node {0} runs an older version: use `ringfort status` until all nodes are upgraded")]
-struct TooOld(NodeId);
-
 /// Time between two reports. A report's cost grows with the replicas and the nodes, and so does this.
 pub(super) fn interval(map: &ClusterMap) -> Duration {
     let replicas: usize = map.groups.iter().map(|group| group.seats.len()).sum();
@@ -71,7 +66,7 @@ pub(super) fn interval(map: &ClusterMap) -> Duration {
 /// Asks all nodes and proxies at once, and returns the JSON.
 ///
 /// # Errors
-/// A node is too old to report. Showing it as down would mislead.
+/// The map is inconsistent.
 pub(super) async fn gather(
     map: &ClusterMap,
     process: &dyn Process,
@@ -85,16 +80,11 @@ pub(super) async fn gather(
         map.nodes.iter().map(|node| &node.id).enumerate().map(|node| Box::pin(ask_in_time(node))).collect();
     let mut answers = Vec::new();
     let ask_nodes = async {
-        while let Some((at, answer)) = next_finished(&mut running).await {
-            match answer {
-                Err(error) if error.is::<TooOld>() => return Err(error),
-                answer => answers.push((at, answer)),
-            }
+        while let Some(answer) = next_finished(&mut running).await {
+            answers.push(answer);
         }
-        Ok(())
     };
-    let (asked, proxies) = tokio::join!(ask_nodes, ask_cluster(process, Query::ProxyActivity));
-    asked?;
+    let ((), proxies) = tokio::join!(ask_nodes, ask_cluster(process, Query::ProxyActivity));
     let proxies = proxies.proxies_json();
     let ids: serde_json::Value = map.nodes.iter().map(|node| node.id.0.as_str()).collect();
     answers.sort_by_key(|(at, _)| *at);
@@ -130,8 +120,7 @@ async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::
     let hello = control_hello(map);
     let plain = |error: std::io::Error| anyhow::anyhow!(ringfort_cluster::config::reason(&error));
     let link = process.directory().connect_within(TIMEOUT, map, node, &hello, process.secret());
-    let (mut stream, ack) = link.await.map_err(plain)?;
-    anyhow::ensure!(ack.feature_level >= level::PAGE_REPORTS, TooOld(node.clone()));
+    let (mut stream, _) = link.await.map_err(plain)?;
     let mut bytes = Vec::new();
     frame::put(&mut bytes, FrameKind::PageReport, |_| ());
     stream.write_all(&bytes).await.map_err(plain)?;
@@ -142,8 +131,7 @@ async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::
     Ok(Answer {
         node: r.text()?.to_owned(),
         activity: r.text()?.to_owned(),
-        // An older node sends no events.
-        events: decode_events(r.bytes().unwrap_or_default()).collect(),
+        events: decode_events(r.bytes()?).collect(),
     })
 }
 

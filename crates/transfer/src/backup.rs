@@ -24,7 +24,7 @@ use ringfort_toolkit::access::find::Target;
 use ringfort_toolkit::settings::{self, SettingValues};
 use ringfort_toolkit::terminal::progress::{self, Progress, Stdout, Total};
 use ringfort_toolkit::users;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::ClusterMap;
 
 use cut::Cut;
 use file::RdbFile;
@@ -193,18 +193,16 @@ fn check_complete(machine: &PartitionMachine) -> anyhow::Result<()> {
 
 /// Takes cuts until one is pinned in every partition.
 fn pinned_cut(cluster: &mut Cluster, progress: &Progress) -> anyhow::Result<(Cut, Pins)> {
-    const FAILED: &str = "the backup cannot start";
     let mut retry = RETRY;
     loop {
         let pinned = Cut::take(cluster).and_then(|cut| Ok((Pins::start(cluster, &cut)?, cut)));
         match pinned {
             Ok((pins, cut)) => return Ok((cut, pins)),
             Err(error) if error.is::<pins::TooManyBackups>() => return Err(error),
-            Err(error) if error.is::<nodes::TooOld>() => return Err(error.context(FAILED)),
             Err(error) => {
                 let why = format!("{error:#}");
                 progress.detail(format!("trying again: {why}"), serde_json::json!({ "last_error": why }));
-                retry.wait_after(error).context(FAILED)?;
+                retry.wait_after(error).context("the backup cannot start")?;
             }
         }
         cluster.refresh();
@@ -214,19 +212,13 @@ fn pinned_cut(cluster: &mut Cluster, progress: &Progress) -> anyhow::Result<(Cut
 /// Fetches the sources of the function libraries.
 pub(crate) fn libraries(cluster: &Cluster) -> anyhow::Result<Vec<Vec<u8>>> {
     use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
-    if cluster.map.feature_level < level::SCRIPTS {
-        return Ok(Vec::new());
-    }
     let dump = cluster.ask_any(&["FUNCTION", "DUMP"]).context("cannot fetch the functions")?;
     ringfort_rdb::functions::restore(dump.as_bytes().unwrap_or_default(), FUNCTIONS_MAX, LIBRARIES_BYTES_MAX)
         .context("cannot read the functions")
 }
 
-/// Fetches the users as an ACL file. `None` if the cluster has none yet, or this user may not list them.
+/// Fetches the users as an ACL file. `None` if this user may not list them.
 fn acl_file(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<String>> {
-    if cluster.map.feature_level < level::USERS {
-        return Ok(None);
-    }
     match cluster.ask_any(&["ACL", "LIST"]) {
         Err(error) if matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted)) => {
             progress.warn("the file will have no users, because this user lacks +acl|list");

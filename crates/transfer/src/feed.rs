@@ -29,7 +29,7 @@ use ringfort_cluster::config::{LogConfig, reason, size};
 use ringfort_net::tls::{AuthClients, Tls, TlsFiles};
 use ringfort_toolkit::access::find::{Target, resolve};
 use ringfort_toolkit::process::{self, LogArgs};
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::ClusterMap;
 
 use super::backup::copies::Partitions;
 use super::fence::Fence;
@@ -122,10 +122,6 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         .map_err(|error| anyhow::anyhow!("cannot listen on {}: {}", args.listen, reason(&error)))?;
 
     let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
-    anyhow::ensure!(
-        map.feature_level >= level::FENCES,
-        "a feed needs a higher feature level: upgrade all nodes, and run `ringfort upgrade --finish`"
-    );
     let number = folder.claim(&map)?;
     let (backlog, recovered) = Backlog::open(Arc::new(folder.disk.clone()), args.backlog)?;
     let mut feed = Feed::new(Arc::new(map), dialect, recovered.clone(), QUEUED_BYTES_MAX);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_toolkit::access::find::Target;
-use ringfort_wire::{ClusterMap, following, level};
+use ringfort_wire::{ClusterMap, following};
 
 use super::import::Registry;
 
@@ -45,10 +45,6 @@ impl Fence {
     pub(crate) fn begin(target: &Target, successor: Successor, timeout: Duration) -> anyhow::Result<Self> {
         let mut registry = Registry::find(target)?;
         let map = registry.map()?;
-        anyhow::ensure!(
-            map.feature_level >= level::FENCES,
-            "a cut-over needs a higher feature level: run `ringfort upgrade --finish`"
-        );
         if let Some(entry) = whole_fence(&map).filter(|entry| entry.is_final) {
             anyhow::ensure!(Successor::of(entry) == successor, OTHER_SUCCESSOR);
             return Ok(Self { registry, entry, map });

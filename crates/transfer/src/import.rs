@@ -55,7 +55,7 @@ pub(crate) use inspect::{Unavailable, databases, refusal, text_of, try_info};
 pub(crate) use live::uptime;
 use pool::Pool;
 pub(crate) use pool::PoolFlags;
-pub(crate) use registry::{Registry, has_claims};
+pub(crate) use registry::Registry;
 pub(crate) use scan::is_ringfort;
 pub(crate) use server::has_sentinel;
 pub(crate) use source::{Primary, Source};

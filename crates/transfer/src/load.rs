@@ -50,7 +50,6 @@ use ringfort_toolkit::terminal::confirm::Consent;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_toolkit::terminal::progress::{Progress, Total, duration};
 use ringfort_wire::following::FIRST_RESTORE_ID;
-use ringfort_wire::level;
 use serde_json::json;
 
 use super::incarnations::Incarnations;
@@ -279,13 +278,7 @@ impl<'a> Loader<'a> {
         import_id: Option<u32>,
     ) -> anyhow::Result<Self> {
         let will_claim = import_id.is_none() && !options.is_missing_only && !options.has_no_clients;
-        let level_needed = if will_claim { level::LOADING_DATABASES } else { level::RDB_LOADING };
         let status = fetch_status(target)?;
-        anyhow::ensure!(
-            status.feature_level >= level_needed,
-            "the cluster is at feature level {}, and loading needs {level_needed}: run `ringfort upgrade`",
-            status.feature_level
-        );
         // Until its claim a restore only reads. Any mark lets it count the keys that an interrupted one has left.
         let leaders =
             Arc::new(Leaders::new(&status, if will_claim { Some(FIRST_RESTORE_ID) } else { import_id })?);
@@ -484,9 +477,7 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// The values of `--database` contradict each other.
     pub(crate) fn filter(&self) -> anyhow::Result<Filter> {
-        let mut filter = Filter::new(self.options, self.expired)?;
-        filter.takes_modules = self.feature_level >= level::JSON_AND_BLOOM;
-        Ok(filter)
+        Filter::new(self.options, self.expired)
     }
 
     /// Starts the threads that write keys, which no progress counts.

@@ -17,7 +17,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::following::{Following, Import};
 
 use super::checks::{Omission, Omissions};
-use super::import::{Registry, has_claims};
+use super::import::Registry;
 use super::load::utc;
 use request::{REPEAT_US, Request};
 
@@ -61,7 +61,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     // An older map could show a refusal that is cleared, or hide one that is not.
     let mut map = registry.current_map()?;
     // The check keeps one source from being paused in vain because the import of another has died.
-    if has_claims(&map) && !args.force && args.imports(map.following()).len() > 1 {
+    if !args.force && args.imports(map.following()).len() > 1 {
         check_alive(&mut registry, &args.imports(map.following()))?;
         map = registry.map()?;
     }
@@ -81,10 +81,6 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         );
         return Ok(());
     }
-    anyhow::ensure!(
-        !args.source_lost || has_claims(&map),
-        "--source-lost needs a higher feature level; --force works at this one"
-    );
     let asked =
         args.database.map_or_else(|| "the cluster".to_owned(), |database| format!("database {database}"));
     anyhow::ensure!(!imports.is_empty(), "no live import is writing {asked}, so there is nothing to promote");
@@ -139,19 +135,18 @@ fn check_alive(registry: &mut Registry, imports: &[Import]) -> anyhow::Result<()
 
 /// Asks the imports for the cut-over, also those that start meanwhile, and waits for the outcome of each.
 fn cut_over(registry: &mut Registry, args: &Args, mut map: ClusterMap) -> anyhow::Result<Vec<Request>> {
-    let has_records = has_claims(&map);
     let mut requests: Vec<Request> = Vec::new();
     let mut notice_us = Some(SystemClock.now().boot_us + REPEAT_US);
     loop {
         for request in requests.iter_mut().filter(|request| request.failure.is_none()) {
-            request.step(registry, map.following(), has_records)?;
+            request.step(registry, map.following())?;
         }
         // After a failure, a new import is probably the next attempt, which nobody has asked to cut over.
         if requests.iter().all(|request| request.failure.is_none()) {
             for import in args.imports(map.following()) {
                 if requests.iter().all(|request| request.id != import.id) {
                     let mut request = Request::new(&import, args.source_lost);
-                    request.step(registry, map.following(), has_records)?;
+                    request.step(registry, map.following())?;
                     requests.push(request);
                 }
             }
@@ -179,13 +174,8 @@ fn report(requests: &[Request]) -> anyhow::Result<()> {
             text += &format!("\n{}; keep clients away from it if it returns", missing_since(until_s));
         }
         let mut omissions = Omissions::default();
-        requests.iter().filter_map(|request| request.omissions).for_each(|more| omissions.add(more));
+        requests.iter().for_each(|request| omissions.add(request.omissions));
         out(&omissions.append_to(&text));
-        if requests.iter().any(|request| request.omissions.is_none()) {
-            out(
-                "an import has not told what was not checked: see its output; before version 0.5.0 it compares no keys",
-            );
-        }
         return Ok(());
     }
     if promoted != 0 {

@@ -4,7 +4,6 @@ use ringfort_cluster::config::Place;
 use ringfort_cluster::meta::has_several_copies;
 use ringfort_cluster::meta::plan::{Difference, Plan, Refusal};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::NodeLeases;
 
 const PRICE: &str = "with lost_partitions = \"empty\", acknowledged writes can be lost, LOCK.ACQUIRE is refused, and \
                      nothing serves without a majority of the meta group; a node starts empty after a reboot and in a \
@@ -24,18 +23,8 @@ pub(super) fn check(map: &ClusterMap, is_wanted: bool) -> Result<(), Vec<Refusal
     Ok(())
 }
 
-/// Adds the change of the key to a plan. `is_wanted` says whether the file has `"empty"`, and the result whether the
-/// cluster will.
-pub(super) fn add_to(plan: &mut Plan, notes: &mut Vec<String>, map: &ClusterMap, is_wanted: bool) -> bool {
-    if is_wanted && map.feature_level < NodeLeases::LEVEL {
-        notes.push(format!(
-            "lost_partitions = \"empty\" needs feature level {}, and the cluster is at level {}: apply the file again after \
-             `ringfort upgrade --finish`",
-            NodeLeases::LEVEL,
-            map.feature_level
-        ));
-        return false;
-    }
+/// Adds the change of the key to a plan. `is_wanted` says whether the file has `"empty"`.
+pub(super) fn add_to(plan: &mut Plan, map: &ClusterMap, is_wanted: bool) {
     if is_wanted != map.empties_lost_partitions() {
         let [from, to] =
             [!is_wanted, is_wanted].map(|is_on| Some(if is_on { "empty" } else { "wait" }.to_owned()));
@@ -48,7 +37,6 @@ pub(super) fn add_to(plan: &mut Plan, notes: &mut Vec<String>, map: &ClusterMap,
             format!("{id} has not learned of lost_partitions yet: if it is lost, its partitions need `ringfort recover`")
         }));
     }
-    is_wanted
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ impl Restarts {
         let advice = self.is_any_needed().then(|| HOW_TO_RESTART.to_owned());
         let unknown = (!self.unknown.is_empty()).then(|| {
             format!(
-                "the keys that only a restart changes are not compared for {}: no answer, or an older version",
+                "the keys that only a restart changes are not compared for {}: no answer",
                 self.unknown.join(", ")
             )
         });

@@ -103,8 +103,6 @@ pub(super) struct Banner<'a> {
     pub(super) data_dir: &'a Path,
     /// The durability that the cluster has, which a changed file does not alter until it is applied.
     pub(super) durability: Durability,
-    /// Whether the cluster's feature level allows the key `leaders`, once `up` has raised it.
-    pub(super) can_gather: bool,
     /// The proxy's address.
     pub(super) listen: SocketAddr,
     /// The address of the page, if there is one.
@@ -205,7 +203,7 @@ impl Banner<'_> {
         let members: Vec<_> = self.config.nodes.iter().map(NodeConfig::spec).collect();
         let succession =
             Succession::new(&self.config.cluster.leaders, self.config.cluster.replicas, &members);
-        self.config.node(succession.sole_leader().filter(|_| self.can_gather)?)
+        self.config.node(succession.sole_leader()?)
     }
 
     /// Explains what an acknowledged write survives when all replicas are on one machine.
@@ -251,7 +249,6 @@ mod tests {
             durability: Durability::Buffered,
             listen: "0.0.0.0:6379".parse().unwrap(),
             page: "0.0.0.0:7300".parse().ok(),
-            can_gather: true,
             pids: &pids,
             program: "target/release/ringfort",
             is_default: true,

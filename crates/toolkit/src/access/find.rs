@@ -255,7 +255,7 @@ pub fn connect(address: &str) -> anyhow::Result<Client> {
 /// The node does not answer, or belongs to another cluster.
 pub(crate) fn query_node<T: DeserializeOwned>(client: &mut Client) -> anyhow::Result<T> {
     let node: serde_json::Value = query_json(client, "NODE")?;
-    // A node of 0.3.0 or older names its cluster only in the map, which costs it more to send.
+    // The map costs a node more to send, so it is asked for only to name another cluster.
     if !node["cluster_id"].as_str().is_some_and(identity::is_chosen_id)
         && let Ok(map) = client.try_call(&["RINGFORT", "MAP"])?
     {

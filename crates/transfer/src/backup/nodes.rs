@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
-use ringfort_resp::{ErrorClass, Rejection, write_command};
+use ringfort_resp::{ErrorClass, write_command};
 use ringfort_ring::PartitionId;
 use ringfort_toolkit::access::client::{AccessDenied, Client, not_permitted};
 use ringfort_toolkit::access::cluster::{Retry, connect_to};
@@ -60,18 +60,12 @@ impl Node {
     }
 }
 
-/// The node runs a version that has no backups.
-#[derive(Debug, thiserror::Error)]
-#[error("its version of Ringfort has no backups: upgrade all nodes first")]
-pub(super) struct TooOld;
-
 /// Describes a reply that is not the expected one.
 pub(super) fn unexpected(reply: &Value) -> anyhow::Error {
     let Some(text) = reply.as_error() else {
         return anyhow::anyhow!("its reply is of another version of Ringfort");
     };
     match ErrorClass::of_text(text) {
-        ErrorClass::Rejected(Rejection::UnknownSubcommand) => TooOld.into(),
         ErrorClass::NoAuth => AccessDenied::NoPassword.into(),
         ErrorClass::NoPerm => not_permitted(text),
         _ => anyhow::anyhow!("it answers: {}", escape(text)),

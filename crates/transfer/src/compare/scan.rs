@@ -49,9 +49,8 @@ impl Scan {
         let count = spread.map_or(count, |quota| quota.div_ceil(SAMPLE_RANGES).min(count));
         let words = ["SCAN", &self.cursor.to_string(), "COUNT", &count.to_string()];
         let reply = side.call(self.database, Request::new(self.slot(side).unwrap_or(server), &words))?;
-        let rights = if side.is_nodes() { "+scan, and a proxy's address for older nodes" } else { "+scan" };
         let (cursor, mut keys) =
-            parse(&reply).ok_or_else(|| side.refusal("list the keys", rights, &reply))?;
+            parse(&reply).ok_or_else(|| side.refusal("list the keys", "+scan", &reply))?;
         if side.is_pool {
             // A key that several servers have is listed only by the last of them to be scanned.
             let later = &self.servers[..self.servers.len() - 1];

@@ -57,7 +57,7 @@ struct Request {
 pub(super) struct Fenced {
     version: u64,
     pub(super) at: StreamOffset,
-    /// The keys that a reader has at that offset, by its databases. `None` if a node is too old to tell.
+    /// The keys that a reader has at that offset, by its databases. `None` if a leader has not counted them.
     pub(super) counts: Option<KeyCounts>,
 }
 

@@ -363,15 +363,6 @@ impl<'a> Applier<'a> {
 }
 
 impl Live<'_> {
-    /// Like [`Live::skip`], for a command that the cluster has answered with `error`.
-    ///
-    /// # Errors
-    /// The error does not mean that the command is unsupported, or `--skip-unsupported` is not given.
-    pub(super) fn skip_refused(&self, what: &str, error: &str) -> anyhow::Result<()> {
-        anyhow::ensure!(!is_final(error), "{what}");
-        self.skip(what)
-    }
-
     /// Gets the effect of a command that cannot be applied from a new copy, or with `--skip-unsupported` leaves it out.
     fn copy_again(&self, why: String) -> anyhow::Result<()> {
         if self.args.load.skip_unsupported { self.skip(&why) } else { Err(NeedsCopy(why).into()) }

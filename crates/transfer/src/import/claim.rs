@@ -9,11 +9,11 @@
 use ringfort_toolkit::access::find::Target;
 use ringfort_toolkit::status::following::databases_named;
 use ringfort_toolkit::terminal::progress::Progress;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::following::{Import, databases_in};
-use ringfort_wire::{ClusterMap, level};
 
 use super::cluster::TakenAway;
-use super::registry::{Registry, has_claims};
+use super::registry::Registry;
 use super::state::Saved;
 
 /// Most attempts at one claim. An attempt fails only if another import has changed the list at that moment.
@@ -24,10 +24,8 @@ pub(super) struct Claims {
     registry: Registry,
     is_merging: bool,
     id: u32,
-    /// Whether the import has entered the map.
+    /// Whether the import has its entry, which ends when it succeeds.
     is_listed: bool,
-    /// Whether the cluster's feature level had claims when the import started.
-    has_claims: bool,
     /// The imports that have not answered a probe, as they were listed then.
     dead: Vec<Import>,
 }
@@ -41,18 +39,16 @@ impl Claims {
     pub(super) fn register(target: &Target, is_merging: bool, saved: Option<&Saved>) -> anyhow::Result<Self> {
         let mut registry = Registry::find(target)?;
         let mut map = registry.map()?;
-        let has_claims = has_claims(&map);
         for _ in 0..ATTEMPTS_MAX {
             let id = map.following().new_id(ringfort_net::system::random() as u32);
             if let Some(saved) = saved {
                 check_resumable(saved, &map)?;
                 map = registry.change("RESUME", &[id, saved.number, map.following().version() as u32])?;
-            } else if has_claims {
+            } else {
                 map = registry.change("CLAIM", &[id, 0, map.following().version() as u32])?;
             }
-            let is_listed = map.following().import(id).is_some();
-            if is_listed || !has_claims {
-                let claims = Self { registry, is_merging, id, is_listed, has_claims, dead: Vec::new() };
+            if map.following().import(id).is_some() {
+                let claims = Self { registry, is_merging, id, is_listed: true, dead: Vec::new() };
                 // The end of an import that has failed does not always change the version.
                 return saved.map_or(Ok(()), |saved| check_resumable(saved, &map)).map(|()| claims);
             }
@@ -77,11 +73,6 @@ impl Claims {
             let Some(first) = databases_in(shared).next().filter(|_| other.id != self.id) else { continue };
             let named = databases_named(shared);
             let promote = format!("ringfort promote --database {first}");
-            anyhow::ensure!(
-                other.is_replaced || has_claims(&map),
-                "another import has {named}, and at this feature level it cannot be asked whether it runs: end it by \
-                 `{promote}`, with --force if it has died"
-            );
             let is_dead = self.is_dead(*other, progress)?;
             anyhow::ensure!(
                 is_dead || !other.is_restore(),
@@ -107,14 +98,9 @@ impl Claims {
     pub(super) fn claim(&mut self, databases: u32, progress: &Progress) -> anyhow::Result<()> {
         for _ in 0..ATTEMPTS_MAX {
             let checked = self.check(databases, progress)?;
-            let map = match has_claims(&checked) {
-                true => self
-                    .registry
-                    .change("CLAIM", &[self.id, databases, checked.following().version() as u32])?,
-                false => self.registry.change("BEGIN", &[self.id, databases])?,
-            };
+            let version = checked.following().version() as u32;
+            let map = self.registry.change("CLAIM", &[self.id, databases, version])?;
             if map.following().import(self.id).is_some_and(|own| own.databases & databases == databases) {
-                self.is_listed = true;
                 return Ok(());
             }
         }
@@ -157,10 +143,6 @@ impl Claims {
 /// Keeps a supervisor that restarts an import from replacing what clients have written since its promotion.
 fn check_resumable(saved: &Saved, map: &ClusterMap) -> anyhow::Result<()> {
     anyhow::ensure!(
-        map.feature_level >= level::IMPORT_PLACES,
-        "--state needs a higher feature level: run `ringfort upgrade --finish`"
-    );
-    anyhow::ensure!(
         !saved.has_claimed
             || map.following().import_with_state(saved.number).is_some_and(|own| own.databases != 0),
         "this cluster does not follow the import of --state, as after a promotion: only a new folder and --replace import \
@@ -172,7 +154,7 @@ fn check_resumable(saved: &Saved, map: &ClusterMap) -> anyhow::Result<()> {
 impl Drop for Claims {
     fn drop(&mut self) {
         // If this is lost, the next tool finds out by a probe.
-        if self.is_listed && self.has_claims {
+        if self.is_listed {
             self.registry.try_change("ABANDON", self.id);
         }
     }

@@ -21,12 +21,12 @@ use ringfort_ring::{PartitionCount, Slot};
 use ringfort_toolkit::access::client::{Client, Limits};
 use ringfort_toolkit::access::find::check_map;
 use ringfort_toolkit::process::pause;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::following::databases_in;
-use ringfort_wire::{ClusterMap, level};
 
 use super::Args;
 use super::apply::repeat;
-use super::registry::{NO_IMPORT, has_claims};
+use super::registry::NO_IMPORT;
 use crate::checks::Omissions;
 use crate::import::core::cut_over::Refusal;
 
@@ -42,8 +42,6 @@ pub(super) struct Cluster {
     proxy: Running,
     /// The import's id in the map.
     pub(super) id: u32,
-    /// The cluster's feature level at the import's start.
-    pub(super) first_level: u16,
     /// The databases that follow this import, with bit n for database n.
     databases: AtomicU32,
     /// For each primary, the databases that have only a part of its copy or of one of its transactions.
@@ -94,7 +92,6 @@ impl Cluster {
         Ok(Self {
             proxy,
             id,
-            first_level: map.feature_level,
             databases: AtomicU32::new(0),
             loading: Mutex::default(),
             partitions: map.partitions,
@@ -151,9 +148,7 @@ impl Cluster {
         let mut loading = self.loading.lock();
         loading.extend(primaries.into_iter().map(|primary| (primary, databases)));
         let all = loading.values().fold(0, |all, databases| all | databases);
-        let map = self.map()?;
-        if map.feature_level < level::LOADING_DATABASES || map.following().loading() & self.databases() == all
-        {
+        if self.map()?.following().loading() & self.databases() == all {
             return Ok(());
         }
         self.change(&["LOAD", &self.id.to_string(), &all.to_string()])?;
@@ -182,14 +177,11 @@ impl Cluster {
         Ok(import.is_promotion_requested.then_some(promotion))
     }
 
-    /// Tells `ringfort promote` that the import does not cut over. Below the level of claims, that command goes on asking.
+    /// Tells `ringfort promote` that the import does not cut over.
     ///
     /// # Errors
     /// The cluster fails for long.
     pub(super) fn refuse(&self, refusal: Refusal) -> anyhow::Result<()> {
-        if !has_claims(&self.map()?) {
-            return Ok(());
-        }
         self.change(&["REFUSE", &self.id.to_string(), &(refusal as u32).to_string()])
     }
 
@@ -231,14 +223,7 @@ impl Cluster {
     ) -> anyhow::Result<()> {
         let [id, databases, hold_s, until_s, omissions] =
             [self.id, databases, hold_s, until_s, omissions.0].map(|number| number.to_string());
-        let map = self.map()?;
-        match has_claims(&map) {
-            true if map.feature_level >= level::CUT_OVER_CHECKS => {
-                self.change(&["COMPLETE", &id, &databases, &hold_s, &until_s, &omissions])
-            }
-            true => self.change(&["COMPLETE", &id, &databases, &hold_s, &until_s]),
-            false => self.change(&["FORGET", &id]),
-        }
+        self.change(&["COMPLETE", &id, &databases, &hold_s, &until_s, &omissions])
     }
 
     /// Waits until the proxy's map has all changes that are committed.

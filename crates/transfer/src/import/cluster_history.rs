@@ -10,7 +10,6 @@ use std::time::Duration;
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::process::pause;
 use ringfort_wire::feed::{History, StateId};
-use ringfort_wire::level;
 
 use super::live::{Live, uptime};
 use crate::backup::copies::Partitions;
@@ -65,7 +64,7 @@ impl Live<'_> {
     fn try_check_cluster(&self) -> anyhow::Result<Option<anyhow::Error>> {
         let map = self.cluster.map()?;
         let mut known = self.cluster_history.lock();
-        if known.is_denied || map.feature_level < level::HISTORIES {
+        if known.is_denied {
             return Ok(None);
         }
         let partitions = known.partitions.take().filter(|_| known.state_ids.len() == map.groups.len());

@@ -13,7 +13,7 @@ use ringfort_rdb::functions::dump;
 use ringfort_toolkit::access::client::Client;
 use ringfort_wire::functions::Text;
 
-use super::apply::{repeat, try_repeat};
+use super::apply::{is_final, repeat, try_repeat};
 use super::live::Live;
 use crate::load::{Codes, codes_in, other_code};
 
@@ -114,8 +114,9 @@ impl Libraries {
         if let Err(error) = install(connection, &changed, policy)? {
             self.added = added_before;
             self.save(live)?;
-            return live
-                .skip_refused(&format!("the cluster answers FUNCTION RESTORE: {}", escape(&error)), &error);
+            let why = format!("the cluster answers FUNCTION RESTORE: {}", escape(&error));
+            anyhow::ensure!(!is_final(&error), why);
+            return live.skip(&why);
         }
         self.codes = wanted;
         self.save(live)

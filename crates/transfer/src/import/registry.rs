@@ -12,8 +12,8 @@ use ringfort_toolkit::access::cluster::with_connection;
 use ringfort_toolkit::access::find::{OtherCluster, Target, address_of, connect, query_json};
 use ringfort_toolkit::access::poller::Poller;
 use ringfort_toolkit::terminal::waiting::name_wait;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::following::Import;
-use ringfort_wire::{ClusterMap, level};
 
 /// An id that no import has, so that a change of it only brings a node's map up to date.
 pub(super) const NO_IMPORT: u32 = u32::MAX;
@@ -38,10 +38,6 @@ impl Registry {
     /// The cluster does not answer, or its feature level has no imports.
     pub(crate) fn find(target: &Target) -> anyhow::Result<Self> {
         let cluster: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
-        anyhow::ensure!(
-            cluster.feature_level >= level::IMPORTS,
-            "the cluster's feature level has no live imports"
-        );
         let addresses = match target.address()? {
             Some(at) => vec![at],
             None => cluster.nodes.iter().map(|node| address_of(node).to_owned()).collect(),
@@ -88,8 +84,7 @@ impl Registry {
         }
     }
 
-    /// Probes an import. Returns its entry if it has died, and `None` if it has answered or left the map. The cluster must
-    /// [have probes](has_claims).
+    /// Probes an import. Returns its entry if it has died, and `None` if it has answered or left the map.
     ///
     /// # Errors
     /// See [`Registry::map`].
@@ -148,11 +143,6 @@ impl Registry {
         send(&mut client, "ACKNOWLEDGE", &[NO_IMPORT])?;
         Ok(client)
     }
-}
-
-/// Whether the cluster's feature level has claims, probes and the list of completed imports.
-pub(crate) fn has_claims(map: &ClusterMap) -> bool {
-    map.feature_level >= level::IMPORT_CLAIMS
 }
 
 fn send(client: &mut Client, action: &str, numbers: &[u32]) -> anyhow::Result<()> {

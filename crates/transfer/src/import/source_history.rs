@@ -84,7 +84,7 @@ pub(super) fn relation(feed: &Feed<'_>, info: &Info) -> Relation {
     }
 }
 
-/// Tells a feed what a new copy must include. One of 0.4.0 refuses the command, and checks nothing.
+/// Tells a feed what a new copy must include.
 ///
 /// # Errors
 /// The connection fails, or the feed reaches no node.

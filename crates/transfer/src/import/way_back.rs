@@ -37,20 +37,13 @@ impl OwnFeeds {
 
     /// Whether a server that no longer has the source's data has this cluster's instead.
     pub(super) fn have_filled(&self, info: &Info) -> bool {
-        let has_filled = |feed: &FeedStatus| match &feed.replication_id {
-            Some(id) => info.has_history(id),
-            // Feeds and nodes before version 0.5.0 do not report the id.
-            None => has_port_of_primary(feed, info) && info.get("master_link_status") == Some("up"),
-        };
+        let has_filled =
+            |feed: &FeedStatus| feed.replication_id.as_ref().is_some_and(|id| info.has_history(id));
         self.has_cut_over || self.feeds.iter().any(has_filled)
     }
 
     /// Whether a replica's primary may be a feed whose latest replication id has not reached the nodes yet.
     pub(super) fn may_serve(&self, info: &Info) -> bool {
-        self.feeds.iter().any(|feed| has_port_of_primary(feed, info))
+        self.feeds.iter().any(|feed| feed.listen.rsplit(':').next() == info.get("master_port"))
     }
-}
-
-fn has_port_of_primary(feed: &FeedStatus, replica: &Info) -> bool {
-    feed.listen.rsplit(':').next() == replica.get("master_port")
 }

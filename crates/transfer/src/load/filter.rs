@@ -54,8 +54,6 @@ pub(crate) struct Filter {
     pub(super) is_append_only: bool,
     /// Whether the function libraries are left out.
     pub(super) skips_functions: bool,
-    /// Whether the cluster's feature level has JSON documents and Bloom filters.
-    pub(super) takes_modules: bool,
     /// For each database of the cluster, the source's database that has been routed to it.
     sources: [Option<u64>; DATABASES as usize],
     /// Keys that expire until then are left out, in ms since 1970.
@@ -104,7 +102,6 @@ impl Filter {
             only: options.only,
             is_append_only: options.is_append_only,
             skips_functions: options.is_one_database,
-            takes_modules: true,
             sources: Default::default(),
             expired_ms,
         })
@@ -141,10 +138,6 @@ impl Filter {
                 format!("needs --database {source}:TO, because the databases are 0 to {}", DATABASES - 1);
             return Ok(Destination::Unsupported(describe(source, key, &why)));
         };
-        if !self.takes_modules && matches!(record.value, Content::Module { .. }) {
-            let why = "holds a JSON document or a Bloom filter, which needs `ringfort upgrade --finish`";
-            return Ok(Destination::Unsupported(describe(source, key, why)));
-        }
         if let Some(why) = excess(key, &record.value) {
             return Ok(Destination::Unsupported(describe(source, key, &why)));
         }

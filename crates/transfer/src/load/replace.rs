@@ -95,7 +95,7 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Marks the start or the end of the load in `ringfort events`. An older node or a missing right must not fail the load.
+    /// Marks the start or the end of the load in `ringfort events`. A missing right must not fail the load.
     pub(super) fn record_event(&self, step: &str, keys: u64) {
         let mut batch = Batch::default();
         batch.push(&[b"RINGFORT", b"BACKUP", step.as_bytes(), keys.to_string().as_bytes()]);

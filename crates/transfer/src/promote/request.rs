@@ -24,8 +24,8 @@ pub(super) struct Request {
     pub(super) is_listed: bool,
     /// `Some` if the source is lost: the Unix time that its stream has reached, or 0 while that is unknown.
     pub(super) complete_until_s: Option<u32>,
-    /// What its cut-over has not checked. `None` if the import or the feature level is too old to tell.
-    pub(super) omissions: Option<Omissions>,
+    /// What its cut-over has not checked.
+    pub(super) omissions: Omissions,
     /// When the import was last seen in the map.
     listed_us: u64,
     sent_us: Option<u64>,
@@ -41,28 +41,22 @@ impl Request {
             failure: None,
             is_listed: true,
             complete_until_s: is_source_lost.then_some(0),
-            omissions: is_source_lost.then(|| Omission::Everything.into()),
+            omissions: if is_source_lost { Omission::Everything.into() } else { Omissions::default() },
             listed_us: 0,
             sent_us: None,
             unanswered: 0,
         }
     }
 
-    /// Judges the import by the latest map, and sends the request if that is due. `has_records` tells whether the map records
-    /// each cut-over.
+    /// Judges the import by the latest map, and sends the request if that is due.
     ///
     /// # Errors
     /// The cluster refuses, or fails for long.
-    pub(super) fn step(
-        &mut self,
-        registry: &mut Registry,
-        following: &Following,
-        has_records: bool,
-    ) -> anyhow::Result<()> {
+    pub(super) fn step(&mut self, registry: &mut Registry, following: &Following) -> anyhow::Result<()> {
         let now_us = SystemClock.now().boot_us;
         let Some(import) = following.import(self.id) else {
             self.is_listed = false;
-            self.judge_end(following, has_records, now_us);
+            self.judge_end(following, now_us);
             return Ok(());
         };
         self.databases |= import.databases;
@@ -107,11 +101,11 @@ impl Request {
     }
 
     /// Judges an import that has left the map, which it also does when it is replaced or promoted by force.
-    fn judge_end(&mut self, following: &Following, has_records: bool, now_us: u64) {
+    fn judge_end(&mut self, following: &Following, now_us: u64) {
         let completed = following.completed(self.id);
         self.databases |= completed.map_or(0, |completed| completed.databases);
         self.omissions =
-            completed.and_then(|completed| completed.omissions).map(Omissions).or(self.omissions);
+            completed.and_then(|completed| completed.omissions).map_or(self.omissions, Omissions);
         if let Some((until_s, completed)) = self.complete_until_s.as_mut().zip(completed) {
             *until_s = completed.complete_until_s;
         }
@@ -119,9 +113,7 @@ impl Request {
             _ if following.databases() & self.databases != 0 => {
                 self.fail("has been replaced by another import")
             }
-            None if has_records => {
-                self.fail("has failed, or was ended by `ringfort promote --force`: see its output")
-            }
+            None => self.fail("has failed, or was ended by `ringfort promote --force`: see its output"),
             Some(completed)
                 if (now_us - self.listed_us) / 1_000_000 >= u64::from(completed.hold_s) + PAUSE.as_secs() =>
             {

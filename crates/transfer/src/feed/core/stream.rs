@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use ringfort_engine::clock::Now;
 use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Answer, Cursor, History, Position, StateId};
-use ringfort_wire::{ClusterMap, level};
 use twox_hash::XxHash3_64;
 
 use super::checkpoint::Bookmark;
@@ -113,14 +113,9 @@ impl Feed {
 
     /// Gives what this process sends an [id of its own](super::ids), made from a `random` one. Call it before the first batch.
     pub fn renew_id(&mut self, random: String) {
-        if self.keeps_proof() && !self.checkpoint.id.is_empty() {
+        if !self.checkpoint.id.is_empty() {
             self.checkpoint.replace_id(random, self.offset);
         }
-    }
-
-    /// Until the level is raised, the previous release must be able to continue from the folder.
-    fn keeps_proof(&self) -> bool {
-        self.map.feature_level >= level::HISTORIES
     }
 
     /// Forgets what the readers have got, so that all copy afresh.
@@ -133,7 +128,7 @@ impl Feed {
         self.fail(Gap::AcceptedLoss.into());
     }
 
-    /// See [`Checkpoint::state ids`].
+    /// See [`Checkpoint::state_ids`].
     pub fn state_ids(&self) -> Vec<StateId> {
         self.checkpoint.state_ids()
     }
@@ -218,11 +213,7 @@ impl Feed {
     pub fn start(&mut self, id: String, cut: &[Position], histories: &[History], at_ms: u64) {
         if self.needs_start() {
             self.stream = Some(Stream::new(Merge::new(cut.iter().copied().map(Bookmark::at)), at_ms));
-            if self.keeps_proof() {
-                self.checkpoint.replace_id(id, self.offset);
-            } else {
-                self.checkpoint.id = id;
-            }
+            self.checkpoint.replace_id(id, self.offset);
             let history = |at: &Position| {
                 histories
                     .get(usize::from(at.partition.0))
@@ -407,10 +398,7 @@ impl Feed {
         for (history, bookmark) in self.checkpoint.histories.iter_mut().zip(&bookmarks) {
             *history = history.between(bookmark.after.index, 0);
         }
-        let mut checkpoint = Checkpoint { bookmarks, ..self.checkpoint.clone() };
-        if !self.keeps_proof() && checkpoint.histories.iter().all(History::is_empty) {
-            checkpoint.histories.clear();
-        }
+        let checkpoint = Checkpoint { bookmarks, ..self.checkpoint.clone() };
         Some(Batch { bytes, checkpoint })
     }
 }

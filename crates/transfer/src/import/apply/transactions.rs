@@ -16,7 +16,6 @@ use ringfort_resp::{ErrorClass, write_command};
 use ringfort_toolkit::access::client::Client;
 use ringfort_toolkit::process::pause;
 use ringfort_wire::following::databases_in;
-use ringfort_wire::level;
 
 use super::repeat;
 use crate::import::cluster::{DEADLINE, RETRY_PAUSE, may_pass};
@@ -95,8 +94,7 @@ impl<'a> Transactions<'a> {
 
     /// The place after a step.
     pub(super) fn done(&self, step: Step) -> Place {
-        let kept = self.kept.filter(|_| self.live.cluster.first_level >= level::HISTORIES);
-        let source = kept.and_then(|kept| Place::pack_id(&kept.replication_id.lock()));
+        let source = self.kept.and_then(|kept| Place::pack_id(&kept.replication_id.lock()));
         Place { stream: self.id, step, is_done: true, source }
     }
 
@@ -112,11 +110,8 @@ impl<'a> Transactions<'a> {
     ) -> anyhow::Result<Option<String>> {
         let live = self.live;
         let key = key.filter(|_| self.kept.is_none()).unwrap_or(PLACE_KEY);
-        let has_places = live.cluster.first_level >= level::IMPORT_PLACES;
-        if has_places {
-            request.read_place(database, key);
-            request.push(database, &[b"RINGFORT", &b"IMPORT"[..], b"PLACE", key, &place.encode()]);
-        }
+        request.read_place(database, key);
+        request.push(database, &[b"RINGFORT", &b"IMPORT"[..], b"PLACE", key, &place.encode()]);
         let _turn = live.cluster.lock_place(live.loader.implied_tags().slot_in(database as u8, key));
         let started = uptime();
         live.with_connection(|connection| {
@@ -124,15 +119,11 @@ impl<'a> Transactions<'a> {
                 match request.execute(connection)? {
                     Outcome::Discarded(error) => return Ok(Some(error)),
                     Outcome::Committed(replies) => {
-                        // Only a transaction without a place commits although a command has failed.
-                        for error in replies.iter().filter_map(Value::as_error) {
-                            live.skip_refused(&format!("the cluster answers: {}", escape(error)), error)?;
-                        }
                         break replies.iter().nth_back(1).and_then(Value::as_bytes).and_then(Place::decode);
                     }
                     // The nodes end the transaction of a proxy that is paused or cut off, and soon forget how. After the
                     // deadline, it may still be under way.
-                    Outcome::Unknown if has_places && uptime() < started + DEADLINE => {
+                    Outcome::Unknown if uptime() < started + DEADLINE => {
                         if read_place(connection, database, key)? == Some(place) {
                             self.note(database, place.step);
                             return Ok(None);

@@ -26,7 +26,7 @@ pub struct Place {
     pub step: Step,
     /// `false` while a step that takes several commands is under way.
     pub is_done: bool,
-    /// The replication id to which the offset belongs. Release 0.4.0 cannot read a place that has one.
+    /// The replication id to which the offset belongs.
     pub source: Option<[u8; 20]>,
 }
 
