@@ -28,9 +28,8 @@ use ringfort_wire::{ClusterMap, MetaChange};
 use super::plan::{Planned, fetch_cluster};
 pub(super) use pace::Pace;
 use steps::PlanSteps;
+pub(super) use steps::ProposalError;
 
-/// Part of the meta group's error reply to a plan that was made from an outdated map.
-pub(super) const PLAN_AGAIN: &str = "plan again";
 /// Maximum number of attempts if the membership changes concurrently. Each attempt makes a new plan.
 const ATTEMPTS: usize = 3;
 /// Number of cheap polls of one node's map between two full status polls: on a terminal, and with redirected output.
@@ -122,9 +121,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             args.consent.confirm_announcement(&warning)?;
             confirmed = Some(warning);
         }
-        match propose(&planned, |line| _ = out(line))? {
+        match propose(&planned, |line| _ = out(line)) {
             Ok(epoch) => break (planned, epoch),
-            Err(error) if error.contains(PLAN_AGAIN) && attempt < ATTEMPTS => attempt += 1,
+            Err(ProposalError::Outdated(_)) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => anyhow::bail!(error),
         }
     };
@@ -201,57 +200,49 @@ fn loss(map: &ClusterMap, replicas: u16, removed: &[&str]) -> Option<String> {
     }
 }
 
-/// Submits a plan to the meta group. Returns the epoch at which it was accepted, or the text of the error reply.
-/// `report` prints a line about each delay.
+/// Submits a plan to the meta group, and returns the epoch at which it was accepted. `report` prints a line about each delay.
 ///
 /// # Errors
-/// The peer secret cannot be read.
-pub(super) fn propose(planned: &Planned, report: fn(&str)) -> anyhow::Result<Result<u64, String>> {
-    let meta_group = MetaGroup::of(&planned.config, "apply")?;
+/// The peer secret cannot be read, or the meta group has not accepted all of the plan.
+pub(super) fn propose(planned: &Planned, report: fn(&str)) -> Result<u64, ProposalError> {
+    let meta_group = MetaGroup::of(&planned.config, "apply")
+        .map_err(|error| ProposalError::Refused(format!("{error:#}")))?;
     let write = |map: &ClusterMap, change: &MetaChange| meta_group.write(map, change);
     let mut steps = PlanSteps::new(&write);
     let mut request = planned.plan.request(&planned.map, &planned.wanted);
     // The split goes first, so that nothing has changed if it is cancelled.
     if planned.wanted.partitions != planned.map.partitions {
-        let epoch = split::run(&mut steps, &planned.map, planned.wanted.partitions, report)
-            .map(|map| map.planned_epoch);
-        match epoch {
-            Ok(epoch) if planned.plan.changes.len() > 1 => request.planned_epoch = epoch,
-            // Without another change, the cluster places the children itself once their snapshots are written.
-            outcome => return Ok(outcome),
+        let map = split::run(&mut steps, &planned.map, planned.wanted.partitions, report)?;
+        // Without another change, the cluster places the children itself once their snapshots are written.
+        if planned.plan.changes.len() <= 1 {
+            return Ok(map.planned_epoch);
         }
+        request.planned_epoch = map.planned_epoch;
     }
-    let change = MetaChange::Apply(Box::new(request));
     // The settings precede the moves, which the plan has judged by the new memory limit.
     let values = settings::values_of(&planned.settings.changes);
     if !values.is_empty() {
-        let map = steps.write(&planned.map, &MetaChange::Set(values));
-        if map.is_err() || !planned.changes_members {
-            return Ok(map.map(|map| map.planned_epoch));
+        let map = steps.write(&planned.map, &MetaChange::Set(values))?;
+        if !planned.changes_members {
+            return Ok(map.planned_epoch);
         }
     }
-    let map = steps.write(&planned.map, &change).and_then(|map| match planned.wanted.fsync {
-        fsync if fsync == planned.map.wants_fsync() => Ok(map),
-        fsync => {
-            let request = DurabilityStep::Request { fsync, planned_epoch: map.planned_epoch };
-            steps.write(&map, &MetaChange::Durability(request))
-        }
-    });
-    let map = map.and_then(|map| match planned.empties_lost_partitions {
-        is_on if is_on == map.empties_lost_partitions() => Ok(map),
-        is_on => {
-            steps.write(&map, &MetaChange::Lease(LeaseStep::Set { is_on, planned_epoch: map.planned_epoch }))
-        }
-    });
+    let mut map = steps.write(&planned.map, &MetaChange::Apply(Box::new(request)))?;
+    if planned.wanted.fsync != planned.map.wants_fsync() {
+        let step = DurabilityStep::Request { fsync: planned.wanted.fsync, planned_epoch: map.planned_epoch };
+        map = steps.write(&map, &MetaChange::Durability(step))?;
+    }
+    if planned.empties_lost_partitions != map.empties_lost_partitions() {
+        let step =
+            LeaseStep::Set { is_on: planned.empties_lost_partitions, planned_epoch: map.planned_epoch };
+        map = steps.write(&map, &MetaChange::Lease(step))?;
+    }
     // This follows the members, so that an abort of their change restores the leaders too.
-    let map = map.and_then(|map| match planned.changes_leaders() {
-        true => steps.write(
-            &map,
-            &MetaChange::Leaders { name: planned.leaders.name.clone(), planned_epoch: map.planned_epoch },
-        ),
-        false => Ok(map),
-    });
-    Ok(map.map(|map| map.planned_epoch))
+    if planned.changes_leaders() {
+        let name = planned.leaders.name.clone();
+        map = steps.write(&map, &MetaChange::Leaders { name, planned_epoch: map.planned_epoch })?;
+    }
+    Ok(map.planned_epoch)
 }
 
 /// Shows the progress of the change that was planned at `epoch` until it is done. `is_new` is true if this process

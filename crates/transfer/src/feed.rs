@@ -111,9 +111,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     let Some(server) = args.server.filter(|_| !args.cut_over) else {
         return cut_over::ask(&args.dir, args.timeout, args.replica);
     };
-    let dialect = Dialect::new(server, args.databases, &args.database)
-        .map_err(anyhow::Error::msg)?
-        .with_modules(args.modules);
+    let dialect = Dialect::new(server, args.databases, &args.database)?.with_modules(args.modules);
     args.log.start(&LogConfig::default())?;
     let tls = args.tls()?;
     let (folder, control) = Folder::open(&args.dir)?;

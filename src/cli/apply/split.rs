@@ -11,7 +11,7 @@ use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::{ClusterMap, MetaChange};
 
-use super::PLAN_AGAIN;
+use super::ProposalError;
 use super::steps::PlanSteps;
 
 /// Attempts before giving up. Each can make clients wait for a second.
@@ -33,7 +33,7 @@ pub(super) fn run(
     planned: &ClusterMap,
     count: PartitionCount,
     report: fn(&str),
-) -> Result<ClusterMap, String> {
+) -> Result<ClusterMap, ProposalError> {
     let mut map = planned.clone();
     for earlier in 0..ATTEMPTS {
         if earlier > 0 {
@@ -44,17 +44,17 @@ pub(super) fn run(
         // The rest of the plan would undo the change of another operator.
         let partitions = if map.partitions == count { count } else { planned.partitions };
         if Wanted::of_map(&map) != (Wanted { partitions, ..Wanted::of_map(planned) }) {
-            return Err(format!("the cluster has changed meanwhile; {PLAN_AGAIN}"));
+            return Err(ProposalError::Outdated("the cluster has changed meanwhile; plan again".to_owned()));
         }
         if map.partitions == count {
             return Ok(map);
         }
     }
-    Err(format!(
+    Err(ProposalError::Refused(format!(
         "the split was cancelled {ATTEMPTS} times, and nothing has changed: {}. Try again when `ringfort status` shows no \
          problem, and no long script or transaction runs",
         obstacle(&map)
-    ))
+    )))
 }
 
 /// Says why the last attempt was cancelled.
@@ -67,7 +67,7 @@ fn attempt(
     steps: &mut PlanSteps<'_>,
     map: &ClusterMap,
     partitions: PartitionCount,
-) -> Result<ClusterMap, String> {
+) -> Result<ClusterMap, ProposalError> {
     let announcement =
         MetaChange::Split(SplitStep::Announce { number: map.last_split_number() + 1, partitions });
     for _ in 0..POLLS_MAX {
@@ -79,7 +79,8 @@ fn attempt(
         name_wait("all nodes to be ready for the split");
         pause(POLL);
     }
-    Err("the meta group has neither decided nor cancelled the split yet: see `ringfort status`".to_owned())
+    let text = "the meta group has neither decided nor cancelled the split yet: see `ringfort status`";
+    Err(ProposalError::Refused(text.to_owned()))
 }
 
 /// Whether a split has yet to finish. A node that counts as down does its part when it returns.

@@ -9,9 +9,24 @@ use ringfort_wire::{ClusterMap, MetaChange};
 /// Sends one request. Returns a map that includes it, or the text of the error reply.
 type Write<'a> = &'a dyn Fn(&ClusterMap, &MetaChange) -> Result<ClusterMap, String>;
 
-/// `ringfort up` repeats a plan after an error of this class.
+/// Part of the meta group's error reply to a plan that was made from an outdated map.
+const PLAN_AGAIN: &str = "plan again";
+
 const INTERRUPTED: &str = "ERR outcome unknown: the meta group has accepted a part of the change, and no longer answers; \
                            apply the file again once it does";
+
+/// Why the meta group has not accepted a plan. Each variant has the text for the operator.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::cli) enum ProposalError {
+    /// The plan was made from an outdated map, so a new one may succeed.
+    #[error("{0}")]
+    Outdated(String),
+    /// The meta group has not answered, so the plan may be sent again.
+    #[error("{0}")]
+    Unconfirmed(String),
+    #[error("{0}")]
+    Refused(String),
+}
 
 /// The requests that carry out one plan.
 pub(super) struct PlanSteps<'a> {
@@ -28,14 +43,25 @@ impl<'a> PlanSteps<'a> {
     ///
     /// # Errors
     /// The text of an error reply that holds for the whole plan.
-    pub(super) fn write(&mut self, map: &ClusterMap, change: &MetaChange) -> Result<ClusterMap, String> {
-        let map = (self.write)(map, change).map_err(|error| match ErrorClass::of_text(&error) {
-            _ if !self.has_begun => error,
-            ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown => INTERRUPTED.to_owned(),
-            _ => format!("{error}; a part of the change may be made: `ringfort plan` shows what is left"),
-        })?;
+    pub(super) fn write(
+        &mut self,
+        map: &ClusterMap,
+        change: &MetaChange,
+    ) -> Result<ClusterMap, ProposalError> {
+        let map = (self.write)(map, change).map_err(|reply| self.classify(reply))?;
         self.has_begun = true;
         Ok(map)
+    }
+
+    fn classify(&self, reply: String) -> ProposalError {
+        if matches!(ErrorClass::of_text(&reply), ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown) {
+            return ProposalError::Unconfirmed(if self.has_begun { INTERRUPTED.to_owned() } else { reply });
+        }
+        let text = match self.has_begun {
+            true => format!("{reply}; a part of the change may be made: `ringfort plan` shows what is left"),
+            false => reply,
+        };
+        if text.contains(PLAN_AGAIN) { ProposalError::Outdated(text) } else { ProposalError::Refused(text) }
     }
 }
 
@@ -57,10 +83,12 @@ mod tests {
             let mut steps = PlanSteps::new(&write);
             let map = sample_map();
             let failing = MetaChange::Leaders { name: String::new(), planned_epoch: 0 };
-            assert_eq!(steps.write(&map, &failing).unwrap_err(), error);
+            assert_eq!(steps.write(&map, &failing).unwrap_err().to_string(), error);
             steps.write(&map, &MetaChange::Abort).unwrap();
-            assert!(steps.write(&map, &failing).unwrap_err().starts_with(later));
+            let error = steps.write(&map, &failing).unwrap_err();
+            assert!(error.to_string().starts_with(later));
+            assert_eq!(matches!(error, ProposalError::Unconfirmed(_)), later == INTERRUPTED);
+            assert_eq!(matches!(error, ProposalError::Outdated(_)), later != INTERRUPTED);
         }
-        assert!(matches!(ErrorClass::of_text(INTERRUPTED), ErrorClass::OutcomeUnknown));
     }
 }

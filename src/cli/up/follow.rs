@@ -17,7 +17,6 @@ use ringfort_cluster::config::{Config, ConfigError, NodeConfig, Place};
 use ringfort_cluster::meta::plan::{Refusal, Wanted};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::folder::kept_map;
-use ringfort_resp::ErrorClass;
 use ringfort_ring::NodeId;
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::access::find;
@@ -36,7 +35,7 @@ use super::child::{Child, Phase};
 use super::decide::{self, Ignored, Todo};
 use super::{LABEL, Plan, node_spec, ports, prepare, report, show};
 use crate::cli::admin::upgrade;
-use crate::cli::apply::{self, PLAN_AGAIN};
+use crate::cli::apply::{self, ProposalError};
 use crate::cli::plan::{Planned, SettingsMode, SettingsPlan, fetch_from_all};
 use crate::node::delete_data;
 
@@ -316,7 +315,7 @@ impl<'a> Reconciler<'a> {
         let level = known.min(level::NEWEST_FINAL);
         if status.feature_level < level {
             let raised;
-            (raised, status) = blocking(move || Ok((upgrade::raise(&status, level), status))).await?;
+            (raised, status) = blocking(move || (upgrade::raise(&status, level), status)).await;
             if let Err(error) = raised {
                 tracing::debug!(%error, "the feature level is not raised yet");
                 return Ok(Some(status));
@@ -395,10 +394,9 @@ impl<'a> Reconciler<'a> {
         };
         let mode = self.settings_mode;
         let feature_level = view.0.feature_level;
-        let planned = blocking(move || Ok(Planned::new(config, mode, &name, view))).await;
-        let mut planned = match planned {
-            Ok(Ok(planned)) => planned,
-            Ok(Err(refusals)) => {
+        let mut planned = match blocking(move || Planned::new(config, mode, &name, view)).await {
+            Ok(planned) => planned,
+            Err(refusals) => {
                 // A refusal that points at no key of the file is caused by the cluster's state, and may clear.
                 let may_pass = refusals.iter().all(|refusal| refusal.place == Place::File);
                 if may_pass && attempts < ATTEMPTS {
@@ -408,7 +406,6 @@ impl<'a> Reconciler<'a> {
                 self.noted_level = Some(feature_level);
                 return self.refused(&lines_of(&self.up.file, refusals));
             }
-            Err(error) => return self.refused(&format!("{error:#}")),
         };
         planned.notes.extend(ignored.map(|(_, note)| note));
         self.noted_level = (!planned.notes.is_empty()).then_some(planned.map.feature_level);
@@ -445,24 +442,16 @@ impl<'a> Reconciler<'a> {
             report(&format!("warning: {}", announcement(&loss)));
         }
         match blocking(move || apply::propose(&planned, report)).await {
-            Ok(Ok(epoch)) => {
+            Ok(epoch) => {
                 self.settings_mode = SettingsMode::Note;
                 self.epoch = self.epoch.max(epoch);
                 self.state = State::in_progress(epoch);
             }
             // The map changed since the plan was made. Stay in `Due`, so that the next poll plans again.
-            Ok(Err(error)) if error.contains(PLAN_AGAIN) => {}
+            Err(ProposalError::Outdated(_)) => {}
             // The meta group has not confirmed the change, so the request is repeated.
-            Ok(Err(error))
-                if matches!(
-                    ErrorClass::of_text(&error),
-                    ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown
-                ) =>
-            {
-                self.report_waiting(&error)
-            }
-            Ok(Err(error)) => self.refused(&error),
-            Err(error) => self.refused(&format!("{error:#}")),
+            Err(ProposalError::Unconfirmed(why)) => self.report_waiting(&why),
+            Err(ProposalError::Refused(why)) => self.refused(&why),
         }
     }
 
@@ -566,23 +555,17 @@ impl<'a> Reconciler<'a> {
         // change before the node stops.
         let submits_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
         let (config, name) = (self.running.clone(), self.file_name());
-        let planned = match blocking(move || {
-            Ok(Planned::with(config, wanted, None, SettingsPlan::default(), &name, view))
-        })
-        .await
-        {
-            Ok(Ok(planned)) => planned,
-            Ok(Err(refusals)) => return self.refused(&lines_of(&self.up.file, refusals)),
-            Err(error) => return self.refused(&format!("{error:#}")),
+        let plan = move || Planned::with(config, wanted, None, SettingsPlan::default(), &name, view);
+        let planned = match blocking(plan).await {
+            Ok(planned) => planned,
+            Err(refusals) => return self.refused(&lines_of(&self.up.file, refusals)),
         };
         report(&format!(
             "{id} moves from {} to {} (peer {} to {}): it is stopped, the map is updated, and it is restarted",
             old.client, node.client, old.peer, node.peer
         ));
         let submit = || {
-            blocking(
-                move || if planned.plan.is_empty() { Ok(Ok(0)) } else { apply::propose(&planned, report) },
-            )
+            blocking(move || if planned.plan.is_empty() { Ok(0) } else { apply::propose(&planned, report) })
         };
         let submitted = match submits_first {
             true => {
@@ -595,7 +578,7 @@ impl<'a> Reconciler<'a> {
                 submit().await
             }
         };
-        let submitted = submitted.and_then(|submitted| submitted.map_err(anyhow::Error::msg));
+        let submitted = submitted.map_err(anyhow::Error::from);
         if submitted.is_ok() {
             self.running.nodes.iter_mut().filter(|running| running.id == id).for_each(|running| {
                 (running.client, running.peer) = (node.client, node.peer);
@@ -714,10 +697,8 @@ fn obstacle(status: &Status, id: &NodeId) -> Option<String> {
 }
 
 /// Runs blocking work on another thread, so that the children stay supervised.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
-) -> anyhow::Result<T> {
-    spawn_blocking(work).await?
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    spawn_blocking(work).await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// File metadata that changes whenever the content does. `None` if the file does not exist.

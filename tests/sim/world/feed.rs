@@ -178,7 +178,7 @@ impl FeedHost {
         world.line(|| format!("the feed starts with {recovered:?}"));
         let durable = recovered.checkpoint.clone();
         self.disk_copy = (durable.is_open() && !recovered.is_damaged).then(|| self.disk.fork());
-        let dialect = Dialect::new(Server::Ringfort, None, &[])?;
+        let dialect = Dialect::new(Server::Ringfort, None, &[]).map_err(|error| error.to_string())?;
         let has_small_queues = self.rng.one_in(4);
         let bytes_max = if has_small_queues { 64 << 10 } else { QUEUED_BYTES_MAX };
         let mut feed = Feed::new(Arc::new(world.newest_map()), dialect, recovered, bytes_max);

@@ -181,11 +181,10 @@ impl Client {
     pub fn log_in(mut self) -> anyhow::Result<Self> {
         self.uses_cluster_login = true;
         if let Some(Login { user, password, .. }) = Login::current() {
-            let reply = self.try_call(&ringfort_session::tool_login(&user, &password))?;
-            if let Err(mut text) = reply {
+            if let Value::Error(mut text) = self.try_call(&ringfort_session::tool_login(&user, &password))? {
                 // A node without a map can check no password, but tells anybody which nodes it waits for.
                 if matches!(ErrorClass::of_text(&text), ErrorClass::Loading)
-                    && let Err(awaited) = self.try_call(&["RINGFORT", "MAP"])?
+                    && let Value::Error(awaited) = self.try_call(&["RINGFORT", "MAP"])?
                     && explain_denial(&awaited).is_none()
                 {
                     text = awaited;
@@ -201,7 +200,8 @@ impl Client {
     /// # Errors
     /// The connection broke, or the reply is late, too long, malformed or an error reply.
     pub fn call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
-        self.try_call(args)?.map_err(|text| self.explain(&text))
+        let reply = self.try_call(args)?;
+        self.accept(reply)
     }
 
     /// Like [`Client::call`], for a command that the meta group must commit. An election or a slow disk can make that
@@ -211,9 +211,15 @@ impl Client {
     /// Fails if the node refuses the command or does not reply. Without a reply, the error says that the outcome is unknown.
     pub fn change(mut self, args: &[&str]) -> anyhow::Result<Value> {
         self.set_timeout(CHANGE_TIMEOUT);
-        match self.try_call(args) {
-            Ok(reply) => reply.map_err(|text| self.explain(&text)),
-            Err(error) => Err(error.context("the change may or may not have been made; repeat the command")),
+        let reply =
+            self.try_call(args).context("the change may or may not have been made; repeat the command")?;
+        self.accept(reply)
+    }
+
+    fn accept(&self, reply: Value) -> anyhow::Result<Value> {
+        match reply {
+            Value::Error(text) => Err(self.explain(&text)),
+            reply => Ok(reply),
         }
     }
 
@@ -224,11 +230,11 @@ impl Client {
         }
     }
 
-    /// Like [`Client::call`], but returns the text of an error reply as it is.
+    /// Like [`Client::call`], but an error reply is returned as [`Value::Error`].
     ///
     /// # Errors
     /// The connection broke, or the reply is late, too long or malformed.
-    pub fn try_call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Result<Value, String>> {
+    pub fn try_call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
         let started_us = SystemClock.now().boot_us;
         loop {
             self.send_command(args)?;
@@ -238,8 +244,7 @@ impl Client {
                     anyhow::ensure!(waited < timeout, Busy(escape(&text)));
                     pause(POLL_TIMEOUT);
                 }
-                (Value::Error(text), _) => return Ok(Err(text)),
-                (value, _) => return Ok(Ok(value)),
+                (reply, _) => return Ok(reply),
             }
         }
     }
@@ -490,7 +495,7 @@ mod tests {
             client.limits = client.limits.waiting_while_busy(timeout);
             client.try_call(&["DBSIZE"])
         };
-        assert_eq!(call(ringfort_testing::wait::DEADLINE).unwrap(), Ok(Value::Integer(7)));
+        assert_eq!(call(ringfort_testing::wait::DEADLINE).unwrap(), Value::Integer(7));
         assert!(call(Duration::ZERO).unwrap_err().is::<Busy>());
     }
 

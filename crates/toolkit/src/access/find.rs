@@ -18,6 +18,7 @@ use ringfort_client::terminal::escape;
 use ringfort_client::{Login, install_targets, tls};
 use ringfort_cluster::config::{Config, LOCAL_TOML};
 use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
+use ringfort_resp::Value;
 use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;
 
@@ -257,7 +258,7 @@ pub(crate) fn query_node<T: DeserializeOwned>(client: &mut Client) -> anyhow::Re
     let node: serde_json::Value = query_json(client, "NODE")?;
     // The map costs a node more to send, so it is asked for only to name another cluster.
     if !node["cluster_id"].as_str().is_some_and(identity::is_chosen_id)
-        && let Ok(map) = client.try_call(&["RINGFORT", "MAP"])?
+        && let map @ Value::Bulk(_) = client.try_call(&["RINGFORT", "MAP"])?
     {
         check_map(&map)?;
     }

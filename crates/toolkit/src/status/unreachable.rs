@@ -52,7 +52,7 @@ pub fn cut_off_proxy(target: &Target) -> Option<String> {
     // The file's proxy need not run on this machine, and the user need not have the right to DBSIZE.
     let why = match client.ok()?.try_call(&["DBSIZE"]) {
         Err(error) => format!("{error:#}"),
-        Ok(Err(text)) if matches!(ErrorClass::of_text(&text), ErrorClass::ClusterDown) => {
+        Ok(reply) if ErrorClass::of_value(&reply) == Some(ErrorClass::ClusterDown) => {
             "CLUSTERDOWN".to_owned()
         }
         Ok(_) => return None,

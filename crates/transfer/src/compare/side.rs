@@ -408,7 +408,7 @@ impl<'a> Side<'a> {
         let number = database.to_string();
         let select: &[&str] =
             if self.is_nodes() { &["RINGFORT", "SELECT", &number, "0"] } else { &["SELECT", &number] };
-        let Err(text) = client.try_call(select)? else { return Ok(client) };
+        let Value::Error(text) = client.try_call(select)? else { return Ok(client) };
         self.servers[server].connection = Some((client, selected));
         let message = format!("cannot select database {database}: {}", escape(&text));
         Err(match ErrorClass::of_text(&text) {
@@ -424,7 +424,7 @@ impl<'a> Side<'a> {
         // Reading every key must not change which ones are evicted. Older servers lack the command.
         drop(client.try_call(&["CLIENT", "NO-TOUCH", "ON"])?);
         if !self.is_nodes() {
-            let info = try_info(&mut client, "server")?.unwrap_or_else(|_| Info::parse(""));
+            let info = try_info(&mut client, "server")?.unwrap_or_else(|| Info::parse(""));
             if let Some(first) = &self.servers[server].info {
                 anyhow::ensure!(
                     first.get("run_id").is_some() && first.get("run_id") == info.get("run_id"),

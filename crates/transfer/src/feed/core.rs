@@ -21,7 +21,7 @@ mod tests;
 
 pub use backlog::{Backlog, BacklogReader, OpenSegment, Recovered};
 pub use checkpoint::Checkpoint;
-pub use dialect::{Dialect, Lacking, Server};
+pub use dialect::{Dialect, Lacking, MappingError, Server};
 pub use request::{ReaderRequest, RequestDecoder};
 pub use sources::WAIT_MS;
 pub use stream::{Batch, Feed, QUEUED_BYTES_MAX};

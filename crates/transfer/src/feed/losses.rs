@@ -116,7 +116,10 @@ impl ReplicaFlags {
         if url.user.is_some() || password.is_some() {
             let login = [b"AUTH", url.user.as_deref().unwrap_or(b"default"), password.unwrap_or_default()];
             // The error is not shown, because a server may quote the arguments.
-            anyhow::ensure!(client.try_call(&login)?.is_ok(), "it refuses the user and password");
+            anyhow::ensure!(
+                client.try_call(&login)?.as_error().is_none(),
+                "it refuses the user and password"
+            );
         }
         Ok(client)
     }
@@ -258,8 +261,7 @@ impl Replica {
         let mut counters = Vec::from_iter(raised("unexpected_error_replies"));
         if let Some(evicted) = raised("evicted_keys") {
             // By default a replica evicts nothing, and the count is from its time as a primary.
-            let setting =
-                self.client.try_call(&["CONFIG", "GET", "replica-ignore-maxmemory"])?.unwrap_or(Value::Null);
+            let setting = self.client.try_call(&["CONFIG", "GET", "replica-ignore-maxmemory"])?;
             if setting.elements().and_then(<[Value]>::last).and_then(Value::as_bytes) != Some(b"yes") {
                 counters.push(evicted);
             }

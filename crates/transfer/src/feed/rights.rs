@@ -70,7 +70,7 @@ fn ask(shared: &Shared, mut client: Client, login: &Login) -> anyhow::Result<Ver
         if !user.accepts(None) {
             return Ok(Verdict::Denied(NO_AUTH.to_owned()));
         }
-    } else if let Err(refusal) = client.try_call(&[&[b"AUTH".to_vec()][..], &login.auth].concat())? {
+    } else if let Value::Error(refusal) = client.try_call(&[&[b"AUTH".to_vec()][..], &login.auth].concat())? {
         anyhow::ensure!(ErrorClass::of_text(&refusal) != ErrorClass::Loading, "it is starting");
         return Ok(Verdict::Denied(refusal));
     }

@@ -112,13 +112,13 @@ impl Access {
         let reply = connection
             .try_call(&login)
             .map_err(|error| if error.is::<Busy>() { error } else { anyhow::anyhow!("{error:#}{advice}") })?;
-        match (reply, login.len()) {
-            (Ok(_), _) => Ok(connection),
-            (Err(error), 1) if ErrorClass::of_text(&error) == ErrorClass::NoAuth => {
+        match (reply.as_error(), login.len()) {
+            (None, _) => Ok(connection),
+            (Some(error), 1) if ErrorClass::of_text(error) == ErrorClass::NoAuth => {
                 anyhow::bail!("it needs a password: set {PASSWORD}")
             }
-            (Err(error), 1) => anyhow::bail!("it answers: {}", escape(&error)),
-            (Err(_), _) => anyhow::bail!("it refuses the user and password, or takes none"),
+            (Some(error), 1) => anyhow::bail!("it answers: {}", escape(error)),
+            (Some(_), _) => anyhow::bail!("it refuses the user and password, or takes none"),
         }
     }
 }

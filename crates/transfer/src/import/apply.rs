@@ -421,15 +421,18 @@ fn is_imported(filter: &Filter, selected: u64, action: &Action) -> bool {
 
 /// Sends an idempotent command until it succeeds.
 pub(super) fn repeat(connection: &mut Client, args: &[&[u8]]) -> anyhow::Result<Value> {
-    try_repeat(connection, args)?.map_err(|error| anyhow::anyhow!("the cluster answers: {}", escape(&error)))
+    match try_repeat(connection, args)? {
+        Value::Error(error) => anyhow::bail!("the cluster answers: {}", escape(&error)),
+        reply => Ok(reply),
+    }
 }
 
-/// Sends a command again while the cluster refuses it for now. Returns the text of a lasting refusal.
-pub(super) fn try_repeat(connection: &mut Client, args: &[&[u8]]) -> anyhow::Result<Result<Value, String>> {
+/// Sends a command again while the cluster refuses it for now. A lasting refusal is returned as the reply.
+pub(super) fn try_repeat(connection: &mut Client, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
     let started_us = SystemClock.now().boot_us;
     loop {
         match connection.try_call(args)? {
-            Err(error) if may_pass(&error, started_us) => pause(RETRY_PAUSE),
+            Value::Error(error) if may_pass(&error, started_us) => pause(RETRY_PAUSE),
             reply => return Ok(reply),
         }
     }

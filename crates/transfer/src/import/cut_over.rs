@@ -135,8 +135,12 @@ impl<'a> Shell<'a> {
             }
             Action::TakeSample => {
                 let counts = self.count_source();
-                self.sample =
-                    verify::take_sample(live, counts.as_ref(), || self.drive(Plan::CatchUp).map(drop))?;
+                self.sample = match verify::why_no_sample(live) {
+                    Some(omission) => Err(omission),
+                    None => Ok(verify::take_sample(live, counts.as_ref(), || {
+                        self.drive(Plan::CatchUp).map(drop)
+                    })?),
+                };
             }
             Action::TryPause => {
                 let Some(why) = self.why_no_pause()? else { return Ok(Answer::CanPause(true)) };

@@ -12,7 +12,7 @@ use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE, SENTINEL_NAMES};
 use serde_json::json;
 
 use super::Args;
-use super::inspect::refusal;
+use super::inspect::require;
 use super::source::{Primary, Source};
 use crate::load::{Setup, list_settings};
 
@@ -69,10 +69,12 @@ pub(super) fn examine(source: &Source, args: &Args, progress: &Progress) -> anyh
 fn settings_of(source: &Source) -> anyhow::Result<SettingValues> {
     let read = |primary: &Primary| {
         primary.ask(|mut server| {
-            let reply = server.try_call(&settings::GET_ALL)?;
-            settings::of_reply(
-                &reply.map_err(|error| refusal("compare its settings", "+config|get", &error))?,
-            )
+            settings::of_reply(&require(
+                &mut server,
+                &settings::GET_ALL,
+                "compare its settings",
+                "+config|get",
+            )?)
         })
     };
     let mut all: Vec<SettingValues> = source.primaries.iter().map(read).collect::<anyhow::Result<_>>()?;
@@ -91,8 +93,7 @@ fn settings_of(source: &Source) -> anyhow::Result<SettingValues> {
 /// The source's users, as an ACL file and parsed.
 fn users_of(source: &Source) -> anyhow::Result<(String, Users)> {
     source.primaries[0].ask(|mut server| {
-        let reply = server.try_call(&["ACL", "LIST"])?;
-        let file = file_of(&reply.map_err(|error| refusal("compare its users", "+acl|list", &error))?)?;
+        let file = file_of(&require(&mut server, &["ACL", "LIST"], "compare its users", "+acl|list")?)?;
         let users = Users::parse(&file, "ACL LIST").context("its users cannot be taken over as they are")?;
         Ok((file, users))
     })

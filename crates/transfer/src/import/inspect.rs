@@ -30,22 +30,26 @@ pub(crate) struct Unavailable(String);
 /// # Errors
 /// The connection fails, or the server refuses.
 pub(super) fn info(connection: &mut Client, section: &str) -> anyhow::Result<Info> {
-    try_info(connection, section)?.map_err(|error| refusal(&format!("read INFO {section}"), "+info", &error))
+    let reply = connection.try_call(&["INFO", section])?;
+    section_of(&reply, section).map_err(|error| refusal(&format!("read INFO {section}"), "+info", error))
 }
 
-/// Like [`info`], but returns the text of a refusal.
+/// Like [`info`], but returns `None` after a refusal.
 ///
 /// # Errors
-/// The connection fails.
-pub(crate) fn try_info(connection: &mut Client, section: &str) -> anyhow::Result<Result<Info, String>> {
-    Ok(connection.try_call(&["INFO", section])?.and_then(|reply| {
-        let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
-        // A section without fields still has its heading, unless the server hides it.
-        if !text.to_ascii_lowercase().contains(&format!("# {section}")) {
-            return Err("the reply lacks that section".to_owned());
-        }
-        Ok(Info::parse(&text))
-    }))
+/// The connection broke.
+pub(crate) fn try_info(connection: &mut Client, section: &str) -> anyhow::Result<Option<Info>> {
+    Ok(section_of(&connection.try_call(&["INFO", section])?, section).ok())
+}
+
+/// Parses the reply to INFO for one section, or returns the text of the server's refusal.
+pub(super) fn section_of<'a>(reply: &'a Value, section: &str) -> Result<Info, &'a str> {
+    let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
+    // A section without fields still has its heading, unless the server hides it.
+    if !text.to_ascii_lowercase().contains(&format!("# {section}")) {
+        return Err(reply.as_error().unwrap_or("the reply lacks that section"));
+    }
+    Ok(Info::parse(&text))
 }
 
 /// Asks for a group of sections that includes `replication`, such as `all`. They describe one moment.
@@ -53,7 +57,7 @@ pub(crate) fn try_info(connection: &mut Client, section: &str) -> anyhow::Result
 /// # Errors
 /// The connection fails, or the server refuses even that one section.
 pub(super) fn replication_info(connection: &mut Client, sections: &str) -> anyhow::Result<Info> {
-    let reply = connection.try_call(&["INFO", sections])?.unwrap_or(Value::Null);
+    let reply = connection.try_call(&["INFO", sections])?;
     let all = Info::parse(&String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()));
     if all.get("master_repl_offset").is_some() { Ok(all) } else { info(connection, "replication") }
 }
@@ -67,7 +71,7 @@ pub(super) fn info_field(
     section: &str,
     name: &str,
 ) -> anyhow::Result<Option<String>> {
-    Ok(try_info(connection, section)?.ok().and_then(|mut info| info.0.remove(name)))
+    Ok(try_info(connection, section)?.and_then(|mut info| info.0.remove(name)))
 }
 
 /// Returns the server's reply to CLUSTER SLOTS, or `None` if it is not part of a cluster.
@@ -78,27 +82,19 @@ pub(super) fn cluster_slots(connection: &mut Client) -> anyhow::Result<Option<Va
     let is_cluster = match info_field(connection, "cluster", "cluster_enabled")? {
         Some(enabled) => Some(enabled == "1"),
         // HELLO needs no right.
-        None => {
-            let hello = connection.try_call(&["HELLO", "2"])?.ok();
-            hello.and_then(|hello| Some(text_of(&hello, "mode")? == b"cluster"))
-        }
+        None => text_of(&connection.try_call(&["HELLO", "2"])?, "mode").map(|mode| mode == b"cluster"),
     };
     if is_cluster == Some(false) {
         return Ok(None);
     }
-    match connection.try_call(&["CLUSTER", "SLOTS"])? {
-        Ok(slots) => Ok(Some(slots)),
-        Err(error) if is_rejection(&error, Rejection::NoCluster) => Ok(None),
-        // CLUSTER may only be renamed. A server that lacks ASKING too has no cluster mode.
-        Err(error)
-            if is_cluster.is_none()
-                && is_rejection(&error, Rejection::UnknownCommand)
-                && lacks(connection, "ASKING")? =>
-        {
-            Ok(None)
-        }
-        Err(error) => Err(refusal("find all primaries", "+cluster|slots", &error)),
+    let reply = connection.try_call(&["CLUSTER", "SLOTS"])?;
+    let Some(error) = reply.as_error() else { return Ok(Some(reply)) };
+    // CLUSTER may only be renamed. A server that lacks ASKING too has no cluster mode.
+    let may_lack_clusters = is_cluster.is_none() && is_rejection(error, Rejection::UnknownCommand);
+    if is_rejection(error, Rejection::NoCluster) || may_lack_clusters && lacks(connection, "ASKING")? {
+        return Ok(None);
     }
+    Err(refusal("find all primaries", "+cluster|slots", error))
 }
 
 /// Returns the databases that have keys. Takes the connection, because it may select any database.
@@ -106,7 +102,7 @@ pub(super) fn cluster_slots(connection: &mut Client) -> anyhow::Result<Option<Va
 /// # Errors
 /// The connection fails, or the server does not tell.
 pub(crate) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>> {
-    if let Ok(Info(fields)) = try_info(&mut connection, "keyspace")? {
+    if let Some(Info(fields)) = try_info(&mut connection, "keyspace")? {
         let filled = fields.iter().filter(|(_, counts)| !counts.starts_with("keys=0,"));
         let listed = filled.filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok());
         if info_field(&mut connection, "server", "ringfort_role")?.is_none() {
@@ -114,7 +110,7 @@ pub(crate) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>>
         }
         // INFO of Ringfort 0.5 leaves out what it cannot count, whereas SCAN fails. A user who may not select can scan only
         // database 0, but that scan needs every partition.
-        if connection.try_call(&["SELECT", "0"])?.is_err() {
+        if connection.try_call(&["SELECT", "0"])?.as_error().is_some() {
             return Ok(listed.chain([0]).collect());
         }
     }
@@ -124,9 +120,9 @@ pub(crate) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>>
             filled.insert(database);
         }
         match connection.try_call(&["SELECT", &(database + 1).to_string()])? {
-            Ok(_) => {}
-            Err(error) if is_rejection(&error, Rejection::NoDatabase) => return Ok(filled),
-            Err(error) => return Err(refusal("find all databases", "+info or +select", &error)),
+            Value::Error(error) if is_rejection(&error, Rejection::NoDatabase) => return Ok(filled),
+            Value::Error(error) => return Err(refusal("find all databases", "+info or +select", &error)),
+            _ => {}
         }
     }
     anyhow::bail!(
@@ -140,11 +136,12 @@ pub(crate) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>>
 /// The connection fails, or the server does not tell.
 pub(super) fn functions(connection: &mut Client) -> anyhow::Result<Option<Vec<u8>>> {
     let error = match connection.try_call(&["FUNCTION", "DUMP"])? {
-        Ok(Value::Bulk(payload)) => return Ok(Some(payload)),
-        Ok(_) => anyhow::bail!("its reply to FUNCTION DUMP is malformed"),
-        Err(error) => error,
+        Value::Bulk(payload) => return Ok(Some(payload)),
+        Value::Error(error) => error,
+        _ => anyhow::bail!("its reply to FUNCTION DUMP is malformed"),
     };
-    if let Ok(list) = connection.try_call(&["FUNCTION", "LIST", "WITHCODE"])? {
+    let list = connection.try_call(&["FUNCTION", "LIST", "WITHCODE"])?;
+    if list.as_error().is_none() {
         let codes: Option<Vec<_>> = list
             .elements()
             .and_then(|all| all.iter().map(|library| text_of(library, "library_code")).collect());
@@ -165,11 +162,11 @@ pub(super) fn functions(connection: &mut Client) -> anyhow::Result<Option<Vec<u8
 /// # Errors
 /// The connection fails.
 pub(super) fn modules(mut connection: Client) -> anyhow::Result<SourceModules> {
-    let info = try_info(&mut connection, "server")?.ok();
+    let info = try_info(&mut connection, "server")?;
     let [valkey, redis] = ["valkey_version", "redis_version"].map(|field| info.as_ref()?.get(field));
     let mut modules = SourceModules::new(valkey.is_some(), redis.unwrap_or_default());
     // A server may have modules of another version than its own. HELLO lists them without any right.
-    let hello = connection.try_call(&["HELLO", "2"])?.unwrap_or(Value::Null);
+    let hello = connection.try_call(&["HELLO", "2"])?;
     for module in field_of(&hello, "modules").and_then(Value::elements).unwrap_or_default() {
         match (text_of(module, "name"), field_of(module, "ver")) {
             (Some(b"ReJSON"), Some(Value::Integer(version))) => {
@@ -179,7 +176,7 @@ pub(super) fn modules(mut connection: Client) -> anyhow::Result<SourceModules> {
             _ => {}
         }
     }
-    let settings = connection.try_call(&["CONFIG", "GET", "bf-*"])?.unwrap_or(Value::Null);
+    let settings = connection.try_call(&["CONFIG", "GET", "bf-*"])?;
     let values = SourceModules::BLOOM_SETTINGS.iter().filter_map(|name| text_of(&settings, name));
     let values: Vec<String> = values.map(|value| String::from_utf8_lossy(value).into_owned()).collect();
     modules.bloom_defaults = values.try_into().ok();
@@ -191,14 +188,29 @@ pub(super) fn modules(mut connection: Client) -> anyhow::Result<SourceModules> {
 /// # Errors
 /// The connection fails, or the server refuses.
 pub(super) fn scan(connection: &mut Client, cursor: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
-    let reply = connection.try_call(&[&b"SCAN"[..], cursor, b"COUNT", b"1000"])?;
-    let reply = reply.map_err(|error| refusal("list the keys", "+scan", &error))?;
+    let reply = require(connection, &[&b"SCAN"[..], cursor, b"COUNT", b"1000"], "list the keys", "+scan")?;
     if let Some([Value::Bulk(next), Value::Array(keys)]) = reply.elements()
         && let Some(keys) = keys.iter().map(|key| key.as_bytes().map(<[u8]>::to_vec)).collect()
     {
         return Ok((next.clone(), keys));
     }
     anyhow::bail!("its reply to SCAN is malformed")
+}
+
+/// Sends a command that `task` cannot do without.
+///
+/// # Errors
+/// The connection broke, or the server refuses. The error then names the `rights`.
+pub(super) fn require(
+    connection: &mut Client,
+    command: &[impl AsRef<[u8]>],
+    task: &str,
+    rights: &str,
+) -> anyhow::Result<Value> {
+    match connection.try_call(command)? {
+        Value::Error(error) => Err(refusal(task, rights, &error)),
+        reply => Ok(reply),
+    }
 }
 
 /// The error for a `task` that needs `rights`, and whose command the server has answered with `error`.
@@ -223,7 +235,10 @@ fn has_keys(connection: &mut Client) -> anyhow::Result<bool> {
 
 /// Whether the server does not know a command, which must be harmless without arguments.
 fn lacks(connection: &mut Client, command: &str) -> anyhow::Result<bool> {
-    Ok(connection.try_call(&[command])?.is_err_and(|error| is_rejection(&error, Rejection::UnknownCommand)))
+    Ok(connection
+        .try_call(&[command])?
+        .as_error()
+        .is_some_and(|error| is_rejection(error, Rejection::UnknownCommand)))
 }
 
 fn is_rejection(error: &str, why: Rejection) -> bool {

@@ -51,9 +51,9 @@ pub(super) fn execute(
         }
     }
     reconnect(live, connection, write.database)?;
-    let reply = try_repeat(connection, &args.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+    let reply = try_repeat(connection, &args)?;
     copied.iter().try_for_each(|at| repeat(connection, &[b"UNLINK", &args[*at]]).map(drop))?;
-    Ok(reply.err())
+    Ok(reply.as_error().map(str::to_owned))
 }
 
 /// Executes a RESTORE whose payload is too large for a request.

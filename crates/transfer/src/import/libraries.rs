@@ -111,7 +111,7 @@ impl Libraries {
         let added_before = self.added.clone();
         self.added.extend(changed.keys().cloned());
         self.save(live)?;
-        if let Err(error) = install(connection, &changed, policy)? {
+        if let Some(error) = install(connection, &changed, policy)? {
             self.added = added_before;
             self.save(live)?;
             let why = format!("the cluster answers FUNCTION RESTORE: {}", escape(&error));
@@ -142,8 +142,8 @@ impl Libraries {
                 "another import or a client has changed the function library '{name}', so it differs from the source's"
             );
         }
-        install(connection, &missing, "APPEND")?
-            .map_err(|error| anyhow::anyhow!("cannot load the functions: {}", escape(&error)))
+        let Some(error) = install(connection, &missing, "APPEND")? else { return Ok(()) };
+        anyhow::bail!("cannot load the functions: {}", escape(&error))
     }
 }
 
@@ -176,10 +176,11 @@ fn fetch(live: &Live<'_>, connection: &mut Client) -> anyhow::Result<Codes> {
 }
 
 /// Installs libraries by FUNCTION RESTORE with a `policy`. Returns the text of a refusal.
-fn install(connection: &mut Client, codes: &Codes, policy: &str) -> anyhow::Result<Result<(), String>> {
+fn install(connection: &mut Client, codes: &Codes, policy: &str) -> anyhow::Result<Option<String>> {
     if codes.is_empty() {
-        return Ok(Ok(()));
+        return Ok(None);
     }
     let payload = dump(codes.values().map(|code| &code[..]));
-    Ok(try_repeat(connection, &[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()])?.map(drop))
+    let reply = try_repeat(connection, &[&b"FUNCTION"[..], b"RESTORE", &payload, policy.as_bytes()])?;
+    Ok(reply.as_error().map(str::to_owned))
 }

@@ -95,12 +95,10 @@ fn consequence(connection: &mut Client, name: &str) -> anyhow::Result<Option<Str
     }
     let Some((_, known)) = OPTIONS.iter().find(|(names, _)| has_word(names, name)) else { return Ok(None) };
     // A server before Redis 7.0 lacks this command, and has no option that is unknown here.
-    let docs = match connection.try_call(&["COMMAND", "DOCS", name])? {
-        Err(error) if ErrorClass::of_text(&error) == ErrorClass::NoPerm => {
-            return Ok(Some("whose options cannot be checked without +command|docs".to_owned()));
-        }
-        docs => docs.unwrap_or(Value::Null),
-    };
+    let docs = connection.try_call(&["COMMAND", "DOCS", name])?;
+    if ErrorClass::of_value(&docs) == Some(ErrorClass::NoPerm) {
+        return Ok(Some("whose options cannot be checked without +command|docs".to_owned()));
+    }
     let unknown = unknown_options(&docs, known).join(" or ");
     Ok((!unknown.is_empty())
         .then(|| format!("which would stop a live import, or take a new copy, if they give it {unknown}")))
@@ -144,9 +142,10 @@ fn has_word(words: &str, word: &str) -> bool {
 
 /// What a command that Ringfort lacks means for any import, as the end of a sentence.
 fn of_unknown(connection: &mut Client, name: &str) -> anyhow::Result<Option<String>> {
-    let Ok(reply) = connection.try_call(&["COMMAND", "INFO", name])? else {
+    let reply = connection.try_call(&["COMMAND", "INFO", name])?;
+    if reply.as_error().is_some() {
         return Ok(Some("which cannot be checked without +command|info".to_owned()));
-    };
+    }
     let flags = reply.elements().and_then(|all| all.first()?.elements()?.get(2)?.elements());
     let is_write = flags.unwrap_or_default().iter().any(|flag| flag.as_bytes() == Some(b"write"));
     Ok(is_write.then(|| "which would stop a live import".to_owned()))

@@ -160,7 +160,7 @@ pub(super) fn follow_failover(live: &Live<'_>, feed: &Feed<'_>, address: &str, i
 fn abort_endless_failover(live: &Live<'_>, server: &mut Server<'_>, info: &Info) {
     if info.get("master_failover_state") == Some("waiting-for-sync") && info.replicas().is_empty() {
         let outcome = match server.call(&["FAILOVER", "ABORT"]) {
-            Ok(Ok(_)) => "the import has aborted it",
+            Ok(reply) if reply.as_error().is_none() => "the import has aborted it",
             _ => "its writes wait until you run FAILOVER ABORT",
         };
         live.progress

@@ -82,13 +82,8 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
 
 /// Whether a server knows the command RINGFORT. That takes no right, because only a known command can be denied.
 pub(crate) fn is_ringfort(connection: &mut Client) -> anyhow::Result<bool> {
-    let mut request = Vec::new();
-    write_command(&["RINGFORT", "MAP"], &mut request);
-    connection.send(&request)?;
-    Ok(connection
-        .read_reply()?
-        .as_error()
-        .is_none_or(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm))
+    connection.send_command(&["RINGFORT", "MAP"])?;
+    Ok(matches!(ErrorClass::of_value(&connection.read_reply()?), None | Some(ErrorClass::NoPerm)))
 }
 
 /// Runs `scan`, and warns if a Redis was written meanwhile.
@@ -110,8 +105,8 @@ fn watch_writes(connection: &mut Client, progress: &Progress, scan: Scan<'_>) ->
 /// Runs `scan`, and warns if a Ringfort had a recovery meanwhile.
 fn watch_recoveries(connection: &mut Client, progress: &Progress, scan: Scan<'_>) -> anyhow::Result<File> {
     let incarnations = |connection: &mut Client| {
-        let reply = connection.try_call(&["RINGFORT", "MAP"])?.ok();
-        let map: Option<ClusterMap> = reply.and_then(|reply| serde_json::from_slice(reply.as_bytes()?).ok());
+        let reply = connection.try_call(&["RINGFORT", "MAP"])?;
+        let map: Option<ClusterMap> = reply.as_bytes().and_then(|json| serde_json::from_slice(json).ok());
         anyhow::Ok(map.as_ref().map(Incarnations::of))
     };
     let before = incarnations(connection)?;
@@ -150,8 +145,8 @@ fn copy_server(
     databases.extend(databases.is_empty().then_some(0));
     for database in databases {
         if database != 0 {
-            let selected = connection.try_call(&["SELECT", &database.to_string()])?;
-            selected.map_err(|error| refusal(&format!("copy database {database}"), "+select", &error))?;
+            let task = format!("copy database {database}");
+            inspect::require(connection, &["SELECT", &database.to_string()], &task, "+select")?;
         }
         copy_database(connection, database, &primary.slots, &mut copy, progress)?;
     }

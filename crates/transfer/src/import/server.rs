@@ -46,11 +46,11 @@ impl<'a> Server<'a> {
         Ok(answer)
     }
 
-    /// Sends an idempotent command. Returns its reply, or the text of a lasting refusal.
+    /// Sends an idempotent command. A lasting refusal is returned as the reply.
     ///
     /// # Errors
     /// See [`Server::ask`].
-    pub(super) fn call(&mut self, args: &[&str]) -> anyhow::Result<Result<Value, String>> {
+    pub(super) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
         self.ask(|connection| connection.try_call(args))
     }
 
@@ -69,8 +69,8 @@ impl<'a> Server<'a> {
     pub(super) fn try_pause(&mut self, length: Duration) -> anyhow::Result<Option<String>> {
         let reply = self.call(&["CLIENT", "PAUSE", &length.as_millis().to_string(), "WRITE"])?;
         Ok(reply
-            .err()
-            .map(|error| format!("the source refuses CLIENT PAUSE at {} ({})", self.address, escape(&error))))
+            .as_error()
+            .map(|error| format!("the source refuses CLIENT PAUSE at {} ({})", self.address, escape(error))))
     }
 
     /// Like [`Server::try_pause`].
@@ -106,6 +106,6 @@ pub(crate) fn has_sentinel(connection: &mut Client, info: &Info) -> anyhow::Resu
     if info.number("pubsub_channels") == Some(0) {
         return Ok(Some(false));
     }
-    let reply = connection.try_call(&["PUBSUB", "NUMSUB", SENTINEL_CHANNEL])?.ok();
-    Ok(reply.and_then(|reply| Some(reply.elements()?.get(1)?.as_integer()? != 0)))
+    let reply = connection.try_call(&["PUBSUB", "NUMSUB", SENTINEL_CHANNEL])?;
+    Ok(reply.elements().and_then(|fields| Some(fields.get(1)?.as_integer()? != 0)))
 }

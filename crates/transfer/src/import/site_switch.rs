@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
-use ringfort_resp::ErrorClass;
+use ringfort_resp::{ErrorClass, Value};
 use ringfort_toolkit::access::client::Client;
 use serde_json::json;
 
@@ -47,7 +47,7 @@ impl FirstSite {
 
     pub(super) fn fence(&mut self) -> anyhow::Result<()> {
         let pause = ["CLIENT", "PAUSE", &FENCE_TIMEOUT.as_millis().to_string(), "WRITE"];
-        if let Err(reply) = self.feed.try_call(&pause).map_err(refused)? {
+        if let Value::Error(reply) = self.feed.try_call(&pause).map_err(refused)? {
             let refusal = match ErrorClass::of_text(&reply) {
                 ErrorClass::NoPerm => Refusal::Rights,
                 _ if reply.strip_prefix("ERR ") == Some(OTHER_SUCCESSOR) => Refusal::OtherSuccessor,

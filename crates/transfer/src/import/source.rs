@@ -99,7 +99,7 @@ impl Source {
                     inspect::cluster_slots(&mut connection)?.is_none(),
                     "it belongs to a cluster, of which one node must be the only source"
                 );
-                Ok(inspect::try_info(&mut connection, "replication")?.ok())
+                inspect::try_info(&mut connection, "replication")
             })?;
             // A replica has the replication id of its primary.
             let id = info.as_ref().and_then(|info| info.get("master_replid")).unwrap_or(&primary.address);
@@ -172,9 +172,12 @@ impl Source {
     /// # Errors
     /// The node does not answer, or does not tell.
     pub(super) fn settled_primaries(&self, connection: &mut Client) -> anyhow::Result<Option<Vec<Primary>>> {
-        let nodes = connection.try_call(&["CLUSTER", "NODES"])?;
-        let nodes =
-            nodes.map_err(|error| refusal("see whether slots are moving", "+cluster|nodes", &error))?;
+        let nodes = inspect::require(
+            connection,
+            &["CLUSTER", "NODES"],
+            "see whether slots are moving",
+            "+cluster|nodes",
+        )?;
         let nodes = String::from_utf8_lossy(nodes.as_bytes().unwrap_or_default());
         (!nodes.contains("->-") && !nodes.contains("-<-"))
             .then(|| self.find_primaries(connection))
@@ -212,11 +215,13 @@ impl Source {
         };
         for primary in &self.primaries {
             primary.ask(|mut connection| {
-                let info = inspect::try_info(&mut connection, "replication")?;
-                info.map_err(|error| refused("+info", &error))?.primary_offset()?;
+                let reply = connection.try_call(&["INFO", "replication"])?;
+                inspect::section_of(&reply, "replication")
+                    .map_err(|error| refused("+info", error))?
+                    .primary_offset()?;
                 // A primary drops a replica that cannot acknowledge the stream.
                 let reply = connection.try_call(&["REPLCONF", "capa", "eof"])?;
-                reply.map_err(|error| refused("+replconf", &error))
+                reply.as_error().map_or(Ok(()), |error| Err(refused("+replconf", error)))
             })?;
         }
         self.check_unchanged()
@@ -320,7 +325,7 @@ fn feed_of(connection: &mut Client) -> anyhow::Result<Option<String>> {
     drop(connection.try_call(&["PING"])?);
     let info = match inspect::try_info(connection, "server") {
         Err(error) if error.is::<Closed>() => anyhow::bail!(PROXY_ADVICE),
-        info => info?.ok(),
+        info => info?,
     };
     let modes = ["redis_mode", "server_mode"].map(|field| info.as_ref()?.get(field));
     anyhow::ensure!(

@@ -114,7 +114,7 @@ pub(super) fn follow_state_ids(live: &Live<'_>) -> anyhow::Result<()> {
         let is_due =
             !stream.has_ended.load(SeqCst) && feed.history.lock().covered < Some(stream.last_write());
         if is_due
-            && let Ok(Ok(reply)) = server.call(&["REPLCONF", "STATEIDS"])
+            && let Ok(reply) = server.call(&["REPLCONF", "STATEIDS"])
             && let Some([Value::Bulk(id), offset, Value::Bulk(state_ids)]) = reply.elements()
             && let Ok(state_ids) = StateId::decode_all(state_ids)
         {

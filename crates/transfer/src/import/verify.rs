@@ -47,18 +47,20 @@ pub(super) fn check_cluster(live: &Live<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Compares a sample while the source's clients write, or says why there is none. `counts` are those of the source.
+/// Says why no sample of the keys can be compared, if that is so.
+pub(super) fn why_no_sample(live: &Live<'_>) -> Option<Omission> {
+    if live.source.is_feed() {
+        return Some(Omission::FeedValues);
+    }
+    (tolerance(live).missing == u64::MAX).then_some(Omission::Skipped)
+}
+
+/// Compares a sample while the source's clients write. `counts` are those of the source.
 pub(super) fn take_sample<'a>(
     live: &'a Live<'a>,
     counts: Option<&KeyCounts>,
     catch_up: impl FnMut() -> anyhow::Result<()>,
-) -> anyhow::Result<Result<Sample<'a>, Omission>> {
-    let tolerance = tolerance(live);
-    if live.source.is_feed() {
-        return Ok(Err(Omission::FeedValues));
-    } else if tolerance.missing == u64::MAX {
-        return Ok(Err(Omission::Skipped));
-    }
+) -> anyhow::Result<Sample<'a>> {
     let primaries =
         live.feeds.iter().map(|feed| Primary { address: feed.servers.primary(), ..feed.primary.clone() });
     let source = Side::of_primaries("the source", primaries.collect(), Access::connect_without_waiting);
@@ -72,11 +74,12 @@ pub(super) fn take_sample<'a>(
     let is_dropped = |key: &Key| {
         live.pool.as_ref().is_some_and(|pool| pool.is_dropped(key.databases.cluster as u8, &key.name))
     };
-    let sample = Sample::take([source, cluster], &databases, tolerance, Box::new(is_dropped), catch_up)?;
+    let sample =
+        Sample::take([source, cluster], &databases, tolerance(live), Box::new(is_dropped), catch_up)?;
     if let Some(failure) = &sample.failure {
         live.progress.warn(&format!("the sample of keys is incomplete: {failure}"));
     }
-    Ok(Ok(sample))
+    Ok(sample)
 }
 
 /// Compares the numbers of keys, once the cluster has applied all that the primaries had when they answered with `before`.

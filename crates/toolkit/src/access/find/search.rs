@@ -163,9 +163,10 @@ fn search_at(at: &str) -> Reply {
 fn search_peer_ports(config: &Config, file: &str) -> anyhow::Result<()> {
     let unchecked =
         format!("without the right +ringfort|map, it is not certain that this is the cluster of {file}");
-    match MetaGroup::of(config, "users").map(|meta_group| meta_group.map(config)) {
-        Ok(Ok(_)) => {}
-        Ok(Err(error)) if !error.is::<PeerPortsUnreachable>() => return Err(error.context(unchecked)),
+    let outcome = MetaGroup::of(config, "users").ok().map(|meta_group| meta_group.map(config));
+    match outcome {
+        Some(Ok(_)) => {}
+        Some(Err(error)) if !error.is::<PeerPortsUnreachable>() => return Err(error.context(unchecked)),
         _ => err(&format!("warning: {unchecked}")),
     }
     Ok(())
@@ -185,7 +186,7 @@ fn ask(address: &str) -> Reply {
 /// Whether a process refuses `RINGFORT NODE` as only a proxy does.
 fn is_proxy(client: &mut Client) -> anyhow::Result<bool> {
     let reply = client.try_call(&["RINGFORT", "NODE"])?;
-    Ok(matches!(reply.map_err(ErrorClass::of_text), Err(ErrorClass::Rejected(_))))
+    Ok(matches!(ErrorClass::of_value(&reply), Some(ErrorClass::Rejected(_))))
 }
 
 fn parse<T: DeserializeOwned>(answer: Answer) -> anyhow::Result<T> {

@@ -45,6 +45,20 @@ pub enum Server {
 #[error("{0}, and restart the feed")]
 pub struct Lacking(pub(super) String);
 
+/// Why a value of `--database` cannot be followed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum MappingError {
+    /// The first number is too high.
+    #[error("--database {0}:{1}: the cluster has only {DATABASES} databases")]
+    NotInCluster(u8, u8),
+    /// The second number is not below the third, the number of the target's databases.
+    #[error("--database {0}:{1}: the target has only {2} databases, unless --databases says more")]
+    NotInTarget(u8, u8, u8),
+    /// An earlier pair has one of the numbers.
+    #[error("--database {0}:{1}: another --database has one of these numbers")]
+    Repeated(u8, u8),
+}
+
 /// A kind of server, and the numbers that the cluster's databases have in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dialect {
@@ -61,21 +75,18 @@ impl Dialect {
     ///
     /// # Errors
     /// A database does not exist, or is in two pairs.
-    pub fn new(server: Server, databases: Option<u8>, mapped: &[(u8, u8)]) -> Result<Self, String> {
+    pub fn new(server: Server, databases: Option<u8>, mapped: &[(u8, u8)]) -> Result<Self, MappingError> {
         let default = if server == Server::Ringfort { UNSHARDED_DATABASES.end } else { DEFAULT_DATABASES };
         let databases = databases.unwrap_or(default);
         let is_free = |number: &u8| *number < databases && mapped.iter().all(|(_, to)| to != number);
         let mut numbers: [_; DATABASES] = std::array::from_fn(|number| Some(number as u8).filter(is_free));
         for (nth, &(from, to)) in mapped.iter().enumerate() {
-            let refuse = |why: String| Err(format!("--database {from}:{to}: {why}"));
             if usize::from(from) >= DATABASES {
-                return refuse(format!("the cluster has only {DATABASES} databases"));
+                return Err(MappingError::NotInCluster(from, to));
             } else if to >= databases {
-                return refuse(format!(
-                    "the target has only {databases} databases, unless --databases says more"
-                ));
+                return Err(MappingError::NotInTarget(from, to, databases));
             } else if mapped[..nth].iter().any(|earlier| earlier.0 == from || earlier.1 == to) {
-                return refuse("another --database has one of these numbers".to_owned());
+                return Err(MappingError::Repeated(from, to));
             }
             numbers[usize::from(from)] = Some(to);
         }
@@ -132,9 +143,7 @@ impl Dialect {
     pub fn admit(&self, database: u8, key: &[u8], features: Features) -> Result<u8, Lacking> {
         match self.number_of(database) {
             Some(number) if features == Features::default() => Ok(number),
-            number => self
-                .examine(database, number, features)
-                .map_err(|why| Lacking(format!("the key \"{}\" in database {database} {why}", shown(key)))),
+            number => self.examine(database, key, number, features),
         }
     }
 
@@ -144,9 +153,15 @@ impl Dialect {
     }
 
     #[cold]
-    fn examine(&self, database: u8, number: Option<u8>, features: Features) -> Result<u8, String> {
-        let lacks = |what, cure| Err(format!("has {what}, which {} lacks: {cure}", self.name()));
-        if features.has_expiring_fields && self.format() == Format::Common {
+    fn examine(
+        &self,
+        database: u8,
+        key: &[u8],
+        number: Option<u8>,
+        features: Features,
+    ) -> Result<u8, Lacking> {
+        let lacks = |what, cure| format!("has {what}, which {} lacks: {cure}", self.name());
+        let why = if features.has_expiring_fields && self.format() == Format::Common {
             lacks(
                 "a hash field that expires",
                 "use a server of --for redis-7.4 or valkey-9, or send HPERSIST",
@@ -154,23 +169,26 @@ impl Dialect {
         } else if features.has_released && self.format() != Format::RedisFrom8_8 {
             lacks("an entry that XNACK has released", "use a server of --for redis-8.8, or claim the entry")
         } else if features.depends_on_backlen && self.server == Server::Valkey9 {
-            Err("has an element that Valkey 9.0 and 9.1 encode differently: use --for valkey-9.0 or valkey-9.1"
-                .to_owned())
+            "has an element that Valkey 9.0 and 9.1 encode differently: use --for valkey-9.0 or valkey-9.1"
+                .to_owned()
         } else if features.module == Some(ModuleType::Bloom) && self.format() == Format::Valkey {
-            Err("is a Bloom filter, which Valkey cannot read even with its module: delete the key".to_owned())
+            "is a Bloom filter, which Valkey cannot read even with its module: delete the key".to_owned()
         } else if features.module == Some(ModuleType::Bloom) && self.format() == Format::Common {
             // Valkey loads this format too, so the target may be one.
-            Err("is a Bloom filter, at which a Valkey would exit: use a server of --for redis-7.4 with --modules, or delete \
-                 the key".to_owned())
+            "is a Bloom filter, at which a Valkey would exit: use a server of --for redis-7.4 with --modules, or delete \
+                 the key".to_owned()
         } else if let Some(module) = features.module
             && !self.has_modules
             && self.server != Server::Ringfort
         {
             let what = if module == ModuleType::Json { "JSON document" } else { "Bloom filter" };
-            Err(format!("is a {what}: add --modules if the target has that module, or else delete the key"))
+            format!("is a {what}: add --modules if the target has that module, or else delete the key")
+        } else if let Some(number) = number {
+            return Ok(number);
         } else {
-            number.ok_or_else(|| format!("has no place in the target: {}", self.cure_for(database)))
-        }
+            format!("has no place in the target: {}", self.cure_for(database))
+        };
+        Err(Lacking(format!("the key \"{}\" in database {database} {why}", shown(key))))
     }
 
     pub(super) fn cure_for(&self, database: u8) -> String {

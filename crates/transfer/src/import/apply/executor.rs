@@ -250,7 +250,7 @@ fn swap(one: u8, other: u8) -> [String; 3] {
 /// Sends a write as it is. Returns the text of a refusal.
 fn send(connection: &mut Client, write: &Write) -> anyhow::Result<Option<String>> {
     connection.call(&["SELECT", &write.database.to_string()])?;
-    Ok(try_repeat(connection, &write.args.iter().map(Vec::as_slice).collect::<Vec<_>>())?.err())
+    Ok(try_repeat(connection, &write.args)?.as_error().map(str::to_owned))
 }
 
 /// Whether a write over several slots may have got this error because it copies too much between them.

@@ -104,7 +104,8 @@ impl ConfiguredPool {
         }
         let database = self.redis_db.to_string();
         for primary in &source.primaries {
-            if primary.ask(|mut connection| connection.try_call(&["SELECT", &database]))?.is_err() {
+            if primary.ask(|mut connection| connection.try_call(&["SELECT", &database]))?.as_error().is_some()
+            {
                 return Ok(true);
             }
         }
