@@ -1,13 +1,11 @@
 //! The cluster as a tool sees it: which nodes answer, which of them lead, and where and when to try again.
 //!
-//! [`Cluster`] asks all nodes, for requests that no node redirects. Commands on keys follow [`Routes`] instead.
+//! [`Cluster`] asks all nodes, for requests that no node redirects.
 //! A tool repeats only what is safe to repeat, and [`Retry`] paces that.
 
 mod retry;
-mod routes;
 
 pub use retry::{Retry, is_retryable};
-pub use routes::{Routes, redirection};
 
 use std::time::Duration;
 

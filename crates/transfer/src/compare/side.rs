@@ -14,12 +14,13 @@ use ringfort_resp::{ErrorClass, Rejection, write_command};
 use ringfort_ring::{ImpliedTags, SLOTS, Slot, unsharded_slot};
 use ringfort_store::DATABASES;
 use ringfort_toolkit::access::client::{AccessDenied, Client, Limits};
-use ringfort_toolkit::access::cluster::{Retry, Routes, is_retryable, redirection};
+use ringfort_toolkit::access::cluster::{Retry, is_retryable};
 use ringfort_toolkit::access::find::{self, Target};
 use ringfort_wire::ClusterMap;
 
 use crate::import::{Access, Info, Primary, Unavailable, databases, refusal, text_of, try_info, uptime};
 use crate::load::Slots;
+use crate::routes::{Pool, Routes, redirection};
 
 /// A node that is silent for this long has lost its partitions to others.
 const LIMITS: Limits = Limits::for_data(Duration::from_secs(10));
@@ -44,20 +45,18 @@ pub(crate) struct Side<'a> {
     connect: Connect<'a>,
     /// For each slot, the server to ask.
     routes: Routes,
-    /// In the order of the addresses in the routes.
-    servers: Vec<Server>,
+    pool: Pool<Connection>,
+    /// Unless these are nodes, each server's `INFO server` at the first connection. It is empty if the user may not read it.
+    infos: BTreeMap<usize, Info>,
     /// The map, if the servers are cluster ports of Ringfort.
     map: Option<ClusterMap>,
     /// Whether any server may have any key. The slot of a request is then the index of its server.
     pub(super) is_pool: bool,
 }
 
-#[derive(Default)]
-struct Server {
-    /// The connection, with the database that it has selected.
-    connection: Option<(Client, Option<u64>)>,
-    /// `INFO server` at the first connection. It is empty if the user may not read it.
-    info: Option<Info>,
+struct Connection {
+    client: Client,
+    selected: Option<u64>,
 }
 
 /// Commands for the server of one slot. Only the reply to the last one counts.
@@ -93,9 +92,19 @@ impl<'a> Side<'a> {
     pub(crate) fn of_servers(name: &str, servers: Vec<(String, Slots)>, connect: Connect<'a>) -> Self {
         let owner = |slot| servers.iter().position(|(_, slots)| slots.contains(slot)).unwrap_or(0);
         let owners = (0..SLOTS).map(owner).collect();
-        let routes = Routes { addresses: servers.into_iter().map(|(address, _)| address).collect(), owners };
-        let servers = routes.addresses.iter().map(|_| Server::default()).collect();
-        Self { name: name.to_owned(), deadline: None, connect, routes, servers, map: None, is_pool: false }
+        let routes = Routes::new(servers.into_iter().map(|(address, _)| address).collect(), owners);
+        // No connection is closed early, because another one cannot always show that it reaches the same process.
+        let pool = Pool::new(usize::MAX);
+        Self {
+            name: name.to_owned(),
+            deadline: None,
+            connect,
+            routes,
+            pool,
+            infos: BTreeMap::new(),
+            map: None,
+            is_pool: false,
+        }
     }
 
     /// The primaries of a source, each of which `connect` opens with its own access.
@@ -241,7 +250,7 @@ impl<'a> Side<'a> {
             return vec![u8::try_from(database).ok().and_then(unsharded_slot).unwrap_or(Slot(0))];
         }
         let first_slot = |server| self.routes.owners.iter().position(|owner| *owner == server);
-        (0..self.servers.len()).filter_map(first_slot).map(|slot| Slot(slot as u16)).collect()
+        (0..self.routes.addresses.len()).filter_map(first_slot).map(|slot| Slot(slot as u16)).collect()
     }
 
     pub(super) fn is_nodes(&self) -> bool {
@@ -250,13 +259,12 @@ impl<'a> Side<'a> {
 
     /// Whether this is known to be a Ringfort. A proxy shows that at its first read.
     pub(super) fn is_ringfort(&self) -> bool {
-        self.is_nodes()
-            || self.servers[0].info.as_ref().is_some_and(|info| info.get("ringfort_role").is_some())
+        self.is_nodes() || self.infos.get(&0).is_some_and(|info| info.get("ringfort_role").is_some())
     }
 
     /// Whether this may be a proxy of Ringfort. That of a cache answers plain reads with misses while a node is silent.
     pub(super) fn may_be_proxy(&self) -> bool {
-        let is_unknown = self.servers[0].info.as_ref().is_none_or(|info| info.0.is_empty());
+        let is_unknown = self.infos.get(&0).is_none_or(|info| info.0.is_empty());
         !self.is_nodes() && (is_unknown || self.is_ringfort())
     }
 
@@ -264,9 +272,7 @@ impl<'a> Side<'a> {
     pub(super) fn is_unsharded(&self) -> bool {
         match &self.map {
             Some(map) => !map.implied_tags().is_sharded(),
-            None => {
-                self.servers[0].info.as_ref().is_some_and(|info| info.get("ringfort_sharded") == Some("0"))
-            }
+            None => self.infos.get(&0).is_some_and(|info| info.get("ringfort_sharded") == Some("0")),
         }
     }
 
@@ -294,7 +300,7 @@ impl<'a> Side<'a> {
         take: &mut dyn FnMut(usize, Value),
     ) -> anyhow::Result<()> {
         let mut is_answered = vec![false; requests.len()];
-        let mut retry: Option<Retry> = None;
+        let mut retry = Retry::new(RETRY_TIMEOUT).first_at_once();
         loop {
             let mut by_server = BTreeMap::<usize, Vec<usize>>::new();
             for (at, request) in requests.iter().enumerate().filter(|(at, _)| !is_answered[*at]) {
@@ -319,12 +325,8 @@ impl<'a> Side<'a> {
                     _ => return Err(error),
                 }
             }
-            match (failure, &mut retry) {
-                (None, _) => return Ok(()),
-                // The first repetition follows at once, because it usually follows a redirection.
-                (Some(_), None) => retry = Some(Retry::new(RETRY_TIMEOUT).start()),
-                (Some(error), Some(retry)) => retry.wait_after(error)?,
-            }
+            let Some(error) = failure else { return Ok(()) };
+            retry.wait_after(error)?;
         }
     }
 
@@ -335,21 +337,24 @@ impl<'a> Side<'a> {
         sent: anyhow::Result<()>,
         retried: &[(Slot, String)],
     ) -> anyhow::Result<()> {
-        // Any node of Ringfort knows the leaders, unless it is the one that is cut off.
-        let next = if self.is_nodes() { (server + 1) % self.servers.len() } else { server };
-        if sent.is_err() {
-            self.routes.avoid(0..SLOTS.into(), server, next);
-        }
-        for (slot, text) in retried {
-            match redirection(text) {
-                None => self.routes.owners[usize::from(slot.0)] = next,
-                Some(address) if self.is_nodes() => self.routes.redirect(slot.0.into(), address),
-                Some(_) => {
-                    anyhow::bail!(Refused::Other("its slots are moving, or it has failed over".to_owned()))
+        if !self.is_nodes() {
+            let has_moved = retried.iter().any(|(_, text)| redirection(text).is_some());
+            anyhow::ensure!(
+                !has_moved,
+                Refused::Other("its slots are moving, or it has failed over".to_owned())
+            );
+        } else {
+            if sent.is_err() {
+                self.routes.avoid(0..SLOTS.into(), server);
+            }
+            for (slot, text) in retried {
+                let slot = usize::from(slot.0);
+                match redirection(text) {
+                    Some(address) => self.routes.redirect(slot, address),
+                    None => self.routes.avoid(slot..slot + 1, server),
                 }
             }
         }
-        self.servers.resize_with(self.routes.addresses.len(), Server::default);
         retried.first().map_or(sent, |(_, text)| anyhow::bail!("it answers: {}", escape(text)))
     }
 
@@ -389,17 +394,17 @@ impl<'a> Side<'a> {
             indices = &indices[len..];
             window = (len * REPLY_BYTES / reply_bytes).clamp(1, 8 * len);
         }
-        self.servers[server].connection = Some((client, Some(database)));
+        self.pool.put(server, Connection { client, selected: Some(database) });
         Ok(())
     }
 
     /// Takes or opens the connection to a server, and selects the database.
     fn take_connection(&mut self, server: usize, database: u64) -> anyhow::Result<Client> {
         let time_left = self.time_left()?;
-        let (mut client, selected) = match self.servers[server].connection.take() {
+        let Connection { mut client, selected } = match self.pool.take(server) {
             Some(connection) => connection,
             // Even in database 0, a node's SCAN skips other nodes' partitions unless RINGFORT SELECT precedes it.
-            None => (self.open(server)?, (!self.is_nodes()).then_some(0)),
+            None => Connection { client: self.open(server)?, selected: (!self.is_nodes()).then_some(0) },
         };
         time_left.into_iter().for_each(|left| client.set_timeout(left));
         if selected == Some(database) {
@@ -409,7 +414,7 @@ impl<'a> Side<'a> {
         let select: &[&str] =
             if self.is_nodes() { &["RINGFORT", "SELECT", &number, "0"] } else { &["SELECT", &number] };
         let Value::Error(text) = client.try_call(select)? else { return Ok(client) };
-        self.servers[server].connection = Some((client, selected));
+        self.pool.put(server, Connection { client, selected });
         let message = format!("cannot select database {database}: {}", escape(&text));
         Err(match ErrorClass::of_text(&text) {
             ErrorClass::Rejected(Rejection::NoDatabase) => Refused::NoDatabase.into(),
@@ -425,13 +430,13 @@ impl<'a> Side<'a> {
         drop(client.try_call(&["CLIENT", "NO-TOUCH", "ON"])?);
         if !self.is_nodes() {
             let info = try_info(&mut client, "server")?.unwrap_or_else(|| Info::parse(""));
-            if let Some(first) = &self.servers[server].info {
+            if let Some(first) = self.infos.get(&server) {
                 anyhow::ensure!(
                     first.get("run_id").is_some() && first.get("run_id") == info.get("run_id"),
                     Refused::Other("the connection broke, and the server may have restarted".to_owned())
                 );
             }
-            self.servers[server].info = Some(info);
+            self.infos.insert(server, info);
         }
         Ok(client)
     }

@@ -19,7 +19,7 @@ use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, Rejection};
 use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId};
 use ringfort_toolkit::access::client::{AccessDenied, Client};
-use ringfort_toolkit::access::cluster::{Retry, Routes, is_retryable, redirection};
+use ringfort_toolkit::access::cluster::{Retry, is_retryable};
 use ringfort_toolkit::access::find;
 use ringfort_toolkit::process;
 use ringfort_toolkit::status::{NodeState, Status};
@@ -27,6 +27,7 @@ use ringfort_wire::ClusterMap;
 
 use super::commands::Batch;
 use crate::incarnations::Incarnations;
+use crate::routes::{Pool, Routes, redirection};
 
 /// How long one batch may keep failing. That outlasts an election, and the restart of a majority.
 pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,8 +43,6 @@ pub(super) struct Leaders {
     /// The highest count that a node has reported.
     partitions: Mutex<PartitionCount>,
     pub(super) tags: ImpliedTags,
-    /// The number of nodes at the start, which are the first servers of the routes.
-    nodes: usize,
     /// For each partition, the node to try first.
     routes: Mutex<Routes>,
     /// The import or restore whose mark new connections give their commands; `None` if they are those of a client.
@@ -55,10 +54,7 @@ pub(super) struct Leaders {
 /// The connections of one thread.
 pub(super) struct Connections {
     leaders: Arc<Leaders>,
-    /// The open connections, the most recently used last.
-    open: Vec<Connection>,
-    /// The index of the node to ask when a leader is unknown.
-    next_node: usize,
+    pool: Pool<Connection>,
     /// The connections on which attempts of the present work got no replies.
     lost: Vec<Identity>,
     /// The number of attempts that may have taken effect.
@@ -68,7 +64,6 @@ pub(super) struct Connections {
 }
 
 struct Connection {
-    address: String,
     client: Client,
     identity: Identity,
     /// The count that the node had when it was last asked; 0 before that.
@@ -123,11 +118,10 @@ impl Leaders {
         Ok(Self {
             partitions: Mutex::new(partitions),
             tags: Vec::from_iter(status.implied_tags.iter().map(|tag| tag.prefix.clone())).try_into()?,
-            nodes: status.nodes.len(),
-            routes: Mutex::new(Routes {
-                addresses: status.nodes.iter().map(|node| node.client.clone()).collect(),
-                owners: leaders.map(|leader| leader.unwrap_or(running)).collect(),
-            }),
+            routes: Mutex::new(Routes::new(
+                status.nodes.iter().map(|node| node.client.clone()).collect(),
+                leaders.map(|leader| leader.unwrap_or(running)).collect(),
+            )),
             import_id: Mutex::new(import_id),
             is_abandoned: AtomicBool::new(false),
         })
@@ -197,7 +191,7 @@ impl Leaders {
         if let Some(id) = import_id {
             client.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
         }
-        Ok(Connection { address: address.to_owned(), client, identity: [id, addr], partitions: 0 })
+        Ok(Connection { client, identity: [id, addr], partitions: 0 })
     }
 }
 
@@ -205,8 +199,7 @@ impl Connections {
     pub(super) fn new(leaders: Arc<Leaders>) -> Self {
         Self {
             leaders,
-            open: Vec::new(),
-            next_node: 0,
+            pool: Pool::new(CONNECTIONS_MAX),
             lost: Vec::new(),
             attempts: 0,
             is_abandoned: Arc::default(),
@@ -254,7 +247,7 @@ impl Connections {
         batch.push(&[b"DBSIZE"]);
         loop {
             self.run(PartitionId(0), &batch)?;
-            let mut answered = self.open.pop().context("the connection was not kept")?;
+            let mut answered = self.pool.take_last().context("the connection was not kept")?;
             match self.leaders.ask_count(&mut answered) {
                 Ok(()) if answered.partitions == count.get() => return Ok(()),
                 Ok(()) => return Err(HasSplit.into()),
@@ -269,16 +262,16 @@ impl Connections {
     /// # Errors
     /// The cluster refuses a command, or the batch keeps failing for too long.
     pub(super) fn run(&mut self, partition: PartitionId, batch: &Batch) -> anyhow::Result<Vec<Value>> {
-        let mut retry = Retry::new(RETRY_TIMEOUT).start();
+        let mut retry = Retry::new(RETRY_TIMEOUT).first_at_once().start();
         let mut while_full = Retry::new(FULL_TIMEOUT);
-        let (at, mut has_moved) = (usize::from(partition.0), false);
+        let at = usize::from(partition.0);
         loop {
             let is_abandoned = self.is_abandoned.load(Relaxed) || self.leaders.is_abandoned.load(Relaxed);
             anyhow::ensure!(!is_abandoned, "the load has failed");
             anyhow::ensure!(batch.count.is_none_or(|count| count == self.leaders.partitions()), HasSplit);
             let node = self.leaders.routes.lock().owners[at];
             let address = self.leaders.routes.lock().addresses[node].clone();
-            let error = match self.attempt(&address, batch) {
+            let error = match self.attempt(node, &address, batch) {
                 Ok(replies) => return Ok(replies),
                 Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Full(error)) if while_full.is_over() => return Err(error),
@@ -286,15 +279,10 @@ impl Connections {
                 Err(Failure::Moved(to)) => {
                     let error = anyhow::anyhow!("{address} redirects to {to}");
                     self.leaders.routes.lock().redirect(at, to);
-                    // Only the first redirection is followed at once, because nodes may point at each other.
-                    if !std::mem::replace(&mut has_moved, true) {
-                        continue;
-                    }
                     error
                 }
                 Err(Failure::Retryable(error)) => {
-                    self.next_node = (self.next_node + 1) % self.leaders.nodes;
-                    self.leaders.routes.lock().avoid(at..at + 1, node, self.next_node);
+                    self.leaders.routes.lock().avoid(at..at + 1, node);
                     error
                 }
             };
@@ -308,13 +296,13 @@ impl Connections {
     }
 
     /// Sends a batch once.
-    fn attempt(&mut self, address: &str, batch: &Batch) -> Result<Vec<Value>, Failure> {
+    fn attempt(&mut self, node: usize, address: &str, batch: &Batch) -> Result<Vec<Value>, Failure> {
         let failed = |error: anyhow::Error| match error.is::<AccessDenied>() {
             true => Failure::Final(error),
             false => Failure::Retryable(error.context(address.to_owned())),
         };
-        let mut connection = match self.open.iter().position(|connection| connection.address == address) {
-            Some(at) => self.open.remove(at),
+        let mut connection = match self.pool.take(node) {
+            Some(connection) => connection,
             None => self.leaders.connect(address).map_err(failed)?,
         };
         for [id, addr] in &self.lost {
@@ -358,10 +346,7 @@ impl Connections {
                 return Err(Failure::Final(HasSplit.into()));
             }
         }
-        if self.open.len() == CONNECTIONS_MAX {
-            self.open.remove(0);
-        }
-        self.open.push(connection);
+        self.pool.put(node, connection);
         failure.map_or(Ok(replies), Err)
     }
 }

@@ -30,6 +30,12 @@ impl Retry {
         Self { pause_max, ..self }
     }
 
+    /// Lets the first repetition follow at once, because it usually follows a redirection. Later ones wait, because nodes may
+    /// point at each other.
+    pub const fn first_at_once(self) -> Self {
+        Self { pause: Duration::ZERO, ..self }
+    }
+
     /// Starts the timeout now.
     pub fn start(self) -> Self {
         Self { started_us: Some(SystemClock.now().boot_us), ..self }
@@ -47,7 +53,7 @@ impl Retry {
             return Err(error);
         }
         pause(self.pause);
-        self.pause = (2 * self.pause).min(self.pause_max);
+        self.pause = (2 * self.pause).clamp(Self::PAUSE, self.pause_max);
         Ok(())
     }
 }
