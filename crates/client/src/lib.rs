@@ -18,8 +18,3 @@ pub use login::{Login, PASSWORD, USER, login};
 pub use target::{TargetError, install_targets, is_url};
 pub use transport::Transport;
 pub use url::{Url, UrlError};
-
-/// Makes the process connect without TLS, whatever its environment says. Call it before the first connection.
-pub fn use_plain_connections() {
-    tls::install_none();
-}

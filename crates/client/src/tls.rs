@@ -85,8 +85,8 @@ pub fn installed() -> Option<&'static Connector> {
     INSTALLED.get()?.as_ref()
 }
 
-/// Keeps [`Flags::install`] from installing a connector.
-pub(crate) fn install_none() {
+/// Makes the process connect without TLS, whatever its environment says. Call it before the first connection.
+pub fn install_none() {
     INSTALLED.get_or_init(|| None);
 }
 

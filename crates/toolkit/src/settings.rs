@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
-use ringfort_cluster::config::settings::storable;
+use ringfort_cluster::config::settings::{SettingValues, storable};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_resp::reply::Value;
 use ringfort_wire::ClusterMap;
@@ -15,7 +15,6 @@ use super::access::client::{AccessDenied, Client};
 use super::access::find::{Target, connect, in_parallel, query_json, resolve};
 use super::process::pause;
 use super::status::{NodeState, Status, fetch_status};
-pub use ringfort_cluster::config::settings::SettingValues;
 
 /// The auxiliary field of a backup that holds its settings, as a JSON object of strings.
 pub const AUX_NAME: &str = "ringfort-settings";

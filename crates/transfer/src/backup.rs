@@ -4,26 +4,24 @@
 //! those ([`read`]), and has the [`writer`] put their keys in the [`mod@file`]. With `--data-dir` the partitions come from
 //! a stopped node's [`folder`] instead.
 
-pub(crate) mod copies;
-mod cut;
+pub(crate) mod cut;
 mod file;
 mod folder;
 mod nodes;
-mod pins;
-mod read;
+pub(crate) mod pins;
+pub(crate) mod read;
 mod writer;
 
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use ringfort_cluster::config::settings::SettingValues;
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::access::cluster::Cluster;
 use ringfort_toolkit::access::find::Target;
-use ringfort_toolkit::settings::{self, SettingValues};
 use ringfort_toolkit::terminal::progress::{self, Progress, Stdout, Total};
-use ringfort_toolkit::users;
+use ringfort_toolkit::{settings, users};
 use ringfort_wire::ClusterMap;
 
 use cut::Cut;
@@ -78,7 +76,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     args.folder.check_output(&args.file)?;
     // Open the file first, so that a wrong path costs the cluster nothing.
     let file = RdbFile::create(&args.file)?;
-    let progress = Progress::new(args.progress, if file.is_stdout() { Stdout::Data } else { Stdout::Text });
+    let progress = Progress::new(args.progress, if file.is_stdout { Stdout::Data } else { Stdout::Text });
     let written = match args.folder.data_dir.is_empty() {
         false => folder::back_up(&args.folder, file, args.server, &progress)?,
         true => back_up_cluster(Cluster::find(&args.target)?, args.server, file, &progress)?,
@@ -141,13 +139,7 @@ fn write_cluster(
     let mut writer = Writer::begin(file, server, &head, progress)?;
 
     progress.phase("writing", Total::Keys(cut.probes.iter().map(|probe| probe.keys).sum()));
-    let mut reader = read::Reader::new(cluster, &cut, progress);
-    for partition in cluster.map.partitions.iter() {
-        let machine = reader.read(partition)?;
-        pins.release_through(partition);
-        check_complete(&machine)?;
-        writer.write(&machine)?;
-    }
+    read::each_partition(cluster, &cut, &pins, progress, |machine| writer.write(machine))?;
     let written = writer.finish()?;
     drop(pins);
 
@@ -178,17 +170,6 @@ fn restarted_empty(partition: usize) -> anyhow::Error {
     anyhow::anyhow!(
         "partition {partition} has restarted empty since the backup began: run it again to back up what is left"
     )
-}
-
-/// Refuses a partition that has only a part of its keys.
-fn check_complete(machine: &PartitionMachine) -> anyhow::Result<()> {
-    let loading = machine.store().loading();
-    anyhow::ensure!(
-        loading == 0,
-        "a restore or an import has loaded only a part of {}: try again when it has ended, or see `ringfort status`",
-        ringfort_toolkit::status::following::databases_named(loading)
-    );
-    Ok(())
 }
 
 /// Takes cuts until one is pinned in every partition.

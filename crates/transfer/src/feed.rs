@@ -31,7 +31,6 @@ use ringfort_toolkit::access::find::{Target, resolve};
 use ringfort_toolkit::process::{self, LogArgs};
 use ringfort_wire::ClusterMap;
 
-use super::backup::copies::Partitions;
 use super::fence::Fence;
 use crate::feed::core::{Backlog, Dialect, Feed, QUEUED_BYTES_MAX, Server};
 use folder::Folder;
@@ -138,7 +137,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     let shared = Arc::new(Shared::new(setup, feed, recovered.checkpoint));
     rights::check_own(&shared).context("the feed cannot start")?;
     // If a leader is missing now, the check is repeated while the other partitions are read.
-    drop(history::check_cluster(&shared, &Partitions::of(&shared.map())));
+    drop(history::check_cluster(&shared, &shared.cluster()));
     nodes::start(&shared).context("the feed cannot start")?;
     stream::start(&shared, backlog)?;
     shared.spawn("copies", copies::run)?;

@@ -49,7 +49,6 @@ use ringfort_toolkit::terminal::progress::{self, Progress, Stdout, Total};
 use ringfort_wire::ClusterMap;
 
 use super::load::{self, Expired, Input, Loader, Scope};
-pub(crate) use crate::import::core::Info;
 pub(crate) use access::{Access, TlsFlags};
 pub(crate) use inspect::{Unavailable, databases, refusal, text_of, try_info};
 pub(crate) use live::uptime;

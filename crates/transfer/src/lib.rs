@@ -23,3 +23,4 @@ pub mod promote;
 pub mod restore;
 mod routes;
 pub mod segments;
+mod summed_file;

@@ -40,6 +40,7 @@ use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
+use ringfort_resp::Value;
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
 use ringfort_store::DATABASES;
 use ringfort_toolkit::access::find::Target;
@@ -47,7 +48,7 @@ use ringfort_toolkit::settings::values_of;
 use ringfort_toolkit::status::fetch_status;
 use ringfort_toolkit::status::following::{databases_named, set_of};
 use ringfort_toolkit::terminal::confirm::Consent;
-use ringfort_toolkit::terminal::output::bytes;
+use ringfort_toolkit::terminal::output::{bytes, counted};
 use ringfort_toolkit::terminal::progress::{Progress, Total, duration};
 use ringfort_wire::following::FIRST_RESTORE_ID;
 use serde_json::json;
@@ -61,7 +62,6 @@ pub(crate) use input::{no_room, spool_file};
 pub(crate) use key::{Content, KeyRecord};
 use leaders::{Connections, Leaders};
 use records::Item;
-pub(crate) use ringfort_toolkit::terminal::output::counted;
 pub use setup::Setup;
 use setup::SetupChanges;
 pub(crate) use setup::list_settings;
@@ -257,7 +257,8 @@ pub fn check_file(path: &Path, options: &Options, progress: &Progress) -> anyhow
 pub(crate) fn check_files(files: Vec<Input>, options: &Options, progress: &Progress) -> anyhow::Result<()> {
     // Only the sum of the sizes is shown, so any number of partitions will do.
     let partitions = PartitionCount::try_from(16)?;
-    let mut survey = Survey::new(Sizes::exact(partitions, Default::default()), usize::MAX);
+    let mut survey =
+        Survey::new(Sizes::exact(partitions, &ImpliedTags::default(), Default::default()), usize::MAX);
     let mut filter = Filter::new(options, Expired::Skip)?;
     files.iter().try_for_each(|file| survey.add(file, &mut filter, progress))?;
     survey.warn_of_mappings(options, progress);
@@ -361,10 +362,7 @@ impl<'a> Loader<'a> {
         let partitions = of_cluster.as_ref().map_or_else(|| self.leaders.partitions(), |it| it.partitions);
         let mut survey = self.survey(
             files,
-            Survey::new(
-                Sizes::bounded(partitions).with_implied_tags(self.implied_tags()),
-                survey::LISTED_MAX,
-            ),
+            Survey::new(Sizes::bounded(partitions, self.implied_tags()), survey::LISTED_MAX),
         )?;
         survey.warn_of_mappings(self.options, self.progress);
         survey.refuse_unsupported(self.options)?;
@@ -385,9 +383,9 @@ impl<'a> Loader<'a> {
             return self.check(files, scope);
         }
         let setup = self.check_setup(&survey.setup, &status)?;
-        let mut connections = Connections::new(self.leaders.clone());
-        let room = size::Room::new(&mut connections, &status, deleted, &values_of(&setup.settings))?;
-        let exact = || Sizes::exact(partitions, room.thresholds).with_implied_tags(self.implied_tags());
+        let settings = self.call(&[b"CONFIG", b"GET", b"maxmemory*", b"*-max-*"], None)?;
+        let room = size::Room::new(&settings, &status, deleted, &values_of(&setup.settings))?;
+        let exact = || Sizes::exact(partitions, self.implied_tags(), room.thresholds);
         if !room.is_ample(&survey.sizes) && self.options.is_missing_only {
             survey.sizes = self.measure_missing(files, exact())?;
         } else if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
@@ -478,6 +476,29 @@ impl<'a> Loader<'a> {
     /// The values of `--database` contradict each other.
     pub(crate) fn filter(&self) -> anyhow::Result<Filter> {
         Filter::new(self.options, self.expired)
+    }
+
+    /// Passes each item of `files` to `take`, and counts it in the progress. Leaves each file at its start.
+    fn read_all(
+        &self,
+        files: &mut [Input],
+        mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        for input in files {
+            records::read(input, &mut self.filter()?, Some(self.progress), &mut take)?;
+            input.file.rewind()?;
+        }
+        Ok(())
+    }
+
+    /// Sends a command without keys to any node. An error reply with the text `accepted_error` is returned like any other.
+    fn call(&self, command: &[&[u8]], accepted_error: Option<&'static str>) -> anyhow::Result<Value> {
+        let mut batch = Batch { accepted_error, ..Batch::default() };
+        batch.push(command);
+        Connections::new(self.leaders.clone())
+            .run(PartitionId(0), &batch)?
+            .pop()
+            .context("a reply is missing")
     }
 
     /// Starts the threads that write keys, which no progress counts.

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use ringfort_cluster::config::settings::SettingValues;
 use ringfort_cluster::config::{Config, Place};
 use ringfort_cluster::meta::plan::{Difference, NodeChange, Plan, Refusal};
 use ringfort_toolkit::access::client::AccessDenied;
-use ringfort_toolkit::settings::{self, SettingChange, SettingValues, compare, shown, values_of};
+use ringfort_toolkit::settings::{self, SettingChange, compare, shown, values_of};
 use ringfort_toolkit::status::Status;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_transfer::load::EVICTION_RATIO;

@@ -11,7 +11,9 @@ use ringfort_ring::PartitionId;
 use ringfort_toolkit::access::cluster::{Cluster, name_of};
 use ringfort_toolkit::access::find::in_parallel;
 use ringfort_toolkit::process::pause;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::backup::Request;
+use ringfort_wire::feed::{History, Position};
 use ringfort_wire::map::MapNode;
 
 use super::nodes::{Node, unexpected};
@@ -22,13 +24,13 @@ const PAUSED_ROUNDS_MS: [u64; 12] = [0, 1, 1, 2, 4, 8, 16, 32, 64, 128, 128, 256
 const COMPACTION_POLLS: (Duration, u32) = (Duration::from_millis(100), 100);
 
 /// The state of each partition that a backup shows.
-pub(super) struct Cut {
+pub(crate) struct Cut {
     /// A random number that names the backup in requests.
     pub(super) backup: u64,
     /// By partition.
-    pub(super) probes: Vec<Probe>,
+    pub(crate) probes: Vec<Probe>,
     /// The time before which all acknowledged writes are in the cut, in ms since 1970.
-    pub(super) at_ms: u64,
+    pub(crate) at_ms: u64,
 }
 
 /// A node and the partitions that it leads.
@@ -43,7 +45,7 @@ impl Cut {
     ///
     /// # Errors
     /// A leader is missing or has changed, or a committed transaction does not finish.
-    pub(super) fn take(cluster: &Cluster) -> anyhow::Result<Self> {
+    pub(crate) fn take(cluster: &Cluster) -> anyhow::Result<Self> {
         let backup = getrandom::u64().map_err(|error| anyhow::anyhow!("no random number: {error}"))?;
         let at_ms = SystemClock.now().wall_ms;
         let leaders = connect_to_leaders(cluster)?;
@@ -68,8 +70,27 @@ impl Cut {
 }
 
 /// Runs a single round, whose indexes cover all acknowledged writes but need not be a cut.
-pub(super) fn probe_once(cluster: &Cluster) -> anyhow::Result<Vec<Probe>> {
+pub(crate) fn probe_once(cluster: &Cluster) -> anyhow::Result<Vec<Probe>> {
     probe_all(&connect_to_leaders(cluster)?, Request::Probe)
+}
+
+/// The histories of the leaders, which cover all acknowledged writes.
+///
+/// # Errors
+/// A leader is missing or does not answer.
+pub(crate) fn histories(cluster: &Cluster) -> anyhow::Result<Vec<History>> {
+    Ok(probe_once(cluster)?.into_iter().map(|probe| probe.history).collect())
+}
+
+/// The places in the partitions of `map` at which the `probes` were taken.
+pub(crate) fn positions(map: &ClusterMap, probes: &[Probe]) -> Vec<Position> {
+    let position = |(partition, &Probe { incarnation, index, .. })| Position {
+        splits: map.splits(),
+        partition,
+        incarnation,
+        index,
+    };
+    map.partitions.iter().zip(probes).map(position).collect()
 }
 
 fn probe_with_pause(leaders: &[Leader<'_>], mut previous: Vec<Probe>) -> anyhow::Result<Vec<Probe>> {
@@ -125,7 +146,7 @@ impl Leader<'_> {
 
 /// Has all replicas compact the logs that are much longer than their data, and waits a while for that. This only saves
 /// time later, so failures are ignored.
-pub(super) fn shorten_logs(cluster: &Cluster) {
+pub(crate) fn shorten_logs(cluster: &Cluster) {
     in_parallel(&cluster.answering().collect::<Vec<_>>(), |node| {
         let mut connection = Node::connect(node, cluster.map.splits()).ok()?;
         let mut long: Vec<_> =

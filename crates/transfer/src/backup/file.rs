@@ -1,17 +1,16 @@
 //! The output of a backup: a file that gets its name only when it is complete and synced, or a stream.
 
 use std::fs::{self, File};
-use std::io::{self, IsTerminal as _, Write};
+use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use ringfort_cluster::config::reason;
 use ringfort_engine::files::{self, folder_of};
-use ringfort_rdb::payload::Checksum;
-use ringfort_rdb::write::file::END;
 
 use crate::platform;
+use crate::summed_file::SummedFile;
 
 /// Bytes after which the file is synced. One sync of gigabytes at the end would hold up the logs of nodes on the same
 /// disk.
@@ -19,16 +18,14 @@ const SYNC_BYTES: u64 = 32 << 20;
 
 /// An RDB file that is being written. Dropping it before [`RdbFile::finish`] leaves nothing behind, except in a stream.
 pub(super) struct RdbFile {
-    file: File,
-    name: String,
-    is_stdout: bool,
+    pub(super) out: SummedFile,
+    /// The file's name in messages.
+    pub(super) name: String,
+    pub(super) is_stdout: bool,
     /// Set if a single server writes the file, and so marks it as its own.
     pub(super) save: Option<ServerSave>,
     /// `None` for standard output, a pipe or a device.
     paths: Option<Paths>,
-    checksum: Checksum,
-    bytes: u64,
-    synced_bytes: u64,
 }
 
 /// How the file of a single server differs from a backup.
@@ -66,30 +63,8 @@ impl RdbFile {
         let (file, paths) =
             opened.map_err(|error| anyhow::anyhow!("cannot write {name}: {}", reason(&error)))?;
         anyhow::ensure!(!file.is_terminal(), "a backup is binary: name a file, or pipe it to a program");
-        Ok(Self {
-            file,
-            name,
-            is_stdout,
-            save: None,
-            paths,
-            checksum: Checksum::default(),
-            bytes: 0,
-            synced_bytes: 0,
-        })
-    }
-
-    /// The file's name in messages.
-    pub(super) fn name(&self) -> &str {
-        &self.name
-    }
-
-    pub(super) fn is_stdout(&self) -> bool {
-        self.is_stdout
-    }
-
-    /// The bytes written so far.
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        let out = SummedFile::new(file, paths.is_some().then_some(SYNC_BYTES));
+        Ok(Self { out, name, is_stdout, save: None, paths })
     }
 
     /// Writes the end and the checksum, syncs the file and gives it its name. Returns its size.
@@ -97,38 +72,20 @@ impl RdbFile {
     /// # Errors
     /// One of those steps has failed.
     pub(super) fn finish(mut self) -> io::Result<u64> {
-        self.write_all(&[END])?;
-        self.write_all(&self.checksum.to_bytes())?;
+        self.out.end()?;
         // Sync before the rename: otherwise a crash could replace the previous backup by an incomplete one.
-        if self.file.metadata()?.is_file() {
-            self.file.sync_all()?;
+        if self.out.file.metadata()?.is_file() {
+            self.out.file.sync_all()?;
         }
         if let Some(paths) = &mut self.paths {
             if !paths.is_named {
-                platform::link_unnamed(&self.file, &paths.temporary)?;
+                platform::link_unnamed(&self.out.file, &paths.temporary)?;
                 paths.is_named = true;
             }
             files::rename_durably(&paths.temporary, &paths.target).map_err(files::cause)?;
             paths.is_named = false;
         }
-        Ok(self.bytes)
-    }
-}
-
-impl Write for RdbFile {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.paths.is_some() && self.bytes >= self.synced_bytes + SYNC_BYTES {
-            self.file.sync_data()?;
-            self.synced_bytes = self.bytes;
-        }
-        let written = self.file.write(bytes)?;
-        self.checksum.write(&bytes[..written]);
-        self.bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
+        Ok(self.out.bytes)
     }
 }
 

@@ -36,7 +36,7 @@ const FOLLOWER_POLLS: (Duration, u32) = (Duration::from_millis(25), 20);
 pub(super) struct TooManyBackups(String);
 
 /// The pins of one cut. Dropping this releases them.
-pub(super) struct Pins {
+pub(crate) struct Pins {
     /// The number of partitions, counted from the first, that are no longer needed.
     released: Arc<AtomicU32>,
     /// Each thread ends when its sender is dropped.
@@ -48,7 +48,7 @@ impl Pins {
     ///
     /// # Errors
     /// Some partition is pinned nowhere.
-    pub(super) fn start(cluster: &Cluster, cut: &Cut) -> anyhow::Result<Self> {
+    pub(crate) fn start(cluster: &Cluster, cut: &Cut) -> anyhow::Result<Self> {
         let requests =
             |node: &MapNode| cluster.partitions_on(node).into_iter().map(|p| cut.pin(p)).collect::<Vec<_>>();
         let nodes: Vec<_> = cluster.answering().collect();

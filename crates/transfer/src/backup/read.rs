@@ -8,6 +8,7 @@ use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_toolkit::access::cluster::{Cluster, name_of};
+use ringfort_toolkit::status::following::databases_named;
 use ringfort_toolkit::terminal::progress::Progress;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
 use ringfort_wire::map::MapNode;
@@ -15,12 +16,46 @@ use ringfort_wire::map::split::with_splits;
 
 use super::cut::Cut;
 use super::nodes::{Node, RETRY, unexpected};
+use super::pins::Pins;
 
 /// Most pieces that are requested and not yet received. They keep the node reading while the tool replays, and stay below
 /// the size from which a node paces its replies.
 const PIECES_IN_FLIGHT: u64 = 6;
 
-pub(super) struct Reader<'a> {
+/// Rebuilds one partition after the other, passes it to `take`, and releases its pins.
+///
+/// # Errors
+/// No replica of a partition can be read, a database is incomplete, or `take` fails.
+pub(crate) fn each_partition(
+    cluster: &Cluster,
+    cut: &Cut,
+    pins: &Pins,
+    progress: &Progress,
+    mut take: impl FnMut(&PartitionMachine) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut reader =
+        Reader { cluster, cut, progress, connections: BTreeMap::new(), failures: BTreeMap::new() };
+    for partition in cluster.map.partitions.iter() {
+        let machine = reader.read(partition)?;
+        pins.release_through(partition);
+        check_complete(&machine)?;
+        take(&machine)?;
+    }
+    Ok(())
+}
+
+/// Refuses a partition that has only a part of its keys.
+fn check_complete(machine: &PartitionMachine) -> anyhow::Result<()> {
+    let loading = machine.store().loading();
+    anyhow::ensure!(
+        loading == 0,
+        "a restore or an import has loaded only a part of {}: try again when it has ended, or see `ringfort status`",
+        databases_named(loading)
+    );
+    Ok(())
+}
+
+struct Reader<'a> {
     cluster: &'a Cluster,
     cut: &'a Cut,
     progress: &'a Progress,
@@ -31,15 +66,11 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(cluster: &'a Cluster, cut: &'a Cut, progress: &'a Progress) -> Self {
-        Self { cluster, cut, progress, connections: BTreeMap::new(), failures: BTreeMap::new() }
-    }
-
     /// Returns a partition as it was at the cut.
     ///
     /// # Errors
     /// No replica has delivered it for a minute, or it is lost.
-    pub(super) fn read(&mut self, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
+    fn read(&mut self, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
         let (cluster, mut retry) = (self.cluster, RETRY);
         let leader = cluster.leader_of(partition).map(|node| &node.id);
         loop {

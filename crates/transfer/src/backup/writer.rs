@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use ringfort_cluster::config::reason;
+use ringfort_cluster::config::settings::SettingValues;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_lua::OtherServer;
@@ -10,11 +11,10 @@ use ringfort_rdb::write::file::{self as records, Format};
 use ringfort_rdb::{Backlen, Features, ModuleType};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_store::{Export, Exported};
-use ringfort_toolkit::settings::{self, SettingValues};
 use ringfort_toolkit::status::following::databases_named;
 use ringfort_toolkit::terminal::output::{bytes, counted, grouped};
 use ringfort_toolkit::terminal::progress::{self, Progress};
-use ringfort_toolkit::users;
+use ringfort_toolkit::{settings, users};
 use ringfort_wire::ClusterMap;
 use serde_json::json;
 
@@ -121,8 +121,9 @@ impl<'a> Writer<'a> {
                 .warn(&format!("{named}: following an import, so the file may hold only a part of the keys"));
         }
 
-        let name = file.name().to_owned();
-        file.write_all(&head.encode(format, file.save.as_ref().map(|save| save.origin.as_str())))
+        let name = file.name.clone();
+        file.out
+            .write_all(&head.encode(format, file.save.as_ref().map(|save| save.origin.as_str())))
             .map_err(|error| cannot_write(&name, &error))?;
         let written = Written {
             name,
@@ -164,9 +165,9 @@ impl<'a> Writer<'a> {
             Ok(database)
         };
         Export { format: written.format, backlen, on_key }
-            .write(machine.store(), machine.log_time_ms(), &mut written.totals, file)
+            .write(machine.store(), machine.log_time_ms(), &mut written.totals, &mut file.out)
             .map_err(|error| cannot_write(&written.name, &error))?;
-        progress.set(written.totals.keys, file.bytes());
+        progress.set(written.totals.keys, file.out.bytes);
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_toolkit::terminal::output::grouped;
 
-use crate::import::Info;
+use crate::import::core::Info;
 
 /// The number of keys in each database, including those that are due.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_store::DATABASES;
 use ringfort_toolkit::process::pause;
+use ringfort_toolkit::terminal::output::counted;
 use ringfort_toolkit::terminal::progress::{Progress, Total};
 
 use super::digest::Summary;
@@ -16,7 +17,6 @@ use super::scan::Scan;
 use super::side::{Request, Side, text_bytes};
 use super::value::{Detail, Lacks, Reader};
 use crate::import::uptime;
-use crate::load::counted;
 
 /// Keys that are read together.
 const BATCH_KEYS: u32 = 512;

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use ringfort_toolkit::terminal::output::grouped;
+use ringfort_toolkit::terminal::output::{counted, grouped};
 use ringfort_toolkit::terminal::progress::Progress;
 use serde_json::json;
 
 use super::{Comparison, Difference, Key, Verdict};
-use crate::load::{counted, quoted, utc};
+use crate::load::{quoted, utc};
 
 /// Keys of each verdict that the text names. JSON names all.
 const LISTED_MAX: u64 = 100;

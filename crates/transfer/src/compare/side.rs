@@ -18,7 +18,8 @@ use ringfort_toolkit::access::cluster::{Retry, is_retryable};
 use ringfort_toolkit::access::find::{self, Target};
 use ringfort_wire::ClusterMap;
 
-use crate::import::{Access, Info, Primary, Unavailable, databases, refusal, text_of, try_info, uptime};
+use crate::import::core::Info;
+use crate::import::{Access, Primary, Unavailable, databases, refusal, text_of, try_info, uptime};
 use crate::load::Slots;
 use crate::routes::{Pool, Routes, redirection};
 

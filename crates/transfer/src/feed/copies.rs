@@ -4,7 +4,7 @@
 //! if they have asked before its cut, so a copy has every write that was acknowledged before its request.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Write as _};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,9 +25,11 @@ use tokio::sync::oneshot;
 
 use super::shared::{Deadline, Job, Shared, StreamOffset};
 use super::{history, nodes};
-use crate::backup;
-use crate::backup::copies::{Partitions, PinnedCut};
+use crate::backup::cut::{self, Cut};
+use crate::backup::pins::Pins;
+use crate::backup::{self, read};
 use crate::feed::core::{Feed, Lacking, Stop};
+use crate::summed_file::SummedFile;
 
 /// Most copies on the disk, including the one that is being written.
 const COPIES_MAX: usize = 2;
@@ -58,7 +60,9 @@ pub(super) struct Orders {
 
 /// A cut that the stream has reached.
 struct Start {
-    cut: PinnedCut,
+    cluster: Cluster,
+    cut: Cut,
+    pins: Pins,
     at: StreamOffset,
     libraries: Vec<Vec<u8>>,
     last_restore: u64,
@@ -119,7 +123,7 @@ pub(super) fn stopped_reply(stop: &Stop) -> String {
 
 /// Makes an RDB file with the present function libraries, and no key.
 pub(super) fn functions_file(shared: &Shared) -> anyhow::Result<Vec<u8>> {
-    let libraries = backup::libraries(&Cluster::of((*shared.map()).clone()))?;
+    let libraries = backup::libraries(&shared.cluster())?;
     let (mut file, mut checksum) = (Vec::new(), Checksum::default());
     records::header(records::Format::Common, &mut file);
     libraries.iter().for_each(|code| records::library(code, &mut file));
@@ -132,7 +136,7 @@ pub(super) fn functions_file(shared: &Shared) -> anyhow::Result<Vec<u8>> {
 fn make(shared: &Shared, is_wanted: &dyn Fn() -> bool) -> anyhow::Result<FullCopy> {
     let (started_us, deadline) = (SystemClock.now().boot_us, Deadline::after(CUT_TIMEOUT));
     let file = shared.setup.folder.create_unnamed()?;
-    Partitions::of(&shared.map()).shorten_logs();
+    cut::shorten_logs(&shared.cluster());
     let start = loop {
         let start = reach_cut(shared, deadline);
         shared.change(Feed::release);
@@ -152,34 +156,34 @@ fn make(shared: &Shared, is_wanted: &dyn Fn() -> bool) -> anyhow::Result<FullCop
 fn reach_cut(shared: &Shared, deadline: Deadline) -> anyhow::Result<Start> {
     let id = shared.stream_id()?;
     nodes::ask_any(shared, |mut client| nodes::fetch_map(shared, &mut client))?;
-    let partitions = Partitions::of(&shared.map());
+    let cluster = shared.cluster();
     // Read this before the cut. A later restore must still be news to the reader when it needs its next copy.
     let last_restore = shared.map().last_restore();
-    history::check_cluster(shared, &partitions)?;
+    history::check_cluster(shared, &cluster)?;
     // Meet a missing leader or a long lag before the other readers have to wait.
-    shared.reach(&id, &partitions.probe()?.0, deadline, |_| {})?;
+    shared.reach(&id, &cut::positions(&cluster.map, &cut::probe_once(&cluster)?), deadline, |_| {})?;
     shared.change(Feed::hold);
-    let cut = partitions.cut()?;
-    let positions = cut.positions.clone();
+    let cut = Cut::take(&cluster)?;
+    let positions = cut::positions(&cluster.map, &cut.probes);
     anyhow::ensure!(shared.change(|feed| feed.stop_at(&positions)), "the stream is past the cut");
     let mut libraries = Vec::new();
     // Pin at once, before a replica compacts its log, but let no slow node keep the merge waiting.
     let (at, pinned) = std::thread::scope(|scope| {
-        let pinning = scope.spawn(|| partitions.pin(cut));
+        let pinning = scope.spawn(|| Pins::start(&cluster, &cut));
         let at = shared.reach(&id, &positions, deadline, |feed| {
             libraries = feed.libraries().map(|(_, codes)| codes.to_vec()).unwrap_or_default();
             feed.release();
         });
         (at, pinning.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
-    Ok(Start { at: at?, cut: pinned?, libraries, last_restore })
+    Ok(Start { at: at?, pins: pinned?, cluster, cut, libraries, last_restore })
 }
 
 /// Returns the copy with the number of its keys.
 fn write(
     shared: &Shared,
     file: File,
-    Start { cut, at, libraries, last_restore }: Start,
+    Start { cluster, cut, pins, at, libraries, last_restore }: Start,
     is_wanted: &dyn Fn() -> bool,
 ) -> anyhow::Result<(FullCopy, u64)> {
     let dialect = &shared.setup.dialect;
@@ -191,12 +195,12 @@ fn write(
     records::aux(LAST_RESTORE, &last_restore.to_string(), &mut head);
     libraries.iter().for_each(|code| records::library(code, &mut head));
     dialect.last_database().into_iter().for_each(|number| records::database(number, &mut head));
-    let mut out = SummedFile { file, checksum: Checksum::default(), bytes: 0 };
+    let mut out = SummedFile::new(file, Some(SYNC_BYTES));
     out.write_all(&head).with_context(cannot_write)?;
 
     let options = progress::Options { json: logging::format() == Some(logging::Format::Json) };
     let mut totals = Exported::default();
-    cut.read(&Progress::new(options, Stdout::Data), |machine| {
+    read::each_partition(&cluster, &cut, &pins, &Progress::new(options, Stdout::Data), |machine| {
         anyhow::ensure!(is_wanted(), "its readers have left");
         let is_continued = shared.durable().continues(at.id.as_bytes(), at.offset);
         anyhow::ensure!(is_continued, "the stream has had a gap meanwhile, or --backlog is too small");
@@ -208,29 +212,6 @@ fn write(
             .write(machine.store(), 0, &mut totals, &mut out)
             .or_else(|error| Err(Stop::from(error.downcast::<Lacking>().with_context(cannot_write)?).into()))
     })?;
-    out.write_all(&[records::END]).with_context(cannot_write)?;
-    out.write_all(&out.checksum.to_bytes()).with_context(cannot_write)?;
+    out.end().with_context(cannot_write)?;
     Ok((FullCopy { file: out.file, bytes: out.bytes, at }, totals.keys))
-}
-
-struct SummedFile {
-    file: File,
-    checksum: Checksum,
-    bytes: u64,
-}
-
-impl Write for SummedFile {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.checksum.write(&bytes[..written]);
-        self.bytes += written as u64;
-        if self.bytes % SYNC_BYTES < written as u64 {
-            self.file.sync_data()?;
-        }
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
 }

@@ -18,6 +18,7 @@ use anyhow::Context as _;
 use ringfort_cluster::config::reason;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::shard::backup::Probe;
+use ringfort_toolkit::access::cluster::Cluster;
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::terminal::output;
 use ringfort_toolkit::terminal::waiting::name_wait;
@@ -26,7 +27,7 @@ use super::losses::{Replica, ReplicaFlags};
 use super::readers::Reader;
 use super::shared::{Deadline, Shared, StreamOffset};
 use super::{folder, nodes};
-use crate::backup::copies::Partitions;
+use crate::backup::cut;
 use crate::checks::{KeyCounts, LAST_LOOK, Omission, Omissions};
 use crate::fence::{Fence, Successor};
 
@@ -131,10 +132,10 @@ fn cut_over(
             .take_sample(&shared.setup, flags.clone(), &reached, || catch_up().map(drop))
             .context(NOT_BEGUN)?;
     }
-    let (partitions, replicas, _) = catch_up().context(NOT_BEGUN)?;
+    let (cluster, replicas, _) = catch_up().context(NOT_BEGUN)?;
     let last_look = LAST_LOOK / checked.len().max(1) as u32;
     let started_us = SystemClock.now().boot_us;
-    let fenced = fence(shared, Successor::REPLICA, partitions, FENCE_TIMEOUT).and_then(|fenced| {
+    let fenced = fence(shared, Successor::REPLICA, cluster, FENCE_TIMEOUT).and_then(|fenced| {
         await_acks(shared, &replicas, &fenced.at, Deadline::after(FENCE_TIMEOUT / 2))?;
         checked.iter_mut().try_for_each(|replica| replica.check_behind(&fenced, last_look))?;
         anyhow::ensure!(is_wanted(), "it was interrupted");
@@ -194,7 +195,7 @@ fn catch_up(
     flags: &ReplicaFlags,
     deadline: Deadline,
     is_wanted: &dyn Fn() -> bool,
-) -> anyhow::Result<(Partitions, Replicas, StreamOffset)> {
+) -> anyhow::Result<(Cluster, Replicas, StreamOffset)> {
     let mut allowed = CAUGHT_UP;
     loop {
         let readers = shared.readers.lock().all.clone();
@@ -213,15 +214,14 @@ fn catch_up(
             !replicas.is_empty() || shared.feed.lock().stopped().is_some(),
             "no replica follows this feed: send REPLICAOF to one, or run `ringfort promote` at a second site"
         );
-        let (id, partitions) = (shared.stream_id()?, Partitions::of(&shared.map()));
+        let (id, cluster) = (shared.stream_id()?, shared.cluster());
         let soon = Deadline::after(allowed);
-        let outcome = partitions
-            .probe()
-            .and_then(|(positions, _)| shared.reach(&id, &positions, soon, |_| {}))
+        let outcome = cut::probe_once(&cluster)
+            .and_then(|probes| shared.reach(&id, &cut::positions(&cluster.map, &probes), soon, |_| {}))
             .and_then(|at| await_acks(shared, &replicas, &at, soon).map(|()| at));
         anyhow::ensure!(is_wanted(), "it was interrupted");
         if outcome.is_ok() || deadline.is_over() {
-            return outcome.map(|at| (partitions, replicas, at));
+            return outcome.map(|at| (cluster, replicas, at));
         }
         allowed = (allowed + allowed / 10).min(CAUGHT_UP_MAX);
         pause(RETRY_PAUSE);
@@ -278,7 +278,7 @@ fn await_acks(
 
 /// Fences the cluster for `ms` from now, and waits until the stream has all its writes.
 pub(super) fn pause_writes(shared: &Shared, successor: Successor, ms: u64) -> anyhow::Result<Fenced> {
-    fence(shared, successor, Partitions::of(&shared.map()), Duration::from_millis(ms))
+    fence(shared, successor, shared.cluster(), Duration::from_millis(ms))
         // The caller takes an error for a cluster that is not paused. If lifting fails too, the timeout does it.
         .inspect_err(|_| drop(lift(shared)))
 }
@@ -286,30 +286,27 @@ pub(super) fn pause_writes(shared: &Shared, successor: Successor, ms: u64) -> an
 fn fence(
     shared: &Shared,
     successor: Successor,
-    mut partitions: Partitions,
+    mut cluster: Cluster,
     length: Duration,
 ) -> anyhow::Result<Fenced> {
     let id = shared.stream_id()?;
     let (version, epoch) = raise(shared, successor, length)?;
     let deadline = Deadline::after(length.min(COVER_TIMEOUT));
-    let (positions, probes) =
-        deadline.wait("a partition has not stopped its writes: see `ringfort status`", || {
-            let probed = partitions.probe().inspect_err(|_| {
-                pause(RETRY_PAUSE);
-                partitions = Partitions::of(&shared.map());
-            });
-            Ok(probed
-                .ok()
-                .filter(|(_, probes)| probes.iter().all(|probe| probe.following_version >= version)))
-        })?;
+    let probes = deadline.wait("a partition has not stopped its writes: see `ringfort status`", || {
+        let probed = cut::probe_once(&cluster).inspect_err(|_| {
+            pause(RETRY_PAUSE);
+            cluster = shared.cluster();
+        });
+        Ok(probed.ok().filter(|probes| probes.iter().all(|probe| probe.following_version >= version)))
+    })?;
     tracing::info!("all partitions have applied the fence");
     // The stream also covers the positions of a cluster that has gone back.
-    super::history::check_cluster(shared, &partitions)?;
+    super::history::check_cluster(shared, &cluster)?;
     nodes::ask_any(shared, |mut client| {
         anyhow::ensure!(nodes::fetch_map(shared, &mut client)? >= epoch, "it lacks the last functions");
         Ok(())
     })?;
-    let at = shared.reach(&id, &positions, deadline, |_| {})?;
+    let at = shared.reach(&id, &cut::positions(&cluster.map, &probes), deadline, |_| {})?;
     tracing::info!(offset = at.offset, "the stream has all writes");
     Ok(Fenced { version, at, counts: count_keys(shared, &probes) })
 }
@@ -351,9 +348,9 @@ pub(super) fn lift(shared: &Shared) -> anyhow::Result<()> {
     *own = None;
     drop(own);
     // The caller says next that clients can write. A partition that is away follows the map when it returns.
-    let partitions = Partitions::of(&shared.map());
+    let cluster = shared.cluster();
     drop(Deadline::after(LIFT_TIMEOUT).wait("a partition is still fenced", || {
-        Ok(partitions.probe()?.1.iter().all(|probe| probe.following_version > version).then_some(()))
+        Ok(cut::probe_once(&cluster)?.iter().all(|probe| probe.following_version > version).then_some(()))
     }));
     tracing::info!("the cluster takes writes again");
     Ok(())

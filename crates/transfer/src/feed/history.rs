@@ -7,12 +7,13 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
 use parking_lot::Mutex;
+use ringfort_toolkit::access::cluster::Cluster;
 use ringfort_wire::feed::StateId;
 use serde::{Deserialize, Serialize};
 
 use super::copies::stopped_reply;
 use super::shared::Shared;
-use crate::backup::copies::Partitions;
+use crate::backup::cut;
 use crate::feed::core::Stop;
 
 /// What this process has found out.
@@ -76,10 +77,10 @@ impl Reached {
 ///
 /// # Errors
 /// A leader does not answer.
-pub(super) fn check_cluster(shared: &Shared, partitions: &Partitions) -> anyhow::Result<()> {
+pub(super) fn check_cluster(shared: &Shared, cluster: &Cluster) -> anyhow::Result<()> {
     let returns = shared.checks.returns.load(SeqCst);
     let state_ids = shared.feed.lock().state_ids();
-    let histories = partitions.histories()?;
+    let histories = cut::histories(cluster)?;
     shared.change(|feed| feed.check_histories(&state_ids, &histories));
     *shared.checks.checked_returns.lock() = Some(returns);
     Ok(())
@@ -97,7 +98,7 @@ pub(super) fn refusal_of_copy(shared: &Shared, Held { state_ids, place }: &Held)
     if state_ids.is_empty() {
         return None;
     }
-    match Partitions::of(&shared.map()).histories() {
+    match cut::histories(&shared.cluster()) {
         Ok(histories) => StateId::first_lost(state_ids, &histories).map(|partition| {
             format!("{} partition {partition} cannot show the writes that this reader has", Stop::GONE_BACK)
         }),

@@ -22,7 +22,8 @@ use super::cut_over::Fenced;
 use super::shared::{Setup, StreamOffset};
 use crate::checks::{KeyCounts, Omission, Omissions, Sample, Tolerance};
 use crate::compare::{Databases, Side};
-use crate::import::{Info, has_sentinel};
+use crate::import::core::Info;
+use crate::import::has_sentinel;
 use crate::load::Slots;
 
 /// Environment variable with the replica's password. Unlike a URL, other users of the machine cannot see it.

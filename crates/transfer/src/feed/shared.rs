@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use parking_lot::{Condvar, Mutex};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_ring::NodeId;
+use ringfort_toolkit::access::cluster::Cluster;
 use ringfort_toolkit::access::find::Target;
 use ringfort_toolkit::process::pause;
 use ringfort_wire::ClusterMap;
@@ -109,6 +110,11 @@ impl Shared {
 
     pub(super) fn map(&self) -> Arc<ClusterMap> {
         Arc::clone(self.feed.lock().map())
+    }
+
+    /// Asks the nodes for their leaders.
+    pub(super) fn cluster(&self) -> Cluster {
+        Cluster::of(ClusterMap::clone(&self.map()))
     }
 
     pub(super) fn durable(&self) -> Arc<Durable> {

@@ -8,7 +8,7 @@ use ringfort_toolkit::process::pause;
 
 use super::shared::{Durable, Job, Shared};
 use super::{history, nodes};
-use crate::backup::copies::Partitions;
+use crate::backup::cut::{self, Cut};
 use crate::feed::core::{Backlog, Batch};
 
 /// Pause after a failure, and longest time between two looks at the core.
@@ -34,7 +34,7 @@ pub(super) fn start(shared: &Arc<Shared>, mut backlog: Backlog) -> anyhow::Resul
         let mut reported = String::new();
         loop {
             if shared.checks.is_due() && shared.stream_id().is_ok() {
-                drop(history::check_cluster(shared, &Partitions::of(&shared.map())));
+                drop(history::check_cluster(shared, &shared.cluster()));
             }
             if shared.feed.lock().needs_start() {
                 let problem = begin(shared).err().map(|error| format!("the stream cannot start: {error:#}"));
@@ -58,12 +58,14 @@ pub(super) fn random_id() -> anyhow::Result<String> {
 
 fn begin(shared: &Shared) -> anyhow::Result<()> {
     let id = random_id()?;
-    let cut = Partitions::of(&shared.map()).cut()?;
-    let histories = cut.histories();
+    let cluster = shared.cluster();
+    let Cut { probes, at_ms, .. } = Cut::take(&cluster)?;
+    let positions = cut::positions(&cluster.map, &probes);
+    let histories: Vec<_> = probes.into_iter().map(|probe| probe.history).collect();
     shared.change(|feed| {
         // The gap may hide a loss, and the readers of a new stream give up their data.
         feed.check_histories(&feed.state_ids(), &histories);
-        feed.start(id, &cut.positions, &histories, cut.at_ms());
+        feed.start(id, &positions, &histories, at_ms);
     });
     if let Ok(id) = shared.stream_id() {
         tracing::info!(%id, "a new stream starts");

@@ -127,7 +127,7 @@ fn apply(live: &Live<'_>, mut file: &File, offset: u64, aof: &AppendOnly<'_>) ->
         let len = bytes.len();
         let mut commands = Vec::new();
         let read = reader.read(bytes, SystemClock.now().wall_ms, &mut commands);
-        applier.apply_all(commands)?;
+        applier.apply(commands, 0)?;
         match read {
             Err(AppendOnlyError::Damaged(at)) if file_bytes.saturating_sub(at) <= aof.damaged_bytes_max => {
                 return Ok(Tail::Damaged(file_bytes.saturating_sub(at)));

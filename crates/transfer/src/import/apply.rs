@@ -159,15 +159,8 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Applies whole transactions that come from no stream, and returns once the cluster has acknowledged them.
-    ///
-    /// # Errors
-    /// See [`Applier::run`].
-    pub(super) fn apply_all(&mut self, commands: Vec<StreamCommand>) -> anyhow::Result<()> {
-        self.apply(commands, 0)
-    }
-
-    fn apply(&mut self, mut commands: Vec<StreamCommand>, source_ms: u64) -> anyhow::Result<()> {
+    /// Applies whole transactions, and returns once the cluster has acknowledged them. `source_ms` is 0 if it is unknown.
+    pub(super) fn apply(&mut self, mut commands: Vec<StreamCommand>, source_ms: u64) -> anyhow::Result<()> {
         let live = self.live;
         for StreamCommand { database, actions, .. } in &mut commands {
             actions.retain(|action| is_imported(&live.filter, *database, action));

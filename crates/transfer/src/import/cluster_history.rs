@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use ringfort_toolkit::access::client::AccessDenied;
+use ringfort_toolkit::access::cluster::Cluster;
 use ringfort_toolkit::process::pause;
 use ringfort_wire::feed::{History, StateId};
 
 use super::live::{Live, uptime};
-use crate::backup::copies::Partitions;
+use crate::backup::cut;
 use crate::import::core::cut_over::POLL;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -26,7 +27,7 @@ pub(super) struct ClusterHistory {
     /// The state of each partition at the last check.
     pub(super) state_ids: Vec<StateId>,
     /// The leaders that have answered then.
-    partitions: Option<Partitions>,
+    leaders: Option<Cluster>,
     is_denied: bool,
 }
 
@@ -67,9 +68,9 @@ impl Live<'_> {
         if known.is_denied {
             return Ok(None);
         }
-        let partitions = known.partitions.take().filter(|_| known.state_ids.len() == map.groups.len());
-        let partitions = partitions.unwrap_or_else(|| Partitions::of(&map));
-        let histories = match partitions.histories() {
+        let leaders = known.leaders.take().filter(|_| known.state_ids.len() == map.groups.len());
+        let leaders = leaders.unwrap_or_else(|| Cluster::of(map.clone()));
+        let histories = match cut::histories(&leaders) {
             Ok(histories) => histories,
             Err(error) if error.is::<AccessDenied>() => {
                 self.progress.warn(
@@ -84,7 +85,7 @@ impl Live<'_> {
         if StateId::first_lost(&known.state_ids, &histories).is_some() {
             self.note_lost_writes()?;
         }
-        known.partitions = Some(partitions);
+        known.leaders = Some(leaders);
         let state_ids: Vec<StateId> = histories.iter().map(History::state_id).collect();
         if state_ids != known.state_ids {
             self.save(|saved| saved.state_ids.clone_from(&state_ids))?;

@@ -3,7 +3,8 @@
 use anyhow::Context as _;
 use ringfort_client::login;
 use ringfort_client::terminal::escape;
-use ringfort_toolkit::settings::{self, SettingValues};
+use ringfort_cluster::config::settings::SettingValues;
+use ringfort_toolkit::settings;
 use ringfort_toolkit::terminal::progress::Progress;
 use ringfort_toolkit::users::{Users, file_of};
 use ringfort_wire::acl::DEFAULT_USER;

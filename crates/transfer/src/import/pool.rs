@@ -12,13 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use ringfort_toolkit::terminal::output::counted;
 use ringfort_toolkit::terminal::progress::{Progress, Total};
 use serde_json::json;
 
 use super::Args;
 use super::live::uptime;
 use super::source::Source;
-use crate::load::{Codes, Expired, Input, counted, quoted};
+use crate::load::{Codes, Expired, Input, quoted};
 pub(super) use batch::Batch;
 pub(crate) use flags::PoolFlags;
 use owners::{Dropped, Owners};

@@ -9,7 +9,6 @@ use std::io::{BufWriter, Seek as _, Write as _};
 
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{ErrorClass, write_command};
@@ -22,6 +21,7 @@ use super::inspect::{self, refusal};
 use super::source::{Primary, Source};
 use crate::incarnations::Incarnations;
 use crate::load::{Input, Slots, no_room, spool_file};
+use crate::summed_file::SummedFile;
 
 /// Bytes of requests that are sent before their replies are read. They fit into a socket's buffers.
 const REQUEST_BYTES: usize = 32 << 10;
@@ -34,15 +34,13 @@ const FUNCTIONS_VERSION: u16 = 10;
 /// The opcodes of an RDB file.
 const EXPIRY_MS: u8 = 252;
 const SELECT: u8 = 254;
-const END: u8 = 255;
 
 /// Copies the server of a connection into a file.
 type Scan<'a> = &'a dyn Fn(&mut Client) -> anyhow::Result<File>;
 
 /// An RDB file that is being written.
 struct Copy {
-    file: BufWriter<File>,
-    checksum: Checksum,
+    file: BufWriter<SummedFile>,
     /// Whether the header is written. Only the first payload shows which version it must name.
     has_header: bool,
 }
@@ -133,8 +131,7 @@ fn copy_server(
     primary: &Primary,
     progress: &Progress,
 ) -> anyhow::Result<File> {
-    let mut copy =
-        Copy { file: BufWriter::new(spool_file()?), checksum: Checksum::default(), has_header: false };
+    let mut copy = Copy { file: BufWriter::new(SummedFile::new(spool_file()?, None)), has_header: false };
     // Ask for the functions first, so that a missing right shows before a long scan.
     let functions = inspect::functions(connection)?;
     let mut databases = match source.only_database {
@@ -246,15 +243,16 @@ impl Copy {
             (false, _) => format!("REDIS{version:04}"),
         };
         for part in [header.as_bytes()].iter().chain(parts) {
-            self.checksum.write(part);
             self.file.write_all(part).map_err(|error| no_room(&error))?;
         }
         Ok(())
     }
 
     fn finish(mut self) -> anyhow::Result<File> {
-        self.append(FUNCTIONS_VERSION, &[&[END]])?;
-        let written = self.file.write_all(&self.checksum.to_bytes()).and_then(|()| self.file.rewind());
-        written.and_then(|()| Ok(self.file.into_inner()?)).map_err(|error| no_room(&error))
+        // A server without keys or functions has not shown a version.
+        self.append(FUNCTIONS_VERSION, &[])?;
+        let mut out = self.file.into_inner().map_err(|error| no_room(error.error()))?;
+        out.end().and_then(|()| out.file.rewind()).map_err(|error| no_room(&error))?;
+        Ok(out.file)
     }
 }

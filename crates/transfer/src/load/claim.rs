@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::{Mutex, MutexGuard};
 use ringfort_toolkit::access::client::AccessDenied;
-use ringfort_toolkit::access::cluster::Retry;
+use ringfort_toolkit::access::cluster::{Cluster, Retry};
 use ringfort_toolkit::process;
 use ringfort_toolkit::status::following::{advice_for_restore, databases_named, problems};
 use ringfort_toolkit::terminal::output::err;
@@ -24,7 +24,7 @@ use ringfort_wire::following::{Following, Import};
 
 use super::Loader;
 use super::leaders::{Leaders, RETRY_TIMEOUT};
-use crate::backup::copies::Partitions;
+use crate::backup::cut;
 use crate::import::Registry;
 
 /// Most attempts at a claim. An attempt fails only if another tool has changed the list at that moment.
@@ -242,18 +242,18 @@ fn restores_in(following: &Following, databases: u32) -> anyhow::Result<Vec<Impo
 
 /// Waits until every partition has logged the following databases of `map`, which its leader does unasked.
 fn wait_for_partitions(map: &ClusterMap) -> anyhow::Result<()> {
-    let mut partitions = Partitions::of(map);
+    let mut cluster = Cluster::of(map.clone());
     let mut retry = Retry::new(RETRY_TIMEOUT);
     loop {
         let version = map.following().version();
-        match partitions.probe() {
-            Ok((_, probes)) if probes.iter().all(|probe| probe.following_version >= version) => return Ok(()),
+        match cut::probe_once(&cluster) {
+            Ok(probes) if probes.iter().all(|probe| probe.following_version >= version) => return Ok(()),
             Ok(_) => {
                 retry.wait_after(anyhow::anyhow!("a partition takes no writes: see `ringfort status`"))?
             }
             Err(error) => {
                 retry.wait_after(error)?;
-                partitions.refresh();
+                cluster.refresh();
             }
         }
     }

@@ -5,17 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_rdb::functions::{dump, restore};
-use ringfort_ring::PartitionId;
 use ringfort_session::functions::named;
 use ringfort_toolkit::status::fetch_status;
 use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Text};
 
-use super::commands::Batch;
-use super::leaders::Connections;
 use super::{Loader, Plan, Scope};
 
 /// The code of each function library, by its name.
 pub(crate) type Codes = BTreeMap<Text, Text>;
+
+const FAILED: &str = "cannot load the functions, so no key was changed";
 
 impl Plan {
     /// The libraries of the checked files.
@@ -41,7 +40,12 @@ impl Loader<'_> {
         if codes.is_empty() && !is_flushed {
             return Ok(Codes::new());
         }
-        let before = if is_flushed { Codes::new() } else { codes_in(&self.call(&[b"FUNCTION", b"DUMP"])?)? };
+        let before = if is_flushed {
+            Codes::new()
+        } else {
+            let dump = self.call(&[b"FUNCTION", b"DUMP"], None).context(FAILED)?;
+            codes_in(dump.as_bytes().unwrap_or_default())?
+        };
         let changed = codes.iter().filter(|(name, code)| before.get(*name) != Some(code));
         // APPEND fails if another client has taken a name since the dump.
         let mut policy = if is_flushed { "FLUSH" } else { "APPEND" };
@@ -56,20 +60,17 @@ impl Loader<'_> {
             policy = "REPLACE";
         }
         let payload = dump(changed.map(|(_, code)| &code[..]));
-        self.call(&[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()])?;
+        self.call(&[b"FUNCTION", b"RESTORE", &payload, policy.as_bytes()], None).context(FAILED)?;
         Ok(before)
     }
 
     /// Installs each library whose name and functions are new to the cluster. Returns their number.
     pub(super) fn add_missing_functions(&self, plan: &Plan) -> anyhow::Result<u64> {
-        let mut connections = Connections::new(self.leaders.clone());
         let mut added = 0;
         for (name, code) in plan.codes() {
-            let mut batch = Batch { accepted_error: Some(super::missing::NAME_TAKEN), ..Batch::default() };
-            batch.push(&[b"FUNCTION", b"RESTORE", &dump([&code[..]]), b"APPEND"]);
-            let replies = connections.run(PartitionId(0), &batch);
-            let replies = replies.context("cannot load the functions, so no key was changed")?;
-            let Some(error) = replies.first().and_then(|reply| reply.as_error()) else {
+            let command: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", &dump([&code[..]]), b"APPEND"];
+            let reply = self.call(&command, Some(super::missing::NAME_TAKEN)).context(FAILED)?;
+            let Some(error) = reply.as_error() else {
                 added += 1;
                 continue;
             };
@@ -80,15 +81,6 @@ impl Loader<'_> {
             self.progress.say("skipped_library", &text, serde_json::json!({ "name": name.to_string() }));
         }
         Ok(added)
-    }
-
-    /// Sends a FUNCTION command to any node, and returns the bytes of its reply.
-    fn call(&self, command: &[&[u8]]) -> anyhow::Result<Vec<u8>> {
-        let mut batch = Batch::default();
-        batch.push(command);
-        let replies = Connections::new(self.leaders.clone()).run(PartitionId(0), &batch);
-        let replies = replies.context("cannot load the functions, so no key was changed")?;
-        Ok(replies.first().and_then(|reply| reply.as_bytes()).unwrap_or_default().to_vec())
     }
 }
 

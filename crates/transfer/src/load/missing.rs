@@ -4,7 +4,6 @@
 //! REPLACE. A large value is built under a temporary name in the same slot, and gets its own by RENAMENX.
 
 use std::collections::BTreeMap;
-use std::io::Seek as _;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -12,15 +11,16 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_rdb::Value;
 use ringfort_resp::Command;
 use ringfort_ring::{ImpliedTags, PartitionId};
+use ringfort_toolkit::terminal::output::counted;
 use ringfort_toolkit::terminal::progress::{Progress, Total, duration};
 use serde_json::json;
 
 use super::commands::{self, Batch, Sink};
 use super::leaders::Connections;
-use super::records::{self, Item};
+use super::records::Item;
 use super::size::Sizes;
 use super::writer::{ATTEMPTS_MAX, Direct, Skipped, SkippedKey, Writer};
-use super::{Content, Input, KeyRecord, Loader, Plan, counted, quoted};
+use super::{Content, Input, KeyRecord, Loader, Plan, quoted};
 
 /// Part of the errors of RESTORE and FUNCTION RESTORE for a name that is taken.
 pub(super) const NAME_TAKEN: &str = " already exists";
@@ -216,29 +216,26 @@ impl Loader<'_> {
         // For each database and partition, an EXISTS for each key, and the bytes of those keys.
         let mut asked: BTreeMap<(u8, PartitionId), (Batch, Vec<u64>)> = BTreeMap::new();
         let mut asked_bytes = 0;
-        for input in files {
-            records::read(input, &mut self.filter()?, Some(self.progress), |item| {
-                if let Item::Key(database, record) = item {
-                    let partition = count.of(self.implied_tags().slot_in(database, &record.key));
-                    let start = || (Batch::of(database, partition, count), Vec::new());
-                    let (batch, bytes) = asked.entry((database, partition)).or_insert_with(start);
-                    batch.command(Command::Exists, &[&record.key])?;
-                    bytes.push(sizes.measure(record)?);
-                    asked_bytes += record.key.len() + ASKED_BYTES / ASKED_KEYS;
+        self.read_all(files, |item| {
+            if let Item::Key(database, record) = item {
+                let partition = count.of(self.implied_tags().slot_in(database, &record.key));
+                let start = || (Batch::of(database, partition, count), Vec::new());
+                let (batch, bytes) = asked.entry((database, partition)).or_insert_with(start);
+                batch.command(Command::Exists, &[&record.key])?;
+                bytes.push(sizes.measure(record)?);
+                asked_bytes += record.key.len() + ASKED_BYTES / ASKED_KEYS;
+            }
+            if asked_bytes >= ASKED_BYTES || matches!(item, Item::End(..)) {
+                asked_bytes = 0;
+                for ((_, partition), (batch, bytes)) in std::mem::take(&mut asked) {
+                    let replies = connections.run(partition, &batch)?;
+                    let absent =
+                        replies.iter().skip(1).zip(bytes).filter(|(it, _)| it.as_integer() == Some(0));
+                    sizes.add_bytes(partition, absent.map(|(_, bytes)| bytes).sum());
                 }
-                if asked_bytes >= ASKED_BYTES || matches!(item, Item::End(..)) {
-                    asked_bytes = 0;
-                    for ((_, partition), (batch, bytes)) in std::mem::take(&mut asked) {
-                        let replies = connections.run(partition, &batch)?;
-                        let absent =
-                            replies.iter().skip(1).zip(bytes).filter(|(it, _)| it.as_integer() == Some(0));
-                        sizes.add_bytes(partition, absent.map(|(_, bytes)| bytes).sum());
-                    }
-                }
-                Ok(())
-            })?;
-            input.file.rewind()?;
-        }
+            }
+            Ok(())
+        })?;
         Ok(sizes)
     }
 }

@@ -1,7 +1,6 @@
 //! Counts the keys of files that the cluster has too, which `--merge` overwrites.
 
 use std::collections::BTreeMap;
-use std::io::Seek as _;
 
 use ringfort_resp::Command;
 use ringfort_ring::{PartitionCount, PartitionId, Slot};
@@ -9,7 +8,7 @@ use ringfort_toolkit::terminal::progress::Total;
 
 use super::commands::{Batch, Sink as _};
 use super::leaders::Connections;
-use super::records::{self, Item};
+use super::records::Item;
 use super::{Existing, Input, Loader};
 
 /// Memory for the names that are collected before the cluster is asked. One EXISTS takes only keys of one slot, so more names
@@ -35,25 +34,22 @@ impl Loader<'_> {
         let mut names = Names::new();
         let mut collected_bytes = 0;
         let mut overlap = 0;
-        for input in files {
-            records::read(input, &mut self.filter()?, Some(self.progress), |item| {
-                if let Item::Key(database, record) = item
-                    && databases.contains(&database)
-                {
-                    let slot = self.implied_tags().slot_in(database, &record.key);
-                    names.entry((database, slot)).or_default().push(record.key.to_vec());
-                    collected_bytes += record.key.len() + size_of::<Vec<u8>>();
-                }
-                if collected_bytes >= COLLECTED_BYTES_MAX || matches!(item, Item::End(..)) {
-                    overlap += connections
-                        .across_splits(|connections, count| count_existing(&names, connections, count))?;
-                    names.clear();
-                    collected_bytes = 0;
-                }
-                Ok(())
-            })?;
-            input.file.rewind()?;
-        }
+        self.read_all(files, |item| {
+            if let Item::Key(database, record) = item
+                && databases.contains(&database)
+            {
+                let slot = self.implied_tags().slot_in(database, &record.key);
+                names.entry((database, slot)).or_default().push(record.key.to_vec());
+                collected_bytes += record.key.len() + size_of::<Vec<u8>>();
+            }
+            if collected_bytes >= COLLECTED_BYTES_MAX || matches!(item, Item::End(..)) {
+                overlap += connections
+                    .across_splits(|connections, count| count_existing(&names, connections, count))?;
+                names.clear();
+                collected_bytes = 0;
+            }
+            Ok(())
+        })?;
         Ok(overlap)
     }
 }

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_ring::PartitionId;
 use ringfort_toolkit::status::fetch_status;
 use ringfort_toolkit::status::following::{databases_named, set_of};
+use ringfort_toolkit::terminal::output::counted;
 use ringfort_toolkit::terminal::progress::Total;
 
 use super::commands::Batch;
 use super::leaders::Connections;
-use super::{Existing, Loader, Scope, counted};
+use super::{Existing, Loader, Scope};
 
 impl Loader<'_> {
     /// Checks the keys in `databases`, and with `--replace` says which will be deleted and asks on a terminal. Only the first
@@ -97,9 +97,7 @@ impl Loader<'_> {
 
     /// Marks the start or the end of the load in `ringfort events`. A missing right must not fail the load.
     pub(super) fn record_event(&self, step: &str, keys: u64) {
-        let mut batch = Batch::default();
-        batch.push(&[b"RINGFORT", b"BACKUP", step.as_bytes(), keys.to_string().as_bytes()]);
-        let _ = Connections::new(self.leaders.clone()).run(PartitionId(0), &batch);
+        let _ = self.call(&[b"RINGFORT", b"BACKUP", step.as_bytes(), keys.to_string().as_bytes()], None);
     }
 
     /// Records in the map that keys go on purpose, so that a second site takes the smaller copy.
@@ -107,8 +105,7 @@ impl Loader<'_> {
         if existing.keys() == 0 {
             return Ok(());
         }
-        let mut batch = Batch::default();
-        batch.push(&[b"RINGFORT", b"BACKUP", b"RESTORED", SystemClock.now().wall_ms.to_string().as_bytes()]);
-        Connections::new(self.leaders.clone()).run(PartitionId(0), &batch).map(drop)
+        let now_ms = SystemClock.now().wall_ms.to_string();
+        self.call(&[b"RINGFORT", b"BACKUP", b"RESTORED", now_ms.as_bytes()], None).map(drop)
     }
 }

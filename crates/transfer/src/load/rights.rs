@@ -4,7 +4,6 @@
 //! executes none.
 
 use std::collections::BTreeMap;
-use std::io::Seek as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -17,7 +16,7 @@ use ringfort_toolkit::status::{NodeState, Status};
 use ringfort_toolkit::terminal::progress::Total;
 
 use super::commands::{self, Batch, Sink};
-use super::records::{self, Item};
+use super::records::Item;
 use super::{Content, Input, KeyRecord, Loader};
 
 /// A key that only a pattern for all keys is likely to match.
@@ -103,13 +102,10 @@ impl Loader<'_> {
         // The user lacks a command or has key patterns, which is rare enough to read the files once more.
         needed.0.values().try_for_each(|(command, key)| queue.push(*command, key))?;
         self.progress.phase("checking", Total::Unknown);
-        for input in files {
-            records::read(input, &mut self.filter()?, Some(self.progress), |item| match item {
-                Item::Key(_, record) => queue.push(first_command(record), &record.key),
-                _ => Ok(()),
-            })?;
-            input.file.rewind()?;
-        }
+        self.read_all(files, |item| match item {
+            Item::Key(_, record) => queue.push(first_command(record), &record.key),
+            _ => Ok(()),
+        })?;
         queue.check()
     }
 }

@@ -6,18 +6,17 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
+use ringfort_cluster::config::settings::SettingValues;
 use ringfort_rdb::Value;
 use ringfort_resp::reply::Value as Reply;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{ImpliedTags, NodeId, PartitionCount, PartitionId, SLOTS, unsharded_slot};
 use ringfort_store::{ApplyContext, MemoryLimit, Store, Thresholds};
-use ringfort_toolkit::settings::SettingValues;
 use ringfort_toolkit::status::Status;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_toolkit::terminal::progress::Progress;
 
-use super::commands::{self, Batch, Sink};
-use super::leaders::Connections;
+use super::commands::{self, Sink};
 use super::{Content, KeyRecord, quoted};
 
 /// The logical bytes of a key beyond its name and value, and those of its expiry
@@ -68,10 +67,10 @@ struct Load {
 
 impl Sizes {
     /// Counts an upper bound for each collection.
-    pub(super) fn bounded(partitions: PartitionCount) -> Self {
+    pub(super) fn bounded(partitions: PartitionCount, tags: &ImpliedTags) -> Self {
         Self {
             partitions,
-            tags: ImpliedTags::default(),
+            tags: tags.clone(),
             bytes: vec![0; partitions.get().into()],
             scratch: None,
             has_bounds: false,
@@ -79,15 +78,10 @@ impl Sizes {
     }
 
     /// Counts what a cluster with these thresholds would count.
-    pub(super) fn exact(partitions: PartitionCount, thresholds: Thresholds) -> Self {
+    pub(super) fn exact(partitions: PartitionCount, tags: &ImpliedTags, thresholds: Thresholds) -> Self {
         let mut store = Box::new(Store::new(0, SLOTS - 1));
         store.set_limit(MemoryLimit { thresholds, ..MemoryLimit::default() });
-        Self { scratch: Some(Scratch { store, reply: Vec::new() }), ..Self::bounded(partitions) }
-    }
-
-    /// Counts each key for the partition that it has under a cluster's rule.
-    pub(super) fn with_implied_tags(self, tags: &ImpliedTags) -> Self {
-        Self { tags: tags.clone(), ..self }
+        Self { scratch: Some(Scratch { store, reply: Vec::new() }), ..Self::bounded(partitions, tags) }
     }
 
     pub(super) fn is_exact(&self) -> bool {
@@ -145,13 +139,15 @@ impl Scratch {
     fn measure(&mut self, record: &KeyRecord) -> anyhow::Result<u64> {
         commands::write(record, self)?;
         let bytes = self.store.logical_bytes();
-        self.apply(Command::Del, &[&record.key])?;
+        self.command(Command::Del, &[&record.key])?;
         // Later writes free only a little garbage each, which is enough for small values.
         while bytes > 4096 && self.store.reclaim(usize::MAX) {}
         Ok(bytes)
     }
+}
 
-    fn apply(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<()> {
+impl Sink for Scratch {
+    fn command(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<()> {
         // At time 0 no key has expired.
         let context = ApplyContext { log_time_ms: 0, seed: 0 };
         self.reply.clear();
@@ -163,28 +159,19 @@ impl Scratch {
     }
 }
 
-impl Sink for Scratch {
-    fn command(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<()> {
-        self.apply(command, args)
-    }
-}
-
 impl Room {
-    /// Reads the cluster's settings. `deleted` lists the databases and partitions that will be emptied, with their keys.
+    /// `settings` is the reply to CONFIG GET. `deleted` lists the databases and partitions that will be emptied, with their keys.
     /// `changed` has the settings that the load will change.
     ///
     /// # Errors
     /// The cluster does not answer.
     pub(super) fn new(
-        connections: &mut Connections,
+        settings: &Reply,
         status: &Status,
         deleted: &[(u8, PartitionId, u64)],
         changed: &SettingValues,
     ) -> anyhow::Result<Self> {
-        let mut batch = Batch::default();
-        batch.push(&[b"CONFIG", b"GET", b"maxmemory*", b"*-max-*"]);
-        let replies = connections.run(PartitionId(0), &batch)?;
-        let settings = replies.first().and_then(Reply::elements).context("CONFIG GET returned no list")?;
+        let settings = settings.elements().context("CONFIG GET returned no list")?;
         let text = |name: &str| {
             let pair = settings.as_chunks().0.iter().find(|[key, _]| key.as_bytes() == Some(name.as_bytes()));
             let present = pair.and_then(|[_, value]| str::from_utf8(value.as_bytes()?).ok());
@@ -304,12 +291,14 @@ mod tests {
             ..Thresholds::default()
         };
         for thresholds in [Thresholds::default(), tables] {
-            let mut scratch = Sizes::exact(partitions, thresholds).scratch.unwrap();
+            let mut scratch = Sizes::exact(partitions, &ImpliedTags::default(), thresholds).scratch.unwrap();
             for value in [(1, 0), (3, 100), (700, 1)].into_iter().flat_map(|(len, bytes)| values(len, bytes))
             {
                 let record = record(value);
-                let (bound, exact) =
-                    (size(Sizes::bounded(partitions), &record), scratch.measure(&record).unwrap());
+                let (bound, exact) = (
+                    size(Sizes::bounded(partitions, &ImpliedTags::default()), &record),
+                    scratch.measure(&record).unwrap(),
+                );
                 let is_string = matches!(record.value, Content::Plain(Value::String(_)));
                 assert!(exact <= bound && is_string == (exact == bound), "{exact} and {bound}: {record:?}");
             }
@@ -329,7 +318,7 @@ mod tests {
         };
         let sizes = |bytes: [u64; 2]| Sizes {
             bytes: bytes.into(),
-            ..Sizes::bounded(PartitionCount::new(16).unwrap())
+            ..Sizes::bounded(PartitionCount::new(16).unwrap(), &ImpliedTags::default())
         };
         assert!(room.is_ample(&sizes([800, 300])) && !room.is_ample(&sizes([0, 390])));
         assert_eq!(room.fullest(&sizes([800, 401])).unwrap().0.0, "b");

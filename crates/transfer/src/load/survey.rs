@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringfort_client::terminal::escape;
 use ringfort_rdb::{FileReader, ModuleType, Value};
 use ringfort_session::functions::{examine, named};
-use ringfort_toolkit::terminal::output::{self, Cell, Style, bytes, grouped};
+use ringfort_toolkit::terminal::output::{self, Cell, Style, bytes, counted, grouped};
 use ringfort_toolkit::terminal::progress::Progress;
 use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library};
 use serde::Serialize;
@@ -14,7 +14,7 @@ use serde_json::json;
 use super::records::{self, Item};
 use super::rights::NeededCommands;
 use super::size::Sizes;
-use super::{Content, Filter, Input, KeyRecord, Options, Setup, counted, quoted};
+use super::{Content, Filter, Input, KeyRecord, Options, Setup, quoted};
 
 /// Most unsupported values that a load lists. `--check` lists all.
 pub(super) const LISTED_MAX: usize = 20;

@@ -192,7 +192,7 @@ pub(super) fn progress() -> Progress {
 impl FirstLoad for Load {
     fn write(&self, url: &str, peer_secret: Option<PeerSecret>) -> anyhow::Result<()> {
         // The environment may ask the tools for TLS, which the server's own port does not have.
-        ringfort_client::use_plain_connections();
+        ringfort_client::tls::install_none();
         self.chosen.paths().iter().for_each(|path| self.notices.note(&format!("loading {}", path.display())));
         let written = match &self.chosen {
             Chosen::Dump(path) => {
