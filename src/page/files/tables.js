@@ -84,7 +84,6 @@ function waits({ waits, us }) {
 
 /** @param {Port[]} ports */
 export function errors(ports) {
-  // A node of version 0.3.0 reports no kinds.
   const all = ports.flatMap((port) => (port.errors ?? []).map((errors) => ({ ...errors, port: port.name })));
   const rowOf = (kind) => {
     const same = all.filter((errors) => errors.kind === kind);

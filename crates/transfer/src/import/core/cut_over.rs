@@ -2,7 +2,7 @@
 //!
 //! A [`CutOver`] takes the steps of a [`Plan`]. Its shell carries out one [`Action`] at a time, and returns the
 //! [`Answer`]. [`Writes`] tells the threads that apply the streams what to do meanwhile. From the promotion on, a [`Hold`]
-//! looks after each replica set. The shell is in `src/cli/data/import/`.
+//! looks after each replica set. The shell is in `crates/transfer/src/import/`.
 //!
 //! # Invariants
 //! - Each write of a Redis's stream is either applied before the promotion, or counted as late.
