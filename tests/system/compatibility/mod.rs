@@ -2,6 +2,7 @@
 
 pub(crate) mod data;
 mod interrupted;
+mod gate;
 mod promises;
 mod tools;
 mod upgrade;
