@@ -15,6 +15,7 @@ mod lifecycle;
 mod listeners;
 mod memory;
 mod metrics;
+mod peer_port;
 mod readiness;
 mod refusals;
 mod report;

@@ -44,7 +44,8 @@ fn an_old_cluster_serves_nothing_and_says_why_until_a_majority_has_raised_it() {
     let mut cluster = old_cluster();
     cluster.start_node(0);
     cluster.start_proxy();
-    let too_low = format!("the cluster is at feature level {OLD_LEVEL}, and this version needs level {OLDEST_SERVED}");
+    let too_low =
+        format!("the cluster is at feature level {OLD_LEVEL}, and this version needs level {OLDEST_SERVED}");
     cluster.node(0).wait_until_it_says(&too_low);
     cluster.proxy().wait_until_it_says(&too_low);
     assert!(cluster.node_client(0).call("SET k v").starts_with("-LOADING"));
