@@ -9,13 +9,16 @@ use ringfort_engine::failpoint::{self, Point};
 use ringfort_engine::worker::shared::LINKS_MAX;
 use ringfort_engine::worker::shell::refusals::STARTING;
 use ringfort_engine::worker::shell::{AcceptedLink, Input};
-use ringfort_net::{faults, gate, link, peer};
+use ringfort_net::gate::{self, LevelTooLow, VersionTooOld};
+use ringfort_net::{faults, link, peer};
 use ringfort_ring::NodeId;
 use ringfort_session::open_files;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use ringfort_wire::{FEATURE_LEVEL, level};
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::fmt::Display;
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,6 +33,29 @@ const GREETINGS_MAX: usize = 1024;
 const GREETINGS_RESERVED_MAX: usize = 32;
 /// Minimum time between two warnings about refused links.
 const WARNING_US: u64 = 5_000_000;
+
+/// Why a node refuses a link. The peer gets the text.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error(transparent)]
+    OldVersion(VersionTooOld),
+    #[error("{}", level::too_old(who, *known, *needed))]
+    UnknownLevel { who: String, known: u16, needed: u16 },
+    #[error("{STARTING}")]
+    Starting,
+    #[error("{STARTING}: {0}")]
+    OldLevel(LevelTooLow),
+    #[error("this is cluster '{0}', not the one that the link is for")]
+    OtherCluster(String),
+    #[error("worker {0} does not run here")]
+    NoSuchWorker(u16),
+    #[error("node {0} is not a member")]
+    NoMember(NodeId),
+    #[error("node {0} is known by another data folder")]
+    OtherFolder(NodeId),
+    #[error("{LINKS_MAX} links are open here")]
+    TooManyLinks,
+}
 
 /// The task of an accepted link whose handshake may still be in flight.
 struct Greeting {
@@ -87,22 +113,22 @@ impl Control {
         let from = stream.peer_addr()?;
         let greeted =
             tokio::time::timeout(GREETING_TIMEOUT, link::accept(stream, self.secret.as_ref())).await?;
-        let (incoming, hello) = greeted.inspect_err(|error| self.log_refusal(from, error))?;
+        let log_if_refused = |error: &io::Error| {
+            if peer::is_refusal(error) {
+                self.log_refusal(from, error);
+            }
+        };
+        let (incoming, hello) = greeted.inspect_err(log_if_refused)?;
         is_greeted.set(true);
         faults::greeted(incoming.tcp(), &hello.node).await;
-        if let Err(reason) = self.check_version(&hello) {
-            self.log_refusal(
-                from,
-                &std::io::Error::new(std::io::ErrorKind::PermissionDenied, reason.clone()),
-            );
-            return Ok(incoming.refuse(&reason).await?);
-        }
-        let admitted = self.check_hello(&hello).and_then(|()| {
-            self.links.admit(LINKS_MAX).ok_or_else(|| format!("{LINKS_MAX} links are open here"))
-        });
+        let admitted = self
+            .check_version(&hello)
+            .inspect_err(|refusal| self.log_refusal(from, refusal))
+            .and_then(|()| self.check_hello(&hello))
+            .and_then(|()| self.links.admit(LINKS_MAX).ok_or(Refusal::TooManyLinks));
         let permit = match admitted {
             Ok(permit) => permit,
-            Err(reason) => return Ok(incoming.refuse(&reason).await?),
+            Err(refusal) => return Ok(incoming.refuse(&refusal.to_string()).await?),
         };
         let ack = HelloAck {
             feature_level: FEATURE_LEVEL,
@@ -111,7 +137,7 @@ impl Control {
             workers: self.shared.workers,
             node: self.node.0.clone(),
         };
-        let link = incoming.accept(&ack).await.inspect_err(|error| self.log_refusal(from, error))?;
+        let link = incoming.accept(&ack).await.inspect_err(log_if_refused)?;
         if hello.channel == Channel::Control {
             let outcome = tokio::select! {
                 outcome = self.answer_queries(link, &hello, from) => outcome,
@@ -133,16 +159,16 @@ impl Control {
     }
 
     /// Logs a refused link, at most once per [`WARNING_US`].
-    fn log_refusal(&self, from: SocketAddr, error: &std::io::Error) {
+    fn log_refusal(&self, from: SocketAddr, error: &dyn Display) {
         let now_us = SystemClock.now().boot_us;
-        if peer::is_refusal(error) && self.warned_us.get() + WARNING_US <= now_us {
+        if self.warned_us.get() + WARNING_US <= now_us {
             self.warned_us.set(now_us);
             tracing::warn!(node = %self.node, %from, %error, "a link to the peer port is refused");
         }
     }
 
-    /// Checks that a peer is recent enough for this version and for the cluster. Both ends log the error text.
-    fn check_version(&self, hello: &Hello) -> Result<(), String> {
+    /// Checks that a peer is recent enough for this version and for the cluster.
+    fn check_version(&self, hello: &Hello) -> Result<(), Refusal> {
         let who = match hello.store_id {
             0 => "the process that connects".to_owned(),
             _ => format!("node {}", hello.node),
@@ -150,7 +176,7 @@ impl Control {
         // The peer port opens before the stored map is published.
         let needed = self.shared.level().max(self.stored_level);
         if needed >= level::OLDEST_SERVED && hello.feature_level < needed {
-            return Err(level::too_old(&who, hello.feature_level, needed));
+            return Err(Refusal::UnknownLevel { who, known: hello.feature_level, needed });
         }
         gate::check_version(&who, hello.feature_level).map_err(|error| {
             let map = self.shared.map();
@@ -158,41 +184,38 @@ impl Control {
             if member.is_some_and(|member| member.store_id == hello.store_id) {
                 self.shared.note_older_node(SystemClock.now());
             }
-            error.to_string()
+            Refusal::OldVersion(error)
         })
     }
 
-    /// Checks whether a link may be opened. The error text is sent to the peer.
-    fn check_hello(&self, hello: &Hello) -> Result<(), String> {
+    /// Checks whether a link may be opened.
+    fn check_hello(&self, hello: &Hello) -> Result<(), Refusal> {
         // Control links must work before there is a map, because nodes use them to form and join the cluster.
         if hello.channel == Channel::Control {
             return Ok(());
         }
-        let map = self.shared.map().filter(|_| !self.inboxes.borrow().is_empty()).ok_or(STARTING)?;
+        let map = self.shared.map().filter(|_| !self.inboxes.borrow().is_empty()).ok_or(Refusal::Starting)?;
         if hello.cluster_id != map.cluster_id {
             // This node may be the one with the wrong folder. Its own links go to the nodes of that folder's map, and succeed.
             self.shared.turned_away.notify_one();
-            return Err(format!("this is cluster '{}', not the one that the link is for", map.name));
+            return Err(Refusal::OtherCluster(map.name.clone()));
         }
         if usize::from(hello.to_worker) >= self.inboxes.borrow().len() {
-            return Err(format!("worker {} does not run here", hello.to_worker));
+            return Err(Refusal::NoSuchWorker(hello.to_worker));
         }
         if hello.channel == Channel::Requests {
-            gate::check_level(map.feature_level).map_err(|error| format!("{STARTING}: {error}"))?;
+            return gate::check_level(map.feature_level).map_err(Refusal::OldLevel);
         }
-        // Replication links come only from members. A node with another data folder must not speak for the old
-        // replicas.
-        if hello.channel != Channel::Requests {
-            // Without incoming links, replicas neither vote nor get votes.
-            if self.witness.state.get() != FolderState::Current {
-                return Err(STARTING.to_owned());
-            }
-            let id = NodeId(hello.node.clone());
-            let known = map.node(&id).ok_or_else(|| format!("node {id} is not a member"))?;
-            if known.store_id != hello.store_id {
-                return Err(format!("node {id} is known by another data folder"));
-            }
+        // Without incoming links, replicas neither vote nor get votes.
+        if self.witness.state.get() != FolderState::Current {
+            return Err(Refusal::Starting);
         }
-        Ok(())
+        // Replication links come only from members. A node with another data folder must not speak for the old replicas.
+        let id = NodeId(hello.node.clone());
+        match map.node(&id) {
+            None => Err(Refusal::NoMember(id)),
+            Some(member) if member.store_id != hello.store_id => Err(Refusal::OtherFolder(id)),
+            Some(_) => Ok(()),
+        }
     }
 }
