@@ -185,17 +185,13 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views, share
 /// Serves one client until it disconnects. A client that does not read is not read from either, and its events are
 /// not queued: it later gets the difference to the newest view.
 async fn answer(socket: ClientSocket, keepalive: Duration, mut views: Views) -> io::Result<()> {
-    let stream = ClientStream::new(socket, keepalive)?;
+    let mut stream = ClientStream::new(socket, keepalive)?;
     let mut connection = Connection::new(Rc::clone(&views.borrow()), stream.is_tls());
     loop {
         let mut out = Vec::new();
         connection.follow(Rc::clone(&views.borrow_and_update()), &mut out);
         let step = connection.next(&mut out);
-        let mut unsent = &out[..];
-        while !unsent.is_empty() {
-            stream.ready(false, true).await?;
-            unsent = &unsent[unless_blocked(stream.try_write(unsent))?.unwrap_or(0)..];
-        }
+        stream.write_all(&out).await?;
         // This thread also accepts the node's clients and peers, which a client that never pauses must not block.
         tokio::task::yield_now().await;
         match step {

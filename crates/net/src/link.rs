@@ -2,7 +2,7 @@
 //!
 //! [`connect_within`] and [`accept`] open a link. It then has two ways to move bytes:
 //!
-//! - A task that may wait uses [`Link::write_all`] and [`Link::read_frame`].
+//! - A task that may wait uses [`ClientStream::write_all`] and [`Link::read_frame`].
 //! - A worker, which never waits for a socket, uses the methods of [`ClientStream`]. After a write it must check
 //!   [`ClientStream::has_unsent`], because TLS may hold bytes that the socket has not accepted yet.
 //!   `outgoing.rs` does that for the links that a worker opens, and reconnects them.
@@ -20,7 +20,6 @@ use crate::peer::read_frame;
 use crate::stream::{ClientSocket, ClientStream, Writer};
 use crate::tls::TlsSession;
 use core::cell::RefCell;
-use core::future::poll_fn;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use ringfort_wire::{FRAME_BYTES_MAX, FrameKind};
@@ -61,27 +60,6 @@ impl Link {
         Ok(DetachedLink(ClientSocket { tcp: tcp.into_std()?, tls }))
     }
 
-    /// Sends `bytes`, and waits until the socket has accepted them and everything before them.
-    ///
-    /// # Errors
-    /// The link is broken.
-    pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        poll_fn(move |cx| {
-            // Capture the exclusive reference, because a future with a shared one could not move to another thread.
-            let link = &mut *self;
-            link.poll_write_all(cx, &mut bytes)
-        })
-        .await
-    }
-
-    /// Like [`Self::write_all`]. Leaves in `bytes` what is still to be sent.
-    fn poll_write_all(&self, cx: &mut Context<'_>, bytes: &mut &[u8]) -> Poll<io::Result<()>> {
-        while !bytes.is_empty() {
-            *bytes = &bytes[ready!(self.0.poll_write(cx, bytes))?..];
-        }
-        self.0.poll_flush(cx)
-    }
-
     /// Reads one frame of a control or snapshot link, replacing the contents of `body` with its body. Returns its kind.
     ///
     /// # Errors
@@ -96,6 +74,12 @@ impl core::ops::Deref for Link {
 
     fn deref(&self) -> &ClientStream {
         &self.0
+    }
+}
+
+impl core::ops::DerefMut for Link {
+    fn deref_mut(&mut self) -> &mut ClientStream {
+        &mut self.0
     }
 }
 

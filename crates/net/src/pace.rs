@@ -19,8 +19,6 @@ use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
 
-pub use ringfort_session::BULK_BYTES;
-
 /// The period after which the [`BUDGET`] is renewed.
 const WINDOW: Duration = Duration::from_millis(2);
 /// The time per window that large replies may use while there are small ones.

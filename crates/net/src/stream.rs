@@ -122,17 +122,17 @@ impl ClientStream {
     /// Shortest buffer that [`ClientStream::try_read`] can use.
     pub const READ_BYTES_MIN: usize = 32 << 10;
 
-    /// Registers a connection with the calling thread's runtime, and turns on `TCP_NODELAY` and keepalive. `time` is
-    /// the silence after which probes start; zero for none.
+    /// Registers a connection with the calling thread's runtime, and turns on `TCP_NODELAY`. Probes start after a silence of
+    /// `keepalive`, or never if that is zero.
     ///
     /// # Errors
     /// The socket cannot be registered, or the client is gone.
-    pub fn new(socket: ClientSocket, time: Duration) -> io::Result<Self> {
+    pub fn new(socket: ClientSocket, keepalive: Duration) -> io::Result<Self> {
         let tcp = TcpStream::from_std(socket.tcp)?;
         let options = socket2::SockRef::from(&tcp);
         match tcp.set_nodelay(true) {
-            Ok(()) if time.is_zero() => {}
-            Ok(()) => options.set_tcp_keepalive(&probes_after(time.min(KEEPALIVE_MAX)))?,
+            Ok(()) if keepalive.is_zero() => {}
+            Ok(()) => options.set_tcp_keepalive(&probes_after(keepalive.min(KEEPALIVE_MAX)))?,
             // The descriptor may be that of a Unix socket, which needs neither option.
             Err(_) if options.local_addr()?.is_unix() => {}
             Err(error) => return Err(error),
@@ -262,6 +262,23 @@ impl ClientStream {
             ready!(self.poll_write(cx, &[]))?;
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Sends `bytes`, and waits until the socket has accepted them and everything before them.
+    ///
+    /// # Errors
+    /// The connection is broken.
+    pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        core::future::poll_fn(move |cx| {
+            // Capture the exclusive reference, because a future with a shared one could not move to another thread.
+            let stream = &mut *self;
+            while !bytes.is_empty() {
+                let written = ready!(stream.poll_write(cx, bytes))?;
+                bytes = &bytes[written..];
+            }
+            stream.poll_flush(cx)
+        })
+        .await
     }
 
     /// Like [`ClientStream::try_write`], but registers the task to be woken if there is no room.

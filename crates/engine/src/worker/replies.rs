@@ -34,7 +34,7 @@ use admission::WriteAdmission;
 use bytes::Bytes;
 use delayed::DelayedReads;
 use parked::ParkedReads;
-use ringfort_net::pace::BULK_BYTES;
+use ringfort_session::BULK_BYTES;
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{Reply, ReplyPart, Status};
 use ringfort_wire::working::Working;
