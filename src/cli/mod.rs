@@ -158,6 +158,17 @@ pub fn run(cli: Cli) -> ExitCode {
     ringfort_engine::failpoint::hosts::install();
     cli.command.prepare_process();
     let done = |result: anyhow::Result<()>| result.map(|()| ExitCode::SUCCESS);
+    // These subcommands show a cluster that is too old to be served, or take part in its upgrade.
+    if matches!(
+        cli.command,
+        Command::Status(_)
+            | Command::Upgrade(_)
+            | Command::Drain(_)
+            | Command::Undrain(_)
+            | Command::Recover(_)
+    ) {
+        ringfort_toolkit::access::find::allow_old_levels();
+    }
     let result = match cli.command {
         Command::Up(args) => done(up::run(args)),
         Command::Node(args) => done(node::run(args)),

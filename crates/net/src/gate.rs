@@ -5,7 +5,7 @@
 use ringfort_resp::level::OLDEST_SERVED;
 
 /// The other end of a link does not know [`OLDEST_SERVED`].
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{who} runs a version before 0.5.0, with which versions after 0.5.0 do not work: upgrade all processes to 0.5.0 and run \
      `ringfort upgrade --finish` first, or stop them all and start them with the newest version"
@@ -15,7 +15,7 @@ pub struct VersionTooOld {
 }
 
 /// A cluster's feature level is below [`OLDEST_SERVED`].
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
     "the cluster is at feature level {0}, and this version needs level {OLDEST_SERVED}: if its processes run 0.5.0, run \
      `ringfort upgrade --finish`; if they are older, upgrade them to 0.5.0 first, or stop them all and start them with this \

@@ -36,7 +36,9 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
                 draft_warning(*level)
             ));
         }
-        (Upgrade::Waits(_), true) => anyhow::bail!("{}", upgrade.sentence().unwrap_or_default()),
+        (Upgrade::Waits(_) | Upgrade::TooOld(_), true) => {
+            anyhow::bail!("{}", upgrade.sentence().unwrap_or_default())
+        }
         (Upgrade::Done, _) => {
             out(&format!(
                 "nothing to finish: the cluster is at feature level {}, the newest that its nodes support",

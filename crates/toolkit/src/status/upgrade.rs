@@ -1,8 +1,9 @@
 //! Tells from the status how far a rolling upgrade has got.
 
+use ringfort_net::gate::{self, VersionTooOld};
 use ringfort_wire::level;
 
-use super::{NodeState, Status};
+use super::{NodeState, NodeStatus, Status};
 
 /// The state of a rolling upgrade.
 #[derive(Debug, PartialEq, Eq)]
@@ -13,11 +14,18 @@ pub enum Upgrade {
     Ready(u16),
     /// Some nodes support a newer level. The strings describe the processes that do not, or that are down.
     Waits(Vec<String>),
+    /// A node runs a version from which there is no rolling upgrade to this one.
+    TooOld(VersionTooOld),
 }
 
 impl Upgrade {
     /// Derives the state of the upgrade from the cluster's status.
     pub fn of(status: &Status) -> Self {
+        let check =
+            |node: &NodeStatus| gate::check_version(&format!("node {}", node.id), node.feature_level?).err();
+        if let Some(too_old) = status.nodes.iter().find_map(check) {
+            return Self::TooOld(too_old);
+        }
         let newest = status.nodes.iter().filter_map(|node| node.feature_level).max().unwrap_or(0);
         if newest <= status.feature_level {
             return Self::Done;
@@ -52,6 +60,7 @@ impl Upgrade {
                 draft_warning(*level)
             )),
             Self::Waits(who) => Some(format!("the new version is not everywhere yet: {}", who.join(", "))),
+            Self::TooOld(too_old) => Some(too_old.to_string()),
         }
     }
 }
@@ -71,9 +80,9 @@ mod tests {
     use super::*;
     use crate::status::sample;
 
-    /// Returns the upgrade state of a cluster at level 1, given the levels that each node and its proxies support.
+    /// Returns the upgrade state of a cluster at level 9, given the levels that each node and its proxies support.
     fn upgrade(known: [(Option<u16>, Option<u16>); 2]) -> Upgrade {
-        let mut status = sample();
+        let mut status = Status { feature_level: 9, ..sample() };
         for (node, (known, proxy)) in status.nodes.iter_mut().zip(known) {
             node.state = if known.is_some() { NodeState::Up } else { NodeState::Down };
             node.version = known.map(|level| format!("0.{level}.0"));
@@ -84,13 +93,22 @@ mod tests {
 
     #[test]
     fn an_upgrade_is_ready_when_every_node_and_every_proxy_knows_a_newer_level() {
-        assert_eq!(upgrade([(Some(1), None), (Some(1), Some(1))]), Upgrade::Done);
-        assert_eq!(upgrade([(Some(1), Some(2)), (None, None)]), Upgrade::Done, "nobody knows more");
-        assert_eq!(upgrade([(Some(2), None), (Some(3), Some(2))]), Upgrade::Ready(2));
-        assert_eq!(upgrade([(Some(3), None), (Some(3), Some(2))]), Upgrade::Ready(2));
+        assert_eq!(upgrade([(Some(9), None), (Some(9), Some(9))]), Upgrade::Done);
+        assert_eq!(upgrade([(Some(9), Some(10)), (None, None)]), Upgrade::Done, "nobody knows more");
+        assert_eq!(upgrade([(Some(10), None), (Some(11), Some(10))]), Upgrade::Ready(10));
+        assert_eq!(upgrade([(Some(11), None), (Some(11), Some(10))]), Upgrade::Ready(10));
         let waits = |known| upgrade(known).sentence().expect("something is to be done");
-        assert!(waits([(Some(2), None), (Some(1), None)]).ends_with("yet: n2 runs version 0.1.0"));
-        assert!(waits([(Some(2), None), (None, None)]).ends_with("yet: n2 is down"));
-        assert!(waits([(Some(2), Some(2)), (Some(2), Some(1))]).ends_with("a proxy runs an older version"));
+        assert!(waits([(Some(10), None), (Some(9), None)]).ends_with("yet: n2 runs version 0.9.0"));
+        assert!(waits([(Some(10), None), (None, None)]).ends_with("yet: n2 is down"));
+        assert!(
+            waits([(Some(10), Some(10)), (Some(10), Some(9))]).ends_with("a proxy runs an older version")
+        );
+    }
+
+    #[test]
+    fn a_node_before_the_served_level_is_named() {
+        let sentence =
+            upgrade([(Some(10), None), (Some(8), None)]).sentence().expect("something is to be done");
+        assert!(sentence.starts_with("node n2 runs a version before 0.5.0"), "{sentence}");
     }
 }

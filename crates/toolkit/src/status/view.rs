@@ -102,7 +102,7 @@ pub fn render(status: &Status, style: Style, width: usize) -> String {
     if let Some(sentence) = Upgrade::of(status).sentence() {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, "upgrade"));
-        lines.push(format!("  {}", cut(&sentence, width.saturating_sub(2))));
+        lines.push(format!("  {}", wrap(&sentence, 2, width)));
     }
     lines.join("\n")
 }
@@ -192,7 +192,10 @@ mod tests {
 
     fn sample() -> Status {
         let (map, answers) = two_nodes_one_down();
-        merge(&map, answers).unwrap()
+        let mut status = Status { feature_level: 9, ..merge(&map, answers).unwrap() };
+        status.nodes[0].version = Some("0.5.0".to_owned());
+        status.nodes[0].feature_level = Some(9);
+        status
     }
 
     #[test]
@@ -205,7 +208,7 @@ mod tests {
     #[test]
     fn people_see_leaderless_partitions_and_dead_nodes() {
         let expected = "\
-cluster demo  epoch 7, 2 nodes, version 0.1.0, level 1
+cluster demo  epoch 7, 2 nodes, version 0.5.0, level 9
 14 of 16 partitions have no leader, 2 have fewer than 2 of 2 replicas
 
 problems

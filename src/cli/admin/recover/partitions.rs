@@ -1,5 +1,6 @@
 //! Restarts partitions that have lost their majority, in a cluster whose meta group still has one.
 
+use ringfort_net::gate;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -52,6 +53,7 @@ pub(super) fn run(
     let config = target.file()?.0;
     let meta_group = MetaGroup::of(&config, "recover")?;
     let before: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
+    gate::check_level(before.feature_level)?;
     let running = Survey::of(&meta_group, &config, &before).survivor_ids();
     let restarting: Vec<u16> = selected(&before, lost)
         .filter(|(_, group)| is_restarting(group, &running))

@@ -1,11 +1,14 @@
 //! Asks the processes of a config file, or the one at `--at`, which cluster they belong to.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::form::{NOT_FORMED, NOT_JOINED};
-use ringfort_resp::ErrorClass;
+use ringfort_net::gate::{self, LevelTooLow};
+use ringfort_resp::{ErrorClass, level};
 use ringfort_wire::ClusterMap;
 use serde::de::DeserializeOwned;
 
@@ -14,6 +17,10 @@ use super::{IS_IT_RUNNING, address_of, in_parallel, installed, query_json, resol
 use crate::access::client::{AccessDenied, Client, not_permitted};
 use crate::access::meta_group::{MetaGroup, PeerPortsUnreachable};
 use crate::terminal::output::err;
+
+/// Whether a search returns the map of a cluster whose level is not served. Like the chosen cluster, this is process-wide,
+/// so that no search of a subcommand can miss the check.
+static ALLOWS_OLD_LEVELS: AtomicBool = AtomicBool::new(false);
 
 /// A node or proxy that the command line names, itself or through its config file.
 pub struct Process {
@@ -30,6 +37,11 @@ pub type Connections = Vec<(Process, anyhow::Result<Client>)>;
 
 /// A process's map, and the connection on which it came.
 type Reply = anyhow::Result<(Answer, Client)>;
+
+/// Lets this process find a cluster below the oldest level that is served, which it must then only show or help upwards.
+pub fn allow_old_levels() {
+    ALLOWS_OLD_LEVELS.store(true, Ordering::Relaxed);
+}
 
 /// Finds the cluster of `config`, and returns its map with the greatest `order`. `file` names the config in messages.
 ///
@@ -67,7 +79,7 @@ pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
         Err(error) if error.is::<OtherCluster>() => {
             Err(error.context(format!("the process at {at} has changed")))
         }
-        Err(error) if !error.is::<AccessDenied>() => {
+        Err(error) if !error.is::<AccessDenied>() && !error.is::<LevelTooLow>() => {
             anyhow::bail!("{at} does not answer: {error:#}; {}", advice(at))
         }
         outcome => outcome,
@@ -190,7 +202,15 @@ fn is_proxy(client: &mut Client) -> anyhow::Result<bool> {
 }
 
 fn parse<T: DeserializeOwned>(answer: Answer) -> anyhow::Result<T> {
+    if !ALLOWS_OLD_LEVELS.load(Ordering::Relaxed) {
+        gate::check_level(level_of(&answer))?;
+    }
     serde_json::from_value(answer.map).context("RINGFORT MAP returned JSON of another version")
+}
+
+/// The cluster's feature level. The maps of the first release have none.
+fn level_of(answer: &Answer) -> u16 {
+    answer.map["feature_level"].as_u64().map_or(level::FIRST, |level| level.try_into().unwrap_or(u16::MAX))
 }
 
 /// Returns the address at which this process reaches the `[proxy]` of `config`, if there is one.
@@ -222,6 +242,9 @@ fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
     {
         // The server's reply names the missing right.
         return if lacks_right(error) { not_permitted(&error.to_string()) } else { denied.into() };
+    }
+    if let Some(&too_low) = failures.iter().find_map(|(_, error)| error.downcast_ref::<LevelTooLow>()) {
+        return too_low.into();
     }
     if let Some(text) = failures.iter().find_map(|(_, error)| forming(error)) {
         return anyhow::anyhow!(text);
