@@ -272,7 +272,7 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
             Some(Response { status: 200, content_type: metrics::CONTENT_TYPE, body: out.finish() })
         }
         "/health" | "/health/proxy" | "/health/settled" if epoch == 0 => {
-            let lookup = ringfort_net::resolver().problems().into_iter().next();
+            let lookup = ringfort_resolver::resolver().problems().into_iter().next();
             let why = lookup.map_or_else(String::new, |problem| format!("; {}", problem.text));
             Some(http::health("loading", Some(&format!("no node has given the cluster map yet{why}"))))
         }

@@ -48,7 +48,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let proxy = proxy.with_context(|| format!("{} has no [proxy] section", args.config.display()))?;
     // Start logging first, so that a slow lookup can be reported.
     args.log.start(&config.log)?;
-    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
+    config.nodes.iter().for_each(|node| ringfort_resolver::resolver().prefetch(&node.advertised_peer()));
     let proxy = proxy.looked_up()?;
     let tls = match proxy.tls_listen {
         Some(listen) => config.load_tls(&args.config)?.map(|tls| TlsOptions { listen, tls: Arc::new(tls) }),

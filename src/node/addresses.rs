@@ -6,7 +6,7 @@ use ringfort_cluster::folders::{FolderState, shares_an_address};
 use ringfort_cluster::meta::addresses::{is_from_member, next_write};
 use ringfort_cluster::meta::form::NOT_JOINED;
 use ringfort_net::presence::PeerAddress;
-use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
+use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{ClusterMap, MetaChange};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

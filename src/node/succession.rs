@@ -9,8 +9,8 @@
 
 use super::control::Control;
 use ringfort_cluster::meta::successor::JUMP;
-use ringfort_net::next_finished;
 use ringfort_net::presence::{PeerAddress, Prober};
+use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::succession::{replaces, succeeds};

@@ -7,8 +7,8 @@
 
 use super::control::Control;
 use ringfort_cluster::folders::{FolderState, Progress};
-use ringfort_net::next_finished;
 use ringfort_net::presence::PeerAddress;
+use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::level::FOLDER_EVIDENCE;
 use ringfort_wire::{ClusterMap, FrameKind, frame};

@@ -9,12 +9,12 @@
 
 use crate::cluster_queries::{control_hello, receive, send};
 use crate::current_map::fetch_newer;
-use crate::next_finished;
 use crate::page::Process;
 use crate::system::random;
 use core::cell::{Cell, RefCell};
 use core::convert::Infallible;
 use core::time::Duration;
+use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::access_lease::{AccessLease, Grant, Holder, RENEW_US};
 use ringfort_session::clients::{LeaseState, NO_LEASE_NEEDED};

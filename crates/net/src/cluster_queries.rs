@@ -15,13 +15,13 @@ pub(crate) mod registration;
 pub(crate) mod registry;
 
 use crate::link::Link;
-use crate::next_finished;
 use crate::page::Process;
 use crate::system::{random, wall_us};
 use core::cell::RefCell;
 use core::convert::Infallible;
 use core::future::poll_fn;
 use core::time::Duration;
+use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Clients, Drain};
 use ringfort_session::{Answers, DRAINED, NodeFrame, Query, QueryBatch, QueryFrame};

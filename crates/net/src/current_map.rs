@@ -7,8 +7,8 @@
 use crate::directory::Directory;
 use crate::link::Link;
 use crate::peer::invalid;
-use crate::{next_finished, resolver};
 use core::time::Duration;
+use ringfort_resolver::{next_finished, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};

@@ -2,10 +2,10 @@
 
 use crate::link::{self, Link};
 use crate::peer::{self, invalid};
-use crate::resolver;
 use core::pin::pin;
 use core::time::Duration;
 use parking_lot::Mutex;
+use ringfort_resolver::resolver;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Hello, HelloAck};
 use ringfort_wire::{ClusterMap, PeerSecret};

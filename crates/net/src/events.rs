@@ -1,11 +1,11 @@
 //! Writes the events of this process to its log, and sends them to the nodes that keep them.
 
 use crate::logging::output::LogDeferral;
-use crate::next_finished;
 use crate::page::Process;
 use crate::system::wall_us;
 use core::convert::Infallible;
 use core::time::Duration;
+use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind, journal};
 use ringfort_wire::hello::Hello;

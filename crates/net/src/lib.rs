@@ -14,7 +14,7 @@
 //! Towards nodes:
 //!
 //! - [`link`](mod@link), [`peer`]: a connection to a node's peer port, with or without TLS, and its checks. Host names go through
-//!   the process's [`resolver()`].
+//!   the process's [`resolver`](ringfort_resolver::resolver).
 //! - [`gate`]: refusing versions and feature levels that are too old.
 //! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
 //! - [`presence`]: finding out what runs at the peer addresses.
@@ -61,8 +61,5 @@ pub use events::{
 pub use leader_contact::LeaderContact;
 pub use platform::tcp::SentSegments;
 pub use platform::{boot_id, can_cut, limit_unacknowledged, sysctl};
-pub use ringfort_resolver::{
-    LOOKUP_WAIT_MAX, LookupProblem, Resolver, SLOW_LOOKUP, next_finished, resolver, set_resolver,
-};
 pub use ringfort_session::EventKind;
 pub use tracing;

@@ -1,7 +1,8 @@
 //! Asks the nodes of a cluster, all at once, whether they run and which data folder and map they have.
 
 use crate::link::{self, Link};
-use crate::{next_finished, peer, resolver};
+use crate::peer;
+use ringfort_resolver::{next_finished, resolver};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Hello, HelloAck, ProbeAck};
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};

@@ -9,8 +9,9 @@ use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use parking_lot::Mutex;
 use ringfort_cluster::config::{Config, LogConfig};
+use ringfort_net::faults;
 use ringfort_net::logging::{self, Format};
-use ringfort_net::{LOOKUP_WAIT_MAX, faults, resolver};
+use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_session::open_files;
 use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit};
 

@@ -83,7 +83,8 @@ pub fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
     if let Some(error) = obstacle.filter(|_| status.health == Health::Down) {
         return Err(error);
     }
-    let own = ringfort_net::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));
+    let own =
+        ringfort_resolver::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));
     if let Some(problem) = lookups::of_this_machine(map, &status.nodes, own.collect()) {
         status.problems.push(problem);
         status.health = Health::of(&status.partitions, &status.problems);

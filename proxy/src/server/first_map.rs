@@ -6,7 +6,7 @@ use super::link::hello;
 use super::{Running, Shared};
 use core::time::Duration;
 use ringfort_net::current_map::survey;
-use ringfort_net::next_finished;
+use ringfort_resolver::next_finished;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::clock::offset_ms;
 use ringfort_wire::hello::Channel;

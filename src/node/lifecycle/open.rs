@@ -46,7 +46,7 @@ pub(super) async fn open(
     let NodeOptions { config, id, data_dir, workers, tls, rebuild, has_moved } = options;
     // Ignore SIGHUP from the start, since `systemctl reload` may come at any time. The handler outlives the stream.
     drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
-    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
+    config.nodes.iter().for_each(|node| ringfort_resolver::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let is_single = single.is_some();
     let has_disk = single.as_ref().is_none_or(|single| single.has_disk);

@@ -2,8 +2,8 @@
 
 use super::cluster::START;
 use super::wait::{contains, eventually};
-use ringfort_net::LOOKUP_WAIT_MAX;
 use ringfort_net::link::{Link, connect_within};
+use ringfort_resolver::LOOKUP_WAIT_MAX;
 pub(crate) use ringfort_testing::client::{Client, encode, encode_line, moved_to};
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};

@@ -3,7 +3,7 @@
 
 use super::{NodeConfig, ProxyConfig};
 use anyhow::Context as _;
-use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
+use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 

@@ -3,7 +3,7 @@
 //! The file is read at every lookup. Each line is a name and its IP addresses, or a name and the word `silent`.
 //! The lookup of a silent name blocks until its line changes, and that of a name without a line fails.
 
-use ringfort_net::{Resolver, set_resolver};
+use ringfort_resolver::{Resolver, set_resolver};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;

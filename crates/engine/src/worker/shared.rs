@@ -866,7 +866,7 @@ impl View {
         json["diverged"] =
             self.shared.diverged.lock().keys().filter_map(|id| Some(GroupId(*id).partition()?.0)).collect();
         json["unreached"] = serde_json::json!(self.shared.unreached.all());
-        for problem in ringfort_net::resolver().problems() {
+        for problem in ringfort_resolver::resolver().problems() {
             json["lookup_problems"][problem.host] = problem.text.into();
         }
         json

@@ -2,7 +2,6 @@
 
 use super::{HEARTBEAT_INTERVAL, connect, drain, receive, send};
 use crate::link::Link;
-use crate::next_finished;
 use crate::page::Process;
 use crate::system::wall_us;
 use core::cell::RefCell;
@@ -10,6 +9,7 @@ use core::convert::Infallible;
 use core::net::{IpAddr, SocketAddr};
 use core::pin::pin;
 use core::time::Duration;
+use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_session::{ProxyAnswer, ProxyIdentity, Query, QueryFrame};
 use ringfort_wire::{ClusterMap, FrameKind};

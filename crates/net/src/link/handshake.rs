@@ -3,9 +3,10 @@
 use super::{Link, tls};
 use crate::peer::{nonce, prepare, read_frame};
 use crate::tls::HANDSHAKE_RECORD;
-use crate::{faults, gate, resolver};
+use crate::{faults, gate};
 use core::net::SocketAddr;
 use core::time::Duration;
+use ringfort_resolver::resolver;
 use ringfort_wire::PeerSecret;
 use ringfort_wire::hello::{self, HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
 use std::io::{self, ErrorKind};

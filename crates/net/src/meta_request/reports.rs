@@ -1,10 +1,10 @@
 //! Polls all nodes for reports on a change that the meta group has committed.
 
 use crate::directory::Directory;
-use crate::next_finished;
 use crate::peer::invalid;
 use core::convert::Infallible;
 use core::time::Duration;
+use ringfort_resolver::next_finished;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};
