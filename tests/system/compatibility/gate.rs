@@ -49,7 +49,8 @@ fn an_old_cluster_serves_nothing_and_says_why_until_a_majority_has_raised_it() {
     cluster.node(0).wait_until_it_says(&too_low);
     cluster.proxy().wait_until_it_says(&too_low);
     assert!(cluster.node_client(0).call("SET k v").starts_with("-LOADING"));
-    exits_with(&mut cluster.tool("status"), 0, &format!("level {OLD_LEVEL}")).unwrap();
+    exits_with(&mut cluster.tool("status"), 0, "n1 does not serve until the cluster is at feature level")
+        .unwrap();
     for line in ["restart-all --with {id}", "events"] {
         exits_with(&mut cluster.tool(line), 1, &too_low).unwrap();
     }

@@ -28,6 +28,6 @@ mod tests {
         nodes[1].state = NodeState::Up;
         assert!(problems(&nodes).concat().starts_with("n1 cannot reach n2:"));
         nodes[1].is_replaced = true;
-        assert!(health::problems(&nodes, &[], true).concat().starts_with("n2 runs, but counts as down"));
+        assert!(health::problems(&nodes, &[], true, 9).concat().starts_with("n2 runs, but counts as down"));
     }
 }

@@ -1,5 +1,6 @@
 //! Rates the cluster's health and describes its problems in sentences. Does no I/O.
 
+use ringfort_resp::level::OLDEST_SERVED;
 use std::collections::BTreeSet;
 
 use ringfort_cluster::meta::partitions_named;
@@ -175,6 +176,7 @@ pub(super) fn problems(
     nodes: &[NodeStatus],
     partitions: &[PartitionStatus],
     has_meta_leader: bool,
+    feature_level: u16,
 ) -> Vec<String> {
     let mut problems = Vec::new();
     let ids = |wanted: &dyn Fn(&PartitionStatus) -> bool| -> Vec<u16> {
@@ -213,6 +215,14 @@ pub(super) fn problems(
                 node.id
             )),
             NodeState::Up => {}
+            NodeState::Loading
+                if feature_level < OLDEST_SERVED && node.feature_level > Some(OLDEST_SERVED) =>
+            {
+                problems.push(format!(
+                    "{} does not serve until the cluster is at feature level {OLDEST_SERVED}",
+                    node.id
+                ))
+            }
             NodeState::Loading => {
                 problems.push(format!("{} is loading its data and does not serve yet", node.id))
             }

@@ -584,7 +584,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let aims = map.groups.iter().map(aim_of);
     let awaited: BTreeSet<NodeId> = aims.flat_map(|seats| seats.replicas).collect();
     // Collect the problems last, since they are derived from the nodes and partitions above.
-    let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some());
+    let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some(), map.feature_level);
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     let leaderless = up.iter().filter(|answer| answer.knows_no_leader());
     problems.extend(leaderless.filter_map(|answer| health::cut_off(&answer.id, &partitions)));
