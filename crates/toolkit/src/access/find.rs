@@ -17,8 +17,8 @@ use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::{Login, install_targets, tls};
 use ringfort_cluster::config::{Config, LOCAL_TOML};
-use ringfort_resp::Value;
 use ringfort_resolver::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
+use ringfort_resp::Value;
 use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;
 
