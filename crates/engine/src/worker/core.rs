@@ -39,6 +39,7 @@
 mod commands;
 mod context;
 mod feeds;
+mod health;
 mod hubs;
 mod interface;
 mod meta;
@@ -181,7 +182,7 @@ pub struct Core {
     // The disk.
     log: Rc<RefCell<Log>>,
     log_writer: LogWriter,
-    health: reporting::health::Health,
+    health: health::Health,
     disk_space: storage::disk_space::DiskSpace,
     compaction: storage::compaction::Compaction,
     durability: storage::durability::Durability,

@@ -71,7 +71,7 @@ impl Core {
             groups: Groups::default(),
             log,
             log_writer: Default::default(),
-            health: crate::worker::core::reporting::health::Health::of(map),
+            health: crate::worker::core::health::Health::of(map),
             disk_space: crate::worker::core::storage::disk_space::DiskSpace::new(options.disk_free_min),
             compaction: Default::default(),
             durability: Durability::new(map),

@@ -3,9 +3,7 @@
 pub(super) mod announcements;
 pub(super) mod digests;
 pub(super) mod finisher_log;
-pub(super) mod health;
 pub(super) mod largest_keys;
-pub(super) mod lost_time;
 pub(super) mod settings_report;
 pub(super) mod stats;
 pub(super) mod timings;

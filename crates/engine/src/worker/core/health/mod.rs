@@ -3,12 +3,14 @@
 //! A node that limps reports no error. Its heartbeats continue, so nobody would elect another leader, and its clients would
 //! keep waiting. Time in which the worker uses its CPU is never lost: another leader would have the same work.
 
-use super::lost_time::LostTime;
+mod lost_time;
+
 use crate::clock::Now;
 use crate::shard::fitness::Fitness;
 use crate::worker::core::Core;
 use crate::worker::core::storage::disk_health::DiskHealth;
 use crate::worker::node_health::{SlowReason, WorkerHealth};
+use lost_time::LostTime;
 use ringfort_wire::ClusterMap;
 
 /// The setting that turns the count of lost time on.
