@@ -22,17 +22,17 @@ mod split_ports;
 mod stalls;
 
 use super::*;
-use crate::clock::Clock;
-use crate::log::{LastStop, LogOptions};
+use crate::clock::{Clock, Now};
+use crate::log::{LastStop, Log, LogOptions};
 use crate::shard::limits::Limits;
-use crate::shard::{Origin, Submission};
+use crate::shard::{Group, Origin, Submission};
 use ringfort_cluster::samples::sample_map;
 use ringfort_disk::Disk;
 use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_testing::MemDisk;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame};
+use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame, settings};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -42,6 +42,17 @@ pub(super) struct Still;
 impl Clock for Still {
     fn now(&self) -> Now {
         Now { boot_us: 1_000_000, wall_ms: 1_000_000 }
+    }
+}
+
+/// Steps that tests take without a client or a tick.
+impl Core {
+    fn submit_write(&mut self, id: GroupId, kind: OpKind, write: Submission<'_>) {
+        self.commands.submit_write(&mut self.cx, &self.storage, id, kind, write);
+    }
+
+    pub(super) fn sync(&mut self) {
+        self.storage.sync(&mut self.cx);
     }
 }
 
@@ -87,7 +98,8 @@ fn options_of(n: u64, has_run: bool) -> WorkerOptions {
 fn deliver(from: &mut Core, to: &mut Core) {
     from.send_raft_output(|node, _, bytes| {
         let mut rest = bytes;
-        while let Some(frame) = frame::next(rest, Channel::Raft).unwrap().filter(|_| *node == to.options.node)
+        while let Some(frame) =
+            frame::next(rest, Channel::Raft).unwrap().filter(|_| *node == to.cx.options.node)
         {
             to.handle_peer_frame(frame.kind, frame.body, Still.now()).unwrap();
             rest = &rest[frame.consumed..];
@@ -118,15 +130,15 @@ fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() 
         n2.turn(&Still).unwrap();
         deliver(&mut n2, &mut n1);
         held.extend(n2.take_jobs());
-        let pending = n2.log_writer.pending_groups();
+        let pending = n2.storage.pending_groups();
         has_more = BTreeSet::from_iter(&pending).len() < pending.len();
-        assert!(n1.time.ticks() < 1000, "n1 asks for votes until it has them");
+        assert!(n1.cx.time.ticks() < 1000, "n1 asks for votes until it has them");
     }
     while !held.is_empty() {
         finish(&mut n2, std::mem::take(&mut held));
         held = n2.take_jobs();
     }
-    assert!(n2.log_writer.pending_groups().is_empty(), "{:?}", n2.log_writer);
+    assert_eq!(n2.storage.pending_groups(), [0; 0]);
 }
 
 /// A clock that always shows the given time.
@@ -151,9 +163,9 @@ fn at(boot_us: u64) -> Now {
 fn ticks_are_those_that_have_passed_and_never_burst() {
     let mut n1 = start(1, &sample_map(), &MemDisk::new(), false);
     let mut ticks_after = |us: u64| {
-        let before = n1.time.ticks();
+        let before = n1.cx.time.ticks();
         n1.pass_time(at(us));
-        n1.time.ticks() - before
+        n1.cx.time.ticks() - before
     };
     assert_eq!([1_000_000, 1_009_999, 1_010_000, 1_025_000].map(&mut ticks_after), [1, 0, 1, 1]);
     assert_eq!(ticks_after(1_030_000), 1, "a wake that is late does not put off the next tick");
@@ -167,13 +179,13 @@ fn leaving_idle_mode_loses_no_ticks() {
     cluster.run(5_000_000, |_| false);
     let (n1, at_us) = (&mut cluster.nodes[0], cluster.now_us);
     n1.pass_time(at(at_us));
-    let before = n1.time.ticks();
+    let before = n1.cx.time.ticks();
     assert!(at_us + 20_000 < n1.next_tick_us(), "it rests");
-    n1.time.mark_active();
+    n1.cx.time.mark_active();
     let woken_us = n1.next_tick_us() + 10_000;
     assert!(woken_us < at_us + 25_000, "it wakes for the next tick");
     n1.pass_time(at(woken_us));
-    assert_eq!(n1.time.ticks() - before, 2, "those that have passed are counted");
+    assert_eq!(n1.cx.time.ticks() - before, 2, "those that have passed are counted");
     assert!(n1.next_tick_us() <= woken_us + 10_000, "and now each by itself");
 }
 
@@ -311,7 +323,7 @@ fn a_leader_with_long_turns_sends_its_heartbeats_in_time() {
     cluster.run(500_000, |_| false);
     let terms = cluster.led_terms(&[0, 1, 2]);
     for _ in 0..15 {
-        cluster.nodes.iter_mut().for_each(|node| node.time.mark_active());
+        cluster.nodes.iter_mut().for_each(|node| node.cx.time.mark_active());
         cluster.run(198_000, |n| n == 0);
         cluster.run(2_000, |_| false);
     }
@@ -419,7 +431,7 @@ fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
     for pause in 1..=3 {
         cluster.nodes[0].pass_time(at(cluster.now_us + pause * 5_000_000));
     }
-    assert!(!cluster.nodes[0].health.disk.is_slow());
+    assert!(!cluster.nodes[0].storage.is_disk_slow());
 }
 
 #[test]

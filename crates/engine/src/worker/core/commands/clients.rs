@@ -2,6 +2,7 @@
 //! the keys.
 
 use super::scans;
+use super::split_ports::{defer, must_defer};
 use crate::clock::Now;
 use crate::shard::backup::is_backup_request;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
@@ -15,13 +16,14 @@ use ringfort_proxy::route::encode_random_key;
 use ringfort_proxy::scan::Scan;
 use ringfort_resp::{Command, CommandSpec, Protocol, Scope};
 use ringfort_ring::Slot;
+use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::random::Random;
 use ringfort_session::{
     ClientCommand, Host as _, InFlight, Mode, PendingReads, Session, Slots, Ticket, clients, meta_requests,
 };
-use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::{CommandBody, Status};
+use ringfort_wire::{GroupId, MetaChange};
 
 /// Bytes of input waiting for the turn at which a client's socket is no longer read.
 const SCHEDULED_BYTES_MAX: usize = 64 << 10;
@@ -32,13 +34,13 @@ const PARTITION_MISSED: &[u8] =
 impl Core {
     /// Registers a new client, and returns its id.
     pub fn client_open(&mut self, permit: clients::ConnectionPermit, address: &clients::Address) -> u64 {
-        let session = Session::new(Mode::Node, permit, address, self.clients.clone());
+        let session = Session::new(Mode::Node, permit, address, self.cx.clients.clone());
         let port = address.local.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-        let worker = self.options.worker;
-        let is_own_port = self.shared.worker_ports().zip(port).is_some_and(|(ports, port)| {
+        let worker = self.cx.options.worker;
+        let is_own_port = self.cx.shared.worker_ports().zip(port).is_some_and(|(ports, port)| {
             [ports.port(worker, false), ports.port(worker, true)].contains(&Some(port))
         });
-        let client = self.ports.clients.insert(Client {
+        let client = self.cx.ports.clients.insert(Client {
             session,
             in_flight: InFlight::default(),
             scheduled_at: None,
@@ -49,7 +51,7 @@ impl Core {
             port_of: is_own_port.then_some(worker),
             lone_worker: None,
         });
-        if let Some(state) = self.ports.clients.get_mut(client) {
+        if let Some(state) = self.cx.ports.clients.get_mut(client) {
             state.session.set_key(client);
         }
         client
@@ -57,7 +59,7 @@ impl Core {
 
     /// Records that a client uses TLS, so that it is given the nodes' TLS addresses.
     pub fn client_set_tls(&mut self, client: u64) {
-        if let Some(state) = self.ports.clients.get_mut(client) {
+        if let Some(state) = self.cx.ports.clients.get_mut(client) {
             state.session.set_tls();
         }
     }
@@ -65,7 +67,7 @@ impl Core {
     /// Removes a client. Its commands are still executed, but their replies are dropped.
     pub fn client_close(&mut self, client: u64) {
         // Execute the input that was waiting for the turn: a client may send a write and close at once.
-        if let Some(then) = self.ports.clients.get(client).and_then(|state| state.scheduled_at) {
+        if let Some(then) = self.cx.ports.clients.get(client).and_then(|state| state.scheduled_at) {
             self.run_general_path(client, then);
         }
         self.settle_departed_client(client);
@@ -73,31 +75,31 @@ impl Core {
 
     /// Resumes a client whose connection is closed, or removes it if it has no commands left.
     fn settle_departed_client(&mut self, client: u64) {
-        let Some(state) = self.ports.clients.get_mut(client) else { return };
+        let Some(state) = self.cx.ports.clients.get_mut(client) else { return };
         if state.session.outlives_connection() {
-            self.ports.departed_clients.push(client);
+            self.cx.ports.departed_clients.push(client);
             if state.wants_next() {
-                self.ports.touched_clients.push(client);
+                self.cx.ports.touched_clients.push(client);
             }
-        } else if self.local_hub.hub.close(client, &mut state.session) {
+        } else if self.hubs.local_mut().close(client, &mut state.session) {
             // A hub that still needs the session removes the client later.
-            self.ports.clients.remove(client);
+            self.cx.ports.clients.remove(client);
         }
     }
 
     #[cold]
     fn process_departed_clients(&mut self) {
-        for client in std::mem::take(&mut self.ports.departed_clients) {
+        for client in std::mem::take(&mut self.cx.ports.departed_clients) {
             self.settle_departed_client(client);
         }
     }
 
     /// Handles bytes received from a client.
     pub fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
-        self.time.mark_active();
-        self.clients.set_now(now.boot_us);
-        self.clients.set_wall(self.clocks.time.ms(now).saturating_mul(1000));
-        if let Some(state) = self.ports.clients.get_mut(client) {
+        self.cx.time.mark_active();
+        self.cx.clients.set_now(now.boot_us);
+        self.cx.clients.set_wall(self.meta.cluster_time().ms(now).saturating_mul(1000));
+        if let Some(state) = self.cx.ports.clients.get_mut(client) {
             state.session.push_input(bytes);
         }
         self.schedule_client(client, now);
@@ -105,22 +107,22 @@ impl Core {
 
     /// Records that a client has closed its sending side. The connection ends once all its replies are sent.
     pub fn client_end_input(&mut self, client: u64) {
-        if let Some(state) = self.ports.clients.get_mut(client) {
+        if let Some(state) = self.cx.ports.clients.get_mut(client) {
             state.session.end_input();
         }
     }
 
     /// Executes a client's buffered commands on the general path, until one must wait or a limit is reached.
-    pub(crate) fn run_general_path(&mut self, client: u64, now: Now) {
+    pub(super) fn run_general_path(&mut self, client: u64, now: Now) {
         // A setting that another connection to this node has just changed must hold for the next command here.
-        self.view.refresh();
-        self.view.set_port_of(self.ports.clients.get(client).and_then(|state| state.port_of));
+        self.cx.view.refresh();
+        self.cx.view.set_port_of(self.cx.ports.clients.get(client).and_then(|state| state.port_of));
         let mut crossed_to = None;
         let mut partition_scan = None;
-        while let Some(state) = self.ports.clients.get_mut(client)
+        while let Some(state) = self.cx.ports.clients.get_mut(client)
             && !state.is_held
         {
-            let Some(command) = state.session.next(&self.view) else { break };
+            let Some(command) = state.session.next(&self.cx.view) else { break };
             // Hold a write back while an earlier read of its keys is unanswered, or that read might see it.
             if command.spec.is_write && state.reads.conflicts_with(&command) {
                 state.reads.refine(&command);
@@ -130,7 +132,7 @@ impl Core {
             }
             if Scan::is_for(&command)
                 && partition_scan != Some(command.ticket)
-                && let Some(scan) = scans::start(&command, &self.view)
+                && let Some(scan) = scans::start(&command, &self.cx.view)
             {
                 let ticket = command.ticket;
                 if state.session.has_selected_partition() {
@@ -142,33 +144,34 @@ impl Core {
                 }
                 continue;
             }
-            let target = encode(&command, &self.view, &mut self.random, &mut self.scratch);
+            let target =
+                encode(&command, &self.cx.view, &mut self.commands.random, &mut self.commands.scratch);
             let accepted = AcceptedCommand::record(&command, target, &mut state.reads, &mut state.in_flight);
             // The parts of its reply cannot wait for room, so a client has one KEYS at a time.
             if accepted.spec.command == Command::Keys {
                 state.session.await_reply(accepted.ticket);
             }
             if let mark @ 1.. = state.session.import_mark() {
-                CommandBody::mark_import(&mut self.scratch, mark);
+                CommandBody::mark_import(&mut self.commands.scratch, mark);
             }
             // Track the keys before the read is sent, so that no change between the two is missed.
             if state.session.has_tracked() {
-                self.track_reads(client, now);
+                self.hubs.track_reads(&mut self.cx, client, now);
             }
             crossed_to = self.submit(client, accepted, now).or(crossed_to);
         }
-        if let Some(state) = self.ports.clients.get_mut(client) {
+        if let Some(state) = self.cx.ports.clients.get_mut(client) {
             if let Some((ticket, write)) = state.session.take_meta_request()
-                && !self.meta_requests.begin(client, ticket, write)
+                && !self.commands.meta_requests.begin(client, ticket, write)
             {
                 state.session.answer_error(ticket, meta_requests::TOO_MANY);
             }
             if state.session.has_hub_ops() {
-                state.lone_worker = self.view.lone_worker();
-                self.local_hub.schedule(client);
+                state.lone_worker = self.cx.view.lone_worker();
+                self.hubs.schedule(client);
             }
             if state.session.is_paused() {
-                self.paused_clients.push(client);
+                self.commands.paused_clients.push(client);
             }
             // Hold the output only if there is none yet. Otherwise a client that never pauses would get no replies.
             if let Some(owner) = crossed_to
@@ -178,56 +181,68 @@ impl Core {
                 self.await_flush_ack(client, owner);
             }
         }
-        self.ports.touched_clients.push(client);
+        self.cx.ports.touched_clients.push(client);
     }
 
     /// Holds a client's output until worker `owner` has run a turn, so that all replies leave in one write.
-    pub(crate) fn await_flush_ack(&mut self, client: u64, owner: u16) {
-        if let Some(state) = self.ports.clients.get_mut(client)
+    pub(super) fn await_flush_ack(&mut self, client: u64, owner: u16) {
+        if let Some(state) = self.cx.ports.clients.get_mut(client)
             && !std::mem::replace(&mut state.awaits_flush_ack, true)
         {
-            self.ports.workers.put(owner, Item::FlushRequest { worker: self.options.worker, client }, &[]);
+            self.cx.ports.workers.put(
+                owner,
+                Item::FlushRequest { worker: self.cx.options.worker, client },
+                &[],
+            );
         }
     }
 
     /// Submits the command that is encoded in `scratch`. Returns the worker that owns its slot, if that is another one.
-    pub(crate) fn submit(&mut self, client: u64, accepted: AcceptedCommand, now: Now) -> Option<u16> {
+    pub(in crate::worker::core) fn submit(
+        &mut self,
+        client: u64,
+        accepted: AcceptedCommand,
+        now: Now,
+    ) -> Option<u16> {
         let AcceptedCommand { ticket, spec, protocol, access, target } = accepted;
-        let (state, partitions) = (self.ports.clients.get(client)?, self.view.map()?.partitions);
+        let (state, partitions) = (self.cx.ports.clients.get(client)?, self.cx.view.map()?.partitions);
         let (is_after_queued, is_tls) =
             (state.in_flight.is_last_behind(&state.session), state.session.is_tls());
-        let worker = self.options.worker;
+        let worker = self.cx.options.worker;
         let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls, is_scan: false };
-        let (body, mut crossed_to) = (std::mem::take(&mut self.scratch), None);
+        let (body, mut crossed_to) = (std::mem::take(&mut self.commands.scratch), None);
         match target {
-            Target::Everywhere if spec.name == "ringfort|feed" => self.serve_feed(origin(Slot(0)), &body),
+            Target::Everywhere if spec.name == "ringfort|feed" => {
+                self.feeds.serve_feed(&mut self.cx, &mut self.meta, origin(Slot(0)), &body)
+            }
             // These commands leave out what this node does not lead. A FLUSHALL would miss keys that return after the replay.
-            Target::Everywhere if self.shared.leaders.is_any_loading() => {
-                self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
+            Target::Everywhere if self.cx.shared.leaders.is_any_loading() => {
+                self.cx.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
             }
             Target::Slot(slot) => {
                 let group = GroupId::of(partitions.of(slot));
-                if self.view.serves(group) {
-                    crossed_to = Some(worker_of(group, self.shared.workers)).filter(|owner| *owner != worker);
+                if self.cx.view.serves(group) {
+                    crossed_to =
+                        Some(worker_of(group, self.cx.shared.workers)).filter(|owner| *owner != worker);
                     self.execute(origin(slot), group, access, is_after_queued, &body, now);
                 } else {
                     self.redirect(origin(slot), spec.command, group);
                 }
             }
             Target::Everywhere => {
-                let join = Join::everywhere(spec.command, self.random.next(), false);
-                let workers = self.view.lone_worker().map_or(0..self.shared.workers, |w| w..w + 1);
+                let join = Join::everywhere(spec.command, self.commands.random.next(), false);
+                let workers = self.cx.view.lone_worker().map_or(0..self.cx.shared.workers, |w| w..w + 1);
                 let gather = Gather::new(join, protocol, workers.len());
-                let gather = self.ports.gather(gather, origin(Slot(0)));
-                let splits = self.splits();
+                let gather = self.cx.ports.gather(gather, origin(Slot(0)));
+                let splits = self.cx.splits;
                 for other in workers.filter(|&w| w != worker) {
                     let item = Item::Everywhere { origin: gather, splits, command: spec.command, protocol };
-                    self.ports.workers.put(other, item, &body);
+                    self.cx.ports.workers.put(other, item, &body);
                 }
                 self.execute_everywhere(gather, splits, spec.command, protocol, &body, now);
             }
         }
-        self.scratch = body;
+        self.commands.scratch = body;
         crossed_to
     }
 
@@ -237,37 +252,39 @@ impl Core {
         let Origin::Client { slot, is_tls, .. } = origin else { return };
         let address = group.partition().and_then(|partition| {
             // If no leader is known, redirect to this node's worker for the partition, which can say why.
-            let node = self.view.leader_of(partition).unwrap_or(&self.options.node);
-            self.view.map()?.client_address(node, partition, is_tls)
+            let node = self.cx.view.leader_of(partition).unwrap_or(&self.cx.options.node);
+            self.cx.view.map()?.client_address(node, partition, is_tls)
         });
         match (command, address) {
-            (Command::SlotCount, _) => self.ports.reply_bytes(origin, b":0\r\n"),
-            (Command::SlotKeys, _) => self.ports.reply_bytes(origin, b"*0\r\n"),
-            (_, Some(to)) => self.ports.reply_bytes(origin, format!("-MOVED {} {to}\r\n", slot.0).as_bytes()),
-            (_, None) => self.ports.reply(origin, Status::NotHere(self.shared.epoch())),
+            (Command::SlotCount, _) => self.cx.ports.reply_bytes(origin, b":0\r\n"),
+            (Command::SlotKeys, _) => self.cx.ports.reply_bytes(origin, b"*0\r\n"),
+            (_, Some(to)) => {
+                self.cx.ports.reply_bytes(origin, format!("-MOVED {} {to}\r\n", slot.0).as_bytes())
+            }
+            (_, None) => self.cx.ports.reply(origin, Status::NotHere(self.cx.shared.epoch())),
         }
     }
 
     /// Handles the signals that other connections have sent to this worker's clients, and resumes paused clients.
-    pub(crate) fn process_client_requests(&mut self, now: Now) {
-        for client in self.clients.take_signalled() {
-            if let Some(state) = self.ports.clients.get_mut(client) {
+    pub(in crate::worker::core) fn process_client_requests(&mut self, now: Now) {
+        for client in self.cx.clients.take_signalled() {
+            if let Some(state) = self.cx.ports.clients.get_mut(client) {
                 state.session.process_signals();
                 let may_decode = state.session.finish_wait();
                 // The hub checks the subscriptions of a client whose user has changed.
                 if state.session.has_hub_ops() {
-                    self.local_hub.schedule(client);
+                    self.hubs.schedule(client);
                 }
-                self.local_hub.hub.wake_waiter(client);
-                self.ports.touched_clients.push(client);
+                self.hubs.local_mut().wake_waiter(client);
+                self.cx.ports.touched_clients.push(client);
                 if may_decode {
                     self.run_general_path(client, now);
                 }
             }
         }
-        if !self.paused_clients.is_empty() && !self.clients.is_paused() {
-            for client in std::mem::take(&mut self.paused_clients) {
-                if let Some(state) = self.ports.clients.get_mut(client) {
+        if !self.commands.paused_clients.is_empty() && !self.cx.clients.is_paused() {
+            for client in std::mem::take(&mut self.commands.paused_clients) {
+                if let Some(state) = self.cx.ports.clients.get_mut(client) {
                     state.session.resume();
                     self.run_general_path(client, now);
                 }
@@ -277,23 +294,23 @@ impl Core {
 
     /// Disconnects clients that have been silent for longer than the `timeout` setting, and frees the buffers of idle
     /// ones.
-    pub(crate) fn process_idle_clients(&mut self) {
-        for client in self.ports.clients.keys() {
-            if let Some(state) = self.ports.clients.get_mut(client) {
+    pub(in crate::worker::core) fn process_idle_clients(&mut self) {
+        for client in self.cx.ports.clients.keys() {
+            if let Some(state) = self.cx.ports.clients.get_mut(client) {
                 state.session.disconnect_if_idle();
                 if state.session.free_buffers() {
                     state.reads = PendingReads::default();
                     state.in_flight = InFlight::default();
                 }
                 if state.session.is_over() || state.session.drops_input() {
-                    self.ports.touched_clients.push(client);
+                    self.cx.ports.touched_clients.push(client);
                 }
             }
         }
     }
 
     /// Executes a command of a client of this node on the worker that owns the partition.
-    pub(crate) fn execute(
+    pub(super) fn execute(
         &mut self,
         origin: Origin,
         group: GroupId,
@@ -302,22 +319,24 @@ impl Core {
         body: &[u8],
         now: Now,
     ) {
-        let owner = worker_of(group, self.shared.workers);
-        let to = Destination { splits: self.splits(), group };
-        if owner != self.options.worker {
+        let owner = worker_of(group, self.cx.shared.workers);
+        let to = Destination { splits: self.cx.splits, group };
+        if owner != self.cx.options.worker {
             let item = Item::Command { origin, group: to.encode(), access, is_after_queued };
-            return self.ports.workers.put(owner, item, body);
+            return self.cx.ports.workers.put(owner, item, body);
         }
-        if self.must_defer(to, access, is_after_queued) && !is_backup_request(body) {
-            return self.defer(to, DeferredCommand::new(origin, access, body, now.boot_us));
+        if must_defer(&self.cx, &self.replicas, to, access, is_after_queued) && !is_backup_request(body) {
+            return defer(&mut self.cx, to, DeferredCommand::new(origin, access, body, now.boot_us));
         }
         let submission = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued, body };
         if access == Access::Write {
-            self.submit_write(group, OpKind::Command, submission);
+            self.commands.submit_write(&mut self.cx, &self.storage, group, OpKind::Command, submission);
         } else if is_backup_request(body) {
-            self.serve_backup(group, submission, now);
+            if let Some(probe) = self.storage.serve_backup(&mut self.cx, &self.replicas, group, submission) {
+                self.commands.queue_read(&mut self.cx, group, probe, false, now);
+            }
         } else {
-            self.queue_read(group, submission, access == Access::ReadReplica, now);
+            self.commands.queue_read(&mut self.cx, group, submission, access == Access::ReadReplica, now);
         }
     }
 
@@ -332,7 +351,7 @@ impl Core {
         body: &[u8],
         now: Now,
     ) {
-        if splits != self.splits() || self.are_children_starting() {
+        if splits != self.cx.splits || self.replicas.are_children_starting() {
             return self.execute_on_children(origin, splits, command, protocol, body, now);
         }
         // The client's earlier commands may wait for an election that this node wins, and must not be overtaken.
@@ -342,22 +361,23 @@ impl Core {
         );
         let may_lead = |g: &Group| {
             g.raft().is_leader()
-                || self.ports.deferred.has(Destination { splits, group: g.id() })
+                || self.cx.ports.deferred.has(Destination { splits, group: g.id() })
                 // No other node answers for these keys, so the command waits for a leader, or fails.
-                || is_about_keys && g.id().partition().is_some_and(|partition| self.view.leader_of(partition).is_none())
+                || is_about_keys && g.id().partition().is_some_and(|partition| self.cx.view.leader_of(partition).is_none())
         };
         let led: Vec<(GroupId, bool)> = self
+            .cx
             .groups
             .iter()
             .filter(|g| g.id() != GroupId::META && may_lead(g))
             .map(|g| (g.id(), g.raft().is_leader()))
             .collect();
-        let join = Join::everywhere(command, self.random.next(), true);
+        let join = Join::everywhere(command, self.commands.random.next(), true);
         if led.is_empty() {
-            self.ports.reply_bytes(origin, &Gather::empty(join, protocol));
+            self.cx.ports.reply_bytes(origin, &Gather::empty(join, protocol));
             return;
         }
-        let gather = self.ports.gather(Gather::new(join, protocol, led.len()), origin);
+        let gather = self.cx.ports.gather(Gather::new(join, protocol, led.len()), origin);
         let access = if command.spec().is_write { Access::Write } else { Access::Read };
         for (group, is_leader) in led {
             let part = self.part_of_led(gather, command, protocol, is_leader);
@@ -368,7 +388,7 @@ impl Core {
     /// The origin for one part of a command on all that this node leads. A read leaves out a partition that another node
     /// takes over meanwhile. A write fails if the partition `was_led` here, because OK would hide that a FLUSHALL has
     /// missed keys. A redirection would hide it too: it names one port, and the partitions may have gone to several.
-    pub(crate) fn part_of_led(
+    pub(super) fn part_of_led(
         &mut self,
         gather: Origin,
         command: Command,
@@ -376,27 +396,27 @@ impl Core {
         was_led: bool,
     ) -> Origin {
         if was_led && command.spec().is_write {
-            return self.ports.part_if_led(gather, PARTITION_MISSED.to_vec());
+            return self.cx.ports.part_if_led(gather, PARTITION_MISSED.to_vec());
         }
-        self.ports.part_if_led(gather, Gather::empty(Join::everywhere(command, 0, true), protocol))
+        self.cx.ports.part_if_led(gather, Gather::empty(Join::everywhere(command, 0, true), protocol))
     }
 
     /// The bytes to send to a client, and whether its connection ends after them. Report what was sent with
     /// [`Self::client_sent`].
     pub fn client_output(&mut self, client: u64) -> Option<(&[u8], bool)> {
-        let state = self.ports.clients.get_mut(client)?;
+        let state = self.cx.ports.clients.get_mut(client)?;
         let is_over = state.session.is_over();
         Some((state.session.output(), is_over))
     }
 
     /// Whether the client's output leaves at the [pace](ringfort_net::pace) of large replies.
     pub fn client_is_bulk(&mut self, client: u64) -> bool {
-        self.ports.clients.get_mut(client).is_some_and(|state| state.session.is_bulk())
+        self.cx.ports.clients.get_mut(client).is_some_and(|state| state.session.is_bulk())
     }
 
     /// Drops `count` sent bytes from the client's output, and resumes decoding if that made room.
     pub fn client_sent(&mut self, client: u64, count: usize, now: Now) {
-        let Some(state) = self.ports.clients.get_mut(client) else { return };
+        let Some(state) = self.cx.ports.clients.get_mut(client) else { return };
         state.session.sent(count);
         if state.wants_next() {
             self.schedule_client(client, now);
@@ -405,17 +425,17 @@ impl Core {
 
     /// Whether the client's session [has ended while it may still be writing](Session::is_dismissed).
     pub(in crate::worker) fn client_is_dismissed(&self, client: u64) -> bool {
-        self.ports.clients.get(client).is_some_and(|state| state.session.is_dismissed())
+        self.cx.ports.clients.get(client).is_some_and(|state| state.session.is_dismissed())
     }
 
     /// Whether the client is in a blocking command.
     pub fn client_is_waiting(&self, client: u64) -> bool {
-        self.ports.clients.get(client).is_some_and(|state| state.session.is_blocked())
+        self.cx.ports.clients.get(client).is_some_and(|state| state.session.is_blocked())
     }
 
     /// Whether the client's socket should be read.
     pub fn client_wants_input(&mut self, client: u64) -> bool {
-        self.ports.clients.get_mut(client).is_some_and(|state| match state.scheduled_at {
+        self.cx.ports.clients.get_mut(client).is_some_and(|state| match state.scheduled_at {
             Some(_) => state.session.takes_more(SCHEDULED_BYTES_MAX),
             None => !state.is_held && state.session.wants_input(),
         })
@@ -423,21 +443,21 @@ impl Core {
 
     /// Takes the clients that may have output, and resumes those that can run their next command.
     pub fn take_touched_clients(&mut self, now: Now) -> Vec<u64> {
-        if !self.ports.departed_clients.is_empty() {
+        if !self.cx.ports.departed_clients.is_empty() {
             self.process_departed_clients();
         }
-        let mut touched = std::mem::take(&mut self.ports.touched_clients);
+        let mut touched = std::mem::take(&mut self.cx.ports.touched_clients);
         touched.sort_unstable();
         touched.dedup();
         for &client in &touched {
-            if self.ports.clients.get_mut(client).is_some_and(|c| c.wants_next()) {
+            if self.cx.ports.clients.get_mut(client).is_some_and(|c| c.wants_next()) {
                 self.schedule_client(client, now);
             }
         }
         // Resuming touches these clients again, but they are being returned already.
-        self.ports.touched_clients.retain(|client| touched.binary_search(client).is_err());
+        self.cx.ports.touched_clients.retain(|client| touched.binary_search(client).is_err());
         touched.retain(|&client| {
-            self.ports.clients.get_mut(client).is_none_or(|state| {
+            self.cx.ports.clients.get_mut(client).is_none_or(|state| {
                 state.is_pushed = false;
                 !state.awaits_flush_ack
             })
@@ -448,7 +468,7 @@ impl Core {
     /// Handles a message from another worker of this node.
     pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
         if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
-            self.time.mark_active();
+            self.cx.time.mark_active();
         }
         match message {
             WorkerMessage::Batch(batch) => {
@@ -460,20 +480,20 @@ impl Core {
                 self.execute_at(origin, Destination::decode(group), access, is_after_queued, &body, now);
             }
             WorkerMessage::Everywhere { origin, command, protocol, body } => {
-                self.execute_everywhere(origin, self.splits(), command, protocol, &body, now);
+                self.execute_everywhere(origin, self.cx.splits, command, protocol, &body, now);
             }
             WorkerMessage::ClientReply { client, ticket, reply } => {
-                self.ports.client_reply(client, ticket, &reply)
+                self.cx.ports.client_reply(client, ticket, &reply)
             }
-            WorkerMessage::Meta(body) => self.propose_meta_write(&body),
-            WorkerMessage::GatherReply { gather, reply } => self.ports.gather_reply(gather, &reply),
+            WorkerMessage::Meta(body) => self.meta.propose_meta_write(&mut self.cx, &body),
+            WorkerMessage::GatherReply { gather, reply } => self.cx.ports.gather_reply(gather, &reply),
         }
     }
 
     fn worker_batch(&mut self, mut batch: Batch, now: Now) {
         // A setting that the sender's clients have just changed must hold for their commands here.
-        self.view.refresh();
-        self.clients.set_now(now.boot_us);
+        self.cx.view.refresh();
+        self.cx.clients.set_now(now.boot_us);
         for (item, bytes) in batch.drain() {
             match item {
                 Item::Command { origin, group, access, is_after_queued } => {
@@ -482,39 +502,78 @@ impl Core {
                 Item::Everywhere { origin, splits, command, protocol } => {
                     self.execute_everywhere(origin, splits, command, protocol, bytes, now);
                 }
-                Item::Reply { client, ticket } => self.ports.client_reply(client, ticket, bytes),
+                Item::Reply { client, ticket } => self.cx.ports.client_reply(client, ticket, bytes),
                 Item::Accepted { client, ticket } => {
-                    self.ports.answer_accepted(self.options.worker, client, ticket)
+                    self.cx.ports.answer_accepted(self.cx.options.worker, client, ticket)
                 }
-                Item::Confirmed { client } => self.ports.confirm_accepted(self.options.worker, client, bytes),
+                Item::Confirmed { client } => {
+                    self.cx.ports.confirm_accepted(self.cx.options.worker, client, bytes)
+                }
                 // The acknowledgement leaves with this turn's batch, and so with the replies that are ready.
                 Item::FlushRequest { worker, client } => {
-                    self.ports.workers.put(worker, Item::FlushAck { client }, &[])
+                    self.cx.ports.workers.put(worker, Item::FlushAck { client }, &[])
                 }
                 Item::FlushAck { client } => {
-                    if let Some(state) = self.ports.clients.get_mut(client) {
+                    if let Some(state) = self.cx.ports.clients.get_mut(client) {
                         state.awaits_flush_ack = false;
-                        self.ports.touched_clients.push(client);
+                        self.cx.ports.touched_clients.push(client);
                     }
                 }
-                Item::HubRequests { worker } => self.take_local_hub_requests(worker, bytes, now),
-                Item::HubEvents { worker } => self.take_local_hub_events(worker, bytes, now),
-                Item::HubEventsTaken { worker, bytes } => {
-                    self.hub_service.iter_mut().for_each(|all| all.taken(worker, bytes))
+                Item::HubRequests { worker } => {
+                    self.hubs.take_local_hub_requests(&mut self.cx, worker, bytes, now)
                 }
-                Item::LocalReads { worker, batch } => self.take_crossing_reads(worker, batch, bytes),
-                Item::LocalReplies { batch } => self.local_reads.take_crossing_replies(batch, bytes),
-                Item::Feed { origin } => self.serve_feed(origin, bytes),
-                Item::Child(message) => self.take_child_message(*message),
+                Item::HubEvents { worker } => {
+                    self.hubs.take_local_hub_events(&mut self.cx, worker, bytes, now)
+                }
+                Item::HubEventsTaken { worker, bytes } => {
+                    self.hubs.service_mut().into_iter().for_each(|all| all.taken(worker, bytes))
+                }
+                Item::LocalReads { worker, batch } => self.commands.local_reads.take_crossing_reads(
+                    &self.cx,
+                    &self.storage,
+                    worker,
+                    batch,
+                    bytes,
+                ),
+                Item::LocalReplies { batch } => self.commands.local_reads.take_crossing_replies(batch, bytes),
+                Item::Feed { origin } => self.feeds.serve_feed(&mut self.cx, &mut self.meta, origin, bytes),
+                Item::Child(message) => self.replicas.take_child_message(&mut self.cx, *message),
                 Item::Message(message) => self.worker_message(*message, now),
             }
         }
-        self.ports.workers.reuse(batch);
+        self.cx.ports.workers.reuse(batch);
+    }
+
+    /// Takes the meta requests of this worker's clients, with their numbers.
+    #[inline]
+    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaChange)> {
+        self.commands.meta_requests.take()
+    }
+
+    /// Answers a meta request with success or the text of an error reply. On success this node's map already contains
+    /// the change.
+    pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
+        if let Some((client, ticket)) = self.commands.meta_requests.end(number) {
+            self.cx.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
+        }
+    }
+
+    /// Executes a command that the hub has issued for its clients.
+    pub(in crate::worker::core) fn execute_internal_command(&mut self, command: InternalCommand, now: Now) {
+        let Some(map) = self.cx.view.map() else { return };
+        if command.is_patient {
+            return self.hubs.forward(&self.cx, command);
+        }
+        let InternalCommand { ticket, slot, is_tls, .. } = command;
+        let (group, worker) = (GroupId::of(map.partitions.of(slot)), self.cx.options.worker);
+        let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls, is_scan: false };
+        let access = if command.is_write { Access::Write } else { Access::Read };
+        self.execute(origin, group, access, false, &command.body, now);
     }
 }
 
 /// A command that a session has decoded, without its arguments.
-pub(crate) struct AcceptedCommand {
+pub(super) struct AcceptedCommand {
     ticket: Ticket,
     spec: &'static CommandSpec,
     protocol: Protocol,
@@ -525,7 +584,7 @@ pub(crate) struct AcceptedCommand {
 impl AcceptedCommand {
     /// Records a command among its client's unanswered ones.
     #[inline]
-    pub(crate) fn record(
+    pub(super) fn record(
         command: &ClientCommand<'_>,
         target: Target,
         reads: &mut PendingReads,
@@ -546,7 +605,7 @@ impl AcceptedCommand {
 }
 
 /// Where a command of a client is executed.
-pub(crate) enum Target {
+pub(super) enum Target {
     /// On the partition of this slot.
     Slot(Slot),
     /// On every partition that the node leads.

@@ -25,8 +25,8 @@ const RUN_COMMANDS: usize = 32;
 
 /// The clients that wait for the turn, and reusable buffers for their commands.
 #[derive(Debug, Default)]
-pub(crate) struct FastPath {
-    pub(crate) clients: Vec<u64>,
+pub(super) struct FastPath {
+    pub(super) clients: Vec<u64>,
     /// Each client's run: its range in `commands`.
     runs: Vec<(u64, Range<usize>)>,
     commands: Vec<DecodedCommand>,
@@ -44,23 +44,23 @@ struct DecodedCommand {
 impl Core {
     /// Queues a client for the next turn if its commands may use the fast path. Otherwise executes them now, on the
     /// general path.
-    pub(crate) fn schedule_client(&mut self, client: u64, now: Now) {
-        match self.ports.clients.get_mut(client) {
+    pub(super) fn schedule_client(&mut self, client: u64, now: Now) {
+        match self.cx.ports.clients.get_mut(client) {
             Some(state) if state.scheduled_at.is_some() => {}
             Some(state) if state.wants_next() && state.session.can_use_fast_path() => {
                 state.scheduled_at = Some(now);
-                self.fast_path.clients.push(client);
+                self.commands.fast_path.clients.push(client);
             }
             _ => self.run_general_path(client, now),
         }
     }
 
     /// Executes the commands of the queued clients. `now` must have been read after they were queued.
-    pub(crate) fn run_fast_path(&mut self, now: Now) {
-        if self.fast_path.clients.is_empty() {
+    pub(in crate::worker::core) fn run_fast_path(&mut self, now: Now) {
+        if self.commands.fast_path.clients.is_empty() {
             return;
         }
-        let mut fast_path = std::mem::take(&mut self.fast_path);
+        let mut fast_path = std::mem::take(&mut self.commands.fast_path);
         let mut seen = 0;
         while seen < fast_path.clients.len() {
             seen += self.decode_ahead(seen, &mut fast_path);
@@ -74,7 +74,7 @@ impl Core {
             fast_path.args.clear();
         }
         fast_path.clients.clear();
-        self.fast_path = fast_path;
+        self.commands.fast_path = fast_path;
     }
 
     /// Decodes a run for each of the next clients from `first` on, and prefetches their records. Returns the number of
@@ -87,12 +87,13 @@ impl Core {
             if RUN_COMMANDS <= start {
                 break;
             }
-            if let (Some(state), Some(map)) = (self.ports.clients.get_mut(client), self.view.map()) {
+            if let (Some(state), Some(map)) = (self.cx.ports.clients.get_mut(client), self.cx.view.map()) {
                 // RINGFORT SELECT gives this port other databases than 0.
                 let database = state.session.database();
                 state.session.look_ahead(RUN_COMMANDS, &mut fast_path.args, |fast, key| {
                     let group = GroupId::of(map.partitions.of(fast.slot)).0;
-                    let store = self.groups.get(group).filter(|_| !fast.spec.is_write).and_then(Group::store);
+                    let store =
+                        self.cx.groups.get(group).filter(|_| !fast.spec.is_write).and_then(Group::store);
                     let location = store.and_then(|store| {
                         let location = store.key_location_in(fast.slot.0, Name { key, database })?;
                         store.prefetch(location, PrefetchStage::Slot);
@@ -114,8 +115,8 @@ impl Core {
     /// Executes one run of a client, and returns whether another may follow. If not, the rest of its input takes the
     /// general path.
     fn take_run(&mut self, client: u64, run: &[DecodedCommand], args: &[Range<usize>], now: Now) -> bool {
-        let Some(state) = self.ports.clients.get(client) else { return false };
-        self.view.set_port_of(state.port_of);
+        let Some(state) = self.cx.ports.clients.get(client) else { return false };
+        self.cx.view.set_port_of(state.port_of);
         let had_output = !state.session.output().is_empty();
         let (mut taken, mut crossed_to) = (0, None);
         // Alternate between the two paths, so that the commands stay in order.
@@ -130,7 +131,7 @@ impl Core {
         if let Some(owner) = crossed_to.filter(|_| !had_output && 1 < taken) {
             self.await_flush_ack(client, owner);
         }
-        let Some(state) = self.ports.clients.get_mut(client) else { return false };
+        let Some(state) = self.cx.ports.clients.get_mut(client) else { return false };
         if let Some(last) = run[..taken].last() {
             state.session.end_run(&last.fast);
         }
@@ -141,7 +142,7 @@ impl Core {
         state.scheduled_at = None;
         match has_more {
             true => self.run_general_path(client, now),
-            false => self.ports.touched_clients.push(client),
+            false => self.cx.ports.touched_clients.push(client),
         }
         false
     }
@@ -155,14 +156,15 @@ impl Core {
         args: &[Range<usize>],
         now: Now,
     ) -> usize {
-        let (level, is_full) = (self.view.map().map_or(0, |map| map.feature_level), self.is_disk_full());
-        let Some(state) = self.ports.clients.get_mut(client) else { return 0 };
-        let (worker, is_tls) = (self.options.worker, state.session.is_tls());
+        let (level, is_full) =
+            (self.cx.view.map().map_or(0, |map| map.feature_level), self.storage.is_disk_full());
+        let Some(state) = self.cx.ports.clients.get_mut(client) else { return 0 };
+        let (worker, is_tls) = (self.cx.options.worker, state.session.is_tls());
         let waited_us = state.scheduled_at.map_or(0, |then| now.boot_us.saturating_sub(then.boot_us));
         for (taken, DecodedCommand { fast, group: id, location }) in run.iter().enumerate() {
             let FastCommand { spec, slot, .. } = *fast;
             let is_allowed = spec.feature_level <= level && state.session.wants_next();
-            let Some(group) = self.groups.get_mut(*id).filter(|_| is_allowed) else { return taken };
+            let Some(group) = self.cx.groups.get_mut(*id).filter(|_| is_allowed) else { return taken };
             if spec.is_write {
                 // A write must not overtake the client's unanswered read of the same slot.
                 if is_full || !group.takes_writes() || state.is_read(slot) {
@@ -178,7 +180,7 @@ impl Core {
                 }
             } else {
                 // A read must not overtake any unanswered command of the client on the same slot.
-                let is_free = self.executed.has_room() && !state.in_flight.touches(slot, &state.session);
+                let is_free = self.cx.executed.has_room() && !state.in_flight.touches(slot, &state.session);
                 let Some(location) = location.filter(|_| is_free) else { return taken };
                 let is_answered = state.session.answer_fast(fast, args, waited_us, |args, reply| {
                     let read = FastRead {
@@ -187,7 +189,7 @@ impl Core {
                         spot: location,
                         room: OUTPUT_PAUSE_BYTES,
                     };
-                    group.read_fast_path(read, now, reply, &mut self.executed)
+                    group.read_fast_path(read, now, reply, &mut self.cx.executed)
                 });
                 if !is_answered {
                     return taken;
@@ -197,7 +199,7 @@ impl Core {
                 }
             }
             // The group has a write to propose, or a lease to renew.
-            self.run_queue.push(*id);
+            self.cx.run_queue.push(*id);
         }
         run.len()
     }
@@ -211,13 +213,13 @@ impl Core {
         args: &[Range<usize>],
         now: Now,
     ) -> Option<Option<u16>> {
-        let state = self.ports.clients.get_mut(client)?;
+        let state = self.cx.ports.clients.get_mut(client)?;
         if !state.session.wants_next() || fast.spec.is_write && state.is_read(fast.slot) {
             return None;
         }
         let command = state.session.take_fast(fast, args);
-        self.scratch.clear();
-        command.encode(&mut self.scratch);
+        self.commands.scratch.clear();
+        command.encode(&mut self.commands.scratch);
         let accepted = AcceptedCommand::record(
             &command,
             Target::Slot(fast.slot),

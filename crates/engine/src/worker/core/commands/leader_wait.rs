@@ -6,43 +6,40 @@
 
 use crate::shard::backup::is_backup_request;
 use crate::shard::{Access, Group, Origin, Submission};
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 use crate::worker::deferred::{DeferredCommand, Destination};
 use ringfort_wire::GroupId;
 use ringfort_wire::leads::LeaderTerm;
 
-impl Core {
-    /// Whether a command for one of this worker's groups should wait for the next leader.
-    #[inline]
-    pub(crate) fn awaits_leader(&self, id: GroupId, access: Access) -> bool {
-        let group = self.groups.get(id.0);
-        !group.is_some_and(|group| group.can_serve_or_redirect(access)) && self.expects_leader(id, group)
-    }
+/// Whether a command for one of this worker's groups should wait for the next leader.
+#[inline]
+pub(super) fn awaits_leader(cx: &Context, id: GroupId, access: Access) -> bool {
+    let group = cx.groups.get(id.0);
+    !group.is_some_and(|group| group.can_serve_or_redirect(access)) && expects_leader(cx, id, group)
+}
 
-    #[cold]
-    fn expects_leader(&self, id: GroupId, group: Option<&Group>) -> bool {
-        let (Some(partition), Some(map)) = (id.partition(), &self.ports.map) else { return false };
-        let term =
-            group.map(|group| LeaderTerm { incarnation: group.incarnation(), term: group.raft().term() });
-        self.shared.leaders.is_changing(partition, term, map)
-    }
+#[cold]
+fn expects_leader(cx: &Context, id: GroupId, group: Option<&Group>) -> bool {
+    let (Some(partition), Some(map)) = (id.partition(), &cx.ports.map) else { return false };
+    let term = group.map(|group| LeaderTerm { incarnation: group.incarnation(), term: group.raft().term() });
+    cx.shared.leaders.is_changing(partition, term, map)
+}
 
-    /// Defers a read whose group has lost its leader since the read joined the turn's batch. Returns whether it did.
-    #[inline]
-    pub(crate) fn defer_leaderless_read(
-        &mut self,
-        id: GroupId,
-        read: &Submission<'_>,
-        access: Access,
-    ) -> bool {
-        let must_wait = matches!(read.origin, Origin::Client { .. } | Origin::Gather { .. })
-            && self.awaits_leader(id, access)
-            && !is_backup_request(read.body);
-        if must_wait {
-            let to = Destination { splits: self.splits(), group: id };
-            let command = DeferredCommand::new(read.origin, access, read.body, self.ports.now_us);
-            self.ports.deferred.push_returned(to, command);
-        }
-        must_wait
+/// Defers a read whose group has lost its leader since the read joined the turn's batch. Returns whether it did.
+#[inline]
+pub(super) fn defer_leaderless_read(
+    cx: &mut Context,
+    id: GroupId,
+    read: &Submission<'_>,
+    access: Access,
+) -> bool {
+    let must_wait = matches!(read.origin, Origin::Client { .. } | Origin::Gather { .. })
+        && awaits_leader(cx, id, access)
+        && !is_backup_request(read.body);
+    if must_wait {
+        let to = Destination { splits: cx.splits, group: id };
+        let command = DeferredCommand::new(read.origin, access, read.body, cx.ports.now_us);
+        cx.ports.deferred.push_returned(to, command);
     }
+    must_wait
 }

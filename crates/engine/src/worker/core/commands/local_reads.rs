@@ -10,7 +10,7 @@
 //! bound on the wait.
 
 mod crossing;
-mod read_index;
+pub(super) mod read_index;
 mod several_keys;
 
 use crate::clock::Now;
@@ -19,6 +19,8 @@ use crate::shard::fast_path::FastRead;
 use crate::shard::machine::fetch_records;
 use crate::shard::reads::ExecutedReads;
 use crate::worker::core::Core;
+use crate::worker::core::context::Context;
+use crate::worker::core::storage::Storage;
 use crate::worker::ports::worker_of;
 use ringfort_proxy::LocalReplicas;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
@@ -106,12 +108,12 @@ impl LocalReads {
         Self { requests: read_index::Requests::new(seed), ..Self::default() }
     }
 
-    pub(crate) fn has_news(&self) -> bool {
+    pub(super) fn has_news(&self) -> bool {
         self.has_news
     }
 
     /// Declines the reads that have a place in a local store, because a split gives their groups' ids to others.
-    pub(crate) fn decline_all(&mut self) {
+    pub(super) fn decline_all(&mut self) {
         for batch in self.waiting.iter_mut().chain(&mut self.ready).chain([&mut self.open]) {
             batch.awaited_groups.clear();
             for read in batch.reads.iter_mut().filter(|read| matches!(read, Read::Here(_))) {
@@ -162,87 +164,14 @@ impl LocalReads {
             self.spares.push(Batch { reads, awaited_groups, ..Batch::default() });
         }
     }
-}
-
-impl Batch {
-    fn is_ready(&mut self, requests: &read_index::Requests, now_us: u64) -> bool {
-        while self.awaited_groups.pop_if(|group| requests.is_settled(*group, self.request)).is_some() {}
-        if self.since_us == 0 {
-            self.since_us = now_us;
-        }
-        self.awaited_groups.is_empty() && self.awaited_workers == 0 || self.since_us + WAIT_US <= now_us
-    }
-}
-
-impl LocalReplicas for Core {
-    fn add_read(&mut self, read: &ClientCommand<'_>) -> bool {
-        let Slots::One(slot) = read.slots else { return false };
-        let name = Name { key: read.args.get(1), database: read.database() };
-        match self.other_owner(slot) {
-            None => self.add_own_read(read.spec, slot, name),
-            Some(owner) => {
-                let is_added = self.add_other_read(slot);
-                if is_added {
-                    let LocalReads { crossing, open, .. } = &mut self.local_reads;
-                    crossing.add(owner, open.reads.len() - 1, |out| read.encode(out));
-                }
-                is_added
-            }
-        }
-    }
-
-    fn submit_reads(&mut self, tag: u64) {
-        self.time.mark_active();
-        self.local_reads.submit(None, tag);
-        self.send_crossing_reads();
-    }
-
-    fn take_ready(&mut self) -> Option<u64> {
-        let local = &mut self.local_reads;
-        if local.is_answering
-            && let Some(answered) = local.ready.pop_front()
-        {
-            local.reuse(answered);
-        }
-        local.is_answering = !local.ready.is_empty();
-        local.ready.front().map(|batch| batch.tag)
-    }
-
-    fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool {
-        self.answer_ready_read(index, args.rest(), reply)
-    }
-
-    fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {
-        self.add_several_keys(read, slots)
-    }
-
-    fn answer_keys(
-        &mut self,
-        first: usize,
-        command: Command,
-        args: Args<'_>,
-        reply: &mut ReplyWriter<'_>,
-    ) -> bool {
-        self.answer_several_keys(first, command, args, reply)
-    }
-}
-
-impl Core {
-    /// The worker that owns the partition of `slot`, unless that is this one.
-    #[inline]
-    fn other_owner(&self, slot: Slot) -> Option<u16> {
-        let partition = self.ports.map.as_ref()?.partitions.of(slot);
-        Some(worker_of(GroupId::of(partition), self.shared.workers))
-            .filter(|owner| *owner != self.options.worker)
-    }
 
     /// Adds the place for another worker's reply to the open batch, unless this node has no replica for `slot`.
     #[inline]
-    fn add_other_read(&mut self, slot: Slot) -> bool {
-        let Some(map) = &self.ports.map else { return false };
-        let is_seated = self.local_reads.is_seated(map.partitions.of(slot), map, &self.options.node);
+    fn add_other_read(&mut self, cx: &Context, slot: Slot) -> bool {
+        let Some(map) = &cx.ports.map else { return false };
+        let is_seated = self.is_seated(map.partitions.of(slot), map, &cx.options.node);
         if is_seated {
-            self.local_reads.open.reads.push(Read::Elsewhere(None));
+            self.open.reads.push(Read::Elsewhere(None));
         }
         is_seated
     }
@@ -251,18 +180,19 @@ impl Core {
     #[inline(always)]
     fn answer_ready_read<'a>(
         &mut self,
+        cx: &mut Context,
         index: usize,
         args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
-        let Some(batch) = self.local_reads.ready.front() else { return false };
+        let Some(batch) = self.ready.front() else { return false };
         match batch.reads.get(index) {
             Some(&Read::Here(read)) => {
                 let request = batch.request;
                 if batch.fetched <= index {
-                    fetch_ahead(self.local_reads.ready.iter_mut(), index, |group| self.groups.get(group));
+                    fetch_ahead(self.ready.iter_mut(), index, |group| cx.groups.get(group));
                 }
-                self.execute_local_read(read, request, args, reply)
+                self.execute_local_read(cx, read, request, args, reply)
             }
             Some(Read::Elsewhere(Some(range))) => {
                 reply.raw(&batch.bytes[range.clone()]);
@@ -274,19 +204,26 @@ impl Core {
 
     /// Adds a read of one of this worker's partitions to the open batch, unless it is better sent to the leader.
     #[inline]
-    fn add_own_read(&mut self, spec: &CommandSpec, slot: Slot, name: Name<'_>) -> bool {
-        let Some(map) = self.ports.map.as_ref().filter(|map| spec.feature_level <= map.feature_level) else {
+    fn add_own_read(
+        &mut self,
+        cx: &Context,
+        storage: &Storage,
+        spec: &CommandSpec,
+        slot: Slot,
+        name: Name<'_>,
+    ) -> bool {
+        let Some(map) = cx.ports.map.as_ref().filter(|map| spec.feature_level <= map.feature_level) else {
             return false;
         };
         let id = GroupId::of(map.partitions.of(slot)).0;
-        let Some(group) = self.groups.get(id) else { return false };
+        let Some(group) = cx.groups.get(id) else { return false };
         let Some(location) = group.store().and_then(|store| store.key_location_in(slot.0, name)) else {
             return false;
         };
-        let LocalReads { open, requests, now, .. } = &mut self.local_reads;
+        let LocalReads { open, requests, now, .. } = self;
         if !group.raft().is_leader() {
             // A replica applies only what it has written, so asking for the leader's index would waste a round trip.
-            if self.log.borrow().is_append_late() || !requests.want(group, &self.ports, now.boot_us) {
+            if storage.log().is_append_late() || !requests.want(group, &cx.ports, now.boot_us) {
                 return false;
             }
             open.awaited_groups.push(id);
@@ -303,41 +240,41 @@ impl Core {
     /// Ends the waits that are over, and asks the leaders for the new reads. Must run after the turn has applied what the
     /// leaders' replies have committed.
     #[inline]
-    pub(crate) fn serve_local_reads(&mut self, now: Now) {
-        (self.local_reads.now, self.local_reads.has_news) = (now, false);
-        if !self.local_reads.waiting.is_empty() || !self.local_reads.requests.is_idle() {
-            self.end_local_waits(now);
+    pub(crate) fn serve(&mut self, cx: &mut Context, now: Now) {
+        (self.now, self.has_news) = (now, false);
+        if !self.waiting.is_empty() || !self.requests.is_idle() {
+            self.end_local_waits(cx, now);
         }
     }
 
-    fn end_local_waits(&mut self, now: Now) {
-        let local = &mut self.local_reads;
-        local.work = ExecutedReads::default();
-        local.requests.expire(now.boot_us);
-        local.requests.send(&self.options, &mut self.ports, now.boot_us);
+    fn end_local_waits(&mut self, cx: &mut Context, now: Now) {
+        self.work = ExecutedReads::default();
+        self.requests.expire(now.boot_us);
+        self.requests.send(&cx.options, &mut cx.ports, now.boot_us);
         let mut crossed = Vec::new();
-        for batch in local.waiting.extract_if(.., |batch| batch.is_ready(&local.requests, now.boot_us)) {
+        for batch in self.waiting.extract_if(.., |batch| batch.is_ready(&self.requests, now.boot_us)) {
             match batch.sender {
-                None => local.ready.push_back(batch),
+                None => self.ready.push_back(batch),
                 Some(_) => crossed.push(batch),
             }
         }
-        self.answer_crossing_reads(crossed);
+        self.answer_crossing_reads(cx, crossed);
     }
 
     /// Answers a read of a ready batch, whose number of a ReadIndex request is `request`.
     #[inline]
     fn execute_local_read<'a>(
         &mut self,
+        cx: &mut Context,
         read: OwnRead,
         request: u64,
         args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
-        let Some(group) = self.groups.get_mut(read.group).filter(|_| self.local_reads.work.has_room()) else {
+        let Some(group) = cx.groups.get_mut(read.group).filter(|_| self.work.has_room()) else {
             return false;
         };
-        let LocalReads { requests, now, work, .. } = &mut self.local_reads;
+        let LocalReads { requests, now, work, .. } = self;
         let fast = FastRead {
             command: read.command,
             args: args.clone(),
@@ -347,7 +284,7 @@ impl Core {
         if group.raft().is_leader() {
             let is_answered = group.read_fast_path(fast, *now, reply, work);
             if group.must_renew(*now) {
-                self.run_queue.push(read.group);
+                cx.run_queue.push(read.group);
             }
             return is_answered;
         }
@@ -358,6 +295,76 @@ impl Core {
         }
         group.read_as_follower(fast, &answer, reply, work)
     }
+}
+
+impl Batch {
+    fn is_ready(&mut self, requests: &read_index::Requests, now_us: u64) -> bool {
+        while self.awaited_groups.pop_if(|group| requests.is_settled(*group, self.request)).is_some() {}
+        if self.since_us == 0 {
+            self.since_us = now_us;
+        }
+        self.awaited_groups.is_empty() && self.awaited_workers == 0 || self.since_us + WAIT_US <= now_us
+    }
+}
+
+impl LocalReplicas for Core {
+    fn add_read(&mut self, read: &ClientCommand<'_>) -> bool {
+        let Slots::One(slot) = read.slots else { return false };
+        let name = Name { key: read.args.get(1), database: read.database() };
+        match other_owner(&self.cx, slot) {
+            None => self.commands.local_reads.add_own_read(&self.cx, &self.storage, read.spec, slot, name),
+            Some(owner) => {
+                let is_added = self.commands.local_reads.add_other_read(&self.cx, slot);
+                if is_added {
+                    let LocalReads { crossing, open, .. } = &mut self.commands.local_reads;
+                    crossing.add(owner, open.reads.len() - 1, |out| read.encode(out));
+                }
+                is_added
+            }
+        }
+    }
+
+    fn submit_reads(&mut self, tag: u64) {
+        self.cx.time.mark_active();
+        self.commands.local_reads.submit(None, tag);
+        self.commands.local_reads.send_crossing_reads(&mut self.cx);
+    }
+
+    fn take_ready(&mut self) -> Option<u64> {
+        let local = &mut self.commands.local_reads;
+        if local.is_answering
+            && let Some(answered) = local.ready.pop_front()
+        {
+            local.reuse(answered);
+        }
+        local.is_answering = !local.ready.is_empty();
+        local.ready.front().map(|batch| batch.tag)
+    }
+
+    fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool {
+        self.commands.local_reads.answer_ready_read(&mut self.cx, index, args.rest(), reply)
+    }
+
+    fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {
+        self.commands.local_reads.add_several_keys(&self.cx, &self.storage, read, slots)
+    }
+
+    fn answer_keys(
+        &mut self,
+        first: usize,
+        command: Command,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        self.commands.local_reads.answer_several_keys(&mut self.cx, first, command, args, reply)
+    }
+}
+
+/// The worker that owns the partition of `slot`, unless that is this one.
+#[inline]
+fn other_owner(cx: &Context, slot: Slot) -> Option<u16> {
+    let partition = cx.ports.map.as_ref()?.partitions.of(slot);
+    Some(worker_of(GroupId::of(partition), cx.shared.workers)).filter(|owner| *owner != cx.options.worker)
 }
 
 /// Prefetches the records of the next reads, from `index` of the first batch on, so that their cache misses overlap even

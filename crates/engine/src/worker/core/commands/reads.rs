@@ -8,13 +8,16 @@
 
 mod many;
 
+use super::Commands;
+use super::leader_wait::defer_leaderless_read;
 use super::links::{LEVEL_TOO_LOW, level_of};
 use crate::clock::Now;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::{fetch_records, has_further_keys, locate_key, parse, prefetch_further_keys};
 use crate::shard::reads::Arrival;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
+use crate::worker::core::rounds::Rounds;
 use ringfort_resp::{Command, ReplyWriter, Scope};
 use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, PrefetchStage, Store};
@@ -31,7 +34,7 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// Reads that are executed at the start of the turn.
 #[derive(Debug, Default)]
-pub(crate) struct ReadBatch {
+pub(super) struct ReadBatch {
     reads: Vec<BatchedRead>,
     bodies: Vec<u8>,
     many: many::ManyReads,
@@ -39,12 +42,12 @@ pub(crate) struct ReadBatch {
 
 impl ReadBatch {
     /// Removes the reads that have arrived on links, and returns their origins.
-    pub(crate) fn take_reads_of_links(&mut self) -> Vec<Origin> {
+    pub(super) fn take_reads_of_links(&mut self) -> Vec<Origin> {
         let of_links = self.reads.extract_if(.., |read| matches!(read.origin, Origin::Link { .. }));
         of_links.map(|read| read.origin).collect()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.reads.is_empty() && self.many.is_empty()
     }
 }
@@ -67,25 +70,26 @@ impl BatchedRead {
     }
 }
 
-impl Core {
+impl Commands {
     /// Queues a read of one of this worker's partitions, to be executed by the next turn at the latest. If
     /// `allows_follower`, a follower may answer it.
-    pub(crate) fn queue_read(
+    pub(super) fn queue_read(
         &mut self,
+        cx: &mut Context,
         group: GroupId,
         read: Submission<'_>,
         allows_follower: bool,
         now: Now,
     ) {
         // During an upgrade some nodes may not know the command. Refuse it, so that every node gives the same answer.
-        if let Some(map) = self.view.map()
+        if let Some(map) = cx.view.map()
             && map.feature_level < FEATURE_LEVEL
             && map.feature_level < level_of(read.body)
         {
-            return self.ports.reply(read.origin, Status::Refused(LEVEL_TOO_LOW));
+            return cx.ports.reply(read.origin, Status::Refused(LEVEL_TOO_LOW));
         }
         // Start the first prefetch now, so that the slot is in the cache when the turn runs.
-        let store = self.groups.get(group.0).and_then(Group::store);
+        let store = cx.groups.get(group.0).and_then(Group::store);
         let location = store.and_then(|store| {
             let location = locate_key(store, read.body)?;
             store.prefetch(location, PrefetchStage::Slot);
@@ -106,26 +110,26 @@ impl Core {
         // A full batch runs outside a turn. It may not use the fast path, which needs a time read after the reads
         // arrived.
         if self.batch.reads.len() >= QUEUED_READS || self.batch.bodies.len() >= BATCH_BYTES {
-            self.execute_batch(now, false);
+            self.execute_batch(cx, now, false);
         }
     }
 
     /// Executes the queued reads in order. `now` must have been read after they arrived.
-    pub(crate) fn execute_reads(&mut self, now: Now) {
+    pub(crate) fn execute_reads(&mut self, cx: &mut Context, now: Now) {
         // No fast path while multi-key reads are pending: the proxy resends a part that is declined at the end of the
         // turn, and no later read may have been answered by then.
-        self.execute_batch(now, self.batch.many.is_empty());
+        self.execute_batch(cx, now, self.batch.many.is_empty());
     }
 
     /// Takes the reads of the node's own port out of the batch, because their groups are about to be divided.
-    pub(crate) fn defer_batched_reads(&mut self) {
+    pub(super) fn defer_batched_reads(&mut self, cx: &mut Context) {
         for read in self.batch.reads.extract_if(.., |read| !matches!(read.origin, Origin::Link { .. })) {
-            self.ports.refuse_sealed(read.group, read.origin, read.access(), &self.batch.bodies[read.body]);
+            cx.ports.refuse_sealed(read.group, read.origin, read.access(), &self.batch.bodies[read.body]);
         }
     }
 
-    fn execute_batch(&mut self, now: Now, may_use_fast_path: bool) {
-        self.execute_many(now);
+    fn execute_batch(&mut self, cx: &mut Context, now: Now, may_use_fast_path: bool) {
+        self.execute_many(cx, now);
         if self.batch.reads.is_empty() {
             return;
         }
@@ -134,7 +138,7 @@ impl Core {
             // A single prefetch has nothing to overlap with.
             if reads.len() > 1 {
                 let of_store =
-                    |read: &BatchedRead| Some((self.groups.get(read.group.0)?.store()?, read.location?));
+                    |read: &BatchedRead| Some((cx.groups.get(read.group.0)?.store()?, read.location?));
                 let locations: SmallVec<[(&Store, KeyLocation); BATCH_READS]> =
                     reads.iter().filter_map(of_store).collect();
                 fetch_records(locations.iter().copied());
@@ -149,12 +153,12 @@ impl Core {
                     body: &batch.bodies[read.body.clone()],
                 };
                 if has_further_keys(submission.body) {
-                    self.fetch_further_keys(read.group, submission.body);
+                    fetch_further_keys(cx, read.group, submission.body);
                 }
-                if !may_use_fast_path || self.answer_on_fast_path(read, &submission, now).is_none() {
+                if !may_use_fast_path || self.answer_on_fast_path(cx, read, &submission, now).is_none() {
                     let arrival = if read.allows_follower { Arrival::ForReplica } else { Arrival::ForLeader };
-                    if !self.defer_leaderless_read(read.group, &submission, read.access()) {
-                        self.submit_read(read.group, submission, arrival, now);
+                    if !defer_leaderless_read(cx, read.group, &submission, read.access()) {
+                        self.submit_read(cx, read.group, submission, arrival, now);
                     }
                 }
             }
@@ -165,19 +169,11 @@ impl Core {
         self.batch = batch;
     }
 
-    /// Prefetches the records of a command's keys besides the first, which has been prefetched with its batch.
-    #[inline(never)]
-    fn fetch_further_keys(&self, group: GroupId, command: &[u8]) {
-        let Some(store) = self.groups.get(group.0).and_then(Group::store) else { return };
-        let mut locations: SmallVec<[KeyLocation; BATCH_READS]> = SmallVec::new();
-        prefetch_further_keys(store, command, &mut |location| locations.push(location));
-        fetch_records(locations.iter().map(|location| (store, *location)));
-    }
-
     /// Answers a read from a proxy or another worker on the [fast path](crate::shard::fast_path). `None` if it must
     /// take the general path.
     fn answer_on_fast_path(
         &mut self,
+        cx: &mut Context,
         read: &BatchedRead,
         submission: &Submission<'_>,
         now: Now,
@@ -185,17 +181,17 @@ impl Core {
         let (body, command, args) = parse(submission.body)?;
         let is_eligible =
             command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
-        let group = self.groups.get_mut(read.group.0)?;
-        let (room, small_bytes) = (self.ports.room(read.origin), self.options.limits.large_reply_bytes);
+        let group = cx.groups.get_mut(read.group.0)?;
+        let (room, small_bytes) = (cx.ports.room(read.origin), cx.options.limits.large_reply_bytes);
         // Only the general path checks the size of the values before it copies them.
         if room < small_bytes || room < usize::MAX && command == Command::MGet {
             return None;
         }
         // The fast path replies at once, so the read must not overtake a write or an earlier read of its connection.
         if !is_eligible
-            || !self.executed.has_room()
+            || !cx.executed.has_room()
             || !group.has_applied_before(submission)
-            || group.follows_earlier_read(read.origin, &self.ports)
+            || group.follows_earlier_read(read.origin, &cx.ports)
         {
             return None;
         }
@@ -205,46 +201,55 @@ impl Core {
             fast,
             now,
             &mut ReplyWriter::new(&mut self.scratch, body.protocol),
-            &mut self.executed,
+            &mut cx.executed,
         ) {
             self.scratch.shrink_to(small_bytes);
             return None;
         }
         // Renew the lease before it runs out, so that later reads stay on the fast path.
         if group.must_renew(now) {
-            self.schedule(read.group.0);
+            cx.run_queue.push(read.group.0);
         }
         if self.scratch.len() <= small_bytes {
-            self.ports.reply_bytes(read.origin, &self.scratch);
+            cx.ports.reply_bytes(read.origin, &self.scratch);
         } else {
             // A large reply leaves in parts. Hold the connection's later reads back so that they do not overtake it.
-            self.ports.reserve(read.origin, self.scratch.len());
-            self.ports.delay_later_reads(read.group, read.origin);
-            self.ports.reply_owned(read.origin, std::mem::take(&mut self.scratch));
+            cx.ports.reserve(read.origin, self.scratch.len());
+            cx.ports.delay_later_reads(read.group, read.origin);
+            cx.ports.reply_owned(read.origin, std::mem::take(&mut self.scratch));
         }
         Some(())
     }
 
     /// Answers the executed reads that the lease or a ReadIndex round covers. `after` must have been read after they
     /// were executed.
-    pub(crate) fn finish_reads(&mut self, after: Now) {
-        self.finish_many(after);
-        let mut executed = std::mem::take(&mut self.executed);
-        executed.drain(|id, read, bytes| match self.groups.get_mut(id.0) {
+    pub(crate) fn finish_reads(&mut self, cx: &mut Context, rounds: &mut Rounds, after: Now) {
+        self.finish_many(cx, after);
+        let mut executed = std::mem::take(&mut cx.executed);
+        executed.drain(|id, read, bytes| match cx.groups.get_mut(id.0) {
             Some(group) => {
-                let age_us = group.finish_read(read, bytes, after, &mut self.ports);
-                self.partitions.long.enqueue(group);
+                let age_us = group.finish_read(read, bytes, after, &mut cx.ports);
+                rounds.long_work_mut().enqueue(group);
                 if let Some(age_us) = age_us {
-                    self.stats.counters().follower_reads.record(age_us);
+                    cx.counters.follower_reads.record(age_us);
                 }
                 // A read that the lease no longer covers now waits for a ReadIndex round.
                 if group.has_reads_to_serve(after) {
-                    self.schedule(id.0);
+                    cx.run_queue.push(id.0);
                 }
             }
             // The replica was removed after it executed the read.
-            None => self.ports.reply(read.origin(), Status::NotHere(self.shared.epoch())),
+            None => cx.ports.reply(read.origin(), Status::NotHere(cx.shared.epoch())),
         });
-        self.executed = executed;
+        cx.executed = executed;
     }
+}
+
+/// Prefetches the records of a command's keys besides the first, which has been prefetched with its batch.
+#[inline(never)]
+fn fetch_further_keys(cx: &Context, group: GroupId, command: &[u8]) {
+    let Some(store) = cx.groups.get(group.0).and_then(Group::store) else { return };
+    let mut locations: SmallVec<[KeyLocation; BATCH_READS]> = SmallVec::new();
+    prefetch_further_keys(store, command, &mut |location| locations.push(location));
+    fetch_records(locations.iter().map(|location| (store, *location)));
 }

@@ -15,10 +15,10 @@ use ringfort_session::{ClientCommand, Host as _, Ticket};
 use ringfort_wire::GroupId;
 
 /// The unanswered SCAN commands of this worker's clients. A client has at most one.
-pub(crate) type Scans = Slab<ClientScan>;
+pub(super) type Scans = Slab<ClientScan>;
 
 #[derive(Debug)]
-pub(crate) struct ClientScan {
+pub(super) struct ClientScan {
     client: u64,
     ticket: Ticket,
     scan: Scan,
@@ -35,7 +35,7 @@ pub(crate) fn start(command: &ClientCommand<'_>, view: &View) -> Option<(Scan, S
 }
 
 /// The reply to SCAN of a partition that has no more keys up to its `last` slot.
-pub(crate) fn empty_batch(last: Slot) -> Vec<u8> {
+pub(super) fn empty_batch(last: Slot) -> Vec<u8> {
     let cursor = Cursor::slot_start(last.0 + 1).number().to_string();
     format!("*2\r\n${}\r\n{cursor}\r\n*0\r\n", cursor.len()).into_bytes()
 }
@@ -43,7 +43,7 @@ pub(crate) fn empty_batch(last: Slot) -> Vec<u8> {
 impl Core {
     /// Starts the reads of a client's SCAN. Nothing more of the client is decoded until the call is answered.
     #[cold]
-    pub(crate) fn start_scan(
+    pub(super) fn start_scan(
         &mut self,
         client: u64,
         ticket: Ticket,
@@ -51,24 +51,30 @@ impl Core {
         now: Now,
     ) {
         // The scan leaves out what this node does not lead, so it would miss keys that return after the replay.
-        if self.shared.leaders.is_any_loading() {
-            return self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
+        if self.cx.shared.leaders.is_any_loading() {
+            return self.cx.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
         }
-        let splits = self.splits();
-        let Some(state) = self.ports.clients.get_mut(client) else { return };
+        let splits = self.cx.splits;
+        let Some(state) = self.cx.ports.clients.get_mut(client) else { return };
         state.session.await_reply(ticket);
-        let key = self.scans.insert(ClientScan { client, ticket, scan, splits, held: HeldBytes::default() });
+        let key = self.commands.scans.insert(ClientScan {
+            client,
+            ticket,
+            scan,
+            splits,
+            held: HeldBytes::default(),
+        });
         self.take_scan_step(key, step, now);
     }
 
     /// Passes the partitions' replies to their scans, and starts the steps that follow.
     #[cold]
-    pub(crate) fn continue_scans(&mut self, now: Now) {
-        for (key, part, reply) in std::mem::take(&mut self.ports.scan_replies) {
-            let Some(state) = self.scans.get_mut(key) else { continue };
+    pub(in crate::worker::core) fn continue_scans(&mut self, now: Now) {
+        for (key, part, reply) in std::mem::take(&mut self.cx.ports.scan_replies) {
+            let Some(state) = self.commands.scans.get_mut(key) else { continue };
             // A scan is never redirected. It leaves out a partition that another node has taken over.
             let reply =
-                (!is_not_led(&reply)).then(|| count_part(&mut state.held, self.clients.all(), &reply));
+                (!is_not_led(&reply)).then(|| count_part(&mut state.held, self.cx.clients.all(), &reply));
             if let Some(step) = state.scan.answer(part, reply) {
                 self.take_scan_step(key, step, now);
             }
@@ -79,13 +85,13 @@ impl Core {
         let reads = match step {
             ScanStep::Read(reads) => reads,
             ScanStep::Reply(reply) => {
-                let Some(ClientScan { client, ticket, .. }) = self.scans.remove(key) else { return };
-                return self.ports.client_reply(client, ticket, &reply);
+                let Some(ClientScan { client, ticket, .. }) = self.commands.scans.remove(key) else { return };
+                return self.cx.ports.client_reply(client, ticket, &reply);
             }
         };
-        let Some(&ClientScan { splits, .. }) = self.scans.get(key) else { return };
+        let Some(&ClientScan { splits, .. }) = self.commands.scans.get(key) else { return };
         for (part, (partition, body)) in reads.into_iter().enumerate() {
-            let origin = self.ports.scan_part(key, part);
+            let origin = self.cx.ports.scan_part(key, part);
             let to = Destination { splits, group: GroupId::of(partition) };
             // Each read waits for the partition's queued writes, because the client's own may be among them.
             self.execute_at(origin, to, Access::Read, true, &body, now);

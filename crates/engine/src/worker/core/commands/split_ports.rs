@@ -8,12 +8,16 @@
 //! - A command for a parent reaches the child through the parent's worker, behind those that wait there. Its client starts
 //!   nothing under the new count until it is answered. So the commands of one client and slot keep their order.
 
-use super::scans;
+use super::leader_wait::awaits_leader;
+use super::{Commands, scans};
 use crate::clock::Now;
 use crate::shard::backup::is_backup_request;
 use crate::shard::machine::parse;
 use crate::shard::{Access, Origin, Ports as _};
 use crate::worker::core::Core;
+use crate::worker::core::context::Context;
+use crate::worker::core::hubs::Hubs;
+use crate::worker::core::replicas::Replicas;
 use crate::worker::deferred::{DeferredCommand, Destination};
 use crate::worker::exchange::Item;
 use crate::worker::ports::worker_of;
@@ -34,61 +38,37 @@ const SPLITTING: &[u8] = b"-TRYAGAIN The partition is being split; the command w
 
 /// The pause of the sessions for the last attempt that the worker has seen.
 #[derive(Debug, Default)]
-pub(crate) struct SplitPause {
+pub(super) struct SplitPause {
     attempt: u64,
     until_us: u64,
 }
 
 impl Core {
-    /// Whether a seal would disturb no client of this worker's port.
-    pub(crate) fn are_ports_quiet(&self, attempt: u64) -> bool {
-        self.split_pause.attempt == attempt && self.local_hub.is_quiet()
-    }
-
     /// Ends everything that names a parent by its number alone. The worker calls this just before it leaves the count of
     /// `old`.
-    pub(crate) fn split_ports(&mut self, old: &ClusterMap, now: Now) {
-        self.ports.now_us = now.boot_us;
-        self.clients.pause_for_split(true);
-        self.ports.clients.values_mut().for_each(|client| client.session.await_unanswered());
-        self.defer_batched_reads();
-        self.local_reads.decline_all();
-        old.partitions.iter().for_each(|parent| self.end_leader_term(parent));
-    }
-
-    /// Whether [`Core::serve_ports_in_split`] has something to do.
-    #[inline]
-    pub(crate) fn has_split_work_on_ports(&self) -> bool {
-        self.clients.is_paused_for_split() && !self.needs_pause()
-            || !self.ports.deferred.is_empty()
-                && self.ports.deferred.destinations().any(|to| self.can_release(to))
+    pub(in crate::worker::core) fn split_ports(&mut self, old: &ClusterMap, now: Now) {
+        self.cx.ports.now_us = now.boot_us;
+        self.cx.clients.pause_for_split(true);
+        self.cx.ports.clients.values_mut().for_each(|client| client.session.await_unanswered());
+        self.commands.defer_batched_reads(&mut self.cx);
+        self.commands.local_reads.decline_all();
+        old.partitions.iter().for_each(|parent| self.hubs.end_leader_term(&mut self.cx, parent));
     }
 
     /// Pauses or resumes the sessions, and executes the deferred commands that need not wait any more. It must run before
     /// the turn's fast path, which would overtake them.
     #[inline]
-    pub(crate) fn serve_ports_in_split(&mut self, now: Now) {
-        if let Some(attempt) = self.open_attempt_number() {
-            if self.split_pause.attempt != attempt {
-                self.split_pause = SplitPause { attempt, until_us: now.boot_us + PAUSE_US };
+    pub(in crate::worker::core) fn serve_ports_in_split(&mut self, now: Now) {
+        if let Some(attempt) = open_attempt_number(&self.cx) {
+            if self.commands.split_pause.attempt != attempt {
+                self.commands.split_pause = SplitPause { attempt, until_us: now.boot_us + PAUSE_US };
             }
-            self.local_hub.report_quiet(attempt);
+            self.hubs.report_quiet(attempt);
         }
-        self.clients.pause_for_split(self.needs_pause());
-        if !self.ports.deferred.is_empty() {
+        self.cx.clients.pause_for_split(self.commands.needs_pause(&self.cx, &self.replicas));
+        if !self.cx.ports.deferred.is_empty() {
             self.release_deferred(now);
         }
-    }
-
-    #[inline]
-    fn open_attempt_number(&self) -> Option<u64> {
-        Some(self.ports.map.as_ref()?.split_attempt()?.number)
-    }
-
-    #[inline]
-    fn needs_pause(&self) -> bool {
-        self.are_children_starting()
-            || self.ports.now_us < self.split_pause.until_us && self.open_attempt_number().is_some()
     }
 
     /// Like [`Core::execute`], for a group of this worker's count or of an older one.
@@ -103,14 +83,14 @@ impl Core {
         now: Now,
     ) {
         // A backup names the count itself, and its pins stay on the parent's worker.
-        if to.splits == self.splits() || is_backup_request(body) {
+        if to.splits == self.cx.splits || is_backup_request(body) {
             return self.execute(origin, to.group, access, is_after_queued, body, now);
         }
-        let owner = worker_of(to.group, self.shared.workers);
-        if owner == self.options.worker {
-            self.defer(to, DeferredCommand::new(origin, access, body, now.boot_us));
+        let owner = worker_of(to.group, self.cx.shared.workers);
+        if owner == self.cx.options.worker {
+            defer(&mut self.cx, to, DeferredCommand::new(origin, access, body, now.boot_us));
         } else {
-            self.ports.workers.put(
+            self.cx.ports.workers.put(
                 owner,
                 Item::Command { origin, group: to.encode(), access, is_after_queued },
                 body,
@@ -118,60 +98,28 @@ impl Core {
         }
     }
 
-    /// Whether a command for one of this worker's groups must be [deferred](Core::defer).
-    #[inline]
-    pub(super) fn must_defer(&self, to: Destination, access: Access, is_after_queued: bool) -> bool {
-        self.is_in_split(to.group)
-            || self.awaits_leader(to.group, access)
-            // A read that needs no leader waits only for the commands of its own client.
-            || self.ports.deferred.has(to) && (access != Access::ReadReplica || is_after_queued)
-    }
-
-    #[cold]
-    pub(super) fn defer(&mut self, to: Destination, command: DeferredCommand) {
-        match self.ports.deferred.is_full() {
-            true => self.ports.reply(command.origin, Status::Busy),
-            false => self.ports.deferred.push(to, command),
-        }
-    }
-
-    /// Whether a split keeps this worker from executing or redirecting the commands of a group.
-    #[inline]
-    fn is_in_split(&self, id: GroupId) -> bool {
-        match self.groups.get(id.0) {
-            Some(group) => group.is_sealed() || self.are_children_starting() && group.leader().is_none(),
-            None => (self.are_children_starting() || self.awaits_child(id)) && !self.is_led_elsewhere(id),
-        }
-    }
-
-    fn is_led_elsewhere(&self, id: GroupId) -> bool {
-        let leader = id.partition().and_then(|partition| self.view.leader_of(partition));
-        leader.is_some_and(|leader| *leader != self.options.node)
-    }
-
-    fn can_release(&self, to: Destination) -> bool {
-        to.splits < self.splits()
-            || to.splits == self.splits()
-                && !self.is_in_split(to.group)
-                && !self.awaits_leader(to.group, Access::Write)
-    }
-
     #[cold]
     fn release_deferred(&mut self, now: Now) {
-        let ready: Vec<_> = self.ports.deferred.destinations().filter(|to| self.can_release(*to)).collect();
+        let ready: Vec<_> = self
+            .cx
+            .ports
+            .deferred
+            .destinations()
+            .filter(|to| can_release(&self.cx, &self.replicas, *to))
+            .collect();
         for to in ready {
-            for command in self.ports.deferred.take(to) {
-                if to.splits == self.splits() {
+            for command in self.cx.ports.deferred.take(to) {
+                if to.splits == self.cx.splits {
                     self.execute(command.origin, to.group, command.access, true, &command.body, now);
                 } else if self.reroute(to, &command, now).is_none() {
-                    self.ports.reply_bytes(command.origin, SPLITTING);
+                    self.cx.ports.reply_bytes(command.origin, SPLITTING);
                 }
             }
         }
-        for (group, origin) in self.ports.deferred.expire(now.boot_us) {
-            match self.is_in_split(group) {
-                true => self.ports.reply_bytes(origin, SPLITTING),
-                false => self.ports.reply(origin, Status::NotHere(self.shared.epoch())),
+        for (group, origin) in self.cx.ports.deferred.expire(now.boot_us) {
+            match is_in_split(&self.cx, &self.replicas, group) {
+                true => self.cx.ports.reply_bytes(origin, SPLITTING),
+                false => self.cx.ports.reply(origin, Status::NotHere(self.cx.shared.epoch())),
             }
         }
     }
@@ -180,7 +128,7 @@ impl Core {
     /// `None` if it is malformed.
     fn reroute(&mut self, parent: Destination, deferred: &DeferredCommand, now: Now) -> Option<()> {
         let DeferredCommand { origin, access, ref body, .. } = *deferred;
-        let map = self.view.map()?;
+        let map = self.cx.view.map()?;
         let (old, new) = (map.partitions_after(parent.splits)?, map.partitions);
         let (head, command, args) = parse(body)?;
         // After RINGFORT SELECT, a client's DBSIZE or FLUSHDB concerns the whole partition.
@@ -194,7 +142,7 @@ impl Core {
             _ if command == Command::Scan => {
                 let slot = Slot(ScanArgs::parse(&args).ok()?.cursor?.slot());
                 let (_, last) = new.slots(new.of(slot));
-                Some((self.ports.part_if_led(origin, scans::empty_batch(last)), slot))
+                Some((self.cx.ports.part_if_led(origin, scans::empty_batch(last)), slot))
             }
             _ => None,
         };
@@ -203,8 +151,8 @@ impl Core {
             return Some(());
         }
         let children = children_of(parent.group.partition()?, old, new);
-        let join = Join::everywhere(command, self.random.next(), true);
-        let gather = self.ports.gather(Gather::new(join, head.protocol, children.clone().count()), origin);
+        let join = Join::everywhere(command, self.commands.random.next(), true);
+        let gather = self.cx.ports.gather(Gather::new(join, head.protocol, children.clone().count()), origin);
         for child in children {
             let part = match origin {
                 Origin::Gather { .. } => self.part_of_led(gather, command, head.protocol, true),
@@ -218,7 +166,7 @@ impl Core {
     /// Executes a command on those partitions that turn out to be led by this node, among the ones whose slots this worker
     /// had after `splits` splits. The node's other workers do their share by the same count, so each slot is covered once.
     #[cold]
-    pub(crate) fn execute_on_children(
+    pub(super) fn execute_on_children(
         &mut self,
         origin: Origin,
         splits: u8,
@@ -230,32 +178,105 @@ impl Core {
         // The client's earlier commands may still wait for the parents.
         self.release_deferred(now);
         let Some(children) = self.seated_children(splits) else {
-            return self.ports.reply_bytes(origin, SPLITTING);
+            return self.cx.ports.reply_bytes(origin, SPLITTING);
         };
-        let random = self.random.next();
+        let random = self.commands.random.next();
         let join = || Join::everywhere(command, random, true);
         let empty = Gather::empty(join(), protocol);
         if children.is_empty() {
-            return self.ports.reply_bytes(origin, &empty);
+            return self.cx.ports.reply_bytes(origin, &empty);
         }
-        let gather = self.ports.gather(Gather::new(join(), protocol, children.len()), origin);
+        let gather = self.cx.ports.gather(Gather::new(join(), protocol, children.len()), origin);
         let access = if command.spec().is_write { Access::Write } else { Access::Read };
         for child in children {
-            let part = self.ports.part_if_led(gather, empty.clone());
+            let part = self.cx.ports.part_if_led(gather, empty.clone());
             self.execute(part, GroupId::of(child), access, true, body, now);
         }
     }
 
     fn seated_children(&self, splits: u8) -> Option<Vec<PartitionId>> {
-        let map = self.view.map()?;
+        let map = self.cx.view.map()?;
         let old = map.partitions_after(splits)?;
         let is_own = |parent: &PartitionId| {
-            worker_of(GroupId::of(*parent), self.shared.workers) == self.options.worker
+            worker_of(GroupId::of(*parent), self.cx.shared.workers) == self.cx.options.worker
         };
         let is_seated = |child: &PartitionId| {
-            map.group(GroupId::of(*child)).is_some_and(|group| group.replica_on(&self.options.node).is_some())
+            map.group(GroupId::of(*child))
+                .is_some_and(|group| group.replica_on(&self.cx.options.node).is_some())
         };
         let children = old.iter().filter(is_own).flat_map(|parent| children_of(parent, old, map.partitions));
         Some(children.filter(is_seated).collect())
     }
+}
+
+impl Commands {
+    /// Whether a seal would disturb no client of this worker's port.
+    pub(crate) fn are_ports_quiet(&self, hubs: &Hubs, attempt: u64) -> bool {
+        self.split_pause.attempt == attempt && hubs.is_quiet()
+    }
+
+    /// Whether [`Core::serve_ports_in_split`] has something to do.
+    #[inline]
+    pub(super) fn has_split_work_on_ports(&self, cx: &Context, replicas: &Replicas) -> bool {
+        cx.clients.is_paused_for_split() && !self.needs_pause(cx, replicas)
+            || !cx.ports.deferred.is_empty()
+                && cx.ports.deferred.destinations().any(|to| can_release(cx, replicas, to))
+    }
+
+    #[inline]
+    fn needs_pause(&self, cx: &Context, replicas: &Replicas) -> bool {
+        replicas.are_children_starting()
+            || cx.ports.now_us < self.split_pause.until_us && open_attempt_number(cx).is_some()
+    }
+}
+
+#[inline]
+fn open_attempt_number(cx: &Context) -> Option<u64> {
+    Some(cx.ports.map.as_ref()?.split_attempt()?.number)
+}
+
+/// Whether a command for one of this worker's groups must be [deferred](Core::defer).
+#[inline]
+pub(super) fn must_defer(
+    cx: &Context,
+    replicas: &Replicas,
+    to: Destination,
+    access: Access,
+    is_after_queued: bool,
+) -> bool {
+    is_in_split(cx, replicas, to.group)
+            || awaits_leader(cx, to.group, access)
+            // A read that needs no leader waits only for the commands of its own client.
+            || cx.ports.deferred.has(to) && (access != Access::ReadReplica || is_after_queued)
+}
+
+#[cold]
+pub(super) fn defer(cx: &mut Context, to: Destination, command: DeferredCommand) {
+    match cx.ports.deferred.is_full() {
+        true => cx.ports.reply(command.origin, Status::Busy),
+        false => cx.ports.deferred.push(to, command),
+    }
+}
+
+/// Whether a split keeps this worker from executing or redirecting the commands of a group.
+#[inline]
+fn is_in_split(cx: &Context, replicas: &Replicas, id: GroupId) -> bool {
+    match cx.groups.get(id.0) {
+        Some(group) => group.is_sealed() || replicas.are_children_starting() && group.leader().is_none(),
+        None => {
+            (replicas.are_children_starting() || replicas.awaits_child(cx, id)) && !is_led_elsewhere(cx, id)
+        }
+    }
+}
+
+fn is_led_elsewhere(cx: &Context, id: GroupId) -> bool {
+    let leader = id.partition().and_then(|partition| cx.view.leader_of(partition));
+    leader.is_some_and(|leader| *leader != cx.options.node)
+}
+
+fn can_release(cx: &Context, replicas: &Replicas, to: Destination) -> bool {
+    to.splits < cx.splits
+        || to.splits == cx.splits
+            && !is_in_split(cx, replicas, to.group)
+            && !awaits_leader(cx, to.group, Access::Write)
 }

@@ -5,7 +5,7 @@ use crate::log::{
 };
 use crate::shard::Machine;
 use crate::shard::raft::Message;
-use crate::worker::core::replicas::split::inherit::{InheritJob, Inherited};
+use crate::worker::core::replicas::{InheritJob, Inherited};
 use crate::worker::core::storage::snapshots::{Restore, RestorePermit};
 
 /// Work that may block. The shell runs it on another thread, and passes the result to

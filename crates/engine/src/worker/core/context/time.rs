@@ -7,17 +7,15 @@
 //!
 //! # Invariants
 //! - Between any two moments, at most one tick more is counted than has elapsed. Due ticks are counted **before** a
-//!   message is handled (see [`Core::handle_peer_frame`]), so a voter that has just heard from its leader supports it
+//!   message is handled (see `Core::handle_peer_frame`), so a voter that has just heard from its leader supports it
 //!   for as long as the lease assumes ([`crate::shard::lease`]).
 //! - Ticks never burst: after a stall, no more are counted than the worker meant to sleep through.
 //! - Heartbeats, work reports and BUSY replies keep to the clock even then, because their recipients' timeouts do.
-//! - A worker is idle only while all its replicas are [quiescent](Group::is_quiescent). A follower that misses its
+//! - A worker is idle only while all its replicas are [quiescent](crate::shard::Group::is_quiescent). A follower that misses its
 //!   leader counts every tick, so idling does not delay elections.
 
 use crate::clock::Now;
-use crate::shard::Group;
 use crate::shard::raft::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
-use crate::worker::core::Core;
 
 /// Ticks between two wake-ups, and so two heartbeats, of an idle worker (100 ms).
 const IDLE_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
@@ -28,7 +26,7 @@ const ACTIVE_TICKS: u64 = 200 / TICK_MS;
 const NOTICE_TICKS: u64 = 5;
 /// Ticks between two work reports (100 ms).
 const WORK_REPORT_TICKS: u64 = 100 / TICK_MS;
-const TICK_US: u64 = TICK_MS * 1000;
+pub(crate) const TICK_US: u64 = TICK_MS * 1000;
 const IDLE_MS: u64 = IDLE_TICKS * TICK_MS;
 
 /// Ticks between two alignments of an idle worker's wake-ups with the wall clock (1 s).
@@ -74,7 +72,7 @@ impl Time {
 
     /// Returns the number of ticks to count at `now`, and how late they are in µs. `None` if no tick is due.
     #[inline]
-    fn take_due_ticks(&mut self, now: Now) -> Option<(u64, u64)> {
+    pub(crate) fn take_due_ticks(&mut self, now: Now) -> Option<(u64, u64)> {
         if self.ticked_us == 0 {
             self.ticked_us = now.boot_us.saturating_sub(TICK_US);
         }
@@ -95,6 +93,17 @@ impl Time {
         self.since_beat += passed;
         self.since_report += passed;
         Some((ticks, late_us))
+    }
+
+    /// Decides when the worker wakes next. Call it after the due ticks have been counted.
+    pub(crate) fn plan_next_wake(&mut self, now: Now) {
+        self.align_idle_wakes(now);
+        self.promised = self.stride();
+    }
+
+    /// Whether the worker is idle, or becomes so within the next few ticks.
+    pub(crate) fn is_about_to_idle(&self) -> bool {
+        self.idle_at <= self.ticks + NOTICE_TICKS
     }
 
     /// Aligns an idle worker's wake-ups with multiples of the idle interval on the wall clock. Workers whose clocks
@@ -172,51 +181,6 @@ impl Time {
     pub(crate) fn holds_answers(&mut self) -> bool {
         let was_beat = std::mem::take(&mut self.is_beat);
         self.is_idle() && !was_beat
-    }
-}
-
-impl Core {
-    /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`Self::next_tick_us`],
-    /// and before handling messages from peers. An error in a tick is returned by the next turn.
-    pub fn pass_time(&mut self, now: Now) -> bool {
-        let Some((ticks, late_us)) = self.time.take_due_ticks(now) else { return false };
-        self.health.count_delay(late_us);
-        self.age_scripts(late_us / TICK_US);
-        if let Err(error) = self.tick(ticks, now) {
-            self.time.fail(error);
-        }
-        self.check_activity();
-        self.time.align_idle_wakes(now);
-        self.time.promised = self.time.stride();
-        true
-    }
-
-    /// If the worker is about to become idle, checks for ongoing work that does not call [`Time::mark_active`] itself.
-    fn check_activity(&mut self) {
-        if self.time.ticks() + NOTICE_TICKS < self.time.idle_at {
-            return;
-        }
-        let is_moving = self.ports.map.as_ref().is_none_or(|map| map.change.is_some());
-        let is_active = is_moving
-            || self.leaving.is_some()
-            || self.partitions.split.is_active(self.time.ticks())
-            || self.log_writer.is_failing()
-            || self.is_append_late()
-            || self.disk_space.is_low()
-            || self.compaction.is_running()
-            || self.health.needs_ticks()
-            || self.lifecycle.is_starting()
-            || self.has_background_work()
-            || !self.partitions.quarantine.is_empty()
-            || self.log.borrow().is_rewriting()
-            || self.lifecycle.has_removals()
-            || !self.paused_clients.is_empty()
-            || !self.ports.deferred.is_empty()
-            || self.snapshots.has_received()
-            || !self.groups.iter().all(Group::is_quiescent);
-        if is_active {
-            self.time.mark_active();
-        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Answers `RINGFORT FEED`, and makes the worker's replicas record while any feed wants it
+//! Owns what a worker keeps for feeds. Answers `RINGFORT FEED`, and
+//! makes the worker's replicas record while any feed wants it
 //! (`docs/internals/feed.md#recording`). [`reads`] serves the units, and [`recordings`] keeps them within their bound.
 //! [`saved`] carries them over a planned stop.
 //!
@@ -9,7 +10,10 @@ mod reads;
 mod recordings;
 mod saved;
 
-use super::Core;
+use super::PUBLISH_TICKS;
+use super::context::Context;
+use super::meta::Meta;
+use super::rounds::Rounds;
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Group, Origin, Ports as _, machine};
 use crate::worker::exchange::Item;
@@ -35,7 +39,7 @@ pub(super) struct Feeds {
     awaited_until: Option<u64>,
     /// Whether the last map had the mark of a feed.
     is_in_map: bool,
-    pub(super) recordings: Recordings,
+    recordings: Recordings,
     polls: Vec<reads::Poll>,
     /// The position that the feeds must reach before a node may leave, and the tick at which the wait for it ends.
     departure: Option<(Position, u64)>,
@@ -98,10 +102,129 @@ impl Feeds {
         self.known.is_empty() || self.known.values().any(is_before)
     }
 
-    /// Whether a turn must call [`Core::serve_feeds`].
+    pub(super) fn recordings(&mut self) -> &mut Recordings {
+        &mut self.recordings
+    }
+
+    /// Whether a turn must call [`Self::serve`].
     #[inline]
     pub(super) fn is_recording(&self) -> bool {
         self.recordings.is_on
+    }
+
+    /// Executes a `RINGFORT FEED` command, or passes it to the worker that it names.
+    #[cold]
+    pub(super) fn serve_feed(&mut self, cx: &mut Context, meta: &mut Meta, origin: Origin, command: &[u8]) {
+        let request = machine::parse(command).and_then(|(.., args)| Request::parse(args.get(1..)?));
+        let Some((worker, request)) = request.filter(|(worker, _)| *worker < cx.shared.workers) else {
+            return cx.ports.reply_bytes(origin, b"-ERR this node has no such worker\r\n");
+        };
+        if worker != cx.options.worker {
+            return cx.ports.workers.put(worker, Item::Feed { origin }, command);
+        }
+        let mut previous = None;
+        match request {
+            Request::Read { wait_ms, bytes, cursors, with_histories } => {
+                return self.begin_poll(cx, origin, wait_ms, bytes, cursors, with_histories);
+            }
+            Request::Keep { feed, .. }
+                if self.known.len() >= FEEDS_MAX && !self.known.contains_key(&feed) =>
+            {
+                let error = format!(
+                    "-BUSY {FEEDS_MAX} feeds are running already; one that has died counts for ten minutes\r\n"
+                );
+                return cx.ports.reply_bytes(origin, error.as_bytes());
+            }
+            Request::Keep { feed, mut positions, report } => {
+                positions.sort_unstable();
+                previous = self.known.insert(feed, Feed { kept_ticks: cx.time.ticks(), positions, report });
+                self.awaited_until =
+                    self.awaited_until.map(|until| until.min(cx.time.ticks() + OTHER_FEEDS_TICKS));
+            }
+            Request::Lag { state, lag_ms } => {
+                cx.shared.feeds.imports.lock().record(state, lag_ms);
+                return cx.ports.reply_bytes(origin, b"+OK\r\n");
+            }
+            Request::Drop { feed } => drop(self.known.remove(&feed)),
+        }
+        self.follow_feeds(cx, meta);
+        self.release_units(cx);
+        let (account, workers, mut reply) = (&self.recordings.account, cx.shared.workers, Vec::new());
+        Kept {
+            workers,
+            bytes: account.bytes.load(Relaxed),
+            bytes_max: account.node_bytes_max.load(Relaxed) / u64::from(workers),
+            recorded_bytes: account.recorded_bytes.load(Relaxed),
+        }
+        .encode(&mut reply);
+        reply.extend(previous.into_iter().flat_map(|feed| feed.report));
+        reply_to_feed(cx, origin, &reply);
+    }
+
+    /// Answers the reads that have news, and then keeps the recordings within their bound.
+    #[inline(never)]
+    pub(super) fn serve(&mut self, cx: &mut Context, rounds: &Rounds) {
+        if !self.polls.is_empty() {
+            self.answer_polls(cx);
+        }
+        self.recordings.bound(&mut cx.groups, &cx.shared, rounds.long_work().has_work());
+    }
+
+    /// Ages the imports' reports, forgets silent feeds, and ends the reads that have waited long enough.
+    pub(super) fn tick(&mut self, cx: &mut Context, meta: &mut Meta, rounds: &Rounds) {
+        if cx.options.worker == 0
+            && cx.time.is_every(PUBLISH_TICKS)
+            && let Some(map) = cx.shared.map()
+        {
+            cx.shared.feeds.imports.lock().tick(map.following(), PUBLISH_TICKS * TICK_MS);
+        }
+        if !self.is_recording() && !self.is_in_map {
+            return;
+        }
+        if cx.time.is_every(PUBLISH_TICKS) {
+            self.known.retain(|_, feed| cx.time.ticks() < feed.kept_ticks + KEEP_MS / TICK_MS);
+            self.awaited_until.take_if(|until| *until <= cx.time.ticks());
+            self.follow_feeds(cx, meta);
+        }
+        self.serve(cx, rounds);
+    }
+
+    /// Starts or stops recording as the feeds require, and publishes what is known of them.
+    fn follow_feeds(&mut self, cx: &mut Context, meta: &mut Meta) {
+        let is_wanted = !self.known.is_empty() || self.awaited_until.is_some();
+        if is_wanted != self.is_recording() {
+            self.recordings.switch(is_wanted, &mut cx.groups);
+            self.answer_polls(cx);
+        }
+        if cx.options.worker != 0 {
+            return;
+        }
+        let report = |(&feed, state): (&u64, &Feed)| FeedReport {
+            feed,
+            age_ms: (cx.time.ticks() - state.kept_ticks) * TICK_MS,
+            report: state.report.clone(),
+        };
+        *cx.shared.feeds.reports.lock() = self.known.iter().map(report).collect();
+        let is_meta_idle = cx.groups.get(GroupId::META.0).is_some_and(|meta| !meta.has_inflight());
+        if is_wanted != self.is_in_map && is_meta_idle {
+            let mark = (HAS_FEED.to_owned(), if is_wanted { "yes" } else { "no" }.to_owned());
+            meta.propose_meta_write(cx, &MetaChange::Set([mark].into()).to_json());
+        }
+    }
+
+    /// Drops the units that no feed needs any more.
+    fn release_units(&mut self, cx: &mut Context) {
+        let splits = cx.splits;
+        let Feeds { known, awaited_until: None, recordings, .. } = self else { return };
+        recordings.release(&mut cx.groups, splits, |of| {
+            known.values().map(|feed| feed.released_index(of)).min()?
+        });
+    }
+
+    /// Keeps the units of all replicas, which are about to split or stop.
+    pub(super) fn end_recordings(&mut self, cx: &mut Context) {
+        let splits = cx.splits;
+        cx.groups.iter_mut().for_each(|group| self.recordings.end(group, splits));
     }
 }
 
@@ -118,128 +241,8 @@ impl Feed {
     }
 }
 
-impl Core {
-    /// Executes a `RINGFORT FEED` command, or passes it to the worker that it names.
-    #[cold]
-    pub(super) fn serve_feed(&mut self, origin: Origin, command: &[u8]) {
-        let request = machine::parse(command).and_then(|(.., args)| Request::parse(args.get(1..)?));
-        let Some((worker, request)) = request.filter(|(worker, _)| *worker < self.shared.workers) else {
-            return self.ports.reply_bytes(origin, b"-ERR this node has no such worker\r\n");
-        };
-        if worker != self.options.worker {
-            return self.ports.workers.put(worker, Item::Feed { origin }, command);
-        }
-        let mut previous = None;
-        let feeds = &mut self.feeds;
-        match request {
-            Request::Read { wait_ms, bytes, cursors, with_histories } => {
-                return self.begin_poll(origin, wait_ms, bytes, cursors, with_histories);
-            }
-            Request::Keep { feed, .. }
-                if feeds.known.len() >= FEEDS_MAX && !feeds.known.contains_key(&feed) =>
-            {
-                let error = format!(
-                    "-BUSY {FEEDS_MAX} feeds are running already; one that has died counts for ten minutes\r\n"
-                );
-                return self.ports.reply_bytes(origin, error.as_bytes());
-            }
-            Request::Keep { feed, mut positions, report } => {
-                positions.sort_unstable();
-                previous =
-                    feeds.known.insert(feed, Feed { kept_ticks: self.time.ticks(), positions, report });
-                feeds.awaited_until =
-                    feeds.awaited_until.map(|until| until.min(self.time.ticks() + OTHER_FEEDS_TICKS));
-            }
-            Request::Lag { state, lag_ms } => {
-                self.shared.feeds.imports.lock().record(state, lag_ms);
-                return self.ports.reply_bytes(origin, b"+OK\r\n");
-            }
-            Request::Drop { feed } => drop(feeds.known.remove(&feed)),
-        }
-        self.follow_feeds();
-        self.release_units();
-        let (account, workers, mut reply) = (&self.feeds.recordings.account, self.shared.workers, Vec::new());
-        Kept {
-            workers,
-            bytes: account.bytes.load(Relaxed),
-            bytes_max: account.node_bytes_max.load(Relaxed) / u64::from(workers),
-            recorded_bytes: account.recorded_bytes.load(Relaxed),
-        }
-        .encode(&mut reply);
-        reply.extend(previous.into_iter().flat_map(|feed| feed.report));
-        self.reply_to_feed(origin, &reply);
-    }
-
-    fn reply_to_feed(&mut self, origin: Origin, fields: &[u8]) {
-        let mut reply = Vec::with_capacity(fields.len() + 16);
-        ReplyWriter::new(&mut reply, Protocol::Resp2).bulk(fields);
-        self.ports.reply_owned(origin, reply);
-    }
-
-    /// Answers the reads that have news, and then keeps the recordings within their bound.
-    #[inline(never)]
-    pub(super) fn serve_feeds(&mut self) {
-        if !self.feeds.polls.is_empty() {
-            self.answer_polls();
-        }
-        self.feeds.recordings.bound(&mut self.groups, &self.shared, self.partitions.long.has_work());
-    }
-
-    /// Ages the imports' reports, forgets silent feeds, and ends the reads that have waited long enough.
-    pub(super) fn tick_feeds(&mut self) {
-        if self.options.worker == 0
-            && self.time.is_every(super::PUBLISH_TICKS)
-            && let Some(map) = self.shared.map()
-        {
-            self.shared.feeds.imports.lock().tick(map.following(), super::PUBLISH_TICKS * TICK_MS);
-        }
-        let feeds = &mut self.feeds;
-        if !feeds.is_recording() && !feeds.is_in_map {
-            return;
-        }
-        if self.time.is_every(super::PUBLISH_TICKS) {
-            feeds.known.retain(|_, feed| self.time.ticks() < feed.kept_ticks + KEEP_MS / TICK_MS);
-            feeds.awaited_until.take_if(|until| *until <= self.time.ticks());
-            self.follow_feeds();
-        }
-        self.serve_feeds();
-    }
-
-    /// Starts or stops recording as the feeds require, and publishes what is known of them.
-    fn follow_feeds(&mut self) {
-        let is_wanted = !self.feeds.known.is_empty() || self.feeds.awaited_until.is_some();
-        if is_wanted != self.feeds.is_recording() {
-            self.feeds.recordings.switch(is_wanted, &mut self.groups);
-            self.answer_polls();
-        }
-        if self.options.worker != 0 {
-            return;
-        }
-        let report = |(&feed, state): (&u64, &Feed)| FeedReport {
-            feed,
-            age_ms: (self.time.ticks() - state.kept_ticks) * TICK_MS,
-            report: state.report.clone(),
-        };
-        *self.shared.feeds.reports.lock() = self.feeds.known.iter().map(report).collect();
-        let is_meta_idle = self.groups.get(GroupId::META.0).is_some_and(|meta| !meta.has_inflight());
-        if is_wanted != self.feeds.is_in_map && is_meta_idle {
-            let mark = (HAS_FEED.to_owned(), if is_wanted { "yes" } else { "no" }.to_owned());
-            self.propose_meta_write(&MetaChange::Set([mark].into()).to_json());
-        }
-    }
-
-    /// Drops the units that no feed needs any more.
-    fn release_units(&mut self) {
-        let splits = self.splits();
-        let Feeds { known, awaited_until: None, recordings, .. } = &mut self.feeds else { return };
-        recordings.release(&mut self.groups, splits, |of| {
-            known.values().map(|feed| feed.released_index(of)).min()?
-        });
-    }
-
-    /// Keeps the units of all replicas, which are about to split or stop.
-    pub(super) fn end_recordings(&mut self) {
-        let splits = self.splits();
-        self.groups.iter_mut().for_each(|group| self.feeds.recordings.end(group, splits));
-    }
+fn reply_to_feed(cx: &mut Context, origin: Origin, fields: &[u8]) {
+    let mut reply = Vec::with_capacity(fields.len() + 16);
+    ReplyWriter::new(&mut reply, Protocol::Resp2).bulk(fields);
+    cx.ports.reply_owned(origin, reply);
 }

@@ -1,10 +1,11 @@
 //! `RINGFORT FEED READ`, a long poll: it is answered once any of its partitions has news, or when its time is over.
 
 use super::recordings::Ended;
+use super::{Feeds, reply_to_feed};
 use crate::shard::raft::TICK_MS;
 use crate::shard::recording::Recording;
 use crate::shard::{Group, Origin, Ports as _};
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 use ringfort_wire::feed::{Answer, Cursor, Position, Progress, READ_BYTES_MAX, WAIT_MS_MAX};
 
 /// Most reads that wait in one worker. A further one is answered at once.
@@ -29,51 +30,52 @@ enum Owner<'a> {
     Ended(&'a Ended),
 }
 
-impl Core {
+impl Feeds {
     pub(super) fn begin_poll(
         &mut self,
+        cx: &mut Context,
         origin: Origin,
         wait_ms: u32,
         bytes: u32,
         cursors: Vec<Cursor>,
         with_histories: bool,
     ) {
-        let until_ticks = self.time.ticks() + u64::from(wait_ms.min(WAIT_MS_MAX)).div_ceil(TICK_MS);
+        let until_ticks = cx.time.ticks() + u64::from(wait_ms.min(WAIT_MS_MAX)).div_ceil(TICK_MS);
         let poll =
             Poll { origin, until_ticks, bytes: bytes.min(READ_BYTES_MAX) as usize, cursors, with_histories };
-        if self.feeds.polls.len() >= POLLS_MAX || self.is_poll_due(&poll) {
-            self.answer_poll(&poll);
+        if self.polls.len() >= POLLS_MAX || self.is_poll_due(cx, &poll) {
+            self.answer_poll(cx, &poll);
         } else {
-            self.feeds.polls.push(poll);
+            self.polls.push(poll);
         }
     }
 
-    pub(super) fn answer_polls(&mut self) {
-        while let Some(at) = self.feeds.polls.iter().position(|poll| self.is_poll_due(poll)) {
-            let poll = self.feeds.polls.remove(at);
-            self.answer_poll(&poll);
+    pub(super) fn answer_polls(&mut self, cx: &mut Context) {
+        while let Some(at) = self.polls.iter().position(|poll| self.is_poll_due(cx, poll)) {
+            let poll = self.polls.remove(at);
+            self.answer_poll(cx, &poll);
         }
     }
 
-    fn is_poll_due(&self, poll: &Poll) -> bool {
+    fn is_poll_due(&self, cx: &Context, poll: &Poll) -> bool {
         let has_news = |cursor: &Cursor| {
             !self
-                .find_recording(cursor.after)
+                .find_recording(cx, cursor.after)
                 .is_ok_and(|(_, progress, _)| progress.through <= cursor.after.index)
         };
         // A split waits for the clients' unanswered commands.
-        let is_splitting = self.ports.map.as_ref().is_some_and(|map| map.split_attempt().is_some());
-        self.time.ticks() >= poll.until_ticks
+        let is_splitting = cx.ports.map.as_ref().is_some_and(|map| map.split_attempt().is_some());
+        cx.time.ticks() >= poll.until_ticks
             || is_splitting
-            || !self.feeds.is_recording()
+            || !self.is_recording()
             || poll.cursors.iter().any(has_news)
     }
 
-    fn answer_poll(&mut self, poll: &Poll) {
-        let bytes_max = poll.bytes.min(self.ports.room(poll.origin).max(READ_BYTES_MIN));
+    fn answer_poll(&self, cx: &mut Context, poll: &Poll) {
+        let bytes_max = poll.bytes.min(cx.ports.room(poll.origin).max(READ_BYTES_MIN));
         let (mut room, mut reply) = (bytes_max, Vec::new());
         for &cursor in &poll.cursors {
-            match self.find_recording(cursor.after) {
+            match self.find_recording(cx, cursor.after) {
                 Ok((recording, progress, owner)) => {
                     if poll.with_histories {
                         let history = match owner {
@@ -87,14 +89,18 @@ impl Core {
                 Err(answer) => answer.encode(&mut reply),
             }
         }
-        self.reply_to_feed(poll.origin, &reply);
+        reply_to_feed(cx, poll.origin, &reply);
     }
 
     /// The recording that continues after a position, and how far it reaches; or else the answer.
-    fn find_recording(&self, after: Position) -> Result<(&Recording, Progress, Owner<'_>), Answer<'static>> {
+    fn find_recording<'a>(
+        &'a self,
+        cx: &'a Context,
+        after: Position,
+    ) -> Result<(&'a Recording, Progress, Owner<'a>), Answer<'static>> {
         let mut otherwise = Answer::NoReplica;
         for ended in
-            self.feeds.recordings.ended.iter().filter(|it| Position { index: after.index, ..it.end } == after)
+            self.recordings.ended.iter().filter(|it| Position { index: after.index, ..it.end } == after)
         {
             if after.index < ended.recording.start() {
                 otherwise = Answer::Lacks;
@@ -105,11 +111,11 @@ impl Core {
                 return Err(Answer::Split { first_child });
             }
         }
-        if after.splits != self.splits() {
+        if after.splits != cx.splits {
             // The worker will never have a replica of an earlier count again.
-            return Err(if after.splits < self.splits() { Answer::Lacks } else { Answer::NoReplica });
+            return Err(if after.splits < cx.splits { Answer::Lacks } else { Answer::NoReplica });
         }
-        let group = after.partition.0.checked_add(1).and_then(|id| self.groups.get(id)).ok_or(otherwise)?;
+        let group = after.partition.0.checked_add(1).and_then(|id| cx.groups.get(id)).ok_or(otherwise)?;
         if group.incarnation() != after.incarnation {
             return Err(Answer::OtherIncarnation(group.incarnation()));
         }

@@ -46,12 +46,12 @@ pub(super) struct Ended {
 }
 
 impl Recordings {
-    pub(super) fn new(account: Arc<RecordingAccount>, is_on: bool) -> Self {
+    pub(crate) fn new(account: Arc<RecordingAccount>, is_on: bool) -> Self {
         Self { is_on, account, ended: VecDeque::new(), unfinished_bytes: 0 }
     }
 
     /// Makes a replica record, if the worker does. `applied` is the index of the replica's state.
-    pub(in crate::worker::core) fn begin(&self, group: &mut Group, applied: u64) {
+    pub(crate) fn begin(&self, group: &mut Group, applied: u64) {
         if let Some(machine) = group.recorded_machine().filter(|_| self.is_on) {
             machine.start_recording(applied, &self.account);
             self.skip_recorded(group);
@@ -72,7 +72,7 @@ impl Recordings {
     }
 
     /// Takes over the recording of a replica whose state is about to go.
-    pub(in crate::worker::core) fn end(&mut self, group: &mut Group, splits: u8) {
+    pub(crate) fn end(&mut self, group: &mut Group, splits: u8) {
         if let Some(end) = position_of(group, splits)
             && let Some(recording) = group.recorded_machine().and_then(|machine| machine.stop_recording())
         {
@@ -94,7 +94,7 @@ impl Recordings {
     }
 
     /// Gives the recordings that end at a seal the outcome of its attempt, once `map` has that.
-    pub(super) fn follow_split(&mut self, map: &ClusterMap) {
+    pub(crate) fn follow_split(&mut self, map: &ClusterMap) {
         let closed = map.last_split_number().saturating_sub(u64::from(map.split_attempt().is_some()));
         for ended in &mut self.ended {
             if let Some(number) = ended.seal.take_if(|number| *number <= closed)
@@ -125,7 +125,7 @@ impl Recordings {
     }
 
     /// Drops the units of each partition up to the index that `released_index` gives for it.
-    pub(super) fn release(
+    pub(crate) fn release(
         &mut self,
         groups: &mut Groups,
         splits: u8,
@@ -149,7 +149,7 @@ impl Recordings {
 
     /// Restores the module's invariant. Only a worker that `has_long_work` has entries that are partly applied.
     #[inline]
-    pub(super) fn bound(&mut self, groups: &mut Groups, shared: &Shared, has_long_work: bool) {
+    pub(crate) fn bound(&mut self, groups: &mut Groups, shared: &Shared, has_long_work: bool) {
         if has_long_work || self.unfinished_bytes != 0 {
             let machines = groups.iter_mut().filter_map(Group::recorded_machine);
             self.count_unfinished(machines.map(|machine| machine.unfinished_effect_bytes() as u64).sum());

@@ -13,10 +13,11 @@
 //!
 //! A failure costs at most a gap, and never stops a node.
 
+use super::Feeds;
 use super::recordings::Ended;
 use crate::log::names::{is_recordings, recordings_name};
 use crate::shard::recording::{Recording, RecordingAccount};
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 use crate::worker::worker_of;
 use anyhow::Context as _;
 use ringfort_disk::{Disk, DiskFile};
@@ -37,17 +38,17 @@ struct RecordFile {
     offset: u64,
 }
 
-impl Core {
+impl Feeds {
     /// Ends all recordings, and writes them for the next process. No turn may follow.
-    pub fn save_recordings(&mut self, disk: &dyn Disk) {
-        self.end_recordings();
-        let (recordings, name) = (&self.feeds.recordings, recordings_name(self.options.worker));
+    pub(crate) fn save_recordings(&mut self, cx: &mut Context, disk: &dyn Disk) {
+        self.end_recordings(cx);
+        let (recordings, name) = (&self.recordings, recordings_name(cx.options.worker));
         if recordings.ended.is_empty() {
             return;
         }
         let write = || {
             // The other workers may still need room for the end of their logs.
-            if disk.free_bytes()? / 2 < self.shared.feeds.bytes() {
+            if disk.free_bytes()? / 2 < cx.shared.feeds.bytes() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             let mut out = RecordFile { file: disk.create(&name)?, offset: 0 };
@@ -63,30 +64,30 @@ impl Core {
     }
 
     /// Takes over what the last process has saved, and removes its files.
-    pub(in crate::worker::core) fn load_recordings(&mut self, disk: &dyn Disk, map: &ClusterMap) {
+    pub(crate) fn load_recordings(&mut self, cx: &mut Context, disk: &dyn Disk, map: &ClusterMap) {
         for name in disk.list().unwrap_or_default().iter().filter(|name| is_recordings(name)) {
-            let loaded = self.load_recordings_from(disk, name);
+            let loaded = self.load_recordings_from(cx, disk, name);
             let removed = disk.remove(name).map_err(anyhow::Error::from);
             if let Err(error) = loaded.and(removed) {
                 ringfort_net::event!(WARN, file = %name, %error, "some changes that were saved for a feed may be missing");
             }
         }
-        self.feeds.recordings.follow_split(map);
-        self.groups.iter_mut().for_each(|group| self.feeds.recordings.skip_recorded(group));
+        self.recordings.follow_split(map);
+        cx.groups.iter_mut().for_each(|group| self.recordings.skip_recorded(group));
     }
 
-    fn load_recordings_from(&mut self, disk: &dyn Disk, name: &str) -> anyhow::Result<()> {
+    fn load_recordings_from(&mut self, cx: &Context, disk: &dyn Disk, name: &str) -> anyhow::Result<()> {
         let mut input = RecordFile { file: disk.open(name)?, offset: 0 };
-        let recordings = &mut self.feeds.recordings;
+        let recordings = &mut self.recordings;
         while recordings.is_on && input.offset < input.file.bytes()? {
             let ended = input.read_recording(&recordings.account)?;
             // If the log has lost its end, other entries will get the indexes of these.
-            let is_beyond_log = self.groups.get(GroupId::of(ended.end.partition).0).is_some_and(|group| {
+            let is_beyond_log = cx.groups.get(GroupId::of(ended.end.partition).0).is_some_and(|group| {
                 group.incarnation() == ended.end.incarnation
                     && (1..ended.end.index).contains(&group.raft().last_index())
             });
             // After a change of their number, each worker has the files of all earlier ones.
-            if worker_of(GroupId::of(ended.end.partition), self.shared.workers) == self.options.worker
+            if worker_of(GroupId::of(ended.end.partition), cx.shared.workers) == cx.options.worker
                 && !is_beyond_log
             {
                 recordings.keep(ended);

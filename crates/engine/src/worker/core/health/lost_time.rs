@@ -19,7 +19,7 @@ const RECOVERY_US: u64 = 30_000_000;
 const RECOVERY_US_MAX: u64 = 600_000_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct LostTime {
+pub(super) struct LostTime {
     /// The losses within the window, oldest first. Each tick adds at most three.
     losses: VecDeque<Loss>,
     /// The ends and lengths of the long turns within the window, µs. They are work, and no loss.
@@ -41,37 +41,37 @@ struct Loss {
 }
 
 impl LostTime {
-    pub(crate) fn add(&mut self, reason: SlowReason, us: u64, at_us: u64) {
+    pub(super) fn add(&mut self, reason: SlowReason, us: u64, at_us: u64) {
         if us > 0 {
             self.losses.push_back(Loss { at_us, reason, us });
         }
     }
 
-    pub(crate) fn add_long_turn(&mut self, us: u64, at_us: u64) {
+    pub(super) fn add_long_turn(&mut self, us: u64, at_us: u64) {
         self.long_turns.push_back((at_us, us));
     }
 
     /// Why the worker is slow; `None` if it is not.
-    pub(crate) fn reason(&self) -> Option<SlowReason> {
+    pub(super) fn reason(&self) -> Option<SlowReason> {
         self.reason
     }
 
-    pub(crate) fn is_losing(&self) -> bool {
+    pub(super) fn is_losing(&self) -> bool {
         self.losing_ticks > 0
     }
 
     /// Whether the clients of a slow node would be better off on this worker.
-    pub(crate) fn is_calm(&self) -> bool {
+    pub(super) fn is_calm(&self) -> bool {
         !self.is_losing() && self.long_turns.iter().map(|(_, us)| us).sum::<u64>() < SLOW_US
     }
 
     /// Whether the worker has been losing time for so long that the other nodes have reported the same losses, if they have any.
-    pub(crate) fn keeps_losing(&self) -> bool {
+    pub(super) fn keeps_losing(&self) -> bool {
         self.losing_ticks > NOTICE_TICKS
     }
 
     /// Judges the losses. Call it at every tick.
-    pub(crate) fn update(&mut self, now_us: u64) {
+    pub(super) fn update(&mut self, now_us: u64) {
         while self.losses.front().is_some_and(|loss| loss.at_us + WINDOW_US < now_us) {
             self.losses.pop_front();
         }

@@ -5,10 +5,10 @@
 
 mod lost_time;
 
+use super::context::Context;
+use super::storage::Storage;
 use crate::clock::Now;
 use crate::shard::fitness::Fitness;
-use crate::worker::core::Core;
-use crate::worker::core::storage::disk_health::DiskHealth;
 use crate::worker::node_health::{SlowReason, WorkerHealth};
 use lost_time::LostTime;
 use ringfort_wire::ClusterMap;
@@ -24,9 +24,9 @@ const CLOSE_TIMING_US: u64 = 5_000_000;
 /// A delay counts only if the worker has waited so many times longer than it has worked. A long turn on a shared CPU does not.
 const WAIT_PER_WORK: u64 = 3;
 
+/// The time that one worker has lost.
 #[derive(Debug, Default)]
-pub(crate) struct Health {
-    pub(crate) disk: DiskHealth,
+pub(super) struct Health {
     lost: LostTime,
     /// Reads the CPU time of the worker's thread, µs. Without it, no time counts as lost.
     cpu_clock: Option<fn() -> u64>,
@@ -43,17 +43,17 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn count_lost_time(&mut self, cpu_clock: fn() -> u64) {
+    pub(super) fn count_lost_time(&mut self, cpu_clock: fn() -> u64) {
         self.cpu_clock = Some(cpu_clock);
     }
 
-    pub(crate) fn of(map: &ClusterMap) -> Self {
+    pub(super) fn of(map: &ClusterMap) -> Self {
         let mut health = Self::default();
         health.follow_map(map);
         health
     }
 
-    pub(crate) fn follow_map(&mut self, map: &ClusterMap) {
+    pub(super) fn follow_map(&mut self, map: &ClusterMap) {
         self.is_turned_off = !map.setting_is_on(LEAVE_SLOW_NODES);
         if self.is_turned_off {
             self.lost = LostTime::default();
@@ -61,29 +61,29 @@ impl Health {
     }
 
     /// Records how late the next tick is.
-    pub(crate) fn count_delay(&mut self, late_us: u64) {
+    pub(super) fn count_delay(&mut self, late_us: u64) {
         self.late_us = late_us;
     }
 
-    pub(crate) fn count_retransmissions(&mut self, lost_us: u64) {
+    pub(super) fn count_retransmissions(&mut self, lost_us: u64) {
         self.network_us += lost_us;
     }
 
     /// Whether the clock should be read before an append. Otherwise the start of the turn stands in for that reading.
     #[inline]
-    pub(crate) fn times_closely(&self, now: Now) -> bool {
+    pub(super) fn times_closely(&self, now: Now) -> bool {
         now.boot_us < self.close_timing_until_us
     }
 
     /// Records the time of an append, which only decides whether a delay is blamed on the disk or on the CPU.
     #[inline]
-    pub(crate) fn count_append(&mut self, start_us: u64, end_us: u64) {
+    pub(super) fn count_append(&mut self, start_us: u64, end_us: u64) {
         self.append_us += end_us.saturating_sub(start_us);
     }
 
     /// Whether the worker must count every tick.
-    pub(crate) fn needs_ticks(&self) -> bool {
-        self.lost.is_losing() || self.disk.is_slow()
+    pub(super) fn needs_ticks(&self) -> bool {
+        self.lost.is_losing()
     }
 
     /// The part of a tick's delay in which the worker has certainly used no CPU.
@@ -100,39 +100,39 @@ impl Health {
         let wait_us = late_us.saturating_sub(work_us);
         if wait_us > USUAL_DELAY_US.max(WAIT_PER_WORK * work_us) { wait_us } else { 0 }
     }
-}
 
-impl Core {
     /// Counts what the last `ticks` have lost, publishes the result, and returns the fitness of this worker's replicas.
-    pub(crate) fn update_health(&mut self, ticks: u64, now: Now) -> Fitness {
-        let (health, is_fsync) = (&mut self.health, self.durability.is_fsync());
+    pub(super) fn update(
+        &mut self,
+        cx: &Context,
+        storage: &mut Storage,
+        ticks: u64,
+        is_replaying: bool,
+        now: Now,
+    ) -> Fitness {
         let [late_us, append_us, network_us] =
-            [&mut health.late_us, &mut health.append_us, &mut health.network_us].map(std::mem::take);
-        health.disk.tick(ticks, late_us, is_fsync);
-        health.disk.report_unsynced(now.boot_us);
+            [&mut self.late_us, &mut self.append_us, &mut self.network_us].map(std::mem::take);
+        let disk = storage.tick_disk_health(ticks, late_us, now);
         // A replay waits for its reads of the log, which says nothing about the node's health afterwards.
-        if health.cpu_clock.is_some() && !health.is_turned_off && self.partitions.replays.is_empty() {
-            let delay_us = health.idle_delay_us(late_us, now);
+        if self.cpu_clock.is_some() && !self.is_turned_off && !is_replaying {
+            let delay_us = self.idle_delay_us(late_us, now);
             let reason = if 2 * append_us > delay_us { SlowReason::Disk } else { SlowReason::Cpu };
-            health.lost.add(reason, delay_us, now.boot_us);
+            self.lost.add(reason, delay_us, now.boot_us);
             if delay_us == 0 && late_us > USUAL_DELAY_US {
-                health.lost.add_long_turn(late_us, now.boot_us);
+                self.lost.add_long_turn(late_us, now.boot_us);
             }
-            let disk_us = health
-                .disk
-                .lost_us(ticks, is_fsync && self.log_writer.awaits_sync(self.log.borrow().written()));
-            health.lost.add(SlowReason::Disk, disk_us, now.boot_us);
-            health.lost.add(SlowReason::Network, network_us, now.boot_us);
-            health.lost.update(now.boot_us);
+            self.lost.add(SlowReason::Disk, disk.lost_us, now.boot_us);
+            self.lost.add(SlowReason::Network, network_us, now.boot_us);
+            self.lost.update(now.boot_us);
         }
-        let (node, lost) = (&self.shared.health, &health.lost);
+        let (node, lost) = (&cx.shared.health, &self.lost);
         let report = WorkerHealth {
             reason: lost.reason(),
             is_calm: lost.is_calm(),
             keeps_losing: lost.keeps_losing(),
-            unsynced_since_us: health.disk.unsynced_since_us(),
+            unsynced_since_us: disk.unsynced_since_us,
         };
-        node.publish(self.options.worker, report);
-        node.fitness().min(health.disk.fitness())
+        node.publish(cx.options.worker, report);
+        node.fitness().min(disk.fitness)
     }
 }

@@ -2,21 +2,23 @@
 //!
 //! It reaches its own worker directly, and the node's other workers through their queues. Once a client uses channels,
 //! it also links to the workers of all other nodes, which treat it as a proxy. Its [`Forwarder`] shares these links,
-//! and requests any others that it needs.
+//! and requests any others that it needs. The forwarder also takes the steps of the groups'
+//! [finishers](crate::shard::transactions::finisher) to other partitions.
 
+use super::Hubs;
 use crate::clock::Now;
 use crate::shard::transactions::finisher::FinisherRequest;
-use crate::shard::{Access, Origin};
+use crate::worker::core::WorkerOptions;
+use crate::worker::core::context::Context;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::context::run_queue::RunQueue;
-use crate::worker::core::{Core, WorkerOptions};
 use crate::worker::exchange::Item;
 use crate::worker::hubs::HubRoute;
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::Shared;
 use ringfort_proxy::forwarder::Forwarder;
 use ringfort_ring::NodeId;
-use ringfort_session::hub::{HUB_CLIENT, Hub, HubClients, InternalCommand};
+use ringfort_session::hub::{Hub, HubClients, InternalCommand};
 use ringfort_session::link::LinkId;
 use ringfort_session::random::Random;
 use ringfort_session::slab::Slab;
@@ -31,26 +33,7 @@ const DEADLINE_US: u64 = 5_000_000;
 /// This node's number in the hub's in-process links. The forwarder's connections to this node use another number.
 const HOME: usize = 0;
 
-#[derive(Debug)]
-pub(crate) struct LocalHub {
-    pub(crate) hub: Hub,
-    /// Whether the hub has gained work since its last turn.
-    is_due: bool,
-    /// Node ids, indexed by `LinkId::node`.
-    nodes: Vec<NodeId>,
-    /// The links that are up, each with its node's number of workers.
-    up: BTreeMap<LinkId, u16>,
-    /// Created at the first blocking pop, or when a finisher first acts.
-    forwarder: Option<Box<Forwarder>>,
-    /// The finishers' steps that the forwarder has not answered, each with the group that has sent it.
-    finisher_requests: Slab<(GroupId, FinisherRequest)>,
-    /// Frames to send on the links in `up`.
-    output: Vec<(LinkId, Vec<u8>)>,
-    /// The last attempt to split for which `Quiet` was sent.
-    quiet_attempt: u64,
-}
-
-impl LocalHub {
+impl Hubs {
     pub(crate) fn new(options: &WorkerOptions, shared: &Shared, map: &ClusterMap) -> Self {
         let parts = [shared.run_id as u64, shared.store_id as u64, options.seed, options.worker.into()];
         let id = parts.into_iter().fold(0, |id, part| Random::new(id ^ part).next());
@@ -61,6 +44,7 @@ impl LocalHub {
             hub.link_up(LinkId { node: HOME, worker }, options.node.clone(), shared.workers);
         }
         Self {
+            service: None,
             hub,
             is_due: false,
             nodes: vec![options.node.clone()],
@@ -158,7 +142,7 @@ impl LocalHub {
     }
 
     /// Sends a step of the finisher of `group`.
-    pub(crate) fn submit_step(
+    fn submit_step(
         &mut self,
         group: GroupId,
         request: FinisherRequest,
@@ -177,21 +161,175 @@ impl LocalHub {
         self.finisher_requests.remove_if(|_| true);
     }
 
+    /// Whether the hub takes part in this turn.
+    #[inline]
+    pub(crate) fn is_awake(&self, cx: &Context) -> bool {
+        self.hub.is_awake() || self.finisher_requests.len() != 0 || !cx.ports.carried_messages.is_empty()
+    }
+
     /// Requests a turn for a client that has commands for the hub.
     pub(crate) fn schedule(&mut self, client: u64) {
         self.hub.schedule(client);
         self.is_due = true;
     }
 
-    #[inline]
-    pub(crate) fn is_due(&self) -> bool {
-        self.is_due
+    /// The workers to which the hub needs a link on the request channel. An open link stays open even when it is no
+    /// longer needed.
+    pub(crate) fn wanted_hub_links(&self, cx: &Context) -> BTreeSet<(NodeId, u16)> {
+        let (mut wanted, home) = (BTreeSet::new(), &cx.options.node);
+        let Some(map) = &cx.ports.map else { return wanted };
+        if self.hub.has_channels() {
+            for id in map.nodes.iter().map(|node| &node.id).filter(|id| *id != home) {
+                wanted.extend((0..cx.peer_workers(id)).map(|worker| (id.clone(), worker)));
+            }
+        }
+        // The forwarder needs only this node for a partition that is led here, and otherwise every replica's node.
+        for partition in self.forwarder.iter().flat_map(|forwarder| forwarder.partitions()) {
+            let (group, is_led) = (GroupId::of(partition), cx.view.leader_of(partition) == Some(home));
+            let nodes = map.group(group).into_iter().flat_map(|group| group.peers()).map(|seat| &seat.node);
+            for id in nodes.filter(|id| !is_led || *id == home) {
+                let workers = if id == home { cx.shared.workers } else { cx.peer_workers(id).max(1) };
+                wanted.insert((id.clone(), worker_of(group, workers)));
+            }
+        }
+        wanted
     }
 
-    /// Whether the hub takes part in turns.
-    #[inline]
-    pub(crate) fn is_awake(&self) -> bool {
-        self.hub.is_awake() || self.finisher_requests.len() != 0
+    /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
+    pub(crate) fn hub_link_data(
+        &mut self,
+        cx: &mut Context,
+        link: LinkId,
+        bytes: &[u8],
+        now: Now,
+    ) -> Result<usize, WireError> {
+        cx.clients.set_now(now.boot_us);
+        let Self { hub, nodes, forwarder, .. } = self;
+        let mut start = 0;
+
+        while let Some(frame) = frame::next(&bytes[start..], Channel::Requests)? {
+            if frame.kind == FrameKind::HubEvent {
+                hub.handle_event(link, frame.body, now.boot_us, &mut cx.ports)?;
+            } else if let Some(forwarder) = forwarder {
+                forwarder.handle_frame(
+                    (&nodes[link.node], link.worker),
+                    (frame.kind, frame.body),
+                    now.boot_us,
+                    hub,
+                )?;
+            }
+            start += frame.consumed;
+        }
+        Ok(start)
+    }
+
+    /// Runs the hub's turn. The caller executes the commands that it returns, and then calls [`Self::end_local_turn`].
+    #[inline(never)]
+    pub(crate) fn turn_local(&mut self, cx: &mut Context, now: Now) -> Vec<InternalCommand> {
+        // Deliver this worker's own events in the same turn, so that an invalidation leaves with the reply to its
+        // write.
+        let own = LinkId { node: HOME, worker: cx.options.worker };
+        let events = self.service.as_mut().map_or_else(Vec::new, |all| all.take_own_events(own.worker));
+        let taken = self.hub_link_data(cx, own, &events, now);
+        debug_assert_eq!(taken, Ok(events.len()), "a worker sends whole hub events");
+        let Self { hub, is_due, .. } = self;
+        let ports = &mut cx.ports;
+
+        *is_due = false;
+        for (client, ticket, reply) in std::mem::take(&mut ports.carried_messages) {
+            hub.publish_carried(client, ticket, &reply, now.boot_us, ports);
+        }
+        for (ticket, reply) in std::mem::take(&mut ports.internal_replies) {
+            hub.internal_command_done(ticket, reply);
+        }
+        hub.turn(now.boot_us, ports);
+        self.send_hub_requests(cx, now);
+        self.hub.take_internal_commands()
+    }
+
+    /// Runs the forwarder, and passes its answers on.
+    pub(crate) fn end_local_turn(&mut self, cx: &mut Context, now: Now) {
+        if self.turn_forwarder(now) {
+            cx.time.mark_active();
+        }
+        self.take_finisher_answers(&mut cx.groups, &mut cx.run_queue);
+        // An internal command may have been answered at once, which the hub handles in the next turn.
+        self.is_due |= !cx.ports.internal_replies.is_empty();
+    }
+
+    /// Registers the keys of a client's read for client-side caching. Must run before the read is submitted.
+    #[cold]
+    pub(crate) fn track_reads(&mut self, cx: &mut Context, client: u64, now: Now) {
+        if let Some(state) = cx.ports.clients.get_mut(client) {
+            self.hub.track(client, &mut state.session);
+            self.is_due = true;
+            self.send_hub_requests(cx, now);
+        }
+    }
+
+    fn send_hub_requests(&mut self, cx: &mut Context, now: Now) {
+        let Self { hub, output, .. } = self;
+        let ports = &mut cx.ports;
+        let mut own = Vec::new();
+
+        hub.take_output(|link, frames| match link.node {
+            HOME if link.worker == ports.worker => own.extend_from_slice(frames),
+            HOME => ports.workers.put(link.worker, Item::HubRequests { worker: ports.worker }, frames),
+            _ => output.push((link, frames.to_vec())),
+        });
+        if !own.is_empty() {
+            cx.time.mark_active();
+            self.is_due = true;
+            self.take_local_hub_requests(cx, cx.options.worker, &own, now);
+        }
+    }
+
+    /// Sends a command of the hub that must follow its partition to whichever node leads it.
+    pub(crate) fn forward(&mut self, cx: &Context, command: InternalCommand) {
+        if let Some(map) = cx.view.map() {
+            self.forwarder(cx.options.seed, map).submit(command);
+        }
+    }
+
+    /// Handles requests from the hub of a worker of this node.
+    pub(crate) fn take_local_hub_requests(
+        &mut self,
+        cx: &mut Context,
+        worker: u16,
+        mut frames: &[u8],
+        now: Now,
+    ) {
+        cx.ports.now_us = now.boot_us;
+        while let Ok(Some(frame)) = frame::next(frames, Channel::Requests) {
+            let taken = self.take_hub_request(cx, HubRoute::Worker(worker), frame.body);
+            debug_assert!(taken.is_ok(), "a hub keeps its bounds");
+            frames = &frames[frame.consumed..];
+        }
+    }
+
+    /// Handles hub events from a worker of this node, and acknowledges them.
+    pub(crate) fn take_local_hub_events(&mut self, cx: &mut Context, worker: u16, frames: &[u8], now: Now) {
+        let taken = self.hub_link_data(cx, LinkId { node: HOME, worker }, frames, now);
+        debug_assert_eq!(taken, Ok(frames.len()), "a worker sends whole hub events");
+        cx.ports.workers.put(
+            worker,
+            Item::HubEventsTaken { worker: cx.options.worker, bytes: frames.len() },
+            &[],
+        );
+    }
+
+    /// Lets `passed_ms` pass for every finisher, and queues the steps that are due.
+    pub(crate) fn finish_transactions(&mut self, cx: &mut Context, passed_ms: u64, now: Now) {
+        let Some(map) = cx.view.map() else { return };
+        for group in cx.groups.iter_mut().filter(|group| group.needs_finisher()) {
+            let id = group.id();
+            group.finish_transactions(passed_ms, now, |request, step| {
+                self.submit_step(id, request, step, cx.options.seed, map, now);
+            });
+            if group.has_proposable() {
+                cx.run_queue.push(id.0);
+            }
+        }
     }
 }
 
@@ -226,140 +364,6 @@ impl HubClients for PortTable {
     }
 }
 
-impl Core {
-    /// The workers to which the hub needs a link on the request channel. An open link stays open even when it is no
-    /// longer needed.
-    pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
-        let (mut wanted, home) = (BTreeSet::new(), &self.options.node);
-        let Some(map) = &self.ports.map else { return wanted };
-        if self.local_hub.hub.has_channels() {
-            for id in map.nodes.iter().map(|node| &node.id).filter(|id| *id != home) {
-                wanted.extend((0..self.peer_workers(id)).map(|worker| (id.clone(), worker)));
-            }
-        }
-        // The forwarder needs only this node for a partition that is led here, and otherwise every replica's node.
-        for partition in self.local_hub.forwarder.iter().flat_map(|forwarder| forwarder.partitions()) {
-            let (group, is_led) = (GroupId::of(partition), self.view.leader_of(partition) == Some(home));
-            let nodes = map.group(group).into_iter().flat_map(|group| group.peers()).map(|seat| &seat.node);
-            for id in nodes.filter(|id| !is_led || *id == home) {
-                let workers = if id == home { self.shared.workers } else { self.peer_workers(id).max(1) };
-                wanted.insert((id.clone(), worker_of(group, workers)));
-            }
-        }
-        wanted
-    }
-
-    /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
-    ///
-    /// # Errors
-    /// A frame is malformed. The caller drops the link.
-    pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
-        self.clients.set_now(now.boot_us);
-        let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
-        while let Some(frame) = frame::next(&bytes[start..], Channel::Requests)? {
-            if frame.kind == FrameKind::HubEvent {
-                hub.handle_event(link, frame.body, now.boot_us, &mut self.ports)?;
-            } else if let Some(forwarder) = forwarder {
-                forwarder.handle_frame(
-                    (&nodes[link.node], link.worker),
-                    (frame.kind, frame.body),
-                    now.boot_us,
-                    hub,
-                )?;
-            }
-            start += frame.consumed;
-        }
-        Ok(start)
-    }
-
-    #[inline(never)]
-    pub(crate) fn turn_hub(&mut self, now: Now) {
-        // Deliver this worker's own events in the same turn, so that an invalidation leaves with the reply to its
-        // write.
-        let own = LinkId { node: HOME, worker: self.options.worker };
-        let events = self.hub_service.as_mut().map_or_else(Vec::new, |all| all.take_own_events(own.worker));
-        let taken = self.hub_link_data(own, &events, now);
-        debug_assert_eq!(taken, Ok(events.len()), "a worker sends whole hub events");
-        let (LocalHub { hub, is_due, .. }, ports) = (&mut self.local_hub, &mut self.ports);
-        *is_due = false;
-        for (client, ticket, reply) in std::mem::take(&mut ports.carried_messages) {
-            hub.publish_carried(client, ticket, &reply, now.boot_us, ports);
-        }
-        for (ticket, reply) in std::mem::take(&mut ports.internal_replies) {
-            hub.internal_command_done(ticket, reply);
-        }
-        hub.turn(now.boot_us, ports);
-        self.send_hub_requests(now);
-        for command in self.local_hub.hub.take_internal_commands() {
-            self.execute_internal_command(command, now);
-        }
-        if self.local_hub.turn_forwarder(now) {
-            self.time.mark_active();
-        }
-        self.local_hub.take_finisher_answers(&mut self.groups, &mut self.run_queue);
-        // An internal command may have been answered at once, which the hub handles in the next turn.
-        self.local_hub.is_due |= !self.ports.internal_replies.is_empty();
-    }
-
-    /// Registers the keys of a client's read for client-side caching. Must run before the read is submitted.
-    #[cold]
-    pub(crate) fn track_reads(&mut self, client: u64, now: Now) {
-        if let Some(state) = self.ports.clients.get_mut(client) {
-            self.local_hub.hub.track(client, &mut state.session);
-            self.local_hub.is_due = true;
-            self.send_hub_requests(now);
-        }
-    }
-
-    fn send_hub_requests(&mut self, now: Now) {
-        let (LocalHub { hub, output, .. }, ports, mut own) =
-            (&mut self.local_hub, &mut self.ports, Vec::new());
-        hub.take_output(|link, frames| match link.node {
-            HOME if link.worker == ports.worker => own.extend_from_slice(frames),
-            HOME => ports.workers.put(link.worker, Item::HubRequests { worker: ports.worker }, frames),
-            _ => output.push((link, frames.to_vec())),
-        });
-        if !own.is_empty() {
-            self.time.mark_active();
-            self.local_hub.is_due = true;
-            self.take_local_hub_requests(self.options.worker, &own, now);
-        }
-    }
-
-    fn execute_internal_command(&mut self, command: InternalCommand, now: Now) {
-        let Some(map) = self.view.map() else { return };
-        if command.is_patient {
-            return self.local_hub.forwarder(self.options.seed, map).submit(command);
-        }
-        let InternalCommand { ticket, slot, is_tls, .. } = command;
-        let (group, worker) = (GroupId::of(map.partitions.of(slot)), self.options.worker);
-        let origin = Origin::Client { worker, client: HUB_CLIENT, ticket, slot, is_tls, is_scan: false };
-        let access = if command.is_write { Access::Write } else { Access::Read };
-        self.execute(origin, group, access, false, &command.body, now);
-    }
-
-    /// Handles requests from the hub of a worker of this node.
-    pub(crate) fn take_local_hub_requests(&mut self, worker: u16, mut frames: &[u8], now: Now) {
-        self.ports.now_us = now.boot_us;
-        while let Ok(Some(frame)) = frame::next(frames, Channel::Requests) {
-            let taken = self.take_hub_request(HubRoute::Worker(worker), frame.body);
-            debug_assert!(taken.is_ok(), "a hub keeps its bounds");
-            frames = &frames[frame.consumed..];
-        }
-    }
-
-    /// Handles hub events from a worker of this node, and acknowledges them.
-    pub(crate) fn take_local_hub_events(&mut self, worker: u16, frames: &[u8], now: Now) {
-        let taken = self.hub_link_data(LinkId { node: HOME, worker }, frames, now);
-        debug_assert_eq!(taken, Ok(frames.len()), "a worker sends whole hub events");
-        self.ports.workers.put(
-            worker,
-            Item::HubEventsTaken { worker: self.options.worker, bytes: frames.len() },
-            &[],
-        );
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use crate::clock::Clock as _;
@@ -376,11 +380,11 @@ mod tests {
         new.epoch += 1;
         let mut core = start(1, &new, &MemDisk::new(), false);
         let link = core.hub_link_up(&joining, 0, 1);
-        core.local_hub.forwarder(1, &old);
-        core.local_hub.follow_map(&new);
+        core.hubs.forwarder(1, &old);
+        core.hubs.follow_map(&new);
         let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
-        core.local_hub.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
-        core.local_hub.turn_forwarder(Still.now());
+        core.hubs.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
+        core.hubs.turn_forwarder(Still.now());
         assert_eq!(core.take_hub_output().first().map(|(to, _)| *to), Some(link));
     }
 
@@ -390,11 +394,11 @@ mod tests {
         let mut core = start(1, &map, &MemDisk::new(), false);
         let mut now = Still.now();
         let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
-        core.local_hub.forwarder(1, &map).submit_step(PartitionId(0), step, 0, now.boot_us);
+        core.hubs.forwarder(1, &map).submit_step(PartitionId(0), step, 0, now.boot_us);
         let mut used_links = |core: &mut crate::worker::Core| {
             // Longer than a lane's backoff, and too short for a timeout.
             now.boot_us += 50_000;
-            core.local_hub.turn_forwarder(now);
+            core.hubs.turn_forwarder(now);
             core.take_hub_output().into_iter().map(|(to, _)| to).collect::<Vec<_>>()
         };
         let first = core.hub_link_up(&map.nodes[0].id, 0, 1);

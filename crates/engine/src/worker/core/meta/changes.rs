@@ -1,164 +1,108 @@
 //! Connects a worker to the meta group: publishes its cluster map, and submits the changes that clients and proxies
 //! request.
 
+use super::reports::queue_meta_write;
 use crate::shard::{Machine, Origin, Submission};
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 use ringfort_cluster::meta::Change;
-use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::map::{DurabilityStep, LeaseStep};
 use ringfort_wire::{GroupId, MetaAnswer, MetaChange, level, settings};
 
-impl Core {
-    /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.
-    pub fn meta_write(&mut self, number: u64, body: &[u8]) {
-        match checked(body).and_then(|write| self.check_level(write)) {
-            Ok(write) => {
-                // Function libraries may be megabytes and the checks do not alter them, so skip encoding them again.
-                let body =
-                    if matches!(write, MetaChange::Functions(_)) { body.to_vec() } else { write.to_json() };
-                let submission = Submission {
-                    origin: Origin::Meta { number },
-                    session: 0,
-                    seq: 0,
-                    acked: 0,
-                    is_after_queued: false,
-                    body: &body,
-                };
-                self.submit_write(GroupId::META, OpKind::Command, submission);
-            }
-            Err(error) => self.ports.meta_answers.push((number, MetaAnswer::Refused(error))),
-        }
+/// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows.
+pub(crate) fn check_level(cx: &Context, write: MetaChange) -> Result<MetaChange, String> {
+    let leads = cx.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
+    let (&MetaChange::Level(level), Some(map)) = (&write, &cx.ports.map) else { return Ok(write) };
+    if !leads || level <= map.feature_level {
+        return Ok(write);
     }
-
-    /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows.
-    fn check_level(&self, write: MetaChange) -> Result<MetaChange, String> {
-        let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
-        let (&MetaChange::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
-        if !leads || level <= map.feature_level {
-            return Ok(write);
-        }
-        let own = self.options.limits.feature_level;
-        let refuse = |who: &str, known| Err(format!("ERR {}", level::too_old(who, known, level)));
-        if own < level {
-            return refuse("this node", own);
-        }
-        let others = map.nodes.iter().filter(|node| node.id != self.options.node && node.store_id != 0);
-        for node in others {
-            match self.ports.peers.level(&node.id) {
-                Some(known) if level <= known => {}
-                Some(known) => return refuse(&format!("node {}", node.id), known),
-                None => {
-                    return Err(format!(
-                        "ERR node {} cannot be reached, and may run an older version: start it, or take it out of the cluster, \
+    let own = cx.options.limits.feature_level;
+    let refuse = |who: &str, known| Err(format!("ERR {}", level::too_old(who, known, level)));
+    if own < level {
+        return refuse("this node", own);
+    }
+    let others = map.nodes.iter().filter(|node| node.id != cx.options.node && node.store_id != 0);
+    for node in others {
+        match cx.ports.peers.level(&node.id) {
+            Some(known) if level <= known => {}
+            Some(known) => return refuse(&format!("node {}", node.id), known),
+            None => {
+                return Err(format!(
+                    "ERR node {} cannot be reached, and may run an older version: start it, or take it out of the cluster, \
                          and ask again",
-                        node.id
-                    ));
-                }
+                    node.id
+                ));
             }
         }
-        let statuses = self.shared.worker_statuses();
-        let linked = self.ports.links.values().map(|link| link.level);
-        match linked.chain(statuses.iter().filter_map(|status| status.proxy_level)).min() {
-            Some(known) if known < level => refuse("a proxy that is linked", known),
-            _ => Ok(write),
-        }
     }
-
-    /// Takes the answers to cluster map changes. When one reports success, this node's map already contains the change.
-    pub fn take_meta_answers(&mut self) -> Vec<(u64, MetaAnswer)> {
-        let mut answers = std::mem::take(&mut self.ports.meta_answers);
-        if !answers.is_empty() {
-            self.follow_meta();
-        }
-        let shown = std::cell::LazyCell::new(|| self.shared.map().map_or_else(Vec::new, |map| map.to_json()));
-        for (_, answer) in &mut answers {
-            if let MetaAnswer::Done(json) = answer {
-                json.clone_from(&shown);
-            }
-        }
-        answers
-    }
-
-    /// Answers a meta request with success or the text of an error reply. On success this node's map already contains
-    /// the change.
-    pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
-        if let Some((client, ticket)) = self.meta_requests.end(number) {
-            self.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
-        }
-    }
-
-    /// Publishes the meta group's map to the node. If the group has no map yet, its leader proposes the initial one.
-    pub(crate) fn follow_meta(&mut self) {
-        let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
-        let Machine::Meta(machine) = group.machine() else { return };
-        if let Some(map) = machine.map() {
-            self.shared.set_map(map);
-        } else if group.raft().is_leader()
-            && !group.has_proposable()
-            && !group.has_inflight()
-            && let Some(map) = self.shared.map()
-        {
-            let body = Change { expected_epoch: 0, map: (*map).clone() }.encode();
-            let submission = Submission::without_session(Origin::None, &body);
-            group.write(OpKind::Command, submission, &mut self.ports);
-            self.schedule(GroupId::META.0);
-        }
-    }
-
-    /// On the meta group's leader, replaces a map that has spread from a [diverged](crate::shard::divergence) node. Nodes and
-    /// proxies would otherwise ignore every change until the group had passed that map's epoch.
-    pub(crate) fn supersede_diverged_map(&mut self) {
-        let (Some(group), Some(known)) = (self.groups.get(GroupId::META.0), self.shared.map()) else {
-            return;
-        };
-        let Machine::Meta(machine) = group.machine() else { return };
-        let Some(own) =
-            machine.map().filter(|own| own.epoch < known.epoch && own.cluster_id == known.cluster_id)
-        else {
-            return;
-        };
-        // No node is ahead of a leader that has applied its whole log. A deposed leader cannot commit what it proposes here.
-        let raft = group.raft();
-        if !raft.is_leader() || raft.applied_index() < raft.last_index() || group.has_proposable() {
-            return;
-        }
-        // A cache raises its epoch by restarting all partitions, and its nodes take a higher epoch as the proof of that.
-        if own.node_leases().is_some() || known.node_leases().is_some() {
-            return;
-        }
-        let change = Change { expected_epoch: own.epoch, map: own.superseding(&known) };
-        self.queue_meta_write(&change.encode());
-    }
-
-    /// Takes a report to the meta group if it is one of those that are not logged, and returns whether it is.
-    pub(crate) fn collect_split_report(&mut self, body: &[u8]) -> bool {
-        let Ok(MetaChange::Split(step @ (SplitStep::Sealed { .. } | SplitStep::Waiting { .. }))) =
-            MetaChange::from_json(body)
-        else {
-            return false;
-        };
-        if let Some(map) = &self.ports.map {
-            self.split_decision.record(map, step);
-        }
-        self.decide_split();
-        true
-    }
-
-    /// On the meta leader, proposes the outcome of the open attempt once it is due. Runs at every tick and report.
-    pub(crate) fn decide_split(&mut self) {
-        let (Some(map), Some(meta)) = (&self.ports.map, self.groups.get(GroupId::META.0)) else { return };
-        let Some(step) = self.split_decision.decide(map, meta.raft().is_leader(), self.time.ticks()) else {
-            return;
-        };
-        // Unlike a report, this goes behind other queued changes, which could otherwise keep the partitions sealed.
-        self.queue_meta_write(&MetaChange::Split(step).to_json());
+    let statuses = cx.shared.worker_statuses();
+    let linked = cx.ports.links.values().map(|link| link.level);
+    match linked.chain(statuses.iter().filter_map(|status| status.proxy_level)).min() {
+        Some(known) if known < level => refuse("a proxy that is linked", known),
+        _ => Ok(write),
     }
 }
 
+/// Takes the answers to cluster map changes. When one reports success, this node's map already contains the change.
+pub(crate) fn take_meta_answers(cx: &mut Context) -> Vec<(u64, MetaAnswer)> {
+    let mut answers = std::mem::take(&mut cx.ports.meta_answers);
+    if !answers.is_empty() {
+        follow_meta(cx);
+    }
+    let shown = std::cell::LazyCell::new(|| cx.shared.map().map_or_else(Vec::new, |map| map.to_json()));
+    for (_, answer) in &mut answers {
+        if let MetaAnswer::Done(json) = answer {
+            json.clone_from(&shown);
+        }
+    }
+    answers
+}
+
+/// Publishes the meta group's map to the node. If the group has no map yet, its leader proposes the initial one.
+pub(crate) fn follow_meta(cx: &mut Context) {
+    let Some(group) = cx.groups.get_mut(GroupId::META.0) else { return };
+    let Machine::Meta(machine) = group.machine() else { return };
+    if let Some(map) = machine.map() {
+        cx.shared.set_map(map);
+    } else if group.raft().is_leader()
+        && !group.has_proposable()
+        && !group.has_inflight()
+        && let Some(map) = cx.shared.map()
+    {
+        let body = Change { expected_epoch: 0, map: (*map).clone() }.encode();
+        let submission = Submission::without_session(Origin::None, &body);
+        group.write(OpKind::Command, submission, &mut cx.ports);
+        cx.run_queue.push(GroupId::META.0);
+    }
+}
+
+/// On the meta group's leader, replaces a map that has spread from a [diverged](crate::shard::divergence) node. Nodes and
+/// proxies would otherwise ignore every change until the group had passed that map's epoch.
+pub(crate) fn supersede_diverged_map(cx: &mut Context) {
+    let (Some(group), Some(known)) = (cx.groups.get(GroupId::META.0), cx.shared.map()) else {
+        return;
+    };
+    let Machine::Meta(machine) = group.machine() else { return };
+    let Some(own) = machine.map().filter(|own| own.epoch < known.epoch && own.cluster_id == known.cluster_id)
+    else {
+        return;
+    };
+    // No node is ahead of a leader that has applied its whole log. A deposed leader cannot commit what it proposes here.
+    let raft = group.raft();
+    if !raft.is_leader() || raft.applied_index() < raft.last_index() || group.has_proposable() {
+        return;
+    }
+    // A cache raises its epoch by restarting all partitions, and its nodes take a higher epoch as the proof of that.
+    if own.node_leases().is_some() || known.node_leases().is_some() {
+        return;
+    }
+    let change = Change { expected_epoch: own.epoch, map: own.superseding(&known) };
+    queue_meta_write(cx, &change.encode());
+}
+
 /// Decodes and validates a change before it is logged. Once it is in the log, every version must accept it.
-fn checked(body: &[u8]) -> Result<MetaChange, String> {
+pub(crate) fn checked(body: &[u8]) -> Result<MetaChange, String> {
     match MetaChange::from_json(body).map_err(|error| format!("ERR {error}"))? {
         write @ (MetaChange::Import(_)
         | MetaChange::Users(_)

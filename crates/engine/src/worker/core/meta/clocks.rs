@@ -1,13 +1,15 @@
 //! Exchanges readings of the clocks with the other nodes, and passes the [cluster's time](crate::worker::cluster_clock) to this
 //! worker's replicas and clients.
 
+use super::Meta;
 use crate::clock::{ClusterTime, Now, Trust};
 use crate::shard::Group;
 use crate::shard::fitness::Fitness;
 use crate::shard::raft::TICK_MS;
 use crate::worker::Shared;
 use crate::worker::cluster_clock::ClusterClock;
-use crate::worker::core::{Core, HOUSEKEEPING_TICKS};
+use crate::worker::core::HOUSEKEEPING_TICKS;
+use crate::worker::core::context::Context;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest};
 use ringfort_wire::level::MAJORITY_CLOCK;
@@ -20,16 +22,15 @@ const UPDATE_TICKS: u64 = 100 / TICK_MS;
 
 /// A worker's view of the time.
 #[derive(Debug)]
-pub(crate) struct Clocks {
-    /// The cluster's time as of the last tick.
-    pub(crate) time: ClusterTime,
+pub(super) struct Clocks {
+    time: ClusterTime,
     cluster_clock: ClusterClock,
     /// The tick of the last request; `None` if the next tick must send one.
     asked_at: Option<u64>,
 }
 
 impl Clocks {
-    pub(crate) fn new(map: &ClusterMap, own: &NodeId) -> Self {
+    pub(super) fn new(map: &ClusterMap, own: &NodeId) -> Self {
         let time = ClusterTime::own(match other_members(map, own).next() {
             _ if map.feature_level < MAJORITY_CLOCK => Trust::Guessed,
             Some(_) => Trust::Unknown,
@@ -37,60 +38,71 @@ impl Clocks {
         });
         Self { time, cluster_clock: ClusterClock::new(time), asked_at: None }
     }
-
-    /// Makes the next tick ask the other nodes, because one has become reachable.
-    pub(crate) fn ask_soon(&mut self) {
-        self.asked_at = None;
-    }
 }
 
-impl Core {
+impl Meta {
+    /// The cluster's time as of the last tick.
+    #[inline]
+    pub(crate) fn cluster_time(&self) -> ClusterTime {
+        self.clocks.time
+    }
+
+    /// Makes the next tick ask the other nodes, because one has become reachable.
+    pub(crate) fn ask_for_clocks_soon(&mut self) {
+        self.clocks.asked_at = None;
+    }
+
     /// Runs at every tick, before the replicas tick. Returns the best fitness that the node's clock allows.
-    pub(crate) fn tick_clocks(&mut self, now: Now) -> Fitness {
-        if self.options.worker == 0 && self.shared.level() >= MAJORITY_CLOCK {
-            if self.time.is_every(UPDATE_TICKS) {
-                self.update_cluster_clock(now);
+    pub(crate) fn tick_clocks(&mut self, cx: &mut Context, now: Now) -> Fitness {
+        if cx.options.worker == 0 && cx.shared.level() >= MAJORITY_CLOCK {
+            if cx.time.is_every(UPDATE_TICKS) {
+                self.update_cluster_clock(cx, now);
             }
-            self.ask_for_clocks(now);
+            self.ask_for_clocks(cx, now);
         }
-        let status = *self.shared.clock.lock();
+        let status = *cx.shared.clock.lock();
         self.clocks.time = status.map_or(self.clocks.time, |status| status.time);
-        self.groups.iter_mut().for_each(|group| group.set_cluster_time(self.clocks.time, now.boot_us));
+        cx.groups.iter_mut().for_each(|group| group.set_cluster_time(self.clocks.time, now.boot_us));
         if status.is_some_and(|status| status.is_wrong) { Fitness::WrongClock } else { Fitness::Fit }
     }
 
-    pub(crate) fn handle_clock_request(&mut self, body: &[u8], now: Now) -> Result<(), WireError> {
-        let request = ClockRequest::decode(body)?;
-        let reply = self.shared.clock_reply(&request, now);
-        self.ports.peers.send_to_worker(&request.node, 0, |out| reply.encode(out));
-        Ok(())
-    }
-
-    pub(crate) fn handle_clock_reply(&mut self, body: &[u8], now: Now) -> Result<(), WireError> {
+    pub(crate) fn handle_clock_reply(
+        &mut self,
+        cx: &Context,
+        body: &[u8],
+        now: Now,
+    ) -> Result<(), WireError> {
         let reply = ClockReply::decode(body)?;
-        if self.options.worker == 0 {
+        if cx.options.worker == 0 {
             self.clocks.cluster_clock.handle_reply(reply, now);
-            self.update_cluster_clock(now);
+            self.update_cluster_clock(cx, now);
         }
         Ok(())
     }
 
-    fn ask_for_clocks(&mut self, now: Now) {
+    fn ask_for_clocks(&mut self, cx: &mut Context, now: Now) {
         let every = if self.clocks.cluster_clock.is_in_doubt() { DOUBT_TICKS } else { HOUSEKEEPING_TICKS };
-        if self.clocks.asked_at.is_none_or(|at| self.time.ticks() >= at + every) {
-            self.clocks.asked_at = Some(self.time.ticks());
+        if self.clocks.asked_at.is_none_or(|at| cx.time.ticks() >= at + every) {
+            self.clocks.asked_at = Some(cx.time.ticks());
             let mut frame = Vec::new();
-            ClockRequest { sent_us: now.boot_us, node: self.options.node.clone() }.encode(&mut frame);
-            self.ports.peers.send_to_nodes(MAJORITY_CLOCK, &frame);
+            ClockRequest { sent_us: now.boot_us, node: cx.options.node.clone() }.encode(&mut frame);
+            cx.ports.peers.send_to_nodes(MAJORITY_CLOCK, &frame);
         }
     }
 
-    fn update_cluster_clock(&mut self, now: Now) {
-        let Some(map) = self.shared.map().filter(|map| map.feature_level >= MAJORITY_CLOCK) else { return };
-        let others: Vec<&NodeId> = other_members(&map, &self.options.node).collect();
-        let logged_ms = || self.groups.iter().map(Group::log_time_ms).max().unwrap_or(0);
-        *self.shared.clock.lock() = Some(self.clocks.cluster_clock.update(&others, logged_ms, now));
+    fn update_cluster_clock(&mut self, cx: &Context, now: Now) {
+        let Some(map) = cx.shared.map().filter(|map| map.feature_level >= MAJORITY_CLOCK) else { return };
+        let others: Vec<&NodeId> = other_members(&map, &cx.options.node).collect();
+        let logged_ms = || cx.groups.iter().map(Group::log_time_ms).max().unwrap_or(0);
+        *cx.shared.clock.lock() = Some(self.clocks.cluster_clock.update(&others, logged_ms, now));
     }
+}
+
+pub(crate) fn handle_clock_request(cx: &mut Context, body: &[u8], now: Now) -> Result<(), WireError> {
+    let request = ClockRequest::decode(body)?;
+    let reply = cx.shared.clock_reply(&request, now);
+    cx.ports.peers.send_to_worker(&request.node, 0, |out| reply.encode(out));
+    Ok(())
 }
 
 impl Shared {

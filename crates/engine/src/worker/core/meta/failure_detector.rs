@@ -20,7 +20,7 @@ const BACK_TICKS: u64 = 5 * HOUSEKEEPING_TICKS;
 
 /// The node heartbeats that the meta group's leader has received.
 #[derive(Debug, Default)]
-pub(crate) struct FailureDetector {
+pub(super) struct FailureDetector {
     /// The leader term in which the detector runs; 0 while this worker does not lead.
     term: u64,
     /// For each node, the tick of this term at which the detector first expected its heartbeats.
@@ -33,7 +33,7 @@ pub(crate) struct FailureDetector {
 
 impl FailureDetector {
     /// Records the heartbeat of a member.
-    pub(crate) fn record_heartbeat(&mut self, node: NodeId, ticks: u64) {
+    pub(super) fn record_heartbeat(&mut self, node: NodeId, ticks: u64) {
         let (first, last) = self.last_seen.entry(node).or_insert((ticks, ticks));
         if *last + PAUSE_TICKS < ticks {
             *first = ticks;
@@ -55,7 +55,7 @@ impl FailureDetector {
 
     /// Sends this node's heartbeat and, on the meta group's leader, checks the other nodes. Runs every second, on
     /// worker 0. Returns the change to propose.
-    pub(crate) fn run(
+    pub(super) fn run(
         &mut self,
         groups: &Groups,
         ports: &mut PortTable,

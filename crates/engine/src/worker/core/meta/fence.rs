@@ -8,7 +8,7 @@ use ringfort_wire::{GroupId, MetaChange};
 
 /// The map's fence, with the tick at which this worker first saw its latest renewal.
 #[derive(Debug, Default)]
-pub(crate) struct FenceTimer(Option<(Fence, u64)>);
+pub(super) struct FenceTimer(Option<(Fence, u64)>);
 
 impl FenceTimer {
     /// Returns `fence` if its timeout has passed.
@@ -20,7 +20,7 @@ impl FenceTimer {
 
     /// Returns the change that lifts an expired fence, if this worker must propose it.
     /// Runs every second. Followers of the meta group count too, so that an election does not prolong the fence.
-    pub(crate) fn check(&mut self, groups: &Groups, ports: &PortTable, ticks: u64) -> Option<MetaChange> {
+    pub(super) fn check(&mut self, groups: &Groups, ports: &PortTable, ticks: u64) -> Option<MetaChange> {
         let fence = ports.map.as_ref().and_then(|map| map.following().fence());
         let fence = self.expired(fence, ticks)?;
         groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader()).then(|| {

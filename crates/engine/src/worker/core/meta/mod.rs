@@ -1,9 +1,66 @@
-//! A worker's duties towards the meta group.
+//! Owns what a worker does for the cluster as a whole, mostly through the meta group.
+//!
+//! Every node [reports] to that group, holds a [lease](leases) from it, and compares its [clock](clocks) with those of
+//! the others. The group's leader checks the [changes] that clients request, [detects failures](failure_detector),
+//! [decides splits](split_decision), lifts the [fence] of a cut-over, and [raises](raise) an old feature level.
 
 pub(super) mod changes;
 pub(super) mod clocks;
-pub(super) mod failure_detector;
-pub(super) mod fence;
-pub(super) mod leases;
-mod raise;
-pub(super) mod split_decision;
+mod failure_detector;
+mod fence;
+mod leases;
+pub(super) mod raise;
+mod reports;
+mod split_decision;
+
+use super::context::Context;
+use crate::worker::node_lease::{LeaseRequests, NodeLease};
+use clocks::Clocks;
+use failure_detector::FailureDetector;
+use fence::FenceTimer;
+use ringfort_wire::ClusterMap;
+use split_decision::SplitDecision;
+
+/// One worker's part in running the cluster.
+pub(super) struct Meta {
+    clocks: Clocks,
+    lease: NodeLease,
+    lease_requests: LeaseRequests,
+    failure_detector: FailureDetector,
+    split_decision: SplitDecision,
+    fence_timer: FenceTimer,
+}
+
+impl Meta {
+    pub(super) fn new(cx: &Context, map: &ClusterMap) -> Self {
+        Self {
+            clocks: Clocks::new(map, &cx.options.node),
+            lease: NodeLease::new(map),
+            lease_requests: LeaseRequests::default(),
+            failure_detector: FailureDetector::default(),
+            split_decision: SplitDecision::default(),
+            fence_timer: FenceTimer::default(),
+        }
+    }
+
+    /// This worker's view of the node's lease.
+    pub(super) fn lease(&self) -> &NodeLease {
+        &self.lease
+    }
+
+    pub(super) fn lease_mut(&mut self) -> &mut NodeLease {
+        &mut self.lease
+    }
+
+    /// Proposes the changes that the silence of a node or of a cut-over calls for; called every second.
+    pub(super) fn check_timeouts(&mut self, cx: &mut Context) {
+        if let Some(change) =
+            self.failure_detector.run(&cx.groups, &mut cx.ports, &cx.options, cx.time.ticks())
+        {
+            self.propose_meta_write(cx, &change.to_json());
+        }
+        if let Some(change) = self.fence_timer.check(&cx.groups, &cx.ports, cx.time.ticks()) {
+            self.propose_meta_write(cx, &change.to_json());
+        }
+    }
+}

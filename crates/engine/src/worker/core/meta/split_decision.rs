@@ -18,7 +18,7 @@ const REPEAT_TICKS: u64 = 100 / TICK_MS;
 
 /// What a replica of the meta group has heard. Followers listen too, so that a new leader need not start again.
 #[derive(Debug, Default)]
-pub(crate) struct SplitDecision {
+pub(super) struct SplitDecision {
     /// Each member's furthest report, with the number of its attempt.
     reports: BTreeMap<NodeId, (u64, Report)>,
     /// The attempt that the two ticks below belong to.
@@ -34,7 +34,7 @@ enum Report {
 }
 
 impl SplitDecision {
-    pub(crate) fn record(&mut self, map: &ClusterMap, step: SplitStep) {
+    pub(super) fn record(&mut self, map: &ClusterMap, step: SplitStep) {
         let (node, report) = match step {
             SplitStep::Sealed { number, node, store_id } => (node, (number, Report::Sealed { store_id })),
             SplitStep::Waiting { number, node, mut partitions } => {
@@ -83,7 +83,7 @@ impl SplitDecision {
     }
 
     /// Returns the outcome of the open attempt, if the meta leader must propose it now.
-    pub(crate) fn decide(&mut self, map: &ClusterMap, is_leader: bool, ticks: u64) -> Option<SplitStep> {
+    pub(super) fn decide(&mut self, map: &ClusterMap, is_leader: bool, ticks: u64) -> Option<SplitStep> {
         let step = self.outcome(map, ticks)?;
         if !is_leader || ticks < self.propose_at {
             return None;

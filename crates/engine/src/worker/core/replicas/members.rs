@@ -4,19 +4,18 @@
 //! ([`crate::shard::membership`]) and reports its progress to the meta group, which updates the map. Reports may be
 //! lost, so they are repeated until the map reflects them.
 
-use super::quarantine::check_diverged;
 use super::start::seats_of;
+use super::{Replicas, check_diverged};
 use crate::log::{Identity, Recovered, Standing};
+use crate::shard::Group;
 use crate::shard::membership::{Change, Step};
-use crate::shard::{Group, Machine, Origin, Submission};
-use crate::worker::WorkerMessage;
-use crate::worker::core::{Core, Job, REPORT_TICKS, read_age_us_max};
+use crate::worker::core::context::Context;
+use crate::worker::core::feeds::Feeds;
+use crate::worker::core::meta::Meta;
+use crate::worker::core::storage::Storage;
+use crate::worker::core::{Core, Job, REPORT_TICKS};
 use ringfort_cluster::meta::leaders::Tiers;
 use ringfort_cluster::meta::reports_start_by_id;
-use ringfort_wire::entry::OpKind;
-use ringfort_wire::frame::WireError;
-use ringfort_wire::map::split::SplitStep;
-use ringfort_wire::map::{DurabilityStep, LeaseStep};
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 
 /// Most new replicas that the leaders of one worker seed with state at a time.
@@ -25,29 +24,29 @@ const SEEDING_MAX: usize = 2;
 impl Core {
     /// Adopts a newer cluster map: updates each replica's peers, removes the replicas without a seat, and starts new
     /// ones.
-    pub(crate) fn follow_map(&mut self) -> anyhow::Result<()> {
-        self.ports.map = self.view.cluster_map().cloned();
-        self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
-        let Some(map) = self.ports.map.clone() else { return Ok(()) };
-        check_diverged(&self.shared.diverged.lock(), &map)?;
-        self.read_age_us_max = read_age_us_max(&map);
+    pub(in crate::worker::core) fn follow_map(&mut self) -> anyhow::Result<()> {
+        self.cx.ports.map = self.cx.view.cluster_map().cloned();
+        self.cx.ports.map.iter().for_each(|map| self.hubs.follow_map(map));
+        let Some(map) = self.cx.ports.map.clone() else { return Ok(()) };
+        check_diverged(&self.cx.shared.diverged.lock(), &map)?;
+        self.commands.follow_map(&map);
         self.health.follow_map(&map);
-        self.feeds.follow_map(&map, self.time.ticks());
-        self.durability.follow_map(&map, self.shared.kept_epoch());
-        self.budget.follow_map(&map, &self.options.node, self.shared.workers);
+        self.feeds.follow_map(&map, self.cx.time.ticks());
+        self.storage.follow_durability(&map, self.cx.shared.kept_epoch());
+        self.rounds.memory_budget().follow_map(&map, &self.cx.options.node, self.cx.shared.workers);
         // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
         // running them here would let them vote twice. A node that has left the cluster just removes its replicas and
         // keeps redirecting clients. So does a node that was added again, until it has joined (store id 0).
-        let own = map.node(&self.options.node);
+        let own = map.node(&self.cx.options.node);
         anyhow::ensure!(
-            own.is_none_or(|node| [0, self.shared.store_id].contains(&node.store_id)),
+            own.is_none_or(|node| [0, self.cx.shared.store_id].contains(&node.store_id)),
             "the cluster knows node {} by another data folder now: start it with that one",
-            self.options.node
+            self.cx.options.node
         );
-        self.follow_split_attempt(&map);
+        self.replicas.follow_split_attempt(&mut self.cx, &map);
         let tiers = Tiers::of(&map);
         let mut gone = Vec::new();
-        for group in self.groups.iter_mut() {
+        for group in self.cx.groups.iter_mut() {
             let id = group.id().0;
             let replica = group.raft().replica();
             match map.group(GroupId(id)) {
@@ -67,67 +66,51 @@ impl Core {
                     replica = group.raft().replica(),
                     "the replica has left its group"
                 );
-                self.jobs.push(Job::Free(Box::new(group.into_garbage())));
-                self.end_replica(id)?;
+                self.cx.jobs.push(Job::Free(Box::new(group.into_garbage())));
+                self.replicas.end_replica(&self.cx, &mut self.storage, id)?;
             }
         }
         self.propose_fence(&map);
-        self.follow_quarantined(&map)?;
+        self.replicas.follow_quarantined(&self.cx, &mut self.storage, &map)?;
         // Start new replicas last: a group's old replica must be marked for removal before its successor is considered.
-        self.start_missing(&map)
+        self.start_missing()
     }
 
     /// Stops a replica, answers the requests that wait in it, and returns it. Its log stays.
-    pub(crate) fn forget_group(&mut self, id: u16) -> Option<Group> {
-        let mut group = self.groups.remove(id)?;
+    pub(in crate::worker::core) fn forget_group(&mut self, id: u16) -> Option<Group> {
+        let mut group = self.cx.groups.remove(id)?;
         if let Some(partition) = group.id().partition() {
-            self.announcements.keep_counters(&group);
-            self.shared.leaders.end_replica(partition, self.splits());
-            self.end_leader_term(partition);
-            self.announcements.request();
+            self.reporting.announcements().keep_counters(&group);
+            self.cx.shared.leaders.end_replica(partition, self.cx.splits);
+            self.hubs.end_leader_term(&mut self.cx, partition);
+            self.reporting.announcements().request();
         }
-        let splits = self.splits();
-        self.feeds.recordings.end(&mut group, splits);
+        self.feeds.recordings().end(&mut group, self.cx.splits);
         self.abandon_work(&mut group);
         Some(group)
     }
 
     /// Answers the requests that wait in a replica which has stopped, and drops its rounds and snapshots in progress.
-    pub(crate) fn abandon_work(&mut self, group: &mut Group) {
+    pub(super) fn abandon_work(&mut self, group: &mut Group) {
         let id = group.id().0;
-        group.give_up_requests(self.shared.epoch(), &mut self.ports);
-        self.log_writer.forget_group(id);
-        if let Some(received) = self.snapshots.forget_group(id) {
-            self.snapshots.discard_received(received, &mut self.jobs);
-        }
-    }
-
-    /// Starts deleting the log and snapshot of a running or quarantined replica that the map no longer lists.
-    pub(crate) fn end_replica(&mut self, id: u16) -> anyhow::Result<()> {
-        let epoch = self.ports.map.as_ref().map_or(0, |map| map.epoch);
-        self.lifecycle.remove(self.stored_id(id), epoch);
-        self.remove_ended()
-    }
-
-    /// Stages the removal of ended replicas' logs, once the stored map no longer seats them. Otherwise a restart with
-    /// the older map would take such a replica for a new one, and it would vote again under its old id.
-    pub(crate) fn remove_ended(&mut self) -> anyhow::Result<()> {
-        Ok(self.lifecycle.stage_removals(&mut self.log.borrow_mut(), self.shared.kept_epoch())?)
+        group.give_up_requests(self.cx.shared.epoch(), &mut self.cx.ports);
+        self.storage.forget_group(&mut self.cx, id);
     }
 
     /// Starts the replicas that the map seats on this worker and that are not running yet.
-    pub(crate) fn start_missing(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
-        if self.is_founding_children() {
+    pub(in crate::worker::core) fn start_missing(&mut self) -> anyhow::Result<()> {
+        let Some(map) = &self.cx.ports.map.clone() else { return Ok(()) };
+        if self.replicas.is_founding_children(&self.storage) {
             return Ok(());
         }
         for (id, _) in map.all_groups() {
-            let is_here = self.groups.get(id.0).is_some() || self.partitions.quarantine.contains(id.0);
+            let is_here = self.cx.groups.get(id.0).is_some() || self.replicas.quarantine.contains(id.0);
             // Wait until the removal of the group's previous replica is durable.
-            if !is_here && !self.lifecycle.is_removing(self.stored_id(id.0)) {
-                let recovered = self.logged(id.0);
+            if !is_here && !self.replicas.lifecycle.is_removing(self.cx.stored_id(id.0)) {
+                let recovered = self.storage.logged(&self.cx, id.0);
                 // The log may hold a replica that the map at startup did not know yet, and that has left since.
                 if recovered.as_ref().is_some_and(|r| has_left(map, r)) {
-                    self.end_replica(id.0)?;
+                    self.replicas.end_replica(&self.cx, &mut self.storage, id.0)?;
                 } else {
                     self.start_seated(map, id, recovered.as_ref())?;
                 }
@@ -136,34 +119,55 @@ impl Core {
         Ok(())
     }
 
-    /// What the log holds of a group of the worker's count, under its group id.
-    pub(crate) fn logged(&self, id: u16) -> Option<Recovered> {
-        self.log.borrow().group(self.stored_id(id)).map(|found| Recovered { group: id, ..found })
-    }
-
     /// Deletes the snapshots of replicas whose removal is durable, and starts their successors.
-    pub(crate) fn finish_removals(&mut self) -> anyhow::Result<()> {
-        let synced = self.log.borrow().synced();
-        let done = self.lifecycle.take_durable(synced);
+    pub(in crate::worker::core) fn finish_removals(&mut self) -> anyhow::Result<()> {
+        let synced = self.storage.log().synced();
+        let done = self.replicas.lifecycle.take_durable(synced);
         if done.is_empty() {
             return Ok(());
         }
         for removal in done.iter().filter(|removal| !removal.keeps_snapshot) {
-            self.snapshots.files_mut().remove(removal.group)?;
+            self.storage.snapshots_mut().files_mut().remove(removal.group)?;
         }
-        match self.ports.map.clone() {
-            Some(map) => self.start_missing(&map),
-            None => Ok(()),
+        self.start_missing()
+    }
+
+    /// Has the leaders log the fence of a new map at once. Ticks would do so too, but writes are refused from the first
+    /// partition on, and the cut-over waits for the last.
+    fn propose_fence(&mut self, map: &ClusterMap) {
+        if map.following().fence().is_none() || self.storage.is_failing() {
+            return;
         }
+        for (id, _) in map.all_groups() {
+            if let Some(group) = self.cx.groups.get_mut(id.0) {
+                group.follow_imports(map);
+                self.cx.run_queue.push(id.0);
+            }
+        }
+    }
+}
+
+impl Replicas {
+    /// Starts deleting the log and snapshot of a running or quarantined replica that the map no longer lists.
+    pub(super) fn end_replica(&mut self, cx: &Context, storage: &mut Storage, id: u16) -> anyhow::Result<()> {
+        let epoch = cx.ports.map.as_ref().map_or(0, |map| map.epoch);
+        self.lifecycle.remove(cx.stored_id(id), epoch);
+        self.remove_ended(cx, storage)
+    }
+
+    /// Stages the removal of ended replicas' logs, once the stored map no longer seats them. Otherwise a restart with
+    /// the older map would take such a replica for a new one, and it would vote again under its old id.
+    pub(crate) fn remove_ended(&mut self, cx: &Context, storage: &mut Storage) -> anyhow::Result<()> {
+        Ok(self.lifecycle.stage_removals(&mut storage.log_mut(), cx.shared.kept_epoch())?)
     }
 
     /// Takes the next membership step in every group led here, and reports the progress to the meta group.
-    pub(crate) fn reconcile(&mut self) {
-        let mut seeding = self.groups.iter().filter(|g| g.is_seeding()).count();
+    pub(crate) fn reconcile(&mut self, cx: &mut Context, meta: &mut Meta, feeds: &mut Feeds) {
+        let mut seeding = cx.groups.iter().filter(|g| g.is_seeding()).count();
         let (mut arrived, mut gone, mut moved) = (Vec::new(), Vec::new(), Vec::new());
-        for group in self.groups.iter_mut() {
+        for group in cx.groups.iter_mut() {
             let id = group.id().0;
-            let spec = self.ports.map.as_ref().and_then(|m| m.group(GroupId(id)));
+            let spec = cx.ports.map.as_ref().and_then(|m| m.group(GroupId(id)));
             // A group that is already seeding one replica may start its next despite the limit. Otherwise it would
             // never finish.
             match group.reconcile(seeding >= SEEDING_MAX && !group.is_seeding()) {
@@ -181,12 +185,8 @@ impl Core {
                     let left: Vec<u64> = left.filter(|&replica| !members.contains(replica)).collect();
                     let is_awaited = spec.and_then(|s| s.recovery.as_ref()).is_some_and(|r| r.is_awaited);
                     let is_delayed = !left.is_empty()
-                        && self
-                            .ports
-                            .map
-                            .iter()
-                            .any(|map| self.feeds.delays_departure(group, map, self.time.ticks()));
-                    if is_awaited && self.ports.map.iter().any(|map| reports_start_by_id(map, GroupId(id))) {
+                        && cx.ports.map.iter().any(|map| feeds.delays_departure(group, map, cx.time.ticks()));
+                    if is_awaited && cx.ports.map.iter().any(|map| reports_start_by_id(map, GroupId(id))) {
                         arrived.push((id, vec![group.raft().replica()]));
                     } else if !left.is_empty() && !is_delayed || is_awaited {
                         gone.push((id, left));
@@ -203,103 +203,30 @@ impl Core {
             }
         }
         for id in moved {
-            self.schedule(id);
+            cx.run_queue.push(id);
         }
         // Send a changed report at once, and repeat it until the map reflects it.
-        let is_due = self.time.is_every(REPORT_TICKS);
+        let is_due = cx.time.is_every(REPORT_TICKS);
         let (is_arrival, is_departure) = self.lifecycle.update_reports(&arrived, &gone);
         if !arrived.is_empty() && (is_due || is_arrival) {
-            self.report_to_meta(&MetaChange::Arrived(arrived));
+            meta.report_to_meta(cx, &MetaChange::Arrived(arrived));
         }
         if !gone.is_empty() && (is_due || is_departure) {
-            self.report_to_meta(&MetaChange::Left(gone));
+            meta.report_to_meta(cx, &MetaChange::Left(gone));
         }
     }
+}
 
-    /// Sends a report to every member of the meta group, since any of them may be its leader.
-    pub(crate) fn report_to_meta(&mut self, write: &MetaChange) {
-        let Some(map) = self.ports.map.clone() else { return };
-        let body = write.to_json();
-        for node in map.meta.nodes() {
-            if *node != self.options.node {
-                self.ports.peers.send_meta(node, &body);
-            } else if self.options.worker == 0 {
-                self.propose_meta_write(&body);
-            } else {
-                self.ports.workers.send(0, WorkerMessage::Meta(body.clone()));
-            }
-        }
-    }
-
-    /// Handles another node's report to the meta group. A worker that does not lead the meta group ignores it, since
-    /// the sender repeats it.
-    ///
-    /// # Errors
-    /// The report is malformed. The caller drops the link.
-    pub(crate) fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
-        match MetaChange::from_json(body) {
-            Ok(
-                MetaChange::Arrived(_)
-                | MetaChange::Left(_)
-                | MetaChange::Aside(_)
-                | MetaChange::Reseat(_)
-                | MetaChange::Lease(LeaseStep::Confirm(..) | LeaseStep::Reserve(_))
-                | MetaChange::Split(
-                    SplitStep::Sealed { .. } | SplitStep::Waiting { .. } | SplitStep::Settled { .. },
-                )
-                | MetaChange::Durability(DurabilityStep::Synced { .. }),
-            ) => self.propose_meta_write(body),
-            Ok(MetaChange::Lease(step @ (LeaseStep::Request(..) | LeaseStep::Grant(..)))) => {
-                self.handle_lease_step(step)
-            }
-            Ok(MetaChange::Here(node)) => {
-                if self.ports.map.as_ref().is_some_and(|map| map.node(&node).is_some()) {
-                    self.failure_detector.record_heartbeat(node, self.time.ticks());
-                }
-            }
-            _ => return Err(WireError::Malformed("report to the meta group")),
-        }
-        Ok(())
-    }
-
-    /// Proposes a change, given as JSON, if this worker leads the meta group, and otherwise drops it. Nobody gets a reply.
-    pub fn propose_meta_write(&mut self, body: &[u8]) {
-        // Drop it also while another write is queued. Reports are repeated, and must not pile up.
-        let is_busy = self.groups.get(GroupId::META.0).is_some_and(|group| group.has_proposable());
-        if !self.collect_split_report(body) && !is_busy {
-            self.queue_meta_write(body);
-        }
-    }
-
-    /// Like [`Self::propose_meta_write`], also behind other changes.
-    pub(crate) fn queue_meta_write(&mut self, body: &[u8]) {
-        let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
-        let is_known = matches!(group.machine(), Machine::Meta(m) if m.map().is_some());
-        if group.raft().is_leader() && is_known {
-            let submission = Submission::without_session(Origin::None, body);
-            group.write(OpKind::Command, submission, &mut self.ports);
-            self.schedule(GroupId::META.0);
-        }
-    }
-
-    /// Has the leaders log the fence of a new map at once. Ticks would do so too, but writes are refused from the first
-    /// partition on, and the cut-over waits for the last.
-    fn propose_fence(&mut self, map: &ClusterMap) {
-        if map.following().fence().is_none() || self.log_writer.is_failing() {
-            return;
-        }
-        for (id, _) in map.all_groups() {
-            if let Some(group) = self.groups.get_mut(id.0) {
-                group.follow_imports(map);
-                self.schedule(id.0);
-            }
-        }
+impl Storage {
+    /// What the log holds of a group of the worker's count, under its group id.
+    pub(super) fn logged(&self, cx: &Context, id: u16) -> Option<Recovered> {
+        self.log().group(cx.stored_id(id)).map(|found| Recovered { group: id, ..found })
     }
 }
 
 /// What a worker must do with a replica that it finds in its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReplicaState {
+pub(super) enum ReplicaState {
     /// The replica has a seat, and runs.
     Seated,
     /// The replica is quarantined: it keeps its log but does not run.
@@ -320,7 +247,7 @@ pub(crate) fn has_left(map: &ClusterMap, recovered: &Recovered) -> bool {
 }
 
 /// Classifies a replica found in the log according to the cluster map.
-pub(crate) fn classify_replica(map: &ClusterMap, id: GroupId, identity: &Identity) -> ReplicaState {
+pub(super) fn classify_replica(map: &ClusterMap, id: GroupId, identity: &Identity) -> ReplicaState {
     let Identity { replica, incarnation, standing } = *identity;
     match map.group(id) {
         Some(group) if group.is_recovered_from(replica, incarnation) => ReplicaState::RecoverySource,

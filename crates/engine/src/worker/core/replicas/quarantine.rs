@@ -16,15 +16,18 @@ mod diverged;
 
 pub use diverged::check_diverged;
 
+use super::Replicas;
 use super::members::{ReplicaState, classify_replica};
 use super::start::new_machine;
 use crate::log::{HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Group, Machine, skip};
-use crate::worker::core::storage::log_writer::WRITE_RETRY_TICKS;
+use crate::worker::core::context::Context;
+use crate::worker::core::meta::Meta;
 use crate::worker::core::storage::snapshots::Restore;
-use crate::worker::core::{Core, HOUSEKEEPING_TICKS, ignore_disk_full};
+use crate::worker::core::storage::{Storage, WRITE_RETRY_TICKS, ignore_disk_full};
+use crate::worker::core::{Core, HOUSEKEEPING_TICKS};
 use ringfort_cluster::meta::{MetaMachine, recover};
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
@@ -43,7 +46,7 @@ const SNAPSHOT_BYTES: usize = 256 << 10;
 
 /// The quarantined replicas of one worker, and the timers that lead into and out of quarantine.
 #[derive(Debug, Default)]
-pub(crate) struct Quarantine {
+pub(super) struct Quarantine {
     /// By group id.
     replicas: BTreeMap<u16, QuarantinedReplica>,
     /// The groups whose quarantined replicas have [diverged], and are therefore not reported.
@@ -56,8 +59,8 @@ pub(crate) struct Quarantine {
     recover_again_at: u64,
     /// For each running replica whose group cannot elect a leader: the tick since which it has had none.
     leaderless: BTreeMap<u16, u64>,
-    /// The founders whose logs are gone, by group id; see [`Core::quarantine_founders_without_log`].
-    pub(crate) founders_without_log: BTreeMap<u16, u64>,
+    /// The founders whose logs are gone, by group id; see [`Replicas::quarantine_founders_without_log`].
+    pub(super) founders_without_log: BTreeMap<u16, u64>,
     /// On the meta group's leader, for each group with quarantined replicas: the tick since which it has waited for the others.
     unreported: BTreeMap<u16, u64>,
 }
@@ -83,30 +86,30 @@ impl QuarantinedReplica {
 
 impl Quarantine {
     /// Whether no replica is quarantined.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.replicas.is_empty()
     }
 
     /// Whether the replica of this group is quarantined.
-    pub(crate) fn contains(&self, group: u16) -> bool {
+    pub(super) fn contains(&self, group: u16) -> bool {
         self.replicas.contains_key(&group)
     }
 
     /// Adds a replica whose log ends at the term and index `end`. It is reported once write number `write` is durable; `None`
     /// stands for the next write.
-    pub(crate) fn insert(&mut self, group: u16, identity: Identity, end: (u64, u64), write: Option<u64>) {
+    pub(super) fn insert(&mut self, group: u16, identity: Identity, end: (u64, u64), write: Option<u64>) {
         self.replicas.insert(group, QuarantinedReplica { identity, end, write });
     }
 
     /// Queues a quarantined replica from which its group's next incarnation starts, according to the map of `epoch`.
-    pub(crate) fn add_recovery_source(&mut self, group: u16, epoch: u64) {
+    pub(super) fn add_recovery_source(&mut self, group: u16, epoch: u64) {
         self.sources_epoch = epoch;
         self.recovery_sources.push_back(group);
     }
 
     /// Records that write number `write` carries the staged identities.
     #[inline]
-    pub(crate) fn assign_write(&mut self, write: u64) {
+    pub(super) fn assign_write(&mut self, write: u64) {
         for replica in self.replicas.values_mut() {
             replica.write.get_or_insert(write);
         }
@@ -114,12 +117,12 @@ impl Quarantine {
 
     /// Whether a quarantine has reached the file after the last synced write, whose number is `synced`.
     #[inline]
-    pub(crate) fn awaits_sync(&self, synced: u64) -> bool {
+    pub(super) fn awaits_sync(&self, synced: u64) -> bool {
         self.replicas.values().any(|replica| replica.write > Some(synced))
     }
 
     /// Reports for the meta group about the replicas whose quarantine is durable and is not in the map yet.
-    pub(crate) fn reports(&self, map: &ClusterMap, synced: u64) -> Vec<QuarantineReport> {
+    pub(super) fn reports(&self, map: &ClusterMap, synced: u64) -> Vec<QuarantineReport> {
         let is_unreported = |id: u16, replica: &QuarantinedReplica| {
             let spec = map.group(GroupId(id));
             replica.write.is_some_and(|write| write <= synced)
@@ -142,53 +145,6 @@ impl Quarantine {
 }
 
 impl Core {
-    /// Marks the partition replicas found in the log as suspect, since they may have lost records. Durable
-    /// with the next write and sync.
-    pub(crate) fn mark_suspect(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
-        for r in recovered {
-            let is_running = r.identity != Identity::default() && r.identity.standing == Standing::Active;
-            // The meta group is never suspect: it always waits for the sync, and a folder that has gone back waits for it.
-            if r.group != GroupId::META.0 && is_running {
-                r.identity.standing = Standing::Suspect;
-                self.log.borrow_mut().stage_identity(self.stored_id(r.group), &r.identity)?;
-                ringfort_net::event!(WARN,
-                    group = %GroupId(r.group), replica = r.identity.replica,
-                    "acknowledged writes may be missing here, so this replica is quarantined until the other replicas or the \
-                     meta group decide how its group continues"
-                );
-            }
-        }
-        Ok(())
-    }
-
-    /// Marks the replicas that must [skip] an entry as suspect. They must not apply their logs, and count towards no
-    /// majority.
-    pub(crate) fn quarantine_skipping(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {
-        for r in recovered
-            .iter_mut()
-            .filter(|r| r.group != GroupId::META.0 && r.identity.standing == Standing::Active)
-        {
-            if self.shared.skips.iter().any(|skip| skip.replica == r.identity.replica) {
-                r.identity.standing = Standing::Suspect;
-                self.log.borrow_mut().stage_identity(self.stored_id(r.group), &r.identity)?;
-                ringfort_net::event!(WARN, group = %GroupId(r.group), "this replica is quarantined, as `ringfort recover --skip` requested");
-            }
-        }
-        Ok(())
-    }
-
-    /// Registers a replica found in the log as quarantined.
-    pub(crate) fn keep_quarantined(&mut self, recovered: &Recovered, write: Option<u64>) {
-        let snapshot = self.snapshots.files().index_of(self.stored_id(recovered.group));
-        let term = recovered.terms.last().map_or(recovered.mark.term, |&(_, term)| term);
-        // A crash between writing a snapshot and recording it in the log can leave the snapshot ahead of all entries.
-        let end = match self.snapshots.files().open(self.stored_id(recovered.group)) {
-            Ok(Some(reader)) if recovered.last_index < snapshot => (reader.header().term, snapshot),
-            _ => (term, recovered.last_index),
-        };
-        self.partitions.quarantine.insert(recovered.group, recovered.identity, end, write);
-    }
-
     /// Quarantines a running replica whose log is intact, because its group has lost its majority and must restart.
     fn withdraw(&mut self, id: u16) -> Result<(), LogError> {
         let Some(group) = self.forget_group(id) else { return Ok(()) };
@@ -197,62 +153,10 @@ impl Core {
             group = %GroupId(id), replica = identity.replica,
             "this replica is quarantined: its group has no majority without the suspect or lost replicas, and must restart"
         );
-        self.log.borrow_mut().stage_identity(self.stored_id(id), &identity)?;
+        self.storage.log_mut().stage_identity(self.cx.stored_id(id), &identity)?;
         // The quarantine is reported only once this record is durable. Otherwise a restart could revive a replica that
         // the meta group counts as stopped.
-        self.partitions.quarantine.insert(id, identity, end, None);
-        Ok(())
-    }
-
-    /// Has the founders without a log replaced, such as the children of a split that a put-back folder has missed.
-    ///
-    /// Their quarantine waits for a leader or an operator. Otherwise the group might restart empty, while the right folders
-    /// can still be put back.
-    fn quarantine_founders_without_log(&mut self, map: &ClusterMap) {
-        if self.partitions.quarantine.founders_without_log.is_empty()
-            || self.shared.leaders.splits() != self.splits()
-        {
-            return;
-        }
-        let leaders = self.shared.leaders.announced();
-        for (id, replica) in std::mem::take(&mut self.partitions.quarantine.founders_without_log) {
-            let id = GroupId(id);
-            let Some((partition, spec)) = id.partition().zip(map.group(id)) else { continue };
-            if spec.replica_on(&self.options.node) != Some(replica) || self.logged(id.0).is_some() {
-                continue;
-            }
-            let has_leader = leaders.get(usize::from(partition.0)).is_some_and(Option::is_some);
-            if has_leader || spec.loss_accepted_ms.is_some() || is_stopped(spec) {
-                self.quarantine_without_log(id, spec, replica);
-            } else {
-                self.partitions.quarantine.founders_without_log.insert(id.0, replica);
-            }
-        }
-    }
-
-    /// Adopts a newer map: removes the quarantined replicas that have been replaced, and queues the recovery sources.
-    pub(crate) fn follow_quarantined(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
-        let replicas = self.partitions.quarantine.replicas.iter();
-        for (id, identity) in replicas.map(|(&id, replica)| (id, replica.identity)).collect::<Vec<_>>() {
-            match classify_replica(map, GroupId(id), &identity) {
-                ReplicaState::Left => {
-                    self.partitions.quarantine.replicas.remove(&id);
-                    ringfort_net::event!(
-                        INFO,
-                        group = id,
-                        replica = identity.replica,
-                        "a new replica replaces this one"
-                    );
-                    self.end_replica(id)?;
-                }
-                ReplicaState::RecoverySource
-                    if !self.partitions.quarantine.recovery_sources.contains(&id) =>
-                {
-                    self.partitions.quarantine.add_recovery_source(id, map.epoch)
-                }
-                _ => {}
-            }
-        }
+        self.replicas.quarantine.insert(id, identity, end, None);
         Ok(())
     }
 
@@ -261,14 +165,14 @@ impl Core {
     /// Quarantines the replicas that stay leaderless in a group that cannot elect a leader. Once a second it also
     /// reports quarantines that the map does not show yet, and leaders request new replicas for their groups'
     /// quarantined seats.
-    pub(crate) fn process_quarantined(&mut self) -> anyhow::Result<()> {
-        let Some(map) = self.ports.map.clone() else { return Ok(()) };
-        self.quarantine_founders_without_log(&map);
+    pub(in crate::worker::core) fn process_quarantined(&mut self) -> anyhow::Result<()> {
+        let Some(map) = self.cx.ports.map.clone() else { return Ok(()) };
+        self.replicas.quarantine_founders_without_log(&self.cx, &self.storage, &map);
         self.quarantine_diverged(&map)?;
-        let ticks = self.time.ticks();
+        let ticks = self.cx.time.ticks();
         let mut withdrawn = Vec::new();
         let mut reseats = Vec::new();
-        for group in self.groups.iter() {
+        for group in self.cx.groups.iter() {
             let id = group.id().0;
             let Some(spec) = map.group(GroupId(id)).filter(|_| id != GroupId::META.0) else { continue };
             if is_stopped(spec) {
@@ -283,50 +187,123 @@ impl Core {
             let is_given_up =
                 spec.loss_accepted_ms.is_some() || recover::lacks_majority(spec, map.feature_level);
             if !is_given_up || !group.raft().is_leaderless() {
-                self.partitions.quarantine.leaderless.remove(&id);
+                self.replicas.quarantine.leaderless.remove(&id);
             } else if ticks
-                >= *self.partitions.quarantine.leaderless.entry(id).or_insert(ticks) + LEADERLESS_TICKS
+                >= *self.replicas.quarantine.leaderless.entry(id).or_insert(ticks) + LEADERLESS_TICKS
             {
                 withdrawn.push(id);
             }
         }
         // A quarantine must be recorded in the log, so it waits while the disk is full.
-        if !self.log_writer.is_failing() {
+        if !self.storage.is_failing() {
             for id in withdrawn {
-                self.partitions.quarantine.leaderless.remove(&id);
+                self.replicas.quarantine.leaderless.remove(&id);
                 self.withdraw(id)?;
             }
-            self.write_log()?;
+            self.storage.write_log(&mut self.cx, &mut self.replicas)?;
         }
-        if !self.time.is_every(HOUSEKEEPING_TICKS) {
+        if !self.cx.time.is_every(HOUSEKEEPING_TICKS) {
             return Ok(());
         }
-        let reports = self.partitions.quarantine.reports(&map, self.log.borrow().synced());
+        let reports = self.replicas.quarantine.reports(&map, self.storage.log().synced());
         for chunk in reports.chunks(QUARANTINE_REPORTS_MAX) {
-            self.report_to_meta(&MetaChange::Aside(chunk.to_vec()));
+            self.meta.report_to_meta(&mut self.cx, &MetaChange::Aside(chunk.to_vec()));
         }
         if !reseats.is_empty() {
-            self.report_to_meta(&MetaChange::Reseat(reseats));
+            self.meta.report_to_meta(&mut self.cx, &MetaChange::Reseat(reseats));
         }
-        self.recover_after_timeout(&map);
+        self.replicas.recover_after_timeout(&mut self.cx, &mut self.meta, &map);
+        Ok(())
+    }
+}
+
+impl Replicas {
+    /// Registers a replica found in the log as quarantined.
+    pub(super) fn keep_quarantined(
+        &mut self,
+        cx: &Context,
+        storage: &Storage,
+        recovered: &Recovered,
+        write: Option<u64>,
+    ) {
+        let snapshot = storage.snapshots().files().index_of(cx.stored_id(recovered.group));
+        let term = recovered.terms.last().map_or(recovered.mark.term, |&(_, term)| term);
+        // A crash between writing a snapshot and recording it in the log can leave the snapshot ahead of all entries.
+        let end = match storage.snapshots().files().open(cx.stored_id(recovered.group)) {
+            Ok(Some(reader)) if recovered.last_index < snapshot => (reader.header().term, snapshot),
+            _ => (term, recovered.last_index),
+        };
+        self.quarantine.insert(recovered.group, recovered.identity, end, write);
+    }
+
+    /// Has the founders without a log replaced, such as the children of a split that a put-back folder has missed.
+    ///
+    /// Their quarantine waits for a leader or an operator. Otherwise the group might restart empty, while the right folders
+    /// can still be put back.
+    fn quarantine_founders_without_log(&mut self, cx: &Context, storage: &Storage, map: &ClusterMap) {
+        if self.quarantine.founders_without_log.is_empty() || cx.shared.leaders.splits() != cx.splits {
+            return;
+        }
+        let leaders = cx.shared.leaders.announced();
+        for (id, replica) in std::mem::take(&mut self.quarantine.founders_without_log) {
+            let id = GroupId(id);
+            let Some((partition, spec)) = id.partition().zip(map.group(id)) else { continue };
+            if spec.replica_on(&cx.options.node) != Some(replica) || storage.logged(cx, id.0).is_some() {
+                continue;
+            }
+            let has_leader = leaders.get(usize::from(partition.0)).is_some_and(Option::is_some);
+            if has_leader || spec.loss_accepted_ms.is_some() || is_stopped(spec) {
+                self.quarantine_without_log(id, spec, replica);
+            } else {
+                self.quarantine.founders_without_log.insert(id.0, replica);
+            }
+        }
+    }
+
+    /// Adopts a newer map: removes the quarantined replicas that have been replaced, and queues the recovery sources.
+    pub(super) fn follow_quarantined(
+        &mut self,
+        cx: &Context,
+        storage: &mut Storage,
+        map: &ClusterMap,
+    ) -> anyhow::Result<()> {
+        let replicas = self.quarantine.replicas.iter();
+        for (id, identity) in replicas.map(|(&id, replica)| (id, replica.identity)).collect::<Vec<_>>() {
+            match classify_replica(map, GroupId(id), &identity) {
+                ReplicaState::Left => {
+                    self.quarantine.replicas.remove(&id);
+                    ringfort_net::event!(
+                        INFO,
+                        group = id,
+                        replica = identity.replica,
+                        "a new replica replaces this one"
+                    );
+                    self.end_replica(cx, storage, id)?;
+                }
+                ReplicaState::RecoverySource if !self.quarantine.recovery_sources.contains(&id) => {
+                    self.quarantine.add_recovery_source(id, map.epoch)
+                }
+                _ => {}
+            }
+        }
         Ok(())
     }
 
     /// On the meta group's leader, restarts each group of which a majority is quarantined, once the other replicas have
     /// failed to report in time.
-    fn recover_after_timeout(&mut self, map: &ClusterMap) {
-        let leads = self.groups.get(GroupId::META.0).is_some_and(|meta| meta.raft().is_leader());
+    fn recover_after_timeout(&mut self, cx: &mut Context, meta: &mut Meta, map: &ClusterMap) {
+        let leads = cx.groups.get(GroupId::META.0).is_some_and(|meta| meta.raft().is_leader());
         let waiting: Vec<(u16, u32, bool)> = map
             .all_groups()
             .filter(|(_, group)| leads && !group.asides.is_empty())
             .map(|(id, group)| (id.0, group.incarnation, recover::can_restart_without_the_rest(group)))
             .collect();
-        self.partitions.quarantine.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
+        self.quarantine.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
         for (group, incarnation, can_restart) in waiting {
-            let since =
-                *self.partitions.quarantine.unreported.entry(group).or_insert_with(|| self.time.ticks());
-            if can_restart && self.time.ticks() >= since + RECOVERY_WAIT_TICKS {
-                self.propose_meta_write(
+            let since = *self.quarantine.unreported.entry(group).or_insert_with(|| cx.time.ticks());
+            if can_restart && cx.time.ticks() >= since + RECOVERY_WAIT_TICKS {
+                meta.propose_meta_write(
+                    cx,
                     &MetaChange::Recover { group, incarnation, accept_loss: false }.to_json(),
                 );
             }
@@ -334,62 +311,64 @@ impl Core {
     }
 
     /// Whether a recovery source is waiting, and the disk may have room for its snapshot.
-    pub(crate) fn can_recover(&self) -> bool {
+    pub(crate) fn can_recover(&self, cx: &Context, storage: &Storage) -> bool {
         // Wait until the map is stored. An older one would not know the founder, so a cluster that is recovered from that
         // map would drop the partition's only copy.
-        !self.partitions.quarantine.recovery_sources.is_empty()
-            && self.partitions.quarantine.sources_epoch <= self.shared.kept_epoch()
-            && !self.log_writer.is_failing()
-            && !self.is_disk_stalled()
-            && self.partitions.quarantine.recover_again_at <= self.time.ticks()
+        !self.quarantine.recovery_sources.is_empty()
+            && self.quarantine.sources_epoch <= cx.shared.kept_epoch()
+            && !storage.is_failing()
+            && !storage.is_disk_stalled()
+            && self.quarantine.recover_again_at <= cx.time.ticks()
     }
 
     /// Converts one recovery source into the founder of its group's next incarnation. Only one per turn, so that the
     /// worker does its other work in between.
-    pub(crate) fn recover_next(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn recover_next(&mut self, cx: &mut Context, storage: &mut Storage) -> anyhow::Result<()> {
         let Some(id) =
-            self.partitions.quarantine.recovery_sources.front().copied().filter(|_| self.can_recover())
+            self.quarantine.recovery_sources.front().copied().filter(|_| self.can_recover(cx, storage))
         else {
             return Ok(());
         };
-        let Some(map) = self.ports.map.clone() else { return Ok(()) };
+        let Some(map) = cx.ports.map.clone() else { return Ok(()) };
         let is_source = |replica: &QuarantinedReplica| {
             classify_replica(&map, GroupId(id), &replica.identity) == ReplicaState::RecoverySource
         };
         // The map may have changed since the replica was queued.
-        if !self.partitions.quarantine.replicas.get(&id).is_some_and(is_source) {
-            self.partitions.quarantine.recovery_sources.pop_front();
+        if !self.quarantine.replicas.get(&id).is_some_and(is_source) {
+            self.quarantine.recovery_sources.pop_front();
             return Ok(());
         }
         // Write the replica's staged records first, because the conversion reads them from the log.
-        self.write_log()?;
-        if self.log.borrow().has_staged() {
+        storage.write_log(cx, self)?;
+        if storage.log().has_staged() {
             return Ok(());
         }
-        if self.is_unsaved_child(id) && !self.want_first_state(id) {
+        if self.is_unsaved_child(cx, storage, id) && !self.want_first_state(cx, storage, id) {
             // Ask for the others too, so that each parent is read only once.
-            for other in self.partitions.quarantine.recovery_sources.clone() {
-                self.want_first_state(other);
+            for other in self.quarantine.recovery_sources.clone() {
+                self.want_first_state(cx, storage, other);
             }
-            self.partitions.quarantine.recover_again_at = self.time.ticks() + 1;
+            self.quarantine.recover_again_at = cx.time.ticks() + 1;
             return Ok(());
         }
-        let recovered = self.logged(id);
-        if let Err(error) = self.stage_next_incarnation(&map, GroupId(id), recovered.as_ref()) {
-            self.partitions.quarantine.recover_again_at = self.time.ticks() + WRITE_RETRY_TICKS;
+        let recovered = storage.logged(cx, id);
+        if let Err(error) = self.stage_next_incarnation(cx, storage, &map, GroupId(id), recovered.as_ref()) {
+            self.quarantine.recover_again_at = cx.time.ticks() + WRITE_RETRY_TICKS;
             return Ok(ignore_disk_full(error.downcast::<LogError>()?)?);
         }
-        self.partitions.quarantine.recovery_sources.pop_front();
-        self.partitions.quarantine.replicas.remove(&id);
+        self.quarantine.recovery_sources.pop_front();
+        self.quarantine.replicas.remove(&id);
         // The founder starts in `finish_removals`, once the staged records are durable.
-        self.lifecycle.replace(self.stored_id(id));
-        self.write_log()
+        self.lifecycle.replace(cx.stored_id(id));
+        storage.write_log(cx, self)
     }
 
     /// Stages the log records that found the group's current incarnation with the state of `old`, or with empty state
     /// if `old` is `None`.
-    pub(crate) fn stage_next_incarnation(
+    pub(super) fn stage_next_incarnation(
         &mut self,
+        cx: &mut Context,
+        storage: &mut Storage,
         map: &ClusterMap,
         id: GroupId,
         old: Option<&Recovered>,
@@ -404,14 +383,14 @@ impl Core {
             old.terms.last().map_or(old.mark.term, |&(_, term)| term).max(old.hard_state.term).max(1)
         });
         let conf: bytes::Bytes = Membership::founded(&[replica]).encode().into();
-        let stored = self.stored_id(id.0);
-        let reader = self.snapshots.files().open(stored)?;
+        let stored = cx.stored_id(id.0);
+        let reader = storage.snapshots().files().open(stored)?;
         let term = match reader.as_ref().map(|reader| reader.header()) {
             // The snapshot exists already: an earlier attempt crashed after making it.
             Some(header) if header.incarnation == incarnation => header.term,
             _ => {
                 let mut machine = match old {
-                    Some(old) => self.replay_whole_log(map, id, old)?,
+                    Some(old) => self.replay_whole_log(cx, storage, map, id, old)?,
                     // The meta group restarts from the first map of a successor, which no log has.
                     None if id == GroupId::META => Machine::Meta(Box::new(MetaMachine::of(map.clone()))),
                     None => new_machine(map, id),
@@ -427,7 +406,7 @@ impl Core {
                     term,
                     conf: conf.clone(),
                 };
-                let mut writer = self.snapshots.files_mut().create(header)?;
+                let mut writer = storage.snapshots_mut().files_mut().create(header)?;
                 machine.snapshot_begin();
                 let mut is_done = false;
                 while !is_done {
@@ -437,12 +416,12 @@ impl Core {
                 }
                 // Sync the snapshot before the old entries are dropped below.
                 writer.finish()?.run()?;
-                self.snapshots.files_mut().complete(stored, index)?;
+                storage.snapshots_mut().files_mut().complete(stored, index)?;
                 term
             }
         };
         // These records go out in one write, so a crash leaves either the old replica or the new one.
-        let mut log = self.log.borrow_mut();
+        let mut log = storage.log_mut();
         log.stage_remove_group(stored)?;
         log.stage_identity(stored, &Identity { replica, incarnation, standing: Standing::Active })?;
         log.stage_mark(stored, &SnapshotPoint { index, term, conf }, false)?;
@@ -458,16 +437,18 @@ impl Core {
     /// Rebuilds the state of a recovery source from its snapshot and every entry in its log, committed or not.
     fn replay_whole_log(
         &mut self,
+        cx: &mut Context,
+        storage: &Storage,
         map: &ClusterMap,
         id: GroupId,
         old: &Recovered,
     ) -> anyhow::Result<Machine> {
         let mut state = new_machine(map, id);
         let mut next = 1;
-        if let Some(reader) = self.snapshots.files().open(self.stored_id(id.0))? {
+        if let Some(reader) = storage.snapshots().files().open(cx.stored_id(id.0))? {
             next = reader.header().index + 1;
             state = Restore::of(&state).run(reader)?;
-        } else if let Some(first) = self.take_first_state(id.0) {
+        } else if let Some(first) = self.take_first_state(cx, storage, id.0) {
             next = old.mark.index + 1;
             state = first;
         }
@@ -480,15 +461,15 @@ impl Core {
              damaged, and the node must not run with it",
             old.mark.index
         );
-        skip::drop_waiting(&self.shared.skips, old.identity.replica, machine);
+        skip::drop_waiting(&cx.shared.skips, old.identity.replica, machine);
         while next <= old.last_index {
-            let log = self.log.borrow();
-            for entry in log.read(self.stored_id(id.0), next, old.last_index + 1, READ_BYTES)? {
+            let log = storage.log();
+            for entry in log.read(cx.stored_id(id.0), next, old.last_index + 1, READ_BYTES)? {
                 next = entry.index + 1;
                 // Skip membership entries: the new incarnation has its own members.
                 if entry.kind == ENTRY_NORMAL {
                     let data =
-                        skip::without(&self.shared.skips, old.identity.replica, entry.index, &entry.data);
+                        skip::without(&cx.shared.skips, old.identity.replica, entry.index, &entry.data);
                     let apply = || machine.apply(entry.index, &data, |_, _| ());
                     skip::applying(id, entry.index, apply).map_err(|error| {
                         anyhow::anyhow!("group {id}: entry {} cannot be applied: {error}", entry.index)
@@ -498,4 +479,51 @@ impl Core {
         }
         Ok(state)
     }
+
+    /// Whether any replica on this worker is quarantined.
+    pub(crate) fn has_quarantined_replicas(&self) -> bool {
+        !self.quarantine.is_empty()
+    }
+}
+
+/// Marks the partition replicas found in the log as suspect, since they may have lost records. Durable
+/// with the next write and sync.
+pub(super) fn mark_suspect(
+    cx: &Context,
+    storage: &Storage,
+    recovered: &mut [Recovered],
+) -> Result<(), LogError> {
+    for r in recovered {
+        let is_running = r.identity != Identity::default() && r.identity.standing == Standing::Active;
+        // The meta group is never suspect: it always waits for the sync, and a folder that has gone back waits for it.
+        if r.group != GroupId::META.0 && is_running {
+            r.identity.standing = Standing::Suspect;
+            storage.log_mut().stage_identity(cx.stored_id(r.group), &r.identity)?;
+            ringfort_net::event!(WARN,
+                group = %GroupId(r.group), replica = r.identity.replica,
+                "acknowledged writes may be missing here, so this replica is quarantined until the other replicas or the \
+                 meta group decide how its group continues"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Marks the replicas that must [skip] an entry as suspect. They must not apply their logs, and count towards no
+/// majority.
+pub(super) fn quarantine_skipping(
+    cx: &Context,
+    storage: &Storage,
+    recovered: &mut [Recovered],
+) -> Result<(), LogError> {
+    for r in
+        recovered.iter_mut().filter(|r| r.group != GroupId::META.0 && r.identity.standing == Standing::Active)
+    {
+        if cx.shared.skips.iter().any(|skip| skip.replica == r.identity.replica) {
+            r.identity.standing = Standing::Suspect;
+            storage.log_mut().stage_identity(cx.stored_id(r.group), &r.identity)?;
+            ringfort_net::event!(WARN, group = %GroupId(r.group), "this replica is quarantined, as `ringfort recover --skip` requested");
+        }
+    }
+    Ok(())
 }

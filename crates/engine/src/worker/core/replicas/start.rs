@@ -1,193 +1,74 @@
-//! Starts a worker: opens its log and snapshots, repairs what a crash left half done, and starts its replicas.
+//! Starts a worker's replicas from their logs and snapshots, and repairs what a crash left half done.
 
-use super::lifecycle::Lifecycle;
+use super::Replicas;
 use super::members::{ReplicaState, classify_replica, has_left};
-use crate::log::{
-    HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing, parse_stored_id,
-};
+use super::quarantine::{mark_suspect, quarantine_skipping};
+use crate::failpoint::{self, Point};
+use crate::log::{HardState, Identity, Recovered, SnapshotPoint, Standing, parse_stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
-use crate::shard::memory::budget::Budget;
 use crate::shard::raft::Start;
 use crate::shard::rank::campaign_rank;
-use crate::shard::reads::ExecutedReads;
 use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, GroupStart, Machine, Seats};
-use crate::worker::core::commands::fast_path::FastPath;
-use crate::worker::core::commands::reads::ReadBatch;
-use crate::worker::core::context::groups::Groups;
-use crate::worker::core::context::run_queue::RunQueue;
-use crate::worker::core::context::time::Time;
-use crate::worker::core::storage::durability::Durability;
-use crate::worker::core::storage::log_writer::WRITE_RETRY_TICKS;
-use crate::worker::core::storage::snapshots::{Restore, Snapshots};
-use crate::worker::core::{Core, LogReader, WorkerOptions, read_age_us_max};
-use crate::worker::node_lease::NodeLease;
-use crate::worker::ports::{PortTable, worker_of};
-use crate::worker::shared::{Shared, View};
+use crate::worker::core::Core;
+use crate::worker::core::context::Context;
+use crate::worker::core::rounds::small_bytes;
+use crate::worker::core::storage::snapshots::Restore;
+use crate::worker::core::storage::{Storage, WRITE_RETRY_TICKS, ignore_disk_full};
+use crate::worker::ports::worker_of;
 use ringfort_cluster::meta::leaders::{Tier, Tiers};
-use ringfort_disk::Disk;
-use ringfort_session::meta_requests::MetaRequests;
-use ringfort_session::random::Random;
 use ringfort_wire::map::{MapGroup, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId};
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::sync::Arc;
 
 impl Core {
-    /// Opens the worker's log and snapshots, and starts its replica of every group that `map` assigns to it.
-    ///
-    /// # Errors
-    /// The data folder is unreadable or damaged. The message tells the operator what to do.
-    pub fn new(
-        options: WorkerOptions,
-        shared: Arc<Shared>,
-        map: &ClusterMap,
-        disk: Arc<dyn Disk>,
-    ) -> anyhow::Result<Self> {
-        // A data folder on which replicas have run must have log segments. If it has none, their votes are lost.
-        let is_log_lost = options.has_run && !has_log(&*disk)?;
-        let (log, recovered) = Log::open(disk.clone(), options.log)?;
-        anyhow::ensure!(
-            recovered.iter().all(|found| parse_stored_id(found.group).1 <= map.splits()),
-            "the log is from after a split that the data folder's map does not know: copy the file cluster.json from another \
-             node's folder"
-        );
-        let snapshots = SnapshotFiles::load(disk.clone())?;
-        let log = Rc::new(RefCell::new(log));
-        let mut ports = PortTable::new(options.worker, options.limits, Arc::clone(&shared.leaders));
-        ports.all_clients = Some(Arc::clone(&shared.clients));
-        // If the shared map is newer than `map`, the first turn adopts it.
-        ports.map = shared.map().filter(|shared| shared.epoch == map.epoch);
-        let budget = Budget::new(Arc::clone(&shared.memory));
-        budget.follow_map(map, &options.node, shared.workers);
-        let mut core = Self {
-            budget,
-            view: View::of_worker(Arc::clone(&shared), map),
-            clients: shared.clients.worker(usize::from(options.worker)),
-            paused_clients: Vec::new(),
-            groups: Groups::default(),
-            log,
-            log_writer: Default::default(),
-            health: crate::worker::core::health::Health::of(map),
-            disk_space: crate::worker::core::storage::disk_space::DiskSpace::new(options.disk_free_min),
-            compaction: Default::default(),
-            durability: Durability::new(map),
-            snapshots: Snapshots::new(snapshots),
-            backups: Default::default(),
-            feeds: crate::worker::core::feeds::Feeds::new(&shared, options.worker, map),
-            ports,
-            run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
-            partitions: crate::worker::core::Partitions::new(super::split::Split::new(map)),
-            lifecycle: Lifecycle::new(is_log_lost),
-            kept_replies: Default::default(),
-            jobs: Vec::new(),
-            failure_detector: Default::default(),
-            lease: NodeLease::new(map),
-            lease_requests: Default::default(),
-            split_decision: Default::default(),
-            fence_timer: Default::default(),
-            announcements: Default::default(),
-            hub_service: None,
-            scans: Default::default(),
-            split_pause: Default::default(),
-            local_reads: crate::worker::core::commands::local_reads::LocalReads::new(options.seed),
-            local_hub: crate::worker::core::hubs::local_hub::LocalHub::new(&options, &shared, map),
-            time: Time::default(),
-            clocks: crate::worker::core::meta::clocks::Clocks::new(map, &options.node),
-            stats: Default::default(),
-            read_age_us_max: read_age_us_max(map),
-            leaving: None,
-            scratch: Vec::new(),
-            batch: ReadBatch::default(),
-            fast_path: FastPath::default(),
-            executed: ExecutedReads::default(),
-            meta_requests: MetaRequests::default(),
-            libraries_allowance: Default::default(),
-            random: Random::new(options.seed),
-            options,
-            shared,
-        };
-        core.follow_split_attempt(map);
-        core.keep_parents(map, Vec::new());
-        core.found_children(map)?;
-        core.log.borrow_mut().write()?;
+    /// Repairs what a crash left half done, and starts or quarantines the replicas that the stored `map` seats here.
+    pub(in crate::worker::core) fn start_replicas(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
+        self.replicas.follow_split_attempt(&mut self.cx, map);
+        self.replicas.keep_parents(&mut self.cx, map, Vec::new());
+        self.replicas.found_children(&self.cx, &self.storage, map)?;
+        self.storage.log_mut().write()?;
         // This leaves the parents of a split out. The map does not seat them, but their children need their files.
-        let recovered = map.all_groups().filter_map(|(id, _)| core.logged(id.0)).collect();
-        let mut recovered = core.clear_left(map, recovered)?;
-        core.quarantine_skipping(&mut recovered)?;
-        if core.options.is_suspect {
-            core.mark_suspect(&mut recovered)?;
+        let recovered = map.all_groups().filter_map(|(id, _)| self.storage.logged(&self.cx, id.0)).collect();
+        let mut recovered = self.replicas.clear_left(&self.cx, &mut self.storage, map, recovered)?;
+        quarantine_skipping(&self.cx, &self.storage, &mut recovered)?;
+        if self.cx.options.is_suspect {
+            mark_suspect(&self.cx, &self.storage, &mut recovered)?;
         }
         // Make the quarantines durable before any replica starts.
-        core.write_durably()?;
+        self.storage.write_durably()?;
         let recovered = recovered.into_iter().map(|r| (r.group, r)).collect::<BTreeMap<_, _>>();
         for (id, _) in map.all_groups() {
-            core.start_seated(map, id, recovered.get(&id.0))?;
+            self.start_seated(map, id, recovered.get(&id.0))?;
         }
-        core.lifecycle.finish_start();
-        core.begin_replay();
-        core.write_durably()?;
-        core.load_recordings(&*disk, map);
-        core.publish();
-        Ok(core)
-    }
-
-    /// Deletes the logs and snapshots of replicas that have left their groups. Returns the remaining replicas.
-    fn clear_left(&mut self, map: &ClusterMap, recovered: Vec<Recovered>) -> anyhow::Result<Vec<Recovered>> {
-        let (left, stays): (Vec<_>, Vec<_>) = recovered.into_iter().partition(|r| has_left(map, r));
-        for r in &left {
-            ringfort_net::event!(
-                INFO,
-                group = r.group,
-                replica = r.identity.replica,
-                "the replica has left its group"
-            );
-            self.log.borrow_mut().stage_remove_group(self.stored_id(r.group))?;
-        }
-        // The removals must be durable before the snapshots are deleted, or a crash would leave a log without its
-        // snapshot.
-        self.write_durably()?;
-        let snapshots: Vec<u16> = self.snapshots.files().current().map(|(group, _)| group).collect();
-        for stored in snapshots {
-            let (id, _) = parse_stored_id(stored);
-            if stored != self.stored_id(id) {
-                continue; // a parent's
-            }
-            let is_founder = map.group(GroupId(id)).is_some_and(|group| {
-                group.replica_on(&self.options.node).is_some_and(|r| group.founders().contains(&r))
-            });
-            // A snapshot without a log is left over from a crash between the two removals. Keep it if it is a
-            // founder's, or if the whole log is lost.
-            if !stays.iter().any(|r| r.group == id) && !is_founder && !self.lifecycle.is_log_lost() {
-                self.snapshots.files_mut().remove(stored)?;
-            }
-        }
-        Ok(stays)
+        self.replicas.lifecycle.finish_start();
+        self.rounds.begin_replay(&mut self.cx, &self.storage, &self.replicas);
+        self.storage.write_durably()?;
+        Ok(())
     }
 
     /// Starts or quarantines this worker's replica of a group, if it should have one.
-    pub(crate) fn start_seated(
+    pub(super) fn start_seated(
         &mut self,
         map: &ClusterMap,
         id: GroupId,
         recovered: Option<&Recovered>,
     ) -> anyhow::Result<()> {
-        if worker_of(id, self.shared.workers) != self.options.worker {
+        if worker_of(id, self.cx.shared.workers) != self.cx.options.worker {
             return Ok(());
         }
-        if self.keep_diverged(id, recovered) {
+        if self.replicas.keep_diverged(&self.cx, &self.storage, id, recovered) {
             return Ok(());
         }
         let is_cache = id != GroupId::META && map.empties_lost_partitions();
         // A folder that has gone back may lack a voter altogether, and its partition has no other replica to notice that.
-        if let Some(spec) = map.group(id).filter(|_| is_cache && self.options.has_run && recovered.is_none())
-            && let Some(seat) = spec.counted().find(|seat| seat.node == self.options.node)
+        if let Some(spec) =
+            map.group(id).filter(|_| is_cache && self.cx.options.has_run && recovered.is_none())
+            && let Some(seat) = spec.counted().find(|seat| seat.node == self.cx.options.node)
             && self.may_have_run(spec, seat)
         {
-            self.quarantine_without_log(id, spec, seat.replica);
+            self.replicas.quarantine_without_log(id, spec, seat.replica);
             return Ok(());
         }
         // The log decides which replica is here, because a leaving replica keeps running until the map drops it.
@@ -196,24 +77,27 @@ impl Core {
                 ReplicaState::Seated => Some(r.identity.replica),
                 // What was read from the log is durable, so these quarantines wait for no write (`Some(0)`).
                 ReplicaState::Quarantined => {
-                    self.keep_quarantined(r, Some(0));
+                    self.replicas.keep_quarantined(&self.cx, &self.storage, r, Some(0));
                     return Ok(());
                 }
                 ReplicaState::RecoverySource => {
-                    self.keep_quarantined(r, Some(0));
-                    self.partitions.quarantine.add_recovery_source(id.0, map.epoch);
+                    self.replicas.keep_quarantined(&self.cx, &self.storage, r, Some(0));
+                    self.replicas.quarantine.add_recovery_source(id.0, map.epoch);
                     return Ok(());
                 }
                 ReplicaState::Left | ReplicaState::Unknown => None,
             },
-            _ => map.group(id).and_then(|group| group.replica_on(&self.options.node)),
+            _ => map.group(id).and_then(|group| group.replica_on(&self.cx.options.node)),
         };
         let Some(replica) = replica else { return Ok(()) };
         // `spec` is `Some` only if the map seats a replica of which the log has no record.
-        let spec = map.group(id).filter(|_| recovered.is_none() && !self.lifecycle.is_log_lost());
+        let spec = map.group(id).filter(|_| recovered.is_none() && !self.replicas.lifecycle.is_log_lost());
         if spec.is_some_and(|spec| begins_empty(spec, replica)) {
             // The last incarnation may still serve under a lease, even if the key has been turned off since.
-            if id != GroupId::META && map.node_leases().is_some() && !self.lease.may_found(id.0, replica) {
+            if id != GroupId::META
+                && map.node_leases().is_some()
+                && !self.meta.lease_mut().may_found(id.0, replica)
+            {
                 return Ok(());
             }
             return self.start_empty_incarnation(map, id, replica);
@@ -221,32 +105,32 @@ impl Core {
         // A founder without a log has run before. Its log was removed when a map newer than the stored one gave its
         // seat away, or the folder has gone back. The founder of a child has had its log since the split, and must never
         // start empty.
-        let has_had_log = self.options.has_run || map.splits() != 0 && id != GroupId::META;
+        let has_had_log = self.cx.options.has_run || map.splits() != 0 && id != GroupId::META;
         if spec.is_some_and(|spec| has_had_log && spec.founders().contains(&replica)) {
             ringfort_net::event!(WARN,
                 group = %id, replica,
                 "this replica has no log any more, and does not run until another one takes its seat"
             );
-            self.partitions.quarantine.founders_without_log.insert(id.0, replica);
+            self.replicas.quarantine.founders_without_log.insert(id.0, replica);
             return Ok(());
         }
         // A later replica's log was removed in the same way, or never became durable. Either way it has forgotten its
         // votes, so it is quarantined until a new replica replaces it.
         if let Some(spec) = spec
-            && self.lifecycle.is_starting()
-            && self.options.has_run
+            && self.replicas.lifecycle.is_starting()
+            && self.cx.options.has_run
             && id != GroupId::META
         {
-            self.quarantine_without_log(id, spec, replica);
+            self.replicas.quarantine_without_log(id, spec, replica);
             return Ok(());
         }
         // The replica may be the only voter within a second. A power cut must leave a record by which it is found suspect,
         // so it starts in `finish_removals`, once that record is durable.
-        if let Some(spec) = spec.filter(|_| is_cache && !self.lifecycle.is_starting()) {
+        if let Some(spec) = spec.filter(|_| is_cache && !self.replicas.lifecycle.is_starting()) {
             let identity = Identity { replica, incarnation: spec.incarnation, standing: Standing::Active };
-            self.log.borrow_mut().stage_identity(self.stored_id(id.0), &identity)?;
-            self.lifecycle.replace(self.stored_id(id.0));
-            return self.write_log();
+            self.storage.log_mut().stage_identity(self.cx.stored_id(id.0), &identity)?;
+            self.replicas.lifecycle.replace(self.cx.stored_id(id.0));
+            return self.storage.write_log(&mut self.cx, &mut self.replicas);
         }
         self.start_group(map, id, replica, recovered)
     }
@@ -254,59 +138,46 @@ impl Core {
     /// Whether a replica of which the log has no record may have run all the same, in a later state of this folder.
     fn may_have_run(&self, spec: &MapGroup, seat: &MapSeat) -> bool {
         // Until the first grant, the map may be from before the start of this process.
-        let may_be_outdated = self.lease.awaits_first_grant();
+        let may_be_outdated = self.meta.lease().awaits_first_grant();
         if begins_empty(spec, seat.replica) {
             may_be_outdated
         } else if spec.joining.contains(&seat.replica) {
-            may_be_outdated && self.options.is_suspect
+            may_be_outdated && self.cx.options.is_suspect
         } else {
             // A leaving or returned replica may never have started, if its move was reversed.
             let is_voter = spec.seats.contains(seat) && !spec.is_unproven(seat.replica);
-            is_voter || may_be_outdated || self.options.is_suspect
+            is_voter || may_be_outdated || self.cx.options.is_suspect
         }
-    }
-
-    pub(crate) fn quarantine_without_log(&mut self, id: GroupId, spec: &MapGroup, replica: u64) {
-        let identity = Identity { replica, incarnation: spec.incarnation, standing: Standing::Suspect };
-        ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
-        self.partitions.quarantine.insert(id.0, identity, (0, 0), Some(0));
-    }
-
-    /// Writes the staged records and blocks until they are durable.
-    fn write_durably(&mut self) -> anyhow::Result<()> {
-        self.log.borrow_mut().write()?;
-        let job = self.log.borrow_mut().sync_job();
-        job.map_or(Ok(()), |job| job.run().map_err(anyhow::Error::from))
     }
 
     /// Starts the only founder of a group whose data has all been given up. On a full or stalled disk, it starts later.
     fn start_empty_incarnation(&mut self, map: &ClusterMap, id: GroupId, replica: u64) -> anyhow::Result<()> {
-        if self.is_disk_stalled() {
-            self.lifecycle.retry_at = Some(self.time.ticks() + 1);
+        if self.storage.is_disk_stalled() {
+            self.replicas.lifecycle.retry_at = Some(self.cx.time.ticks() + 1);
             return Ok(());
         }
-        if let Err(error) = self.stage_next_incarnation(map, id, None) {
-            self.lifecycle.retry_at = Some(self.time.ticks() + WRITE_RETRY_TICKS);
-            return Ok(crate::worker::core::ignore_disk_full(error.downcast()?)?);
+        if let Err(error) =
+            self.replicas.stage_next_incarnation(&mut self.cx, &mut self.storage, map, id, None)
+        {
+            self.replicas.lifecycle.retry_at = Some(self.cx.time.ticks() + WRITE_RETRY_TICKS);
+            return Ok(ignore_disk_full(error.downcast()?)?);
         }
-        let written = self.log.borrow_mut().write();
-        written.map(drop).or_else(crate::worker::core::ignore_disk_full)?;
-        if self.log.borrow().has_staged() {
+        let written = self.storage.log_mut().write();
+        written.map(drop).or_else(ignore_disk_full)?;
+        if self.storage.log().has_staged() {
             // The records stay staged, and the founder starts in `finish_removals` once they are durable.
-            self.lifecycle.replace(self.stored_id(id.0));
-            return self.write_log();
+            self.replicas.lifecycle.replace(self.cx.stored_id(id.0));
+            return self.storage.write_log(&mut self.cx, &mut self.replicas);
         }
-        self.write_durably()?;
-        let founder = self.logged(id.0);
+        self.storage.write_durably()?;
+        let founder = self.storage.logged(&self.cx, id.0);
         self.start_group(map, id, replica, founder.as_ref())
     }
 
     /// Tries again to start the founders that had no room for their snapshots; called at every tick.
-    pub(crate) fn retry_founders(&mut self) -> anyhow::Result<()> {
-        if self.lifecycle.retry_at.take_if(|at| *at <= self.time.ticks()).is_some()
-            && let Some(map) = self.ports.map.clone()
-        {
-            self.start_missing(&map)?;
+    pub(in crate::worker::core) fn retry_founders(&mut self) -> anyhow::Result<()> {
+        if self.replicas.lifecycle.retry_at.take_if(|at| *at <= self.cx.time.ticks()).is_some() {
+            self.start_missing()?;
         }
         Ok(())
     }
@@ -321,19 +192,23 @@ impl Core {
     ) -> anyhow::Result<()> {
         let Some(spec) = map.group(id) else { return Ok(()) };
         let identity = Identity { replica, incarnation: spec.incarnation, ..Identity::default() };
-        let is_unsaved_child = self.is_unsaved_child(id.0);
-        let machine = if is_unsaved_child { self.take_first_state(id.0) } else { Some(new_machine(map, id)) };
+        let is_unsaved_child = self.replicas.is_unsaved_child(&self.cx, &self.storage, id.0);
+        let machine = if is_unsaved_child {
+            self.replicas.take_first_state(&mut self.cx, &self.storage, id.0)
+        } else {
+            Some(new_machine(map, id))
+        };
         // A child is started again when its state has arrived.
         let Some(mut machine) = machine else { return Ok(()) };
-        let stored_id = self.stored_id(id.0);
-        let mut log = self.log.borrow_mut();
+        let stored_id = self.cx.stored_id(id.0);
+        let mut log = self.storage.log_mut();
         match recovered {
             Some(r) if r.identity != Identity::default() && r.identity != identity => anyhow::bail!(
                 "group {id}: the log is of replica {} but the cluster map says {replica}: this data folder is not the one that the cluster knows",
                 r.identity.replica
             ),
             Some(_) => {}
-            None if self.lifecycle.is_log_lost() => {
+            None if self.replicas.lifecycle.is_log_lost() => {
                 anyhow::bail!(
                     "group {id}: its log is missing although it has run here: what this replica promised is lost; stop the \
                      node, remove its whole data folder and start it again, so that it is seeded from the others"
@@ -344,7 +219,7 @@ impl Core {
         let mut mark = recovered.map(|r| r.mark.clone()).unwrap_or_default();
         let mut last_index = recovered.map_or(0, |r| r.last_index);
         let mut terms = recovered.map(|r| r.terms.clone()).unwrap_or_default();
-        if let Some(reader) = self.snapshots.files().open(stored_id)? {
+        if let Some(reader) = self.storage.snapshots().files().open(stored_id)? {
             let header = reader.header().clone();
             machine = Restore::of(&machine).run(reader)?;
             // A crash after writing a snapshot, but before recording it in the log, leaves it ahead of the log's
@@ -370,7 +245,7 @@ impl Core {
             }
         }
         anyhow::ensure!(
-            is_unsaved_child || self.snapshots.files().index_of(stored_id) == mark.index,
+            is_unsaved_child || self.storage.snapshots().files().index_of(stored_id) == mark.index,
             "group {id}: the log starts after entry {} but the snapshot at that entry is missing: this data folder is \
              damaged, and the node must not run with it",
             mark.index
@@ -396,43 +271,91 @@ impl Core {
                 last_index,
                 terms,
                 applied: mark.index,
-                seed: self.options.seed,
-                is_restart: self.options.is_restart && hard_state.term > first_term,
-                limits: self.options.limits,
+                seed: self.cx.options.seed,
+                is_restart: self.cx.options.is_restart && hard_state.term > first_term,
+                limits: self.cx.options.limits,
             },
             seats,
             machine,
         };
-        let reader = Rc::new(LogReader { log: Rc::clone(&self.log), stored_id });
+        let reader = self.storage.entry_reader(stored_id);
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         group.set_tiers(tiers);
-        group.set_cluster_time(self.clocks.time, self.ports.now_us);
+        group.set_cluster_time(self.meta.cluster_time(), self.cx.ports.now_us);
         group.limit_time(map.node_leases().and_then(|leases| leases.time_limit_ms()));
-        group.set_node_lease(self.lease.until_us(), self.ports.now_us);
+        group.set_node_lease(self.meta.lease().until_us(), self.cx.ports.now_us);
         // A change of the map must not wait behind clients' values.
         if id != GroupId::META {
             let groups = usize::from(map.partitions.get());
-            group
-                .raft_mut()
-                .pace_bulk(crate::worker::core::rounds::bulk::small_bytes(&self.options.limits, groups));
+            group.raft_mut().pace_bulk(small_bytes(&self.cx.options.limits, groups));
         }
         // The sole founder of a restarted group campaigns at once, since nobody else can be its first leader.
         let is_first = group.raft().is_singleton() && last_index == mark_index && spec.recovery.is_some();
         if group.awaits_first_leader() || is_first {
             group.campaign();
         }
-        group.join_budget(&self.budget);
-        self.feeds.recordings.begin(&mut group, mark_index);
-        self.groups.insert(group);
+        group.join_budget(self.rounds.memory_budget());
+        self.feeds.recordings().begin(&mut group, mark_index);
+        self.cx.groups.insert(group);
         if is_unsaved_child {
-            self.start_child(id);
+            failpoint::pass(Point::SplitChild);
+            // A follower that needs a snapshot then makes it write one.
+            self.cx.groups.get_mut(id.0).into_iter().for_each(Group::snapshot_lost);
+            self.rounds.begin_replay_of(&mut self.cx, &self.storage, id);
         }
-        self.schedule(id.0);
+        self.cx.run_queue.push(id.0);
         Ok(())
     }
 }
 
-pub(crate) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
+impl Replicas {
+    /// Deletes the logs and snapshots of replicas that have left their groups. Returns the remaining replicas.
+    fn clear_left(
+        &mut self,
+        cx: &Context,
+        storage: &mut Storage,
+        map: &ClusterMap,
+        recovered: Vec<Recovered>,
+    ) -> anyhow::Result<Vec<Recovered>> {
+        let (left, stays): (Vec<_>, Vec<_>) = recovered.into_iter().partition(|r| has_left(map, r));
+        for r in &left {
+            ringfort_net::event!(
+                INFO,
+                group = r.group,
+                replica = r.identity.replica,
+                "the replica has left its group"
+            );
+            storage.log_mut().stage_remove_group(cx.stored_id(r.group))?;
+        }
+        // The removals must be durable before the snapshots are deleted, or a crash would leave a log without its
+        // snapshot.
+        storage.write_durably()?;
+        let snapshots: Vec<u16> = storage.snapshots().files().current().map(|(group, _)| group).collect();
+        for stored in snapshots {
+            let (id, _) = parse_stored_id(stored);
+            if stored != cx.stored_id(id) {
+                continue; // a parent's
+            }
+            let is_founder = map.group(GroupId(id)).is_some_and(|group| {
+                group.replica_on(&cx.options.node).is_some_and(|r| group.founders().contains(&r))
+            });
+            // A snapshot without a log is left over from a crash between the two removals. Keep it if it is a
+            // founder's, or if the whole log is lost.
+            if !stays.iter().any(|r| r.group == id) && !is_founder && !self.lifecycle.is_log_lost() {
+                storage.snapshots_mut().files_mut().remove(stored)?;
+            }
+        }
+        Ok(stays)
+    }
+
+    pub(super) fn quarantine_without_log(&mut self, id: GroupId, spec: &MapGroup, replica: u64) {
+        let identity = Identity { replica, incarnation: spec.incarnation, standing: Standing::Suspect };
+        ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
+        self.quarantine.insert(id.0, identity, (0, 0), Some(0));
+    }
+}
+
+pub(super) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
     match id.partition() {
         None => Machine::Meta(Box::default()),
         Some(partition) => {
@@ -449,12 +372,8 @@ fn begins_empty(spec: &MapGroup, replica: u64) -> bool {
     spec.founders() == [replica] && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
 }
 
-fn has_log(disk: &dyn Disk) -> anyhow::Result<bool> {
-    Ok(disk.list()?.iter().any(|name| crate::log::names::is_segment(name)))
-}
-
 /// The seats of a group in the cluster map, as seen by its replica `replica`, and the tier of each replica.
-pub(crate) fn seats_of(
+pub(super) fn seats_of(
     map: &ClusterMap,
     tiers: &Tiers,
     id: GroupId,

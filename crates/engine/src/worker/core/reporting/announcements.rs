@@ -8,10 +8,7 @@ use super::finisher_log::FinisherLog;
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
-use crate::worker::Shared;
-use crate::worker::core::WorkerOptions;
-use crate::worker::core::context::groups::Groups;
-use crate::worker::ports::PortTable;
+use crate::worker::core::context::Context;
 use crate::worker::totals::Totals;
 use ringfort_resp::level;
 use ringfort_session::transaction_stats::PartitionStats;
@@ -73,79 +70,76 @@ impl Announcements {
         self.stale_links.push(link);
     }
 
+    /// Sends what has changed to the nodes and proxies that lack it.
     #[inline]
-    pub(crate) fn is_due(&self) -> bool {
-        self.is_due
+    pub(crate) fn send_news(&mut self, cx: &mut Context, now: Now) {
+        if self.is_due {
+            self.announce(cx, now);
+        }
+        if !self.stale_links.is_empty() {
+            self.send_to_proxies(cx);
+        }
     }
 
-    pub(crate) fn is_repeat_due(&self, now: Now) -> bool {
-        self.announced_us + REPEAT_US <= now.boot_us
-    }
-
-    #[inline]
-    pub(crate) fn has_stale_links(&self) -> bool {
-        !self.stale_links.is_empty()
+    /// Repeats the announcement if that is due. Call it when heartbeats are sent, so that both share a write.
+    pub(crate) fn repeat(&mut self, cx: &mut Context, now: Now) {
+        if self.announced_us + REPEAT_US <= now.boot_us {
+            self.announce(cx, now);
+        }
     }
 
     /// Tells all nodes which partitions this worker leads.
     #[cold]
-    pub(crate) fn announce(
-        &mut self,
-        now: Now,
-        groups: &Groups,
-        ports: &mut PortTable,
-        shared: &Shared,
-        options: &WorkerOptions,
-        splits: u8,
-    ) {
+    pub(crate) fn announce(&mut self, cx: &mut Context, now: Now) {
         (self.is_due, self.announced_us) = (false, now.boot_us);
         self.terms.clear();
         let mut led = Vec::new();
-        for (id, leader_term) in groups.iter().filter_map(|group| Some((group.id(), announced_term(group)?)))
+        for (id, leader_term) in
+            cx.groups.iter().filter_map(|group| Some((group.id(), announced_term(group)?)))
         {
             self.terms.resize(id.0.into(), 0);
             self.terms.push(leader_term.term);
             led.extend(id.partition().map(|partition| (partition, leader_term)));
         }
-        let (node, worker) = (options.node.clone(), options.worker);
-        let leads = Leads { node, worker, workers: shared.workers, leader_terms: led };
-        shared.leaders.receive(&leads, splits);
+        let (node, worker) = (cx.options.node.clone(), cx.options.worker);
+        let leads = Leads { node, worker, workers: cx.shared.workers, leader_terms: led };
+        cx.shared.leaders.receive(&leads, cx.splits);
         let mut frame = Vec::new();
-        leads.encode(splits, &mut frame);
+        leads.encode(cx.splits, &mut frame);
         let is_changed = frame != self.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.leader_terms.is_empty() {
-            ports.peers.send_to_nodes(level::OLDEST_SERVED, &frame);
+            cx.ports.peers.send_to_nodes(level::OLDEST_SERVED, &frame);
         }
         if is_changed {
             self.frame = frame;
-            self.stale_links = ports.links.keys();
+            self.stale_links = cx.ports.links.keys();
         }
     }
 
     /// Sends the announcement and worker stats to the proxies that lack them. A link without room gets only the latest,
     /// later.
     #[cold]
-    pub(crate) fn send_to_proxies(&mut self, ports: &mut PortTable, options: &WorkerOptions) {
-        let limits = &options.limits;
+    fn send_to_proxies(&mut self, cx: &mut Context) {
+        let limits = &cx.options.limits;
         self.stale_links.retain(|&id| {
-            let Some(link) = ports.links.get_mut(id) else { return false };
+            let Some(link) = cx.ports.links.get_mut(id) else { return false };
             let has_room = link.replies.room(limits) != 0;
             if has_room {
                 link.replies.put_frames(|out| {
                     out.extend_from_slice(&self.frame);
                     self.report.encode(out);
                 });
-                ports.touched_links.push(id);
+                cx.ports.touched_links.push(id);
             }
             !has_room
         });
     }
 
     /// Sums the replicas' sizes and counters, publishes them to the node, and updates the worker stats for proxies.
-    pub(crate) fn publish_totals(&mut self, groups: &Groups, ports: &PortTable, shared: &Shared, ticks: u64) {
+    pub(super) fn publish_totals(&mut self, cx: &Context) {
         let (mut totals, mut replica_bytes, mut led_bytes) = (self.past, 0, Vec::new());
-        for group in groups.iter() {
+        for group in cx.groups.iter() {
             let (Some(partition), Some(store)) = (group.id().partition(), group.store()) else { continue };
             totals.add(&Totals::of(group));
             totals.transactions.add(group.transaction_gauges());
@@ -157,20 +151,20 @@ impl Announcements {
         // A replica's counts fall when it undoes a run of several turns, and Prometheus would take that for a restart.
         totals.events = totals.events.zip(self.report.stats.events, u64::max);
         totals.evicted_misses = totals.evicted_misses.max(self.report.evicted_misses);
-        shared.publish_totals(ports.worker, totals);
-        self.finisher_log.follow(&totals.transactions, ticks * TICK_MS);
-        let resident_bytes = shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
-        let scripts = groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
+        cx.shared.publish_totals(cx.ports.worker, totals);
+        self.finisher_log.follow(&totals.transactions, cx.time.ticks() * TICK_MS);
+        let resident_bytes = cx.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
+        let scripts = cx.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
         let [scripts, script_bytes] = scripts.unwrap_or_default();
         let stats = WorkerStats {
-            run: shared.run_id as u64,
+            run: cx.shared.run_id as u64,
             events: totals.events,
-            resident_bytes: resident_bytes / u64::from(shared.workers.max(1)),
+            resident_bytes: resident_bytes / u64::from(cx.shared.workers.max(1)),
             replica_bytes,
             led_bytes,
         };
         let PartitionStats { held_slots, waiting_writes, decisions, .. } = totals.transactions;
-        let led = groups.iter().filter(|group| announced_term(group).is_some());
+        let led = cx.groups.iter().filter(|group| announced_term(group).is_some());
         let key_counts = led.filter_map(|group| {
             let store = group.store()?;
             let counts =
@@ -189,7 +183,7 @@ impl Announcements {
         };
         if report != self.report {
             self.report = report;
-            self.stale_links = ports.links.keys();
+            self.stale_links = cx.ports.links.keys();
         }
     }
 }

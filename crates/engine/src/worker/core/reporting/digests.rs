@@ -5,8 +5,7 @@
 //! previous digests in the answer, or none. Whoever compares digests must ask again until every replica has reported.
 
 use crate::shard::Machine;
-use crate::worker::Shared;
-use crate::worker::core::context::groups::Groups;
+use crate::worker::core::context::Context;
 use ringfort_store::PartialDigest;
 use ringfort_wire::GroupId;
 use std::sync::atomic::Ordering;
@@ -16,7 +15,7 @@ const SLICE_STEPS: usize = 1 << 17;
 
 /// The state of the last request for digests.
 #[derive(Debug, Default)]
-pub(crate) struct Digests {
+pub(super) struct Digests {
     /// Number of the request.
     round: u64,
     /// Groups whose digests are still missing. The last one is being computed.
@@ -30,30 +29,30 @@ pub(crate) struct Digests {
 impl Digests {
     /// Whether further turns are needed.
     #[inline]
-    pub(crate) fn has_work(&self) -> bool {
+    pub(super) fn has_work(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// Starts on a new request for digests, unless the previous one is unfinished.
-    pub(crate) fn start(&mut self, groups: &Groups, shared: &Shared, worker: u16) {
-        let round = shared.digests_asked.load(Ordering::Relaxed);
+    pub(super) fn start(&mut self, cx: &Context) {
+        let round = cx.shared.digests_asked.load(Ordering::Relaxed);
         if round != self.round && !self.has_work() {
             self.round = round;
-            self.waiting = groups.iter().map(|group| group.id().0).collect();
-            self.resume(groups, shared, worker);
+            self.waiting = cx.groups.iter().map(|group| group.id().0).collect();
+            self.resume(cx);
         }
     }
 
     /// Does one or two slices of work, and publishes the digests once all are computed.
     #[cold]
-    pub(crate) fn resume(&mut self, groups: &Groups, shared: &Shared, worker: u16) {
+    pub(super) fn resume(&mut self, cx: &Context) {
         let mut spent = 0;
         while let Some(&id) = self.waiting.last() {
             if spent >= SLICE_STEPS {
                 return;
             }
             let unfinished = self.unfinished.take();
-            if let Some(group) = groups.get(id).filter(|group| !group.is_busy()) {
+            if let Some(group) = cx.groups.get(id).filter(|group| !group.is_busy()) {
                 let applied = group.raft().applied_index();
                 let (index, mut partial) = unfinished.unwrap_or_else(|| (applied, PartialDigest::default()));
                 if index == applied {
@@ -73,6 +72,6 @@ impl Digests {
             }
             self.waiting.pop();
         }
-        shared.publish_digests(worker, std::mem::take(&mut self.done));
+        cx.shared.publish_digests(cx.options.worker, std::mem::take(&mut self.done));
     }
 }

@@ -7,7 +7,7 @@ const INTERVAL_MS: u64 = 10_000;
 
 /// What has been logged so far.
 #[derive(Debug, Default)]
-pub(crate) struct FinisherLog {
+pub(super) struct FinisherLog {
     aborts: u64,
     deliveries: u64,
     next_ms: u64,
@@ -15,7 +15,7 @@ pub(crate) struct FinisherLog {
 
 impl FinisherLog {
     /// Logs by how much the worker's `totals` have grown, unless the last line is too recent.
-    pub(crate) fn follow(&mut self, totals: &PartitionStats, now_ms: u64) {
+    pub(super) fn follow(&mut self, totals: &PartitionStats, now_ms: u64) {
         if let Some([aborted, delivered]) = self.take_due(totals, now_ms) {
             ringfort_net::event!(
                 WARN,

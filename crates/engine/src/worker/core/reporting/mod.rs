@@ -1,9 +1,105 @@
-//! What a worker measures and reports.
+//! Owns what a worker tells others about itself: announcements, its status, and the answers to long queries.
+//!
+//! Nothing here changes a replica's data. Proxies and other nodes get [announcements] and [timings]. The node's other
+//! threads find the status, the [digests] and the [largest keys](largest_keys) in [`Shared`](crate::worker::Shared).
 
-pub(super) mod announcements;
-pub(super) mod digests;
-pub(super) mod finisher_log;
-pub(super) mod largest_keys;
+mod announcements;
+mod digests;
+mod finisher_log;
+mod largest_keys;
 pub(super) mod settings_report;
 pub(super) mod stats;
-pub(super) mod timings;
+mod timings;
+
+use super::context::Context;
+use super::storage::Storage;
+use crate::clock::Now;
+use crate::shard::Group;
+use crate::worker::status::{DatabaseSizes, WorkerStatus};
+use announcements::Announcements;
+use digests::Digests;
+use largest_keys::Search;
+use ringfort_wire::map::split::FACTOR_MAX;
+use stats::RateSample;
+
+/// The last reports of one worker, and the searches for the next ones.
+#[derive(Default)]
+pub(super) struct Reporting {
+    announcements: Announcements,
+    rate_sample: RateSample,
+    reports_timings: bool,
+    digests: Digests,
+    key_search: Search,
+}
+
+impl Reporting {
+    #[inline]
+    pub(super) fn announcements(&mut self) -> &mut Announcements {
+        &mut self.announcements
+    }
+
+    /// Drops the searches at a split, and has the new partitions announced.
+    pub(super) fn forget_partitions(&mut self) {
+        self.digests = Digests::default();
+        self.key_search = Search::default();
+        self.announcements.request();
+    }
+
+    /// Starts the digests and continues the search for large keys, if they are wanted; called every 100 ms.
+    pub(super) fn answer_queries(&mut self, cx: &Context) {
+        self.digests.start(cx);
+        self.key_search.resume(cx);
+    }
+
+    /// Whether digests need further turns.
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        self.digests.has_work()
+    }
+
+    /// Computes a slice of the digests, if any are missing.
+    #[inline]
+    pub(super) fn continue_digests(&mut self, cx: &Context) {
+        if self.digests.has_work() {
+            self.digests.resume(cx);
+        }
+    }
+
+    /// Publishes the status of the replicas to the node.
+    pub(super) fn publish(&mut self, cx: &Context) {
+        self.announcements.publish_totals(cx);
+        let stripes = cx.groups.iter().map(Group::stripes).min().unwrap_or(FACTOR_MAX);
+        cx.shared.splits.publish_stripes(cx.options.worker, stripes);
+        let sizes =
+            cx.groups.iter().filter_map(|group| Some((group.id(), DatabaseSizes::of(group.store()?))));
+        cx.shared.publish_databases(cx.options.worker, sizes.collect());
+        let scripts = cx.groups.iter().filter_map(|group| Some((group.id(), group.script_status()?)));
+        cx.shared.publish_scripts(cx.options.worker, scripts.collect());
+        let scripts = cx.groups.iter().flat_map(Group::proxy_scripts);
+        cx.shared.publish_proxy_scripts(cx.options.worker, scripts.collect());
+        cx.shared.publish_stuck_slots(
+            cx.options.worker,
+            cx.groups.iter().filter_map(Group::stuck_slots).collect(),
+        );
+        cx.shared.publish(cx.options.worker, cx.splits, cx.groups.iter().map(Group::status).collect());
+    }
+}
+
+/// Publishes the worker's gauges and counters to the node.
+pub(super) fn publish_status(cx: &Context, storage: &Storage, now: Now) {
+    let log = storage.log();
+    let links = &cx.ports.links;
+    let status = WorkerStatus {
+        published_us: now.boot_us,
+        log_bytes: log.disk_bytes(),
+        log_segments: log.segments_len() as u64,
+        synced_write: log.synced(),
+        links: links.len() as u64,
+        proxy_level: links.values().map(|link| link.level).min(),
+        link_requests: links.values().map(|link| link.unanswered as u64).sum(),
+        is_disk_full: storage.is_disk_full(),
+        is_disk_slow: storage.is_disk_slow(),
+        ..cx.counters.clone()
+    };
+    cx.shared.publish_worker(cx.options.worker, status);
+}

@@ -1,27 +1,37 @@
 //! Reports where slow requests spent their time, to the slow logs of the proxies and of this node.
 
+use super::Reporting;
 use crate::clock::Now;
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 use crate::worker::ports::PortTable;
 use ringfort_session::clients::WorkerClients;
 use ringfort_wire::working::{Subject, Timing, Working};
 
-impl Core {
+impl Reporting {
     /// Reports the entries and reads of the `driven` groups, and the turn itself, if they have taken long.
     #[inline]
-    pub(crate) fn report_timings(&mut self, driven: &[u16], started: Now, now: Now) {
-        let us_min = self.clients.timing_us_min();
+    pub(crate) fn report_timings(&self, cx: &mut Context, driven: &[u16], started: Now, now: Now) {
+        if !self.reports_timings {
+            return;
+        }
+        let us_min = cx.clients.timing_us_min();
         let mut report_if_long = |timing: Timing| {
             if timing.total_us() >= us_min {
-                report(timing, started, &self.clients, &mut self.ports);
+                report(timing, started, &cx.clients, &mut cx.ports);
             }
         };
         for &id in driven {
-            if let Some(group) = self.groups.get_mut(id) {
+            if let Some(group) = cx.groups.get_mut(id) {
                 group.take_timings(now, &mut report_if_long);
             }
         }
         report_if_long(Timing::new(Subject::Turn, [0, 0, now.boot_us.saturating_sub(started.boot_us)]));
+    }
+
+    /// Lets the worker report timings. They are off at first, because a simulated clock makes every request look slow.
+    #[inline]
+    pub(crate) fn enable_timings(&mut self) {
+        self.reports_timings = true;
     }
 }
 

@@ -9,10 +9,12 @@
 //!   overtakes another is rejected, and both are sent again.
 //! - Every message leaves the window: by its acknowledgement, a rejection, a new term, a broken connection or a timeout.
 
+use super::Rounds;
 use crate::clock::{Clock, Now};
 use crate::shard::Group;
 use crate::shard::limits::Limits;
 use crate::shard::raft::BulkProgress;
+use crate::worker::core::context::Context;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::context::run_queue::RunQueue;
 use crate::worker::ports::{PortTable, put_raft_frame, worker_of};
@@ -40,7 +42,7 @@ const TURN_US_MAX: u64 = 5_000;
 
 /// Takes frames for one worker of a node out of a buffer, or leaves them there while it has no connection. Returns the
 /// number of all bytes that it has taken and not yet sent.
-pub(crate) type SendBulk<'a> = dyn FnMut(&NodeId, u16, &mut Vec<u8>) -> usize + 'a;
+pub(super) type SendBulk<'a> = dyn FnMut(&NodeId, u16, &mut Vec<u8>) -> usize + 'a;
 
 /// The links that have bulk followers or unsent frames, by node and worker.
 #[derive(Debug, Default)]
@@ -136,25 +138,17 @@ impl BulkLinks {
         }
     }
 
-    /// Frees the windows of what is acknowledged or lost, and fills them again. The turn has started at `started`.
     #[inline(never)]
-    pub(crate) fn turn(
-        &mut self,
-        groups: &mut Groups,
-        run_queue: &mut RunQueue,
-        limits: &Limits,
-        clock: &dyn Clock,
-        started: Now,
-    ) {
+    pub(crate) fn turn(&mut self, cx: &mut Context, clock: &dyn Clock, started: Now) {
         let now_us = clock.now().boot_us;
         self.0.retain(|_, link| {
-            link.update(groups, run_queue, limits, now_us);
+            link.update(&mut cx.groups, &mut cx.run_queue, &cx.options.limits, now_us);
             // A link that is forgotten too early would start again with a free window, behind its own unsent frames.
             !link.followers.is_empty() || link.sent_bytes < link.built_bytes
         });
         let end_us = now_us + now_us.saturating_sub(started.boot_us).clamp(TURN_US_MIN, TURN_US_MAX);
         while self.wants_turn() {
-            self.0.values_mut().for_each(|link| link.build_next(groups, run_queue, now_us));
+            self.0.values_mut().for_each(|link| link.build_next(&mut cx.groups, &mut cx.run_queue, now_us));
             if end_us <= clock.now().boot_us {
                 break;
             }
@@ -162,6 +156,7 @@ impl BulkLinks {
     }
 
     /// Offers each link's frames to `send`, which also tells how far the earlier ones have got.
+    #[inline]
     pub(crate) fn send(&mut self, send: &mut SendBulk<'_>) {
         for ((node, worker), link) in &mut self.0 {
             let unsent = send(node, *worker, &mut link.output) + link.output.len();
@@ -259,5 +254,15 @@ impl Follower {
             return false;
         };
         self.waits_since_us + TIMEOUT_US + ((oldest.bytes / SLOWEST_BYTES_PER_US) as u64) < now_us
+    }
+}
+
+impl Rounds {
+    /// Frees the windows of what is acknowledged or lost, and fills them again. The turn has started at `started`.
+    #[inline]
+    pub(crate) fn build_bulk(&mut self, cx: &mut Context, clock: &dyn Clock, started: Now) {
+        if !self.bulk.is_empty() {
+            self.bulk.turn(cx, clock, started);
+        }
     }
 }

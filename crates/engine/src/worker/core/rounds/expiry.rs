@@ -10,23 +10,23 @@ use std::collections::VecDeque;
 
 /// The groups that wait to propose a full batch of deletions, each at most once.
 #[derive(Debug, Default)]
-pub(crate) struct ExpiryQueue(VecDeque<u16>);
+pub(super) struct ExpiryQueue(VecDeque<u16>);
 
 impl ExpiryQueue {
     /// Queues a group if it wants to propose a full batch.
     #[inline]
-    pub(crate) fn enqueue(&mut self, group: &Group) {
+    pub(super) fn enqueue(&mut self, group: &Group) {
         if group.wants_expiry_batch() && !self.0.contains(&group.id().0) {
             self.0.push_back(group.id().0);
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Lets the group that has waited longest propose a full batch.
-    pub(crate) fn allow_batch(&mut self, groups: &mut Groups, run_queue: &mut RunQueue) {
+    pub(super) fn allow_batch(&mut self, groups: &mut Groups, run_queue: &mut RunQueue) {
         if let Some(id) = self.0.pop_front()
             && let Some(group) = groups.get_mut(id)
         {

@@ -14,10 +14,10 @@ const UNCOUNTED_BYTES: usize = 64 << 10;
 
 /// The groups that hold many bytes of replies.
 #[derive(Debug)]
-pub(crate) struct KeptReplies {
+pub(super) struct KeptReplies {
     /// Group ids, in the order in which they came to hold their replies.
     holders: Vec<u16>,
-    pub(crate) bytes_max: usize,
+    bytes_max: usize,
 }
 
 impl Default for KeptReplies {
@@ -29,13 +29,13 @@ impl Default for KeptReplies {
 impl KeptReplies {
     /// Whether [`Self::bound`] must follow what a group has just applied.
     #[inline]
-    pub(crate) fn counts(group: &Group) -> bool {
+    pub(super) fn counts(group: &Group) -> bool {
         group.held_reply_bytes() > UNCOUNTED_BYTES
     }
 
     /// Adds group `id` as the newest holder, and drops the replies of older ones while the worker holds too much.
     #[cold]
-    pub(crate) fn bound(&mut self, id: u16, groups: &mut Groups) {
+    pub(super) fn bound(&mut self, id: u16, groups: &mut Groups) {
         self.holders.retain(|&other| other != id && groups.get(other).is_some_and(Self::counts));
         let mut bytes: usize = self
             .holders
@@ -51,5 +51,12 @@ impl KeptReplies {
             bytes -= groups.get_mut(oldest).map_or(0, Group::drop_replies);
         }
         self.holders.push(id);
+    }
+}
+
+#[cfg(test)]
+impl super::Rounds {
+    pub(crate) fn limit_kept_replies(&mut self, bytes_max: usize) {
+        self.kept_replies.bytes_max = bytes_max;
     }
 }

@@ -9,16 +9,19 @@
 //! Short commands in many groups can add up to a long turn too. So a turn has a budget for applying, beyond which groups are
 //! *postponed*. They have the first claim on the next turn's budget, in their order.
 
+use super::Rounds;
 use super::kept_replies::KeptReplies;
 use super::script_memory::ScriptMemory;
 use super::turn_budget::TurnBudget;
 use crate::clock::{Clock, Now};
-use crate::shard::Group;
 use crate::shard::limits::Limits;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::Core;
+use crate::shard::{Group, Origin};
+use crate::worker::core::context::Context;
 use crate::worker::core::context::groups::Groups;
+use crate::worker::core::hubs::Hubs;
 use crate::worker::ports::PortTable;
+use ringfort_wire::working::Working;
 use std::collections::VecDeque;
 
 /// The longest share of one turn, µs. A stall of the process must not be followed by a long turn.
@@ -37,14 +40,19 @@ pub(crate) struct LongWork {
     /// For so many more slices, the groups within a long command come before those with a backlog of short ones.
     preferred_slices: usize,
     /// The groups whose committed entries did not fit into a turn's budget for applying, oldest first and each once.
-    pub(crate) postponed: VecDeque<u16>,
-    pub(crate) budget: TurnBudget,
+    pub(super) postponed: VecDeque<u16>,
+    pub(super) budget: TurnBudget,
     /// Whether postponed groups have taken the whole last turn. They then sit this one out.
     owes_slices: bool,
-    pub(crate) scripts: ScriptMemory,
+    pub(super) scripts: ScriptMemory,
 }
 
 impl LongWork {
+    #[cfg(test)]
+    pub(crate) fn postponed_len(&self) -> usize {
+        self.postponed.len()
+    }
+
     /// Queues a group if it has long work.
     #[inline]
     pub(crate) fn enqueue(&mut self, group: &Group) {
@@ -63,7 +71,7 @@ impl LongWork {
 
     /// Applies the committed entries that a group has taken, or postpones them. What does not finish is queued.
     #[inline]
-    pub(crate) fn apply_taken(
+    pub(super) fn apply_taken(
         &mut self,
         group: &mut Group,
         ports: &mut PortTable,
@@ -121,7 +129,7 @@ impl LongWork {
     }
 
     /// Queues a group at the front if it has long work, so that it gets the next slice.
-    pub(crate) fn enqueue_first(&mut self, group: &Group) {
+    pub(super) fn enqueue_first(&mut self, group: &Group) {
         self.enqueue(group);
         if let Some(position) = self.groups.iter().position(|&id| id == group.id().0) {
             self.groups.make_contiguous()[..=position].rotate_right(1);
@@ -135,7 +143,7 @@ impl LongWork {
 
     /// Whether a long command can run now. A worker whose groups all wait for a link sleeps until that link makes progress.
     #[inline]
-    pub(crate) fn can_run(&self, groups: &Groups, ports: &PortTable) -> bool {
+    pub(super) fn can_run(&self, groups: &Groups, ports: &PortTable) -> bool {
         self.groups.iter().any(|&id| !self.is_paused(id, groups, ports))
     }
 
@@ -155,53 +163,65 @@ impl LongWork {
     }
 }
 
-impl Core {
+impl Rounds {
     /// Keeps the ages of scripts to the clock. By its ticks alone, a worker with turns of 100 ms would take ten times
     /// `busy-reply-threshold` to answer BUSY.
-    pub(crate) fn age_scripts(&mut self, dropped_ticks: u64) {
-        for &id in &self.partitions.long.groups {
-            if let Some(group) = self.groups.get_mut(id) {
+    pub(crate) fn age_scripts(&self, cx: &mut Context, dropped_ticks: u64) {
+        for &id in &self.long.groups {
+            if let Some(group) = cx.groups.get_mut(id) {
                 group.count_dropped_ticks(dropped_ticks.min(DROPPED_TICKS_MAX));
             }
         }
     }
 
     /// Gives the ordinary long commands their share of this turn, and then the overdue scripts.
-    pub(crate) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
-        if self.partitions.long.owes_slices {
+    pub(super) fn run_long_slices(
+        &mut self,
+        cx: &mut Context,
+        hubs: &mut Hubs,
+        clock: &dyn Clock,
+        now: Now,
+    ) -> anyhow::Result<()> {
+        if self.long.owes_slices {
             return Ok(());
         }
-        let now = self.run_share(false, clock, now)?;
-        let now = self.run_share(true, clock, now)?;
-        self.partitions.long.budget.end_if_overrun(now);
-        self.partitions.long.forget_pauses_if_done();
+        let now = self.run_share(cx, hubs, false, clock, now)?;
+        let now = self.run_share(cx, hubs, true, clock, now)?;
+        self.long.budget.end_if_overrun(now);
+        self.long.forget_pauses_if_done();
         Ok(())
     }
 
     /// Runs one slice. Under load it runs more, for up to half the time that other work has taken since the last slice of
     /// this share. Returns the time at which it stopped.
-    fn run_share(&mut self, is_overdue: bool, clock: &dyn Clock, start: Now) -> anyhow::Result<Now> {
+    fn run_share(
+        &mut self,
+        cx: &mut Context,
+        hubs: &mut Hubs,
+        is_overdue: bool,
+        clock: &dyn Clock,
+        start: Now,
+    ) -> anyhow::Result<Now> {
         let share = usize::from(is_overdue);
-        let other_us =
-            self.partitions.long.paused_us[share].take().map_or(0, |us| start.boot_us.saturating_sub(us));
+        let other_us = self.long.paused_us[share].take().map_or(0, |us| start.boot_us.saturating_sub(us));
         let (end_us, mut now) = (start.boot_us + SHARE_US_MAX.min(other_us / 2), start);
         let mut unmeasured = 0;
         while unmeasured < UNMEASURED_SLICES_MAX
-            && let Some(id) = self.partitions.long.take_next(is_overdue, &self.groups, &self.ports)
+            && let Some(id) = self.long.take_next(is_overdue, &cx.groups, &cx.ports)
         {
-            let Some(has_finished) = self.run_slice(id, now)? else { continue };
+            let Some(has_finished) = self.run_slice(cx, hubs, id, now)? else { continue };
             let before = std::mem::replace(&mut now, clock.now());
             unmeasured += usize::from(now.boot_us == before.boot_us);
-            self.partitions.long.paused_us[share] = Some(now.boot_us);
+            self.long.paused_us[share] = Some(now.boot_us);
             if !is_overdue {
-                self.partitions.long.count_slice(self.groups.get(id).map_or(0, Group::resumed_slices));
+                self.long.count_slice(cx.groups.get(id).map_or(0, Group::resumed_slices));
             }
             if has_finished {
-                self.schedule(id);
-                self.begin_long_reads(now);
+                cx.run_queue.push(id);
+                begin_long_reads(cx, now);
             }
             // A group serves its reads before it begins its next long entry.
-            let must_serve = has_finished && self.partitions.long.groups.contains(&id);
+            let must_serve = has_finished && self.long.groups.contains(&id);
             // Also stop if the clock has not advanced: the share could not be measured then.
             if must_serve || now.boot_us == start.boot_us || end_us <= now.boot_us {
                 break;
@@ -212,62 +232,70 @@ impl Core {
 
     /// Renews the budget for applying, and spends it on the postponed groups.
     #[inline]
-    pub(crate) fn apply_postponed(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
-        self.partitions.long.budget = TurnBudget::starting_at(now);
-        if std::mem::take(&mut self.partitions.long.owes_slices) || self.partitions.long.postponed.is_empty()
-        {
+    pub(super) fn apply_postponed(
+        &mut self,
+        cx: &mut Context,
+        hubs: &mut Hubs,
+        clock: &dyn Clock,
+        now: Now,
+    ) -> anyhow::Result<()> {
+        self.long.budget = TurnBudget::starting_at(now);
+        if std::mem::take(&mut self.long.owes_slices) || self.long.postponed.is_empty() {
             return Ok(());
         }
         let mut has_finished = false;
-        while let Some(id) =
-            self.partitions.long.take_postponed(&self.groups, &self.ports, &self.options.limits)
-        {
-            if self.run_slice(id, now)? == Some(true) {
-                self.schedule(id);
+        while let Some(id) = self.long.take_postponed(&cx.groups, &cx.ports, &cx.options.limits) {
+            if self.run_slice(cx, hubs, id, now)? == Some(true) {
+                cx.run_queue.push(id);
                 has_finished = true;
             }
-            let steps = self.groups.get(id).map_or(0, Group::applied_steps);
-            self.partitions.long.budget.count_applied(steps, &self.options.limits, clock);
-            self.partitions.long.forget_pauses_if_done();
+            let steps = cx.groups.get(id).map_or(0, Group::applied_steps);
+            self.long.budget.count_applied(steps, &cx.options.limits, clock);
+            self.long.forget_pauses_if_done();
         }
         if has_finished {
-            self.begin_long_reads(now);
+            begin_long_reads(cx, now);
         }
-        self.partitions.long.owes_slices = self.partitions.long.budget.end_if_overrun(clock.now());
+        self.long.owes_slices = self.long.budget.end_if_overrun(clock.now());
         Ok(())
     }
 
     /// Runs one slice of a group that has left the queue. Returns whether anything finished, or `None` if the group is gone.
-    fn run_slice(&mut self, id: u16, now: Now) -> anyhow::Result<Option<bool>> {
-        let Some(group) = self.groups.get_mut(id) else { return Ok(None) };
-        if let Some(hub_service) = &mut self.hub_service {
-            hub_service.before_apply(group, &mut self.ports);
+    pub(super) fn run_slice(
+        &mut self,
+        cx: &mut Context,
+        hubs: &mut Hubs,
+        id: u16,
+        now: Now,
+    ) -> anyhow::Result<Option<bool>> {
+        let Some(group) = cx.groups.get_mut(id) else { return Ok(None) };
+        if let Some(hub_service) = hubs.service_mut() {
+            hub_service.before_apply(group, &mut cx.ports);
         }
-        group.admit_scripts(self.partitions.long.scripts.admits_new_runs());
+        group.admit_scripts(self.long.scripts.admits_new_runs());
         group.time_turn(now);
-        let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
-        if let Some(hub_service) = &mut self.hub_service {
-            hub_service.after_apply(group, &mut self.ports);
+        let has_finished = group.resume(&mut cx.ports).map_err(anyhow::Error::msg)?;
+        if let Some(hub_service) = hubs.service_mut() {
+            hub_service.after_apply(group, &mut cx.ports);
         }
         // An unfinished group goes to the back of the queue.
-        self.partitions.long.enqueue(group);
+        self.long.enqueue(group);
         // If the oldest script has ended, `LongWork::can_run` must see that the younger ones are no longer paused.
-        self.partitions.long.scripts.update();
+        self.long.scripts.update();
         if KeptReplies::counts(group) {
-            self.kept_replies.bound(id, &mut self.groups);
+            self.kept_replies.bound(id, &mut cx.groups);
         }
-        self.time.mark_active();
+        cx.time.mark_active();
         Ok(Some(has_finished))
     }
 
     /// Reports to the proxies which of their requests are still being worked on. Otherwise they would take the silence
     /// for a failure.
-    pub(crate) fn report_working(&mut self) {
-        self.ports.report_sending();
-        self.report_waiting_for_slots();
+    pub(crate) fn report_working(&mut self, cx: &mut Context) {
+        cx.ports.report_sending();
+        report_waiting_for_slots(cx);
         let is_working = |group: &&Group| {
-            let waits_for_long_read =
-                || self.partitions.long.has_work() && group.long_read_waits_since().is_some();
+            let waits_for_long_read = || self.long.has_work() && group.long_read_waits_since().is_some();
             group.raft().is_leader()
                 && (group.has_long_work()
                     || group.has_writes_behind_expiry()
@@ -275,25 +303,45 @@ impl Core {
                     || group.raft().awaits_bulk()
                     || waits_for_long_read())
         };
-        for group in self.groups.iter().filter(is_working) {
+        for group in cx.groups.iter().filter(is_working) {
             if let Some(partition) = group.id().partition() {
-                self.ports.report_working(partition, group.overdue_script(), group.is_script_killable());
+                cx.ports.report_working(partition, group.overdue_script(), group.is_script_killable());
             }
         }
     }
+}
 
-    /// Gives the free long-read permits to the reads that have waited longest.
-    fn begin_long_reads(&mut self, now: Now) {
-        let waiting =
-            self.groups.iter().filter_map(|group| Some((group.long_read_waits_since()?, group.id().0)));
-        let mut waiting: Vec<_> = waiting.collect();
-        waiting.sort_unstable();
-        for (_, id) in waiting {
-            if self.executed.has_long_read_permit()
-                && let Some(group) = self.groups.get_mut(id)
+/// Gives the free long-read permits to the reads that have waited longest.
+fn begin_long_reads(cx: &mut Context, now: Now) {
+    let waiting = cx.groups.iter().filter_map(|group| Some((group.long_read_waits_since()?, group.id().0)));
+    let mut waiting: Vec<_> = waiting.collect();
+    waiting.sort_unstable();
+    for (_, id) in waiting {
+        if cx.executed.has_long_read_permit()
+            && let Some(group) = cx.groups.get_mut(id)
+        {
+            group.serve_reads(now, &mut cx.ports, &mut cx.executed);
+            cx.run_queue.push(id);
+        }
+    }
+}
+
+/// Reports to the proxies that their requests wait for a slot. They would otherwise take the silence for a failure.
+fn report_waiting_for_slots(cx: &mut Context) {
+    for group in cx.groups.iter_mut().filter(|group| group.has_announced()) {
+        let Some(partition) = group.id().partition() else { continue };
+        let links = cx.ports.links.keys();
+        group.report_long_holds(partition, &links, |link, report| cx.ports.report_holds(link, report));
+    }
+    for group in cx.groups.iter().filter(|group| group.has_transactions() && group.raft().is_leader()) {
+        // One report keeps a whole lane waiting.
+        let mut links = Vec::new();
+        for origin in group.waiting_for_slots() {
+            if let Origin::Link { link, id } = origin
+                && !links.contains(&link)
             {
-                group.serve_reads(now, &mut self.ports, &mut self.executed);
-                self.schedule(id);
+                links.push(link);
+                cx.ports.report(link, Working::Request(id));
             }
         }
     }

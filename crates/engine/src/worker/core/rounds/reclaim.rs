@@ -3,9 +3,10 @@
 //! Every 100 ms the worker asks each replica for such work. While some remains, it spends one slice in each tick: a tenth of
 //! its time. The replicas take turns, so that a large flush does not hold up the others.
 
+use super::Rounds;
 use crate::clock::Clock;
 use crate::shard::Group;
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 
 /// The length of a slice, which commands wait for.
 const SLICE_US: u64 = 1000;
@@ -13,21 +14,15 @@ const SLICE_US: u64 = 1000;
 const SLICE_STEPS_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
-pub(crate) struct ReclaimSchedule {
+pub(super) struct ReclaimSchedule {
     is_due: bool,
     /// The group with which the next slice starts; `None` if the last one has finished all work.
     next: Option<u16>,
 }
 
 impl ReclaimSchedule {
-    /// Makes a slice due if the last one has left work, or if it is time to look for new work.
-    pub(crate) fn tick(&mut self, looks_for_work: bool) {
+    fn tick(&mut self, looks_for_work: bool) {
         self.is_due |= looks_for_work || self.next.is_some();
-    }
-
-    #[inline]
-    pub(crate) fn is_due(&self) -> bool {
-        self.is_due
     }
 
     /// Calls `step` for each group below `end` until it returns `false`. Returns whether the slice has ended before that.
@@ -50,14 +45,27 @@ impl ReclaimSchedule {
     }
 }
 
-impl Core {
+impl Rounds {
+    /// Makes a slice due if the last one has left work, or if it is time to look for new work.
+    pub(crate) fn tick_reclaim(&mut self, looks_for_work: bool) {
+        self.reclaim.tick(looks_for_work);
+    }
+
+    /// Runs a slice if one is due.
+    #[inline]
+    pub(crate) fn reclaim(&mut self, cx: &mut Context, clock: &dyn Clock) {
+        if self.reclaim.is_due {
+            self.reclaim_slice(cx, clock);
+        }
+    }
+
     #[cold]
-    pub(crate) fn reclaim(&mut self, clock: &dyn Clock) {
-        let end = self.groups.iter().last().map_or(0, |group| group.id().0 + 1);
-        let step = |id| self.groups.get_mut(id).is_some_and(Group::reclaim);
-        if self.partitions.reclaim.run_slice(end, clock, step) {
+    fn reclaim_slice(&mut self, cx: &mut Context, clock: &dyn Clock) {
+        let end = cx.groups.iter().last().map_or(0, |group| group.id().0 + 1);
+        let step = |id| cx.groups.get_mut(id).is_some_and(Group::reclaim);
+        if self.reclaim.run_slice(end, clock, step) {
             // An idle worker would wake for only one tick in ten.
-            self.time.mark_active();
+            cx.time.mark_active();
         }
     }
 }
@@ -83,7 +91,7 @@ mod tests {
         let mut work = [25, 0, 12];
         let mut left = Vec::new();
         schedule.tick(true);
-        while schedule.is_due() {
+        while schedule.is_due {
             schedule.run_slice(3, &clock, |id| {
                 let steps = &mut work[usize::from(id)];
                 let taken = u64::from(*steps != 0);
@@ -91,7 +99,7 @@ mod tests {
                 clock.0.update(|us| us + taken * SLICE_US / 10);
                 taken != 0
             });
-            assert!(!schedule.is_due(), "a tick has one slice");
+            assert!(!schedule.is_due, "a tick has one slice");
             left.push(work);
             schedule.tick(false);
         }

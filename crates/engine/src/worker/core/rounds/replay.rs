@@ -3,10 +3,14 @@
 //! The shortest log goes first, so that as many partitions as possible serve early. A partition whose batch takes long lets the next
 //! one begin, so one slow entry delays only its own partition. The meta group does not wait here: the first turn applies its log.
 
+use super::Rounds;
 use super::long::LongWork;
 use crate::clock::{Clock, Now};
+use crate::worker::core::context::Context;
 use crate::worker::core::context::groups::Groups;
-use crate::worker::core::{Core, Partitions};
+use crate::worker::core::hubs::Hubs;
+use crate::worker::core::replicas::Replicas;
+use crate::worker::core::storage::Storage;
 use anyhow::Context as _;
 use ringfort_wire::GroupId;
 
@@ -15,7 +19,7 @@ const SLOW_BATCH_TICKS: u64 = 2;
 
 /// The partitions that replay, shortest log first.
 #[derive(Debug, Default)]
-pub(crate) struct ReplayQueue(Vec<Replaying>);
+pub(super) struct ReplayQueue(Vec<Replaying>);
 
 #[derive(Debug)]
 struct Replaying {
@@ -34,7 +38,7 @@ pub struct ReplayFailed;
 struct FixedClock(Now);
 
 impl ReplayQueue {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -65,82 +69,81 @@ impl Clock for FixedClock {
     }
 }
 
-impl Core {
-    /// Applies all that the logs of the partitions hold as committed, and writes nothing. Without this call the turns do the same
-    /// in slices, and serve each partition as soon as it is done.
-    ///
-    /// # Errors
-    /// An entry cannot be applied: the process must stop.
-    pub fn replay(&mut self, now: Now) -> anyhow::Result<()> {
-        while !self.partitions.replays.is_empty() {
-            self.continue_replay(&FixedClock(now), now)?;
+impl Rounds {
+    /// Runs the replay to its end.
+    pub(crate) fn finish_replay(
+        &mut self,
+        cx: &mut Context,
+        storage: &Storage,
+        hubs: &mut Hubs,
+        now: Now,
+    ) -> anyhow::Result<()> {
+        while !self.replays.is_empty() {
+            self.continue_replay(cx, storage, hubs, &FixedClock(now), now)?;
         }
-        self.publish();
         Ok(())
     }
 
     /// Starts the replay of every partition that has committed entries after its snapshot.
-    pub(crate) fn begin_replay(&mut self) {
-        for id in (1..self.run_queue.groups_len() as u16).map(GroupId) {
-            self.begin_replay_of(id);
+    pub(crate) fn begin_replay(&mut self, cx: &mut Context, storage: &Storage, replicas: &Replicas) {
+        for id in (1..cx.run_queue.groups_len() as u16).map(GroupId) {
+            self.begin_replay_of(cx, storage, id);
             // A child that waits for its parent's log to be read is loading too.
-            if self.awaits_child(id) {
-                self.set_replaying(id, true);
+            if replicas.awaits_child(cx, id) {
+                cx.set_replaying(id, true);
             }
         }
     }
 
     /// Starts the replay of a partition that has just started, if it has committed entries after its snapshot.
-    pub(crate) fn begin_replay_of(&mut self, id: GroupId) {
-        let Some(group) = self.groups.get_mut(id.0) else { return };
+    pub(crate) fn begin_replay_of(&mut self, cx: &mut Context, storage: &Storage, id: GroupId) {
+        let Some(group) = cx.groups.get_mut(id.0) else { return };
         group.begin_replay();
         let is_replaying = group.is_replaying();
-        self.set_replaying(id, is_replaying);
+        cx.set_replaying(id, is_replaying);
         if is_replaying {
-            let log_bytes = self.log.borrow().group_bytes(self.stored_id(id.0));
-            let position = self.partitions.replays.0.partition_point(|other| other.log_bytes <= log_bytes);
-            self.partitions.replays.0.insert(position, Replaying { group: id, log_bytes, batch_tick: 0 });
-        }
-    }
-
-    /// Tells the node whether its replica of a partition is loading.
-    pub(crate) fn set_replaying(&self, id: GroupId, is_replaying: bool) {
-        if let Some(partition) = id.partition() {
-            self.shared.leaders.set_replaying(partition, self.splits(), is_replaying);
+            let log_bytes = storage.log().group_bytes(cx.stored_id(id.0));
+            let position = self.replays.0.partition_point(|other| other.log_bytes <= log_bytes);
+            self.replays.0.insert(position, Replaying { group: id, log_bytes, batch_tick: 0 });
         }
     }
 
     /// Does the turn's share of long work, and then reads and applies at most one batch.
     #[cold]
-    pub(crate) fn continue_replay(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
-        self.run_long_slices(clock, now).context(ReplayFailed)?;
+    pub(super) fn continue_replay(
+        &mut self,
+        cx: &mut Context,
+        storage: &Storage,
+        hubs: &mut Hubs,
+        clock: &dyn Clock,
+        now: Now,
+    ) -> anyhow::Result<()> {
+        self.run_long_slices(cx, hubs, clock, now).context(ReplayFailed)?;
         // A batch is read, applied and checked in one turn. By the next one the follower of a busy leader would always have a new
         // entry, and its replay would never end.
-        let Partitions { replays, long, .. } = &mut self.partitions;
-        if replays.read_next_batch(&mut self.groups, long, self.time.ticks()) {
-            self.run_long_slices(clock, now).context(ReplayFailed)?;
+        if self.replays.read_next_batch(&mut cx.groups, &mut self.long, cx.time.ticks()) {
+            self.run_long_slices(cx, hubs, clock, now).context(ReplayFailed)?;
         }
-        self.end_finished_replays();
+        self.end_finished_replays(cx, storage);
         Ok(())
     }
 
     /// Removes the groups that have caught up, or have left this worker.
-    fn end_finished_replays(&mut self) {
-        self.note_flushes();
+    fn end_finished_replays(&mut self, cx: &mut Context, storage: &Storage) {
+        storage.note_flushes(cx);
         let has_ended = |replaying: &mut Replaying| {
-            self.groups.get_mut(replaying.group.0).is_none_or(|group| {
+            cx.groups.get_mut(replaying.group.0).is_none_or(|group| {
                 group.end_replay_if_done();
                 !group.is_replaying()
             })
         };
-        let ended: Vec<GroupId> =
-            self.partitions.replays.0.extract_if(.., has_ended).map(|ended| ended.group).collect();
+        let ended: Vec<GroupId> = self.replays.0.extract_if(.., has_ended).map(|ended| ended.group).collect();
         for &id in &ended {
-            self.set_replaying(id, false);
-            self.schedule(id.0);
+            cx.set_replaying(id, false);
+            cx.run_queue.push(id.0);
         }
-        if !ended.is_empty() && self.shared.leaders.replaying().is_empty() {
-            ringfort_net::event!(INFO, node = %self.options.node, "all partitions have replayed their logs");
+        if !ended.is_empty() && cx.shared.leaders.replaying().is_empty() {
+            ringfort_net::event!(INFO, node = %cx.options.node, "all partitions have replayed their logs");
         }
     }
 }

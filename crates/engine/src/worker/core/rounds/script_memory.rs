@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 
 /// The suspended runs of one worker.
 #[derive(Debug, Default)]
-pub(crate) struct ScriptMemory {
+pub(super) struct ScriptMemory {
     /// Oldest first. A run that has ended stays here until the next call of [`Self::update`].
     runs: Vec<Suspended>,
     /// Bytes of all runs except the oldest.
@@ -36,7 +36,7 @@ struct Suspended {
 
 impl ScriptMemory {
     /// Adds the suspended run of a group, if it has a new one.
-    pub(crate) fn add(&mut self, group: &Group) {
+    pub(super) fn add(&mut self, group: &Group) {
         let Some(run) = group.running_script().as_ref().map(Arc::downgrade) else { return };
         if !self.runs.iter().any(|known| known.run.ptr_eq(&run)) {
             self.bytes_max = group.script_bytes_max();
@@ -46,7 +46,7 @@ impl ScriptMemory {
 
     /// Forgets the runs that have ended, and sums the bytes of the others.
     #[inline]
-    pub(crate) fn update(&mut self) {
+    pub(super) fn update(&mut self) {
         if !self.runs.is_empty() {
             self.runs.retain(|known| known.run.strong_count() > 0);
             let younger = self.runs.iter().skip(1).filter_map(|known| known.run.upgrade());
@@ -56,12 +56,12 @@ impl ScriptMemory {
 
     /// Whether a script of the log may start.
     #[inline]
-    pub(crate) fn admits_new_runs(&self) -> bool {
+    pub(super) fn admits_new_runs(&self) -> bool {
         self.younger_bytes <= self.bytes_max
     }
 
     /// Whether a group must do without a slice until older runs have ended.
-    pub(crate) fn pauses(&self, group: &Group) -> bool {
+    pub(super) fn pauses(&self, group: &Group) -> bool {
         if self.younger_bytes <= self.bytes_max / 4 {
             return false;
         }

@@ -16,7 +16,7 @@ const PROPOSED_BYTES_MAX: usize = 4 << 20;
 
 /// What the current turn has spent.
 #[derive(Debug, Default)]
-pub(crate) struct TurnBudget {
+pub(super) struct TurnBudget {
     started_us: u64,
     applied_steps: usize,
     proposed_bytes: usize,
@@ -24,27 +24,27 @@ pub(crate) struct TurnBudget {
 
 impl TurnBudget {
     #[inline]
-    pub(crate) fn starting_at(now: Now) -> Self {
+    pub(super) fn starting_at(now: Now) -> Self {
         Self { started_us: now.boot_us, ..Self::default() }
     }
 
     /// Whether a group may propose its `queued_bytes` in this turn. Counts them.
     #[inline]
-    pub(crate) fn admits_proposal(&mut self, queued_bytes: usize) -> bool {
+    pub(super) fn admits_proposal(&mut self, queued_bytes: usize) -> bool {
         self.proposed_bytes += queued_bytes;
         self.proposed_bytes - queued_bytes < PROPOSED_BYTES_MAX
     }
 
     /// Counts the steps in which one group has applied entries.
     #[inline]
-    pub(crate) fn count_applied(&mut self, steps: usize, limits: &Limits, clock: &dyn Clock) {
+    pub(super) fn count_applied(&mut self, steps: usize, limits: &Limits, clock: &dyn Clock) {
         let is_late =
             limits.turn_steps < steps / TIMED_SLICES && self.started_us + TURN_US_MAX < clock.now().boot_us;
         self.applied_steps = if is_late { usize::MAX } else { self.applied_steps.saturating_add(steps) };
     }
 
     /// Spends the rest of the budget if the turn is far too long at `now`, and returns whether it is.
-    pub(crate) fn end_if_overrun(&mut self, now: Now) -> bool {
+    pub(super) fn end_if_overrun(&mut self, now: Now) -> bool {
         let is_overrun = self.started_us + OVERRUN_US < now.boot_us;
         if is_overrun {
             self.applied_steps = usize::MAX;
@@ -54,7 +54,7 @@ impl TurnBudget {
 
     /// Whether another group may apply entries in this turn.
     #[inline]
-    pub(crate) fn admits_applying(&self, limits: &Limits) -> bool {
+    pub(super) fn admits_applying(&self, limits: &Limits) -> bool {
         self.applied_steps / APPLIED_SLICES_MAX <= limits.turn_steps
     }
 }

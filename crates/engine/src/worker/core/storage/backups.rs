@@ -5,11 +5,15 @@
 //! - A pin that its backup does not renew is dropped, and so is one that keeps space on a full disk.
 //! - The worker's thread reads no pinned bytes, and does not close a pinned file: either may block.
 
-use crate::clock::Now;
+use super::Storage;
+use super::diskless::Retention;
+use super::snapshots::cause;
 use crate::log::{Pinned, parse_stored_id, stored_id};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Ports as _, Submission, machine};
-use crate::worker::core::{Core, Job};
+use crate::worker::core::Job;
+use crate::worker::core::context::Context;
+use crate::worker::core::replicas::Replicas;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::PartitionId;
 use ringfort_wire::GroupId;
@@ -37,13 +41,13 @@ const GONE: &str = "ERR this replica no longer has the partition as it was at th
 
 /// The pins of a worker's replicas, and the reads of them.
 #[derive(Default)]
-pub(crate) struct Backups {
+pub(super) struct Backups {
     /// By the group's id on disk, which tells a parent from its children, and by backup.
     pins: BTreeMap<(u16, u64), Pin>,
     /// The reads that the shell has not taken yet.
     new_reads: Vec<BackupRead>,
     reads_in_flight: usize,
-    pub(crate) retention: super::diskless::Retention,
+    pub(super) retention: Retention,
 }
 
 struct Pin {
@@ -76,22 +80,13 @@ impl BackupRead {
         let out = &mut ReplyWriter::new(&mut reply, Protocol::Resp2);
         match self.files.read(self.offset, &mut piece) {
             Ok(len) => out.bulk(&piece[..len]),
-            Err(error) => out.error(&format!("ERR {}", super::snapshots::cause(&error))),
+            Err(error) => out.error(&format!("ERR {}", cause(&error))),
         }
         BackupPiece { origin: self.origin, reply }
     }
 }
 
 impl Backups {
-    #[inline]
-    pub(crate) fn take_reads(&mut self) -> Vec<BackupRead> {
-        std::mem::take(&mut self.new_reads)
-    }
-
-    pub(crate) fn pins_len(&self) -> usize {
-        self.pins.len()
-    }
-
     fn unpin(&mut self, id: u16, backup: u64, jobs: &mut Vec<Job>) {
         // Closing the last handle of a removed file waits until its blocks are free.
         jobs.extend(self.pins.remove(&(id, backup)).map(|pin| Job::Free(Box::new(pin.files))));
@@ -117,16 +112,22 @@ impl Backups {
     }
 }
 
-impl Core {
+impl Storage {
     /// Answers a read of pinned bytes.
-    pub fn backup_read_done(&mut self, piece: BackupPiece) {
+    pub(crate) fn backup_read_done(&mut self, cx: &mut Context, piece: BackupPiece) {
         self.backups.reads_in_flight -= 1;
-        self.ports.reply_owned(piece.origin, piece.reply);
+        cx.ports.reply_owned(piece.origin, piece.reply);
     }
 
-    /// Executes a `RINGFORT BACKUP` command for one of this worker's groups.
+    /// Executes a `RINGFORT BACKUP` command for one of this worker's groups. Returns a probe, which the caller queues as a read.
     #[cold]
-    pub(crate) fn serve_backup(&mut self, id: GroupId, command: Submission<'_>, now: Now) {
+    pub(crate) fn serve_backup<'a>(
+        &mut self,
+        cx: &mut Context,
+        replicas: &Replicas,
+        id: GroupId,
+        command: Submission<'a>,
+    ) -> Option<Submission<'a>> {
         let origin = command.origin;
         let request = machine::parse(command.body).and_then(|(.., args)| Request::parse(args.get(1..)?));
         let integer = |number: u64| format!(":{number}\r\n").into_bytes();
@@ -134,63 +135,72 @@ impl Core {
         let stored = stored_id(GroupId::of(PartitionId(without_splits(number))).0, splits_of(number));
         let reply = match request.map(|(_, request)| request) {
             Some(Request::Probe | Request::Pause | Request::Resume | Request::Compact)
-                if stored != self.stored_id(id.0) =>
+                if stored != cx.stored_id(id.0) =>
             {
                 Err(OTHER_COUNT.to_owned())
             }
             // A write that its leader alone has acknowledged may still be queued, or wait for a slot.
             Some(Request::Probe) => {
-                return self.queue_read(id, Submission { is_after_queued: true, ..command }, false, now);
+                return Some(Submission { is_after_queued: true, ..command });
             }
             // This probe must not wait for queued writes, which may be waiting for a paused transaction.
             Some(Request::Pause) => {
-                self.groups.get_mut(id.0).into_iter().for_each(|group| group.pause_commits());
-                return self.queue_read(id, Submission { is_after_queued: false, ..command }, false, now);
+                cx.groups.get_mut(id.0).into_iter().for_each(|group| group.pause_commits());
+                return Some(Submission { is_after_queued: false, ..command });
             }
             Some(Request::Resume) => {
-                if let Some(group) = self.groups.get_mut(id.0) {
-                    group.resume_commits(&mut self.ports);
-                    self.schedule(id.0);
+                if let Some(group) = cx.groups.get_mut(id.0) {
+                    group.resume_commits(&mut cx.ports);
+                    cx.run_queue.push(id.0);
                 }
                 Ok(OK.to_vec())
             }
-            Some(Request::Compact) => {
-                Ok(integer((self.prepare_for_backup(id.0) || self.shorten_log(id.0)).into()))
-            }
+            Some(Request::Compact) => Ok(integer(
+                (self.prepare_for_backup(cx, id.0) || self.shorten_log(cx, replicas, id.0)).into(),
+            )),
             Some(Request::Pin { backup, incarnation, index }) => {
-                self.pin(stored, backup, incarnation, index).map(integer)
+                self.pin(cx, replicas, stored, backup, incarnation, index).map(integer)
             }
             Some(Request::Unpin { backup }) => {
-                self.backups.unpin(stored, backup, &mut self.jobs);
+                self.backups.unpin(stored, backup, &mut cx.jobs);
                 Ok(OK.to_vec())
             }
             Some(Request::Read { backup, offset, bytes }) => {
-                let read = self.backups.read(origin, (stored, backup), offset, bytes, self.time.ticks());
-                let Err(error) = read else { return };
+                let read = self.backups.read(origin, (stored, backup), offset, bytes, cx.time.ticks());
+                let Err(error) = read else { return None };
                 Err(error.to_owned())
             }
             _ => Err("ERR syntax error".to_owned()),
         };
-        self.ports.reply_bytes(origin, &reply.unwrap_or_else(|error| format!("-{error}\r\n").into_bytes()));
+        cx.ports.reply_bytes(origin, &reply.unwrap_or_else(|error| format!("-{error}\r\n").into_bytes()));
+        None
     }
 
     /// Requests a snapshot if the group's log would take much longer to replay than its data to load. Returns whether it
     /// would, or the replica has no snapshot since a split.
-    fn shorten_log(&mut self, id: u16) -> bool {
-        let Some(group) = self.groups.get(id) else { return false };
-        let log_bytes = self.log.borrow().group_bytes(self.stored_id(id));
+    fn shorten_log(&mut self, cx: &Context, replicas: &Replicas, id: u16) -> bool {
+        let Some(group) = cx.groups.get(id) else { return false };
+        let log_bytes = self.log.borrow().group_bytes(cx.stored_id(id));
         let bytes_min = SHORT_LOG_BYTES + 2 * group.store().map_or(0, |store| store.logical_bytes());
         if group.is_compaction_due(log_bytes, bytes_min) {
             self.snapshots.request(id);
             return true;
         }
-        log_bytes > bytes_min || self.is_unsaved_child(id)
+        log_bytes > bytes_min || replicas.is_unsaved_child(cx, self, id)
     }
 
     /// Pins the state at `index` of the group with this id on disk, or renews the pin. Returns the size of its snapshot.
-    fn pin(&mut self, id: u16, backup: u64, incarnation: u32, index: u64) -> Result<u64, String> {
+    pub(crate) fn pin(
+        &mut self,
+        cx: &Context,
+        replicas: &Replicas,
+        id: u16,
+        backup: u64,
+        incarnation: u32,
+        index: u64,
+    ) -> Result<u64, String> {
         if let Some(pin) = self.backups.pins.get_mut(&(id, backup)) {
-            pin.used_ticks = self.time.ticks();
+            pin.used_ticks = cx.time.ticks();
             return Ok(pin.files.snapshot_bytes());
         }
         if self.backups.pins.range((id, 0)..=(id, u64::MAX)).count() >= BACKUPS_MAX {
@@ -199,16 +209,16 @@ impl Core {
             ));
         }
         let (group, splits) = parse_stored_id(id);
-        if splits != self.splits() {
+        if splits != cx.splits {
             return Err(OTHER_COUNT.to_owned());
         }
-        if self.is_unsaved_child(group) {
+        if replicas.is_unsaved_child(cx, self, group) {
             return Err(UNSAVED.to_owned());
         }
-        if self.prepare_for_backup(group) {
+        if self.prepare_for_backup(cx, group) {
             return Err(GONE.to_owned());
         }
-        let group = self.groups.get(group).ok_or(NO_REPLICA)?;
+        let group = cx.groups.get(group).ok_or(NO_REPLICA)?;
         if group.incarnation() != incarnation || self.snapshots.files().index_of(id) > index {
             return Err(GONE.to_owned());
         }
@@ -220,27 +230,27 @@ impl Core {
             return Err(BEHIND.to_owned());
         }
         let snapshot = self.snapshots.files().open(id);
-        let snapshot = snapshot.map_err(|error| format!("ERR {}", super::snapshots::cause(&error)))?;
+        let snapshot = snapshot.map_err(|error| format!("ERR {}", cause(&error)))?;
         let files = Arc::new(log.pin(id, snapshot, index).ok_or(GONE)?);
         // A node that cannot open its next log segment must stop.
         if files.is_reserved() {
             return Err("ERR this node is short of file descriptors: raise `ulimit -n`".to_owned());
         }
         let snapshot_bytes = files.snapshot_bytes();
-        self.backups.pins.insert((id, backup), Pin { files, used_ticks: self.time.ticks() });
+        self.backups.pins.insert((id, backup), Pin { files, used_ticks: cx.time.ticks() });
         let is_pinned = |id: GroupId| {
-            id == GroupId::META || self.backups.pins.contains_key(&(self.stored_id(id.0), backup))
+            id == GroupId::META || self.backups.pins.contains_key(&(cx.stored_id(id.0), backup))
         };
-        if !self.shared.has_disk && self.groups.iter().all(|group| is_pinned(group.id())) {
+        if !cx.shared.has_disk && cx.groups.iter().all(|group| is_pinned(group.id())) {
             self.backups.retention.end();
         }
         Ok(snapshot_bytes)
     }
 
     /// Drops the pins of backups that have died, and on a full disk those that keep removed files.
-    pub(crate) fn expire_pins(&mut self) {
+    pub(crate) fn expire_pins(&mut self, cx: &mut Context) {
         let is_over = |&(&(id, _), pin): &(&(u16, u64), &Pin)| {
-            self.time.ticks() > pin.used_ticks + PIN_MS / TICK_MS
+            cx.time.ticks() > pin.used_ticks + PIN_MS / TICK_MS
                 || self.is_disk_full()
                     && pin.files.keeps_removed_files(&self.log.borrow(), self.snapshots.files().index_of(id))
         };
@@ -252,6 +262,18 @@ impl Core {
                 "freeing the files of a backup: it has died, or the disk is full"
             );
         }
-        over.into_iter().for_each(|(id, backup)| self.backups.unpin(id, backup, &mut self.jobs));
+        over.into_iter().for_each(|(id, backup)| self.backups.unpin(id, backup, &mut cx.jobs));
+    }
+
+    /// Takes the reads of pinned bytes that have been requested since the last call.
+    #[inline]
+    pub(crate) fn take_backup_reads(&mut self) -> Vec<BackupRead> {
+        std::mem::take(&mut self.backups.new_reads)
+    }
+
+    /// The number of pins that backups have on this worker's replicas.
+    #[inline]
+    pub(crate) fn pins_len(&self) -> usize {
+        self.backups.pins.len()
     }
 }

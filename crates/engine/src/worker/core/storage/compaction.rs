@@ -11,10 +11,17 @@
 //! None of this is recorded. After a crash the worker finds the space short again, and starts another compaction.
 
 use super::disk_space::GRACE_TICKS;
+use super::snapshots::cause;
+use super::{Storage, ignore_disk_full};
+use crate::log::{LogError, RewriteRead, parse_stored_id};
 use crate::shard::Group;
-use crate::worker::core::{Core, HOUSEKEEPING_TICKS};
-use ringfort_wire::ClusterMap;
+use crate::shard::raft::TICK_MS;
+use crate::worker::core::context::Context;
+use crate::worker::core::{HOUSEKEEPING_TICKS, Job};
+use ringfort_wire::{ClusterMap, GroupId};
 
+/// Ticks between two checks of the free disk space (100 ms). While it is short, every tick checks it.
+const DISK_SPACE_TICKS: u64 = 100 / TICK_MS;
 /// A file system frees nothing less than a block.
 const GAIN_BYTES_MIN: u64 = 4096;
 /// A shorter log gets no snapshot, because even an empty snapshot has half this size.
@@ -30,7 +37,7 @@ const GROUP_STEP_PERCENT: usize = 7;
 
 /// The state of a worker's full compactions.
 #[derive(Debug, Default)]
-pub(crate) struct Compaction {
+pub(super) struct Compaction {
     running: Option<FullCompaction>,
     /// Tick until which only a large gain starts the next one.
     rest_until: u64,
@@ -48,7 +55,7 @@ struct FullCompaction {
 }
 
 impl Compaction {
-    pub(crate) fn is_running(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
@@ -57,15 +64,15 @@ impl Compaction {
     }
 }
 
-impl Core {
+impl Storage {
     /// Requests a snapshot of each group whose own log is large.
-    pub(crate) fn compact_large_logs(&mut self) {
-        for group in self.groups.iter() {
+    pub(crate) fn compact_large_logs(&mut self, cx: &Context) {
+        for group in cx.groups.iter() {
             let id = group.id().0;
-            let bytes = self.log.borrow().group_bytes(self.stored_id(id));
-            let percent = self.ports.map.as_ref().map_or(100, |map| threshold_percent(map, group));
+            let bytes = self.log.borrow().group_bytes(cx.stored_id(id));
+            let percent = cx.ports.map.as_ref().map_or(100, |map| threshold_percent(map, group));
             // A snapshot that does not fit would take the reserve again and again.
-            if group.is_compaction_due(bytes * 100 / percent, self.options.compact_bytes_min)
+            if group.is_compaction_due(bytes * 100 / percent, cx.options.compact_bytes_min)
                 && self.disk_space.can_compact(group.next_snapshot().bytes)
             {
                 self.snapshots.request(id);
@@ -73,58 +80,52 @@ impl Core {
         }
     }
 
-    /// Measures the free space, and starts or continues a full compaction if it is short.
-    pub(crate) fn check_disk_space(&mut self) {
-        // Space that cannot be measured counts as enough.
-        let free = self.log.borrow().disk_free().unwrap_or(u64::MAX);
-        let need = self.shared.publish_compaction_need(self.options.worker, self.compaction_need());
-        self.note_flushes();
-        let keeper = self.shared.flush_keeper.get();
-        let free = keeper.map_or(free, |keeper| self.disk_space.reclaim_from(&**keeper, free, need));
-        if self.disk_space.update(free, need, self.time.ticks()) {
-            self.groups.iter_mut().for_each(|group| group.postpone_transfer(GRACE_TICKS));
-        }
-        *self.shared.spare_disk_bytes.lock() = Some(self.disk_space.spare_bytes());
-        self.start_full_compaction();
-        // A compaction that has only just started needs its room too, and so does one that waits for another attempt.
-        if self.compaction.is_running() || self.time.ticks() < self.compaction.retry_at {
-            self.disk_space.keep_room_for_compaction();
-        }
-        self.continue_full_compaction();
+    /// Whether this tick must measure the free space.
+    pub(crate) fn is_space_check_due(&self, cx: &Context) -> bool {
+        cx.time.is_every(DISK_SPACE_TICKS) || self.disk_space.is_low() || self.compaction.is_running()
     }
 
-    /// The space that new snapshots of all groups take before any segment can be deleted: what they have grown by, and the
-    /// largest old snapshot, which stays until its successor is durable.
-    fn compaction_need(&self) -> u64 {
-        let (mut growth, mut largest, mut written) = (0, 0, 0);
-        for next in self.groups.iter().map(Group::next_snapshot) {
-            growth += next.growth();
-            largest = next.bytes.min(next.replaced_bytes).max(largest);
-            written += next.written_bytes;
+    /// Measures the free space, and starts or continues a full compaction if it is short. None starts during a replay.
+    pub(crate) fn check_disk_space(&mut self, cx: &mut Context, is_replaying: bool) {
+        // Space that cannot be measured counts as enough.
+        let free = self.log.borrow().disk_free().unwrap_or(u64::MAX);
+        let need = cx.shared.publish_compaction_need(cx.options.worker, compaction_need(cx));
+        self.note_flushes(cx);
+        let keeper = cx.shared.flush_keeper.get();
+        let free = keeper.map_or(free, |keeper| self.disk_space.reclaim_from(&**keeper, free, need));
+        if self.disk_space.update(free, need, cx.time.ticks()) {
+            cx.groups.iter_mut().for_each(|group| group.postpone_transfer(GRACE_TICKS));
         }
-        (growth + largest).saturating_sub(written)
+        *cx.shared.spare_disk_bytes.lock() = Some(self.disk_space.spare_bytes());
+        if !is_replaying {
+            self.start_full_compaction(cx);
+        }
+        // A compaction that has only just started needs its room too, and so does one that waits for another attempt.
+        if self.compaction.is_running() || cx.time.ticks() < self.compaction.retry_at {
+            self.disk_space.keep_room_for_compaction();
+        }
+        self.continue_full_compaction(cx);
     }
 
     /// Starts a full compaction if it frees enough. A new one may replace one that is copying, which can take long.
-    fn start_full_compaction(&mut self) {
+    fn start_full_compaction(&mut self, cx: &mut Context) {
         if self.compaction.is_writing_snapshots()
-            || self.time.ticks() < self.compaction.retry_at
+            || cx.time.ticks() < self.compaction.retry_at
             || self.log.borrow().has_staged()
-            || !self.partitions.replays.is_empty()
         {
             return;
         }
-        let workers = u64::from(self.shared.workers.max(1));
+        let workers = u64::from(cx.shared.workers.max(1));
         let gain_min = (self.disk_space.gain_min() / workers).max(GAIN_BYTES_MIN);
         // Start well before the next limit, because writes go on meanwhile. On a low disk the logs hardly grow, so waiting
         // for a large gain could take for ever.
-        let gain_wanted = match self.disk_space.is_low() && self.compaction.rest_until <= self.time.ticks() {
+        let gain_wanted = match self.disk_space.is_low() && self.compaction.rest_until <= cx.time.ticks() {
             true => gain_min,
             false => gain_min.max(self.disk_space.bytes_to_next_limit() / 2 / workers),
         };
-        let group_gain_min = gain_wanted / 2 / self.groups.iter().count().max(1) as u64;
+        let group_gain_min = gain_wanted / 2 / cx.groups.iter().count().max(1) as u64;
         let gains = || {
-            self.groups.iter().filter_map(|group| Some((group, self.snapshot_gain(group, group_gain_min)?)))
+            cx.groups.iter().filter_map(|group| Some((group, self.snapshot_gain(cx, group, group_gain_min)?)))
         };
         let can_copy = !self.compaction.is_running() && self.is_copying_worthwhile();
         let dead_bytes = if can_copy { self.log.borrow().dead_bytes() } else { 0 };
@@ -144,24 +145,24 @@ impl Core {
         );
         self.log.borrow_mut().seal(gain_min / 2);
         self.compaction.running =
-            Some(FullCompaction { started_at: self.time.ticks(), waiting, requested: None });
-        self.time.mark_active();
+            Some(FullCompaction { started_at: cx.time.ticks(), waiting, requested: None });
+        cx.time.mark_active();
     }
 
     /// The bytes that a snapshot of `group` makes obsolete. `None` if it is impossible, or if they are fewer than `gain_min`
     /// and few for the snapshot's size, so that the entries are better copied.
-    fn snapshot_gain(&self, group: &Group, gain_min: u64) -> Option<u64> {
+    fn snapshot_gain(&self, cx: &Context, group: &Group, gain_min: u64) -> Option<u64> {
         let next = group.next_snapshot();
-        let gain = self.log.borrow().group_bytes(self.stored_id(group.id().0)) + next.shrinkage();
+        let gain = self.log.borrow().group_bytes(cx.stored_id(group.id().0)) + next.shrinkage();
         let is_worthwhile = gain >= gain_min.min(next.bytes / WRITTEN_PER_FREED).max(SNAPSHOT_GAIN_BYTES_MIN);
-        (is_worthwhile && self.can_snapshot(group)).then_some(gain)
+        (is_worthwhile && self.can_snapshot(cx, group)).then_some(gain)
     }
 
-    fn can_snapshot(&self, group: &Group) -> bool {
+    fn can_snapshot(&self, cx: &Context, group: &Group) -> bool {
         let (space, next) = (&self.disk_space, group.next_snapshot());
         // If some groups must keep their logs, deleting a segment takes room for a copy of their entries.
         let leaves_room =
-            || next.growth() == 0 || space.can_compact(next.growth() + self.options.log.segment_bytes);
+            || next.growth() == 0 || space.can_compact(next.growth() + cx.options.log.segment_bytes);
         group.needs_snapshot(group.raft().applied_index())
             && (space.can_compact_all() || space.can_compact(next.bytes) && leaves_room())
     }
@@ -173,52 +174,111 @@ impl Core {
         self.disk_space.can_compact(bytes) && bytes / WRITTEN_PER_FREED <= log.dead_bytes()
     }
 
-    fn continue_full_compaction(&mut self) {
+    fn continue_full_compaction(&mut self, cx: &mut Context) {
         let Some(mut full) = self.compaction.running.take() else { return };
         let is_running = if self.log_writer.is_failing() {
             false
         } else {
             // The last snapshot point may still be staged, and the entries before it then count as live.
-            self.continue_snapshots(&mut full) || self.log.borrow().has_staged() || self.continue_copying()
+            self.continue_snapshots(cx, &mut full)
+                || self.log.borrow().has_staged()
+                || self.continue_copying(cx)
         };
         if is_running {
             self.compaction.running = Some(full);
             return;
         }
         self.log.borrow_mut().set_freeing_sealed(false);
-        self.compaction.rest_until = self.time.ticks() + REST_FACTOR * (self.time.ticks() - full.started_at);
+        self.compaction.rest_until = cx.time.ticks() + REST_FACTOR * (cx.time.ticks() - full.started_at);
         if self.log.borrow().has_sealed() {
-            self.compaction.retry_at = self.time.ticks() + HOUSEKEEPING_TICKS;
+            self.compaction.retry_at = cx.time.ticks() + HOUSEKEEPING_TICKS;
         }
     }
 
     /// Requests the next snapshot once the last one has ended. Returns `false` when all have.
-    fn continue_snapshots(&mut self, full: &mut FullCompaction) -> bool {
+    fn continue_snapshots(&mut self, cx: &Context, full: &mut FullCompaction) -> bool {
         if let Some((id, previous_index)) = full.requested
-            && let Some(group) = self.groups.get(id)
+            && let Some(group) = cx.groups.get(id)
         {
             if group.is_writing_snapshot() || self.snapshots.is_requested(id) {
                 return true;
             }
             if group.raft().mark_index() == previous_index {
-                self.compaction.retry_at = self.time.ticks() + HOUSEKEEPING_TICKS;
+                self.compaction.retry_at = cx.time.ticks() + HOUSEKEEPING_TICKS;
             }
         }
-        let mut groups = std::iter::from_fn(|| full.waiting.pop()).filter_map(|id| self.groups.get(id));
-        let next = groups.find(|group| self.can_snapshot(group));
+        let mut groups = std::iter::from_fn(|| full.waiting.pop()).filter_map(|id| cx.groups.get(id));
+        let next = groups.find(|group| self.can_snapshot(cx, group));
         full.requested = next.map(|group| (group.id().0, group.raft().mark_index()));
         full.requested.inspect(|&(id, _)| self.snapshots.request(id)).is_some()
     }
 
     /// Has the log free its sealed segments. Returns `false` when they are gone, or cannot be freed.
-    fn continue_copying(&mut self) -> bool {
+    fn continue_copying(&mut self, cx: &mut Context) -> bool {
         // Only a sync deletes segments, and the periodic one may be a second away.
-        self.sync();
+        self.sync(cx);
         self.log.borrow_mut().set_freeing_sealed(true);
         self.log.borrow().has_sealed()
             && self.is_copying_worthwhile()
-            && !self.log_writer.is_maintenance_paused(self.time.ticks())
+            && !self.log_writer.is_maintenance_paused(cx.time.ticks())
     }
+
+    /// Frees dead log segments, one small piece for each of the `ticks` because commands wait meanwhile. That makes up to 6 MiB/s.
+    pub(crate) fn free_segments(&mut self, cx: &mut Context, ticks: u64) -> Result<(), LogError> {
+        for _ in 0..ticks {
+            if self.log.borrow().has_staged() || self.log_writer.is_maintenance_paused(cx.time.ticks()) {
+                break;
+            }
+            let maintained = self.log.borrow_mut().maintain();
+            maintained.or_else(|error| self.handle_maintenance_error(cx, error))?;
+            let job = self.log.borrow_mut().rewrite_job();
+            cx.jobs.extend(job.map(Job::Rewrite));
+        }
+        Ok(())
+    }
+
+    /// Takes the live records that a job has read from an old segment.
+    pub(crate) fn rewrite_read(
+        &mut self,
+        cx: &Context,
+        result: Result<RewriteRead, LogError>,
+    ) -> Result<(), LogError> {
+        let read = self.log.borrow_mut().rewrite_read(result);
+        read.or_else(|error| self.handle_maintenance_error(cx, error))
+    }
+
+    /// Handles a failure to free old log segments. An unreadable entry cannot be copied out of its segment, so a
+    /// snapshot replaces it once it is applied.
+    fn handle_maintenance_error(&mut self, cx: &Context, error: LogError) -> Result<(), LogError> {
+        let LogError::Unreadable { group, index, source } = error else { return ignore_disk_full(error) };
+
+        let (id, _) = parse_stored_id(group);
+        let state = cx.groups.get(id).filter(|_| cx.stored_id(id) == group);
+        if state.is_some_and(|state| index <= state.raft().applied_index()) {
+            self.snapshots.request(id);
+        }
+        // Log the error once per entry, not at every retry.
+        if self.log_writer.pause_maintenance(group, index, cx.time.ticks()) {
+            let error = cause(&source);
+            ringfort_net::event!(ERROR,
+                group = %GroupId(id), index, error,
+                "an entry cannot be read back from the log: its segment is kept until a snapshot has taken its place"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The space that new snapshots of all groups take before any segment can be deleted: what they have grown by, and the
+/// largest old snapshot, which stays until its successor is durable.
+fn compaction_need(cx: &Context) -> u64 {
+    let (mut growth, mut largest, mut written) = (0, 0, 0);
+    for next in cx.groups.iter().map(Group::next_snapshot) {
+        growth += next.growth();
+        largest = next.bytes.min(next.replaced_bytes).max(largest);
+        written += next.written_bytes;
+    }
+    (growth + largest).saturating_sub(written)
 }
 
 /// The part of the nominal size at which a replica compacts its log.

@@ -3,6 +3,8 @@
 //! Time is counted in ticks, so that a pause of the whole process is not blamed on the disk. But a slow disk also stalls the
 //! worker's own writes, again and again, and a stalled worker drops ticks. So a part of each stall counts too.
 
+use super::Storage;
+use crate::clock::Now;
 use crate::shard::fitness::Fitness;
 use crate::shard::raft::TICK_MS;
 use crate::worker::node_health::UNSYNCED_MS_MAX;
@@ -21,7 +23,7 @@ const STALL_TICKS_MAX: u64 = SLOW_TICKS / 5;
 
 /// Times the work on one log.
 #[derive(Debug, Default)]
-pub(crate) struct DiskHealth {
+pub(super) struct DiskHealth {
     sync: Option<Wait>,
     append: Option<Wait>,
     /// Ticks for which the disk still counts as slow because of a sync, and of an append.
@@ -43,30 +45,30 @@ struct Wait {
 
 impl DiskHealth {
     #[inline]
-    pub(crate) fn written(&mut self, now_us: u64) {
+    pub(super) fn written(&mut self, now_us: u64) {
         // The writes before the first turn have no time, and none of them is a client's.
         if self.written_since_us.is_none() && now_us != 0 {
             self.written_since_us = Some(now_us);
         }
     }
 
-    pub(crate) fn sync_started(&mut self) {
+    pub(super) fn sync_started(&mut self) {
         self.sync = Some(Wait::default());
         self.syncing_since_us = self.written_since_us.take();
     }
 
-    pub(crate) fn sync_finished(&mut self) {
+    pub(super) fn sync_finished(&mut self) {
         self.sync = None;
         self.syncing_since_us = None;
     }
 
     /// Records whether an append waits on another thread. Every tick calls this, so a repeated `true` continues the same wait.
-    pub(crate) fn set_append_pending(&mut self, is_pending: bool) {
+    fn set_append_pending(&mut self, is_pending: bool) {
         self.append = is_pending.then(|| self.append.unwrap_or_default());
     }
 
     /// Lets `ticks` pass, which came `late_us` late. A sync makes the disk slow only if acknowledgements wait for it.
-    pub(crate) fn tick(&mut self, ticks: u64, late_us: u64, is_fsync: bool) {
+    pub(super) fn tick(&mut self, ticks: u64, late_us: u64, is_fsync: bool) {
         let (was_slow, dropped) = (self.is_slow(), late_us / 1000 / TICK_MS);
         for wait in self.sync.iter_mut().chain(&mut self.append) {
             wait.ticks += ticks + dropped.min(STALL_TICKS_MAX);
@@ -92,7 +94,7 @@ impl DiskHealth {
     }
 
     /// How much of the last `ticks` counts as lost.
-    pub(crate) fn lost_us(&self, ticks: u64, is_sync_awaited: bool) -> u64 {
+    fn lost_us(&self, ticks: u64, is_sync_awaited: bool) -> u64 {
         let beyond =
             |wait: Option<Wait>, usual| wait.map_or(0, |wait| wait.punctual_ticks.saturating_sub(usual));
         let of_sync = beyond(self.sync, if is_sync_awaited { USUAL_TICKS } else { SLOW_TICKS });
@@ -100,22 +102,22 @@ impl DiskHealth {
     }
 
     /// Whether a sync for which acknowledgements wait has lately taken over [`SLOW_MS`].
-    pub(crate) fn is_slow(&self) -> bool {
+    pub(super) fn is_slow(&self) -> bool {
         self.slow_ticks > 0
     }
 
     /// The fitness that single syncs and appends allow, whether or not lost time is counted.
-    pub(crate) fn fitness(&self) -> Fitness {
+    fn fitness(&self) -> Fitness {
         if self.is_slow() || self.slow_append_ticks > 0 { Fitness::DiskStalls } else { Fitness::Fit }
     }
 
     /// When the oldest write that is not synced was made.
-    pub(crate) fn unsynced_since_us(&self) -> Option<u64> {
+    pub(super) fn unsynced_since_us(&self) -> Option<u64> {
         self.syncing_since_us.or(self.written_since_us)
     }
 
     /// Logs when that write becomes too old, and when that has ended.
-    pub(crate) fn report_unsynced(&mut self, now_us: u64) {
+    fn report_unsynced(&mut self, now_us: u64) {
         let age_ms = self.unsynced_since_us().map_or(0, |us| now_us.saturating_sub(us) / 1000);
         let is_old = age_ms >= UNSYNCED_MS_MAX;
         match (std::mem::replace(&mut self.has_reported_unsynced, is_old), is_old) {
@@ -129,6 +131,31 @@ impl DiskHealth {
             }
             (true, false) => ringfort_net::cluster_event!(INFO, Unfit, "writes are synced again"),
             _ => {}
+        }
+    }
+}
+
+/// How the disk has behaved up to a tick.
+pub(crate) struct DiskReport {
+    /// The part of the time since the last report that counts as lost.
+    pub(crate) lost_us: u64,
+    /// When the oldest write that is not synced was made.
+    pub(crate) unsynced_since_us: Option<u64>,
+    /// The fitness that single syncs and appends allow.
+    pub(crate) fitness: Fitness,
+}
+
+impl Storage {
+    /// Ages the sync and the append in flight by `ticks`, which came `late_us` late.
+    pub(crate) fn tick_disk_health(&mut self, ticks: u64, late_us: u64, now: Now) -> DiskReport {
+        let is_fsync = self.durability.is_fsync();
+        self.disk_health.set_append_pending(self.is_append_late());
+        self.disk_health.tick(ticks, late_us, is_fsync);
+        self.disk_health.report_unsynced(now.boot_us);
+        DiskReport {
+            lost_us: self.disk_health.lost_us(ticks, is_fsync && self.awaits_sync()),
+            unsynced_since_us: self.disk_health.unsynced_since_us(),
+            fitness: self.disk_health.fitness(),
         }
     }
 }

@@ -14,16 +14,16 @@
 //! | 4 MiB | the reserve is used up: leaders admit nothing |
 //! | 2 MiB | followers take only small entries |
 
+use super::Storage;
 use super::flushes::FlushKeeper;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::Core;
 use ringfort_resp::Command;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::request::CommandBody;
 
 /// Ticks for which a leader goes on as usual after its disk has become low (400 ms). Replicas store the same data, so their
 /// disks often fill up together, and it takes this long for the followers to notice and report that.
-pub(crate) const GRACE_TICKS: u64 = 400 / TICK_MS;
+pub(super) const GRACE_TICKS: u64 = 400 / TICK_MS;
 /// Ticks for which a low disk needs an eighth more than the limit (10 s). Otherwise a disk near the limit would hand its
 /// leaderships back and forth. This must end, because compaction may be unable to free that much.
 const HYSTERESIS_TICKS: u64 = 10_000 / TICK_MS;
@@ -95,7 +95,7 @@ impl DiskSpace {
 
     /// Has the files from before a flush deleted shortly before the disk is low. Returns the space that counts as free:
     /// the disk is not low during that deletion, unless it is about to be full.
-    pub(crate) fn reclaim_from(&mut self, keeper: &dyn FlushKeeper, free: u64, need: u64) -> u64 {
+    pub(super) fn reclaim_from(&mut self, keeper: &dyn FlushKeeper, free: u64, need: u64) -> u64 {
         self.need = need;
         let wanted = self.limit() + self.free_min / 4;
         let is_deleting = keeper.report_space(free < wanted);
@@ -103,7 +103,7 @@ impl DiskSpace {
     }
 
     /// Stops large appends until the next check, if they could take the room of a compaction.
-    pub(crate) fn keep_room_for_compaction(&mut self) {
+    pub(super) fn keep_room_for_compaction(&mut self) {
         if (self.need..self.need + self.free_min / 4).contains(&self.free) {
             self.awaits_compaction = true;
             self.append_bytes_left = 0;
@@ -114,34 +114,28 @@ impl DiskSpace {
         self.low_since.is_some()
     }
 
-    /// Records that a follower has taken `bytes` of entries.
-    #[inline]
-    pub(crate) fn count_append(&mut self, bytes: usize) {
-        self.append_bytes_left = self.append_bytes_left.saturating_sub(bytes as u64);
-    }
-
     /// Whether compaction may write `bytes`. It may go beyond the reserve, because nothing else would bring that back.
     pub(crate) fn can_compact(&self, bytes: u64) -> bool {
         bytes + self.reserve_end().min(self.free / 2) <= self.free
     }
 
     /// Whether all logs of the node can be compacted.
-    pub(crate) fn can_compact_all(&self) -> bool {
+    pub(super) fn can_compact_all(&self) -> bool {
         self.can_compact(self.need)
     }
 
     /// The bytes until the disk is low.
-    pub(crate) fn spare_bytes(&self) -> u64 {
+    pub(super) fn spare_bytes(&self) -> u64 {
         self.free.saturating_sub(self.limit())
     }
 
     /// The bytes until the disk is low, or else until it has no room for compaction, or else until it is full.
-    pub(crate) fn bytes_to_next_limit(&self) -> u64 {
+    pub(super) fn bytes_to_next_limit(&self) -> u64 {
         self.free.checked_sub(self.limit()).or_else(|| self.free.checked_sub(self.need)).unwrap_or(self.free)
     }
 
     /// The least that is worth a compaction of the node's logs.
-    pub(crate) fn gain_min(&self) -> u64 {
+    pub(super) fn gain_min(&self) -> u64 {
         self.reserve_end().min(self.free / 4)
     }
 
@@ -162,7 +156,7 @@ impl DiskSpace {
     }
 }
 
-impl Core {
+impl Storage {
     /// Whether clients' writes are refused for lack of disk space.
     #[inline]
     pub(crate) fn is_disk_full(&self) -> bool {
@@ -180,6 +174,17 @@ impl Core {
     /// Whether `bytes` can be logged without using the reserve up.
     pub(crate) fn has_reserve_for(&self, bytes: usize) -> bool {
         !self.log_writer.is_failing() && bytes as u64 + self.disk_space.reserve_end() <= self.disk_space.free
+    }
+
+    /// Whether the disk is low or full, so that other nodes should lead.
+    pub(crate) fn lacks_space(&self) -> bool {
+        self.disk_space.is_low() || self.log_writer.is_failing()
+    }
+
+    /// Records that a follower has taken `bytes` of entries.
+    #[inline]
+    pub(crate) fn count_append(&mut self, bytes: usize) {
+        self.disk_space.append_bytes_left = self.disk_space.append_bytes_left.saturating_sub(bytes as u64);
     }
 }
 

@@ -3,16 +3,18 @@
 //! The worker drops applied entries without a snapshot. Only a backup or a feed needs a state's files. From its first request
 //! until it has pinned all partitions, the worker takes snapshots and keeps its log, as one with a disk does.
 
-use crate::log::SnapshotPoint;
+use super::Storage;
+use crate::log::{SnapshotPoint, stored_id};
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
+use crate::worker::core::replicas::Replicas;
 
 /// Ticks for which the log is kept after a backup's last request. A backup waits at most 2 s between attempts.
 const KEEP_TICKS: u64 = 10_000 / TICK_MS;
 
 /// Until when a worker without a disk keeps its files for a backup.
 #[derive(Debug, Default)]
-pub(crate) struct Retention {
+pub(super) struct Retention {
     until_ticks: u64,
 }
 
@@ -21,22 +23,22 @@ impl Retention {
         self.until_ticks = ticks + KEEP_TICKS;
     }
 
-    pub(crate) fn end(&mut self) {
+    pub(super) fn end(&mut self) {
         self.until_ticks = 0;
     }
 }
 
-impl Core {
+impl Storage {
     /// Whether entries stay in the log until a snapshot replaces them.
-    pub(crate) fn keeps_log(&self) -> bool {
-        self.shared.has_disk || self.time.ticks() < self.backups.retention.until_ticks
+    pub(crate) fn keeps_log(&self, cx: &Context) -> bool {
+        cx.shared.has_disk || cx.time.ticks() < self.backups.retention.until_ticks
     }
 
     /// Keeps the log for a backup. If the group has dropped entries, requests its snapshot and returns `true`.
-    pub(crate) fn prepare_for_backup(&mut self, id: u16) -> bool {
-        let Some(group) = self.groups.get(id).filter(|_| !self.shared.has_disk) else { return false };
-        self.backups.retention.extend(self.time.ticks());
-        let lacks_snapshot = group.raft().mark_index() != self.snapshots.files().index_of(self.stored_id(id));
+    pub(super) fn prepare_for_backup(&mut self, cx: &Context, id: u16) -> bool {
+        let Some(group) = cx.groups.get(id).filter(|_| !cx.shared.has_disk) else { return false };
+        self.backups.retention.extend(cx.time.ticks());
+        let lacks_snapshot = group.raft().mark_index() != self.snapshots.files().index_of(cx.stored_id(id));
         if lacks_snapshot && !group.is_writing_snapshot() {
             self.snapshots.request(id);
         }
@@ -45,16 +47,20 @@ impl Core {
 
     /// Drops all applied entries and all snapshots, once that frees a file. Pins keep their own handles.
     #[cold]
-    pub(crate) fn drop_applied_entries(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn drop_applied_entries(
+        &mut self,
+        cx: &mut Context,
+        replicas: &mut Replicas,
+    ) -> anyhow::Result<()> {
         let has_snapshots = self.snapshots.files().current().next().is_some();
-        if self.keeps_log()
-            || self.partitions.split.is_active(self.time.ticks())
+        if self.keeps_log(cx)
+            || replicas.is_splitting(cx)
             || self.log.borrow().segments_len() == 1 && !has_snapshots
         {
             return Ok(());
         }
-        for group in self.groups.iter_mut().filter(|group| !group.is_writing_snapshot()) {
-            let stored = self.partitions.split.stored_id(group.id().0);
+        for group in cx.groups.iter_mut().filter(|group| !group.is_writing_snapshot()) {
+            let stored = stored_id(group.id().0, cx.splits);
             let index = group.raft().applied_index();
             let Some(term) = self.log.borrow().term(stored, index) else { continue };
             let conf = group.raft().membership().encode().into();
@@ -62,9 +68,9 @@ impl Core {
             self.snapshots.files_mut().remove(stored)?;
             group.drop_entries(index, term);
         }
-        self.write_log()?;
+        self.write_log(cx, replicas)?;
         // Only a sync frees a segment.
-        self.sync();
+        self.sync(cx);
         Ok(())
     }
 }

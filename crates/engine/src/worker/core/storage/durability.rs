@@ -5,7 +5,9 @@
 //! - While the map in the data folder says `fsync`, everything that the worker has acknowledged is synced. A start
 //!   after a power loss relies on that.
 
-use crate::worker::core::Core;
+use super::Storage;
+use crate::worker::core::context::Context;
+use crate::worker::core::meta::Meta;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, MetaChange};
 
@@ -28,31 +30,31 @@ struct Backlog {
 
 impl Durability {
     /// Creates the state for a worker that starts with the stored `map`.
-    pub(crate) fn new(map: &ClusterMap) -> Self {
+    pub(super) fn new(map: &ClusterMap) -> Self {
         Self { is_fsync: map.wants_fsync(), backlog: Backlog::default() }
     }
 
     /// Whether the partitions' votes and acknowledgements wait for a sync.
     #[inline]
-    pub(crate) fn is_fsync(&self) -> bool {
+    pub(super) fn is_fsync(&self) -> bool {
         self.is_fsync
-    }
-
-    /// Follows a map. `kept_epoch` is the epoch of the map in the data folder.
-    pub(crate) fn follow_map(&mut self, map: &ClusterMap, kept_epoch: u64) {
-        // Keep waiting until a change to `buffered` is stored: a start with the older map would trust the log.
-        self.is_fsync = map.wants_fsync() || kept_epoch < map.durability_change().epoch();
     }
 }
 
-impl Core {
+impl Storage {
+    /// Follows a map. `kept_epoch` is the epoch of the map in the data folder.
+    pub(crate) fn follow_durability(&mut self, map: &ClusterMap, kept_epoch: u64) {
+        // Keep waiting until a change to `buffered` is stored: a start with the older map would trust the log.
+        self.durability.is_fsync = map.wants_fsync() || kept_epoch < map.durability_change().epoch();
+    }
+
     /// Takes this worker's next step in a change of the durability; called every 100 ms. Worker 0 reports for the node,
     /// until the map shows the report.
-    pub(crate) fn advance_durability(&mut self) {
-        let Some(map) = &self.ports.map else { return };
-        let (change, kept_epoch) = (map.durability_change(), self.shared.kept_epoch());
-        self.durability.follow_map(map, kept_epoch);
-        if !change.awaited().contains(&self.options.node) {
+    pub(crate) fn advance_durability(&mut self, cx: &mut Context, meta: &mut Meta) {
+        let Some(map) = &cx.ports.map else { return };
+        let (change, kept_epoch) = (map.durability_change(), cx.shared.kept_epoch());
+        self.follow_durability(map, kept_epoch);
+        if !change.awaited().contains(&cx.options.node) {
             return;
         }
         let epoch = change.epoch();
@@ -61,18 +63,18 @@ impl Core {
         }
         let synced = self.log.borrow().synced();
         if synced < self.durability.backlog.last_write {
-            return self.sync();
+            return self.sync(cx);
         }
         // Report only once the request is stored. A restart with an older map would acknowledge without syncs again.
         if kept_epoch < epoch {
             return;
         }
-        self.shared.set_synced(self.options.worker, epoch);
-        if self.options.worker == 0 && self.shared.are_all_synced(epoch) {
-            self.report_to_meta(&MetaChange::Durability(DurabilityStep::Synced {
-                node: self.options.node.clone(),
-                epoch,
-            }));
+        cx.shared.set_synced(cx.options.worker, epoch);
+        if cx.options.worker == 0 && cx.shared.are_all_synced(epoch) {
+            meta.report_to_meta(
+                cx,
+                &MetaChange::Durability(DurabilityStep::Synced { node: cx.options.node.clone(), epoch }),
+            );
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Tells the node of the flushes that a worker's replicas have applied, before a snapshot replaces the deleted keys.
 
+use super::Storage;
 use crate::shard::Group;
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 use ringfort_store::AppliedFlush;
 use ringfort_wire::ClusterMap;
 use std::sync::Arc;
@@ -18,13 +19,13 @@ pub trait FlushKeeper: std::fmt::Debug + Send + Sync {
     fn report_space(&self, is_short: bool) -> bool;
 }
 
-impl Core {
+impl Storage {
     /// Passes the flushes on whose entries have been written. An entry may be applied before that.
-    pub(crate) fn note_flushes(&self) {
-        let (Some(keeper), Some(map)) = (self.shared.flush_keeper.get(), &self.ports.map) else { return };
-        for (group, store) in self.groups.iter().filter_map(|group| Some((group, group.store()?))) {
+    pub(crate) fn note_flushes(&self, cx: &Context) {
+        let (Some(keeper), Some(map)) = (cx.shared.flush_keeper.get(), &cx.ports.map) else { return };
+        for (group, store) in cx.groups.iter().filter_map(|group| Some((group, group.store()?))) {
             if let Some(flush) = store.largest_flush().get()
-                && let stored = self.stored_id(group.id().0)
+                && let stored = cx.stored_id(group.id().0)
                 && self.log.borrow().last_index(stored) >= flush.index
             {
                 store.largest_flush().set(None);
@@ -34,12 +35,12 @@ impl Core {
     }
 
     /// Prepares for a snapshot of a group. Returns `false` if that must wait until a flush's entry is written.
-    pub(crate) fn keep_flushed_files(&self, id: u16) -> bool {
-        let Some(keeper) = self.shared.flush_keeper.get() else { return true };
-        self.note_flushes();
+    pub(super) fn keep_flushed_files(&self, cx: &Context, id: u16) -> bool {
+        let Some(keeper) = cx.shared.flush_keeper.get() else { return true };
+        self.note_flushes(cx);
         keeper.keep_noted();
-        let flush = self.groups.get(id).and_then(Group::store).and_then(|store| store.largest_flush().get());
+        let flush = cx.groups.get(id).and_then(Group::store).and_then(|store| store.largest_flush().get());
         // On a full disk the entry may be waiting for the very space that the snapshot frees.
-        flush.is_none() || self.disk_space.is_low() || self.log_writer.is_failing()
+        flush.is_none() || self.lacks_space()
     }
 }

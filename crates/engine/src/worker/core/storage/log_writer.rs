@@ -18,7 +18,7 @@ pub(crate) const WRITE_RETRY_TICKS: u64 = 500 / TICK_MS;
 
 /// The state of the writes, syncs and maintenance of one worker's log.
 #[derive(Debug, Default)]
-pub(crate) struct LogWriter {
+pub(super) struct LogWriter {
     /// Rounds that wait for the disk, oldest first.
     pending: VecDeque<PendingRound>,
     is_syncing: bool,
@@ -44,45 +44,45 @@ struct PendingRound {
 impl LogWriter {
     /// Records that round `number` of a group has staged records for the next write.
     #[inline]
-    pub(crate) fn add_round(&mut self, group: u16, number: u64) {
+    pub(super) fn add_round(&mut self, group: u16, number: u64) {
         self.pending.push_back(PendingRound { group, number, write: None });
     }
 
     /// Queues a round without records behind the group's last pending round. Returns `false` if the group has none.
     #[inline]
-    pub(crate) fn add_round_behind_last(&mut self, group: u16, number: u64) -> bool {
+    pub(super) fn add_round_behind_last(&mut self, group: u16, number: u64) -> bool {
         let Some(&ahead) = self.pending.iter().rfind(|pending| pending.group == group) else { return false };
         self.pending.push_back(PendingRound { number, ..ahead });
         true
     }
 
     /// Drops the pending rounds of a replica that has ended.
-    pub(crate) fn forget_group(&mut self, group: u16) {
+    pub(super) fn forget_group(&mut self, group: u16) {
         self.pending.retain(|pending| pending.group != group);
     }
 
     /// Whether the last write failed and it is too early to retry it.
     #[inline]
-    pub(crate) fn is_backing_off(&self, ticks: u64) -> bool {
+    pub(super) fn is_backing_off(&self, ticks: u64) -> bool {
         self.is_failing && ticks < self.write_again_at
     }
 
     /// Records that a write has reached the file.
     #[inline]
-    pub(crate) fn write_succeeded(&mut self) {
+    pub(super) fn write_succeeded(&mut self) {
         self.is_failing = false;
     }
 
     /// Records that write number `write` carries all staged records.
     #[inline]
-    pub(crate) fn assign_write(&mut self, write: u64) {
+    pub(super) fn assign_write(&mut self, write: u64) {
         for pending in &mut self.pending {
             pending.write.get_or_insert(write);
         }
     }
 
     /// Records that a write found the disk full. Returns whether the write before it had succeeded.
-    pub(crate) fn write_failed(&mut self, ticks: u64) -> bool {
+    pub(super) fn write_failed(&mut self, ticks: u64) -> bool {
         self.write_again_at = ticks + WRITE_RETRY_TICKS;
         !std::mem::replace(&mut self.is_failing, true)
     }
@@ -92,7 +92,7 @@ impl LogWriter {
     /// `written` and `synced` are the numbers of the last write in the file and of the last synced one.
     /// Without `is_fsync`, only the meta group waits for a sync.
     #[inline]
-    pub(crate) fn release(
+    pub(super) fn release(
         &mut self,
         written: u64,
         synced: u64,
@@ -116,12 +116,12 @@ impl LogWriter {
 
     /// Whether a round has reached the file, whose last write is number `written`, and waits for a sync.
     #[inline]
-    pub(crate) fn awaits_sync(&self, written: u64) -> bool {
+    pub(super) fn awaits_sync(&self, written: u64) -> bool {
         self.pending.iter().any(|pending| pending.write.is_some_and(|write| write <= written))
     }
 
     /// Starts a sync. Returns `None` if one is in flight or nothing needs syncing.
-    pub(crate) fn start_sync(&mut self, log: &mut Log) -> Option<SyncJob> {
+    pub(super) fn start_sync(&mut self, log: &mut Log) -> Option<SyncJob> {
         if self.is_syncing {
             return None;
         }
@@ -131,31 +131,31 @@ impl LogWriter {
     }
 
     /// Records that the sync in flight has succeeded.
-    pub(crate) fn sync_finished(&mut self) {
+    pub(super) fn sync_finished(&mut self) {
         self.is_syncing = false;
     }
 
     /// Whether the last write failed because the disk is full.
     #[inline]
-    pub(crate) fn is_failing(&self) -> bool {
+    pub(super) fn is_failing(&self) -> bool {
         self.is_failing
     }
 
     /// Whether freeing old segments is paused because of an unreadable entry.
-    pub(crate) fn is_maintenance_paused(&self, ticks: u64) -> bool {
+    pub(super) fn is_maintenance_paused(&self, ticks: u64) -> bool {
         ticks < self.maintain_at
     }
 
     /// Pauses freeing old segments for a second because of an unreadable entry. Returns `false` if the same entry caused the last
     /// pause.
-    pub(crate) fn pause_maintenance(&mut self, group: u16, index: u64, ticks: u64) -> bool {
+    pub(super) fn pause_maintenance(&mut self, group: u16, index: u64, ticks: u64) -> bool {
         self.maintain_at = ticks + HOUSEKEEPING_TICKS;
         self.unreadable.replace((group, index)) != Some((group, index))
     }
 
     /// The group of each pending round, oldest first.
     #[cfg(test)]
-    pub(crate) fn pending_groups(&self) -> Vec<u16> {
+    pub(super) fn pending_groups(&self) -> Vec<u16> {
         self.pending.iter().map(|pending| pending.group).collect()
     }
 }

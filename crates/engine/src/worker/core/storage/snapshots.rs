@@ -7,17 +7,19 @@
 //! - The log drops entries only after the snapshot that covers them is durable.
 //! - A worker builds one snapshot at a time, and each group has at most one received snapshot that waits for Raft.
 
+use super::{Storage, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
     IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint, SnapshotReader,
-    SnapshotWriter, WRITE_OUT, parse_stored_id,
+    SnapshotWriter, WRITE_OUT, parse_stored_id, stored_id,
 };
 use crate::shard::machine::MachineRestorer;
 use crate::shard::membership::Membership;
 use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
-use crate::worker::core::context::groups::Groups;
-use crate::worker::core::{Core, Job, WorkerOptions, ignore_disk_full};
+use crate::worker::core::Job;
+use crate::worker::core::context::Context;
+use crate::worker::core::feeds::Feeds;
 use ringfort_cluster::meta::MetaMachine;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
@@ -154,33 +156,26 @@ impl Snapshots {
         self.wanted.contains(&group)
     }
 
-    /// Whether a turn could start a snapshot or read its next piece. `is_paused` says whether a group waits for a link
-    /// or the disk: such a group cannot start a snapshot, and turns that ask it again and again would only burn CPU time.
-    #[inline]
-    fn has_work(&self, is_paused: impl Fn(u16) -> bool) -> bool {
-        match &self.building {
-            Some(building) => building.writer.is_some(),
-            None => self.wanted.iter().any(|&id| !is_paused(id)),
-        }
-    }
-
     /// Whether a received snapshot waits for its sync or for Raft.
-    pub(crate) fn has_received(&self) -> bool {
+    pub(super) fn has_received(&self) -> bool {
         !self.received.is_empty()
     }
 
-    /// Takes the received snapshot of a group if it has been offered to Raft. One that is still being synced stays.
+    /// Discards the received snapshot of a group if it has been offered to Raft. One that is still being synced stays.
     #[inline]
-    pub(crate) fn take_offered(&mut self, group: u16) -> Option<Received> {
-        self.received.get(&group)?.as_ref()?;
-        self.received.remove(&group).flatten()
+    pub(crate) fn discard_offered(&mut self, group: u16, jobs: &mut Vec<Job>) {
+        if matches!(self.received.get(&group), Some(Some(_)))
+            && let Some(Some(received)) = self.received.remove(&group)
+        {
+            self.discard_received(received, jobs);
+        }
     }
 
-    /// Drops the work for a replica that has ended. Returns its received snapshot, which the caller frees on another thread.
-    pub(crate) fn forget_group(&mut self, group: u16) -> Option<Received> {
+    /// Drops the work for a replica that has ended.
+    pub(crate) fn forget_group(&mut self, group: u16, jobs: &mut Vec<Job>) {
         self.wanted.retain(|&wanted| wanted != group);
         self.give_up_building(group);
-        self.take_offered(group)
+        self.discard_offered(group, jobs);
     }
 
     /// Abandons the snapshot that is being built, if it is this group's.
@@ -215,10 +210,8 @@ impl Snapshots {
     /// Handles the result of writing one piece of the snapshot being built.
     pub(crate) fn piece_written(
         &mut self,
+        cx: &mut Context,
         result: Result<(SnapshotWriter, Vec<u8>), LogError>,
-        groups: &mut Groups,
-        jobs: &mut Vec<Job>,
-        options: &WorkerOptions,
     ) -> Result<(), LogError> {
         let Some(mut building) = self.building.take() else { return Ok(()) };
         if building.is_given_up {
@@ -227,7 +220,7 @@ impl Snapshots {
         let finished = result.and_then(|(writer, piece)| {
             if building.is_read {
                 // Keep the buffer for the next snapshot, unless a large value has inflated it.
-                if piece.capacity() <= 2 * PIECE_STEPS_MAX * options.limits.snapshot_step_bytes {
+                if piece.capacity() <= 2 * PIECE_STEPS_MAX * cx.options.limits.snapshot_step_bytes {
                     self.spare_piece = piece;
                 }
                 return writer.finish().map(Some);
@@ -236,10 +229,10 @@ impl Snapshots {
             Ok(None)
         });
         match finished {
-            Ok(Some(job)) => jobs.push(Job::Snapshot { job, group: building.group }),
+            Ok(Some(job)) => cx.jobs.push(Job::Snapshot { job, group: building.group }),
             Ok(None) => self.building = Some(building),
             Err(error) => {
-                if let Some(group) = groups.get_mut(building.group) {
+                if let Some(group) = cx.groups.get_mut(building.group) {
                     group.snapshot_abort();
                 }
                 // As after a failure of the file's last sync, the log is still complete.
@@ -255,7 +248,7 @@ impl Snapshots {
     }
 
     /// Frees a received snapshot that Raft has not installed, and deletes its file.
-    pub(crate) fn discard_received(&mut self, Received { header, machine }: Received, jobs: &mut Vec<Job>) {
+    fn discard_received(&mut self, Received { header, machine }: Received, jobs: &mut Vec<Job>) {
         jobs.push(Job::Free(Box::new(machine)));
         self.discard(&header);
     }
@@ -273,28 +266,28 @@ impl Snapshots {
     }
 }
 
-impl Core {
+impl Storage {
     /// Takes the snapshots to send. The caller reports the outcome of each with [`Self::snapshot_sent`].
-    pub fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend> {
+    pub(crate) fn take_snapshot_sends(&mut self, cx: &mut Context) -> Vec<SnapshotSend> {
         let mut out = Vec::new();
-        for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
+        for (to, group, message) in std::mem::take(&mut cx.ports.snapshots) {
             // Opening the file could block the worker. Raft asks again after the next heartbeat.
             if self.is_disk_stalled() {
-                self.snapshot_sent(group, message.to(), false);
+                snapshot_sent(cx, group, message.to(), false);
                 continue;
             }
-            let incarnation = self.groups.get(group.0).map_or(0, Group::incarnation);
-            match self.snapshots.files.open(self.stored_id(group.0)) {
+            let incarnation = cx.groups.get(group.0).map_or(0, Group::incarnation);
+            match self.snapshots.files.open(cx.stored_id(group.0)) {
                 Ok(Some(reader)) if Some(reader.header().index) == message.snapshot_index() => {
                     out.push(SnapshotSend { to, group, incarnation, message, reader });
                 }
                 Err(error) => {
-                    self.snapshot_unreadable(group, message.snapshot_index().unwrap_or(0), &error);
-                    self.snapshot_sent(group, message.to(), false);
+                    self.snapshot_unreadable(cx, group, message.snapshot_index().unwrap_or(0), &error);
+                    snapshot_sent(cx, group, message.to(), false);
                 }
                 // The snapshot is missing or has been replaced. Raft will ask again, for whichever is current then.
                 _ => {
-                    self.snapshot_sent(group, message.to(), false);
+                    snapshot_sent(cx, group, message.to(), false);
                     self.snapshots.request(group.0);
                 }
             }
@@ -302,19 +295,16 @@ impl Core {
         out
     }
 
-    /// Reports to Raft whether a snapshot was delivered to `replica`.
-    pub fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
-        self.stats.counters().snapshots_sent += u64::from(is_delivered);
-        if let Some(state) = self.groups.get_mut(group.0) {
-            state.snapshot_sent(replica, is_delivered);
-            self.schedule(group.0);
-        }
-    }
-
     /// Handles a snapshot file at `index` that is unreadable or damaged, by building a new snapshot of the group.
-    pub(crate) fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
-        let Some(state) = self.groups.get_mut(group.0) else { return };
-        if self.snapshots.files.index_of(self.partitions.split.stored_id(group.0)) != index {
+    pub(crate) fn snapshot_unreadable(
+        &mut self,
+        cx: &mut Context,
+        group: GroupId,
+        index: u64,
+        error: &LogError,
+    ) {
+        let Some(state) = cx.groups.get_mut(group.0) else { return };
+        if self.snapshots.files.index_of(stored_id(group.0, cx.splits)) != index {
             return; // a newer snapshot has replaced it already
         }
         let error = cause(error);
@@ -323,74 +313,58 @@ impl Core {
         self.snapshots.request(group.0);
     }
 
-    /// Handles a failure to free old log segments. An unreadable entry cannot be copied out of its segment, so a
-    /// snapshot replaces it once it is applied.
-    pub(crate) fn handle_maintenance_error(&mut self, error: LogError) -> Result<(), LogError> {
-        let LogError::Unreadable { group, index, source } = error else { return ignore_disk_full(error) };
-
-        let (id, _) = parse_stored_id(group);
-        let state = self.groups.get(id).filter(|_| self.stored_id(id) == group);
-        if state.is_some_and(|state| index <= state.raft().applied_index()) {
-            self.snapshots.request(id);
-        }
-        // Log the error once per entry, not at every retry.
-        if self.log_writer.pause_maintenance(group, index, self.time.ticks()) {
-            let error = cause(&source);
-            ringfort_net::event!(ERROR,
-                group = %GroupId(id), index, error,
-                "an entry cannot be read back from the log: its segment is kept until a snapshot has taken its place"
-            );
-        }
-        Ok(())
-    }
-
     /// Starts receiving a snapshot. `None` if it is not for a replica on this worker, or another snapshot of the group
     /// still waits for Raft.
-    ///
-    /// # Errors
-    /// The message is malformed, or the file cannot be created.
-    pub fn receive_snapshot(
+    pub(crate) fn receive_snapshot(
         &mut self,
+        cx: &Context,
         group: u16,
         incarnation: u32,
         message: &[u8],
     ) -> anyhow::Result<Option<SnapshotReceive>> {
         let message = Message::decode(message)?;
-        let Some(state) = self.receiver_of(group, incarnation, &message) else { return Ok(None) };
+        let Some(state) = self.receiver_of(cx, group, incarnation, &message) else { return Ok(None) };
         if message.snapshot_index().is_none() {
             return Ok(None);
         }
         failpoint::hit(Point::SnapshotReceive)?;
         // One reference is the worker's own, hence `<=`. Without a permit the snapshot is restored from its file
         // afterwards.
-        let has_permit = Arc::strong_count(&self.snapshots.restoring) <= self.options.limits.restores_at_once;
+        let has_permit = Arc::strong_count(&self.snapshots.restoring) <= cx.options.limits.restores_at_once;
         let restore =
             has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.snapshots.restoring)));
-        let file = self.snapshots.files.create_incoming(self.partitions.split.stored_id(group))?;
+        let file = self.snapshots.files.create_incoming(stored_id(group, cx.splits))?;
         Ok(Some(SnapshotReceive { group, incarnation, message, file, restore, invalid: None }))
     }
 
     /// The replica that a snapshot is addressed to, if it runs here and no other snapshot of its group waits for Raft.
-    fn receiver_of(&self, group: u16, incarnation: u32, message: &Message) -> Option<&Group> {
+    fn receiver_of<'a>(
+        &self,
+        cx: &'a Context,
+        group: u16,
+        incarnation: u32,
+        message: &Message,
+    ) -> Option<&'a Group> {
         let is_ours = |g: &&Group| g.incarnation() == incarnation && g.raft().replica() == message.to();
-        self.groups.get(group).filter(is_ours).filter(|_| !self.snapshots.received.contains_key(&group))
+        cx.groups.get(group).filter(is_ours).filter(|_| !self.snapshots.received.contains_key(&group))
     }
 
     /// Finishes receiving a snapshot, and queues the job that restores and syncs it. Returns its group and index.
     ///
     /// Returns `None` if the replica is gone, or if another snapshot of the group arrived just before and Raft has not
     /// decided on it yet. The two may share a file name, so discarding that one could delete this one's file.
-    ///
-    /// # Errors
-    /// The snapshot is incomplete, damaged or no valid state.
-    pub fn snapshot_received(&mut self, receive: SnapshotReceive) -> anyhow::Result<Option<(u16, u64)>> {
+    pub(crate) fn snapshot_received(
+        &mut self,
+        cx: &mut Context,
+        receive: SnapshotReceive,
+    ) -> anyhow::Result<Option<(u16, u64)>> {
         let SnapshotReceive { group, incarnation, message, file, restore, invalid } = receive;
         let whole = invalid.map_or_else(|| self.snapshots.whole_snapshot(group, &message, file), Err);
         // Check again: during the transfer the replica may have been removed, or another snapshot may have arrived.
-        let state = self.receiver_of(group, incarnation, &message);
+        let state = self.receiver_of(cx, group, incarnation, &message);
         let (Ok(job), Some(state)) = (&whole, state) else {
             // Free the restored state on the snapshot thread, because dropping many keys takes long.
-            self.jobs.extend(restore.map(|restore| Job::Free(Box::new(restore))));
+            cx.jobs.extend(restore.map(|restore| Job::Free(Box::new(restore))));
             return whole.map(|_| None);
         };
         let id = (group, job.header().index);
@@ -400,28 +374,28 @@ impl Core {
         };
         // Reserve the group, so that no other snapshot is accepted while this one is synced.
         self.snapshots.received.insert(group, None);
-        self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, place: permit }));
+        cx.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, place: permit }));
         Ok(Some(id))
     }
 
     /// Encodes the next piece of the snapshot being built, first starting one for the next waiting group if necessary.
-    pub(crate) fn build_snapshot(&mut self) -> Result<(), LogError> {
-        if self.snapshots.building.is_none() && !self.begin_snapshot()? {
+    pub(crate) fn build_snapshot(&mut self, cx: &mut Context) -> Result<(), LogError> {
+        if self.snapshots.building.is_none() && !self.begin_snapshot(cx)? {
             return Ok(());
         }
         // A lack of disk space makes the snapshot urgent, because only a snapshot lets the log shrink.
         let is_pressing = PRESSING_GROUPS <= self.snapshots.wanted.len()
             || self.is_disk_full()
-            || !self.shared.has_disk
+            || !cx.shared.has_disk
             || self.compaction.is_running();
         let Some(building) = &mut self.snapshots.building else { return Ok(()) };
-        let (Some(_), Some(group)) = (&building.writer, self.groups.get_mut(building.group)) else {
+        let (Some(_), Some(group)) = (&building.writer, cx.groups.get_mut(building.group)) else {
             return Ok(());
         };
-        let waited_us = self.ports.now_us.saturating_sub(building.encoded_us);
-        building.encoded_us = self.ports.now_us;
+        let waited_us = cx.ports.now_us.saturating_sub(building.encoded_us);
+        building.encoded_us = cx.ports.now_us;
         let steps = (waited_us / STEP_US).clamp(1, PIECE_STEPS_MAX as u64) as usize;
-        let piece_bytes = self.options.limits.snapshot_step_bytes.saturating_mul(steps);
+        let piece_bytes = cx.options.limits.snapshot_step_bytes.saturating_mul(steps);
         building.is_read = group.snapshot_next(piece_bytes, &mut building.piece);
         // A move or a repair waits for the snapshot of a group that is seeding a learner.
         let is_pressing = is_pressing
@@ -431,23 +405,23 @@ impl Core {
         // The writer leaves with the job, so the next piece waits until this one is written. That frees the CPU between
         // steps.
         let bytes = std::mem::take(&mut building.piece);
-        self.jobs.extend(building.writer.take().map(|writer| Job::Write { writer, bytes, is_pressing }));
+        cx.jobs.extend(building.writer.take().map(|writer| Job::Write { writer, bytes, is_pressing }));
         Ok(())
     }
 
     /// Starts a snapshot of the next waiting group. Returns whether one was started.
-    fn begin_snapshot(&mut self) -> Result<bool, LogError> {
+    fn begin_snapshot(&mut self, cx: &mut Context) -> Result<bool, LogError> {
         // Creating the file would block the worker on a stalled disk.
         if self.snapshots.wanted.is_empty() || self.is_disk_stalled() {
             return Ok(false);
         }
         let Some(id) = self.snapshots.wanted.pop_front() else { return Ok(false) };
-        if !self.keep_flushed_files(id) {
+        if !self.keep_flushed_files(cx, id) {
             self.snapshots.wanted.push_back(id);
             return Ok(false);
         }
-        let stored = self.stored_id(id);
-        let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
+        let stored = cx.stored_id(id);
+        let Some(group) = cx.groups.get_mut(id) else { return Ok(false) };
         // A partly applied entry must not be captured, so the group goes to the back of the queue.
         if group.is_busy() {
             self.snapshots.wanted.push_back(id);
@@ -459,12 +433,12 @@ impl Core {
         let header = SnapshotHeader { group: stored, feature_level, incarnation, index, term, conf };
         match self.snapshots.files.create(header) {
             Ok(writer) => {
-                self.stats.counters().snapshots_written += 1;
+                cx.counters.snapshots_written += 1;
                 self.snapshots.building = Some(Building {
                     group: id,
                     writer: Some(writer),
                     piece: std::mem::take(&mut self.snapshots.spare_piece),
-                    encoded_us: self.ports.now_us,
+                    encoded_us: cx.ports.now_us,
                     is_read: false,
                     is_given_up: false,
                 });
@@ -480,13 +454,14 @@ impl Core {
     /// Handles the sync of a snapshot that this worker has built: makes it the group's current one, and truncates the log.
     pub(crate) fn snapshot_synced(
         &mut self,
+        cx: &mut Context,
         id: u16,
         header: SnapshotHeader,
         result: Result<(), LogError>,
     ) -> anyhow::Result<()> {
         // The replica may have been removed during the sync, or have split.
-        let stored = self.stored_id(id);
-        let Some(group) = self.groups.get_mut(id).filter(|_| header.group == stored) else {
+        let stored = cx.stored_id(id);
+        let Some(group) = cx.groups.get_mut(id).filter(|_| header.group == stored) else {
             self.snapshots.discard(&header);
             return Ok(());
         };
@@ -509,14 +484,15 @@ impl Core {
         let mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
         self.log.borrow_mut().stage_mark(stored, &mark, true)?;
         let garbage = group.compacted(header.index, header.term, members.unwrap_or_default());
-        self.jobs.push(Job::Free(Box::new(garbage)));
-        self.schedule(id);
+        cx.jobs.push(Job::Free(Box::new(garbage)));
+        cx.run_queue.push(id);
         Ok(())
     }
 
     /// Handles the sync of a received snapshot: passes its message to Raft, which decides whether to install it.
     pub(crate) fn received_synced(
         &mut self,
+        cx: &mut Context,
         id: u16,
         header: SnapshotHeader,
         message: Message,
@@ -537,32 +513,41 @@ impl Core {
             }
         };
         // The snapshot becomes current only if Raft accepts it. The group's next round installs or discards it.
-        if let Some(group) =
-            self.groups.get_mut(id).filter(|_| header.group == self.partitions.split.stored_id(id))
-        {
-            group.step(message, &mut self.ports);
+        if let Some(group) = cx.groups.get_mut(id).filter(|_| header.group == stored_id(id, cx.splits)) {
+            group.step(message, &mut cx.ports);
             self.snapshots.received.insert(id, Some(Received { header, machine }));
-            self.schedule(id);
+            cx.run_queue.push(id);
         } else {
-            self.snapshots.discard_received(Received { header, machine }, &mut self.jobs);
+            self.snapshots.discard_received(Received { header, machine }, &mut cx.jobs);
         }
         Ok(())
     }
 
-    /// Whether a snapshot, a recovery or a digest needs further turns, even without input.
-    pub(crate) fn has_background_work(&self) -> bool {
+    /// Whether a turn could start a snapshot or read its next piece. A group that waits for a link or the disk cannot start
+    /// one, and turns that ask it again and again would only burn CPU time.
+    #[inline]
+    pub(crate) fn has_snapshot_work(&self, cx: &Context) -> bool {
         let is_paused = |id| {
-            self.is_disk_stalled()
-                || self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports))
+            self.is_disk_stalled() || cx.groups.get(id).is_some_and(|group| group.waits_for_link(&cx.ports))
         };
-        self.snapshots.has_work(is_paused) || self.can_recover() || self.partitions.digests.has_work()
+        match &self.snapshots.building {
+            Some(building) => building.writer.is_some(),
+            None => self.snapshots.wanted.iter().any(|&id| !is_paused(id)),
+        }
     }
 
     /// Replaces a replica's state with the received snapshot that Raft has accepted, and drops its log entries.
-    pub(crate) fn install(&mut self, id: u16, index: u64, term: u64) -> anyhow::Result<()> {
-        self.stats.counters().snapshots_installed += 1;
+    pub(crate) fn install(
+        &mut self,
+        cx: &mut Context,
+        feeds: &mut Feeds,
+        id: u16,
+        index: u64,
+        term: u64,
+    ) -> anyhow::Result<()> {
+        cx.counters.snapshots_installed += 1;
         failpoint::hit(Point::SnapshotInstall)?;
-        let stored = self.stored_id(id);
+        let stored = cx.stored_id(id);
         self.snapshots.files.complete(stored, index)?;
         let received = self.snapshots.received.remove(&id).flatten();
         let Received { header, machine } =
@@ -572,16 +557,25 @@ impl Core {
         let conf = header.conf;
         // A snapshot that is being built reads the state that is about to be replaced.
         self.snapshots.give_up_building(id);
-        let splits = self.splits();
-        let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
+        let splits = cx.splits;
+        let Some(group) = cx.groups.get_mut(id) else { return Ok(()) };
         group.snapshot_abort();
-        self.feeds.recordings.end(group, splits);
-        self.jobs.push(Job::Free(Box::new(group.install(machine))));
-        self.feeds.recordings.begin(group, index);
+        feeds.recordings().end(group, splits);
+        cx.jobs.push(Job::Free(Box::new(group.install(machine))));
+        feeds.recordings().begin(group, index);
         // The snapshot was synced before Raft saw it, so the log may drop its entries.
         self.log.borrow_mut().stage_mark(stored, &SnapshotPoint { index, term, conf }, false)?;
         failpoint::pass(Point::SnapshotInstalled);
         Ok(())
+    }
+}
+
+/// Reports to Raft whether a snapshot was delivered to `replica`.
+pub(crate) fn snapshot_sent(cx: &mut Context, group: GroupId, replica: u64, is_delivered: bool) {
+    cx.counters.snapshots_sent += u64::from(is_delivered);
+    if let Some(state) = cx.groups.get_mut(group.0) {
+        state.snapshot_sent(replica, is_delivered);
+        cx.run_queue.push(group.0);
     }
 }
 

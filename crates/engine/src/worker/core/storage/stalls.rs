@@ -2,19 +2,20 @@
 //!
 //! The log lets an append be [late](crate::log::append), so turns go on. The replicas then acknowledge and apply nothing new.
 
+use super::Storage;
 use crate::log::LogError;
 use crate::log::append::AppendThread;
 use crate::shard::raft::{ELECTION_TICKS_MIN, TICK_MS};
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 
 /// Staged bytes beyond which followers drop entries while an append is late. Their leaders send them again.
 const LATE_BYTES_MAX: usize = 16 << 20;
 /// Time after which a late append hangs, µs. A worker that had blocked for so long would be losing its leaderships too.
 const HANGING_US: u64 = ELECTION_TICKS_MIN as u64 * TICK_MS * 1000;
 
-impl Core {
+impl Storage {
     /// Lets `thread` append to the log while the disk is suspect. Without one, a stalled disk blocks the turns.
-    pub fn set_append_thread(&mut self, thread: Box<dyn AppendThread>) {
+    pub(crate) fn set_append_thread(&mut self, thread: Box<dyn AppendThread>) {
         self.log.borrow_mut().set_append_thread(thread);
     }
 
@@ -40,17 +41,17 @@ impl Core {
 
     /// Whether followers may stage `bytes` more.
     #[inline]
-    pub(crate) fn can_stage(&self, bytes: usize) -> bool {
+    pub(super) fn can_stage(&self, bytes: usize) -> bool {
         !self.is_append_late() || self.log.borrow().staged_bytes() + bytes <= LATE_BYTES_MAX
     }
 
     /// Writes what a planned stop leaves in the log. No append may be in flight during the last sync.
-    pub(crate) fn write_last_records(&mut self) -> Result<(), LogError> {
+    pub(super) fn write_last_records(&mut self, cx: &Context) -> Result<(), LogError> {
         let was_late = self.is_append_late();
         self.log.borrow_mut().end_append_thread()?;
         if was_late {
             self.log.borrow_mut().write()?;
         }
-        self.record_commits()
+        self.record_commits(cx)
     }
 }

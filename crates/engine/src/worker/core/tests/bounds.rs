@@ -150,7 +150,7 @@ impl Leader {
                     self.replies.push((part.id, "large".to_owned()));
                     self.received_bytes = 0;
                 }
-                self.node().ports.part_taken(link);
+                self.node().cx.ports.part_taken(link);
             }
             FrameKind::Working => self.reports.push(Working::decode(body).unwrap()),
             _ => {}
@@ -196,7 +196,7 @@ fn a_read_stays_behind_one_that_waits_for_the_deletion_of_an_expired_key() {
 fn a_client_of_the_node_reads_no_older_value_behind_a_large_one() {
     let mut leader = Leader::new(&sample_map());
     leader.set(&["k", &"v".repeat(LARGE_BYTES)]);
-    let place = leader.node().shared.clients.accept(10).unwrap();
+    let place = leader.node().cx.shared.clients.accept(10).unwrap();
     let (client, now) = (leader.node().client_open(place, &Address::default()), leader.now());
     leader.node().client_data(client, b"GET k\r\nGET k\r\nSTRLEN k\r\n", now);
     leader.run(5_000);
@@ -230,7 +230,7 @@ fn reads_wait_for_large_replies_as_long_as_it_takes_and_the_proxy_is_notified() 
 #[test]
 fn a_worker_drops_the_oldest_replies_when_its_partitions_keep_too_many() {
     let mut leader = Leader::new(&sample_map());
-    leader.cluster.nodes.iter_mut().for_each(|node| node.kept_replies.bytes_max = 250_000);
+    leader.cluster.nodes.iter_mut().for_each(|node| node.rounds.limit_kept_replies(250_000));
     let keys = leader.led_keys();
     for key in &keys {
         leader.set(&[key, &"v".repeat(100_000)]);
@@ -271,7 +271,7 @@ fn congested_leader(command: Command, args: impl Fn(&str) -> Vec<&str>) -> (Lead
     let keys = leader.led_keys();
     keys.iter().for_each(|key| leader.set(&[key, &"v".repeat(100_000)]));
     leader.drain();
-    leader.node().ports.limits.reply_room_bytes = 250_000 / 32;
+    leader.node().cx.ports.limits.reply_room_bytes = 250_000 / 32;
     for (id, key) in (1..).zip(&keys) {
         leader.submit(id, key, RequestKind::Write, &encode(command, &args(key)));
     }
@@ -281,7 +281,7 @@ fn congested_leader(command: Command, args: impl Fn(&str) -> Vec<&str>) -> (Lead
 
 fn paused_groups(leader: &mut Leader) -> usize {
     let node = &*leader.node();
-    node.groups().filter(|group| group.waits_for_link(&node.ports)).count()
+    node.groups().filter(|group| group.waits_for_link(&node.cx.ports)).count()
 }
 
 #[test]
@@ -354,7 +354,7 @@ fn assert_slow_link_pauses_nothing(warm_up: u64, write: impl Fn(&str) -> Vec<u8>
         leader.take_replies();
     }
     // The link is congested from 250,000 bytes on.
-    leader.node().ports.limits.reply_room_bytes = 250_000 / 32;
+    leader.node().cx.ports.limits.reply_room_bytes = 250_000 / 32;
     send_all(&mut leader, warm_up + 1, &write);
     send_all(&mut leader, warm_up + 2, &|key| encode(Command::Incr, &[&format!("{{{key}}}count")]));
     let mut replies = Vec::new();
@@ -431,7 +431,7 @@ fn the_partitions_of_a_worker_share_one_budget_for_applying() {
     assert!(keys.len() > 2);
     keys.iter().for_each(|key| leader.set(&[key, &"v".repeat(50_000)]));
     // Each of the following writes spends the whole budget.
-    leader.node().options.limits.turn_steps = 1;
+    leader.node().cx.options.limits.turn_steps = 1;
     for (number, key) in (1..).zip(&keys) {
         leader.submit(number, key, RequestKind::Write, &encode(Command::GetDel, &[key]));
     }
@@ -442,7 +442,7 @@ fn the_partitions_of_a_worker_share_one_budget_for_applying() {
     follower.turn(&clock).unwrap();
     deliver(follower, node);
     node.turn(&clock).unwrap();
-    assert_eq!(node.groups.iter().filter(|group| group.has_inflight()).count(), keys.len() - 1);
+    assert_eq!(node.cx.groups.iter().filter(|group| group.has_inflight()).count(), keys.len() - 1);
     let answered: Vec<_> = leader.take_replies().into_iter().map(|(id, _)| id).collect();
     assert_eq!(answered, Vec::from_iter(1..=keys.len() as u64));
 }
@@ -452,7 +452,7 @@ fn a_lasting_overload_postpones_each_partition_only_once() {
     let mut leader = Leader::new(&sample_map());
     let keys = leader.led_keys();
     keys.iter().for_each(|key| leader.set(&[key, &"v".repeat(50_000)]));
-    leader.node().options.limits.turn_steps = 1;
+    leader.node().cx.options.limits.turn_steps = 1;
     let mut longest = 0;
     for _ in 0..30 {
         for key in &keys {
@@ -465,7 +465,7 @@ fn a_lasting_overload_postpones_each_partition_only_once() {
         deliver(node, follower);
         follower.turn(&clock).unwrap();
         deliver(follower, node);
-        longest = longest.max(node.partitions.long.postponed.len());
+        longest = longest.max(node.rounds.long_work().postponed_len());
     }
     assert!((1..=keys.len()).contains(&longest), "{longest} places for {} partitions", keys.len());
 }

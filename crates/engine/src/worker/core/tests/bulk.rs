@@ -120,7 +120,7 @@ fn the_groups_share_one_window_which_grows_with_the_round_trip() {
     assert!(4 * WINDOW < bench.sizes_for(2).iter().sum());
     bench.run(5, &[1, 2]);
     assert!(bench.has_all(2));
-    assert!(bench.cluster.nodes[0].partitions.bulk.is_empty());
+    assert!(bench.cluster.nodes[0].rounds.bulk_mut().is_empty());
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn a_new_term_frees_the_window_once_the_old_frames_have_left() {
     let mut bench = Bench { is_link_slow: true, ..Bench::new() };
     bench.write(0, 100_000);
     bench.run(5, &[1]);
-    assert!(bench.cluster.nodes[0].groups.get_mut(bench.led[0].0).unwrap().transfer(None));
+    assert!(bench.cluster.nodes[0].cx.groups.get_mut(bench.led[0].0).unwrap().transfer(None));
     bench.run(20, &[1]);
     // The new leader sends the first value too, so the second is known by its size.
     bench.write(1, 200_000);
@@ -158,5 +158,5 @@ fn a_new_term_frees_the_window_once_the_old_frames_have_left() {
     assert!(bench.sizes_for(2).iter().all(|bytes| *bytes < 200_000), "the window is still full");
     bench.run(20, &[1, 2]);
     assert!(bench.has_all(2));
-    assert!(bench.cluster.nodes[0].partitions.bulk.is_empty());
+    assert!(bench.cluster.nodes[0].rounds.bulk_mut().is_empty());
 }

@@ -20,7 +20,7 @@ impl Cluster {
 
     /// Sends `lines` to node `n` as a new client, and returns what it has answered after 20 ms.
     pub(super) fn call(&mut self, n: usize, lines: &str) -> String {
-        let place = self.nodes[n].shared.clients.accept(10).unwrap();
+        let place = self.nodes[n].cx.shared.clients.accept(10).unwrap();
         let (client, start) = (self.nodes[n].client_open(place, &Address::default()), self.now(n));
         self.nodes[n].client_data(client, format!("{lines}\r\n").as_bytes(), start);
         for _ in 0..20 {
@@ -77,12 +77,12 @@ fn an_event_is_counted_once_in_the_cluster_and_outlives_its_replica() {
     cluster.run(200_000, |_| false);
     let mut events = KeyEvents::default();
     for node in &mut cluster.nodes {
-        node.publish();
-        let totals = node.shared.totals(None);
+        node.reporting.publish(&node.cx);
+        let totals = node.cx.shared.totals(None);
         events.add(totals.events);
         node.forget_group(group().0).unwrap();
-        node.publish();
-        assert_eq!(node.shared.totals(None), totals);
+        node.reporting.publish(&node.cx);
+        assert_eq!(node.cx.shared.totals(None), totals);
     }
     assert_eq!(events, KeyEvents { hits: 5, misses: 2, expired: 1, expired_fields: 0, evicted: 0 });
 }
@@ -93,10 +93,10 @@ fn a_published_count_stays_when_a_replica_takes_it_back() {
     let leader = cluster.leader();
     cluster.call(leader, "GET k");
     let node = &mut cluster.nodes[leader];
-    node.publish();
-    node.groups.get(group().0).unwrap().store().unwrap().set_lookups(ringfort_store::Lookups::default());
-    node.publish();
-    assert_eq!(node.shared.totals(None).events.misses, 1);
+    node.reporting.publish(&node.cx);
+    node.cx.groups.get(group().0).unwrap().store().unwrap().set_lookups(ringfort_store::Lookups::default());
+    node.reporting.publish(&node.cx);
+    assert_eq!(node.cx.shared.totals(None).events.misses, 1);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_replica_that_is_removed_answers_all_that_waits_in_it() {
     let mut clients = Vec::new();
     for line in lines {
         let node = &mut cluster.nodes[leader];
-        let client = node.client_open(node.shared.clients.accept(100).unwrap(), &Address::default());
+        let client = node.client_open(node.cx.shared.clients.accept(100).unwrap(), &Address::default());
         node.client_data(client, line.as_bytes(), now);
         clients.push(client);
         cluster.settle(leader, now);
@@ -169,8 +169,8 @@ fn a_restarted_worker_has_applied_its_log_before_its_first_turn_and_holds_no_com
     let (mut node, now) = (start(n as u64 + 1, &map, &disk, true), at(cluster.now_us));
     node.replay(now).unwrap();
     assert_eq!(node.group(group()).unwrap().store().unwrap().len(), 1);
-    node.shared.leaders.receive(&cluster.nodes[leader].shared.leaders.own_leads(), 0);
-    let client = node.client_open(node.shared.clients.accept(1).unwrap(), &Address::default());
+    node.cx.shared.leaders.receive(&cluster.nodes[leader].cx.shared.leaders.own_leads(), 0);
+    let client = node.client_open(node.cx.shared.clients.accept(1).unwrap(), &Address::default());
     node.client_data(client, b"SET k v\r\nREADONLY\r\nGET k\r\n", now);
     while node.wants_turn() {
         node.turn(&At(now)).unwrap();
@@ -188,7 +188,7 @@ fn a_time_that_no_log_has_kept_expires_nothing() {
     let old = cluster.leader();
     let ahead = Now { wall_ms: 7_200_000, ..at(cluster.now_us) };
     let node = &mut cluster.nodes[old];
-    let client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    let client = node.client_open(node.cx.shared.clients.accept(10).unwrap(), &Address::default());
     node.client_data(client, b"SET k lost\r\n", ahead);
     node.turn(&At(ahead)).unwrap();
     node.send_raft_output(|_, _, _| {});

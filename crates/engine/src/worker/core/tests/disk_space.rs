@@ -81,7 +81,7 @@ impl Bench {
     }
 
     fn are_full(&self) -> [bool; 3] {
-        [0, 1, 2].map(|n| self.cluster.nodes[n].is_disk_full())
+        [0, 1, 2].map(|n| self.cluster.nodes[n].storage.is_disk_full())
     }
 
     fn keys(&self) -> [usize; 3] {
@@ -152,14 +152,9 @@ fn leaders_with_room_do_not_fill_the_disk_of_a_follower() {
         bench.run(100);
     }
     assert!(bench.free_min > 0, "the follower's disk was filled");
-    assert!(!bench.cluster.nodes[0].log_writer.is_failing());
+    assert!(!bench.cluster.nodes[0].storage.is_failing());
     let follower = &bench.cluster.nodes[0];
-    let state = (
-        &follower.disk_space,
-        &follower.compaction,
-        follower.log.borrow().dead_bytes(),
-        bench.disks[0].list(),
-    );
+    let state = (follower.storage.disk_space(), follower.storage.log().dead_bytes(), bench.disks[0].list());
     assert_eq!((bench.are_full(), bench.keys()), ([true, false, false], [6; 3]), "{state:?}");
 }
 

@@ -43,7 +43,7 @@ impl Nodes {
     }
 
     fn map(&self) -> Arc<ClusterMap> {
-        self.cluster.nodes[0].shared.map().unwrap()
+        self.cluster.nodes[0].cx.shared.map().unwrap()
     }
 
     fn awaited(&self) -> Vec<String> {
@@ -63,8 +63,8 @@ impl Nodes {
 
     fn store_maps(&mut self, nodes: &[usize]) {
         for &n in nodes {
-            self.stored[n] = (*self.cluster.nodes[n].shared.map().unwrap()).clone();
-            self.cluster.nodes[n].shared.set_kept(self.stored[n].epoch);
+            self.stored[n] = (*self.cluster.nodes[n].cx.shared.map().unwrap()).clone();
+            self.cluster.nodes[n].cx.shared.set_kept(self.stored[n].epoch);
         }
         self.run(STEP_US);
     }
@@ -92,7 +92,7 @@ impl Nodes {
 
     /// Gives node 2 the newest map, as its poll of the other nodes would while its own meta replica waits for the disk.
     fn poll_map(&mut self) {
-        self.cluster.nodes[2].shared.set_map(&self.map());
+        self.cluster.nodes[2].cx.shared.set_map(&self.map());
         self.cluster.nodes[2].turn(&At(at(self.cluster.now_us))).unwrap();
     }
 }
@@ -101,7 +101,7 @@ impl Nodes {
 fn a_node_waits_for_syncs_until_it_has_stored_the_change_to_buffered() {
     let mut nodes = Nodes::new(true);
     assert!(matches!(nodes.request(false), MetaAnswer::Done(_)));
-    assert!(!nodes.cluster.nodes[2].shared.map().unwrap().fsync);
+    assert!(!nodes.cluster.nodes[2].cx.shared.map().unwrap().fsync);
     nodes.write_with_stalled_disk();
     let old = nodes.stored[2].clone();
     assert_eq!(nodes.check(&old), Ok(()));

@@ -25,7 +25,7 @@ fn write(cluster: &mut Cluster, lines: &str) {
 /// Sends a request to node 0, and returns its client.
 fn send(cluster: &mut Cluster, request: &Request) -> u64 {
     let (node, now, mut bytes) = (&mut cluster.nodes[0], at(cluster.now_us), Vec::new());
-    let permit = node.shared.clients.accept(100).unwrap();
+    let permit = node.cx.shared.clients.accept(100).unwrap();
     let client = node.client_open(permit, &Address::default());
     ringfort_resp::write_command(&request.words(0), &mut bytes);
     node.client_data(client, &bytes, now);
@@ -165,7 +165,7 @@ fn units_before_a_snapshot_survive_a_planned_stop_unless_their_file_is_damaged()
     let (cluster, map) = &mut serving(&[(HAS_FEED, "yes")], &disk);
     let first = position(cluster);
     write(cluster, "SET k unread");
-    cluster.nodes[0].snapshots.request(group().0);
+    cluster.nodes[0].storage.snapshots_mut().request(group().0);
     cluster.run(200_000, |_| false);
     for expected in ["k", "k", "Lacks"] {
         cluster.nodes[0].save_recordings(&disk);
@@ -195,7 +195,11 @@ fn a_node_leaves_once_the_feed_can_do_without_it_or_has_had_its_time() {
         [(early, 0, true), (late, 1, false), (early, 5000, true), (early, 9000, false)]
     {
         keep(cluster, 1, &[kept]);
-        let Core { feeds, groups, .. } = &mut cluster.nodes[0];
-        assert_eq!(feeds.delays_departure(groups.get(group().0).unwrap(), map, ticks), is_delayed, "{ticks}");
+        let Core { feeds, cx, .. } = &mut cluster.nodes[0];
+        assert_eq!(
+            feeds.delays_departure(cx.groups.get(group().0).unwrap(), map, ticks),
+            is_delayed,
+            "{ticks}"
+        );
     }
 }

@@ -33,13 +33,13 @@ impl Transfer {
     }
 
     fn replica(&mut self, n: usize) -> &mut Group {
-        self.cluster.nodes[n].groups.get_mut(self.group).unwrap()
+        self.cluster.nodes[n].cx.groups.get_mut(self.group).unwrap()
     }
 
     fn start(&mut self) {
         let transferee = self.replica(self.new).raft().replica();
         assert!(self.replica(self.old).transfer(Some(transferee)));
-        self.cluster.nodes[self.old].schedule(self.group);
+        self.cluster.nodes[self.old].cx.run_queue.push(self.group);
         self.cluster.settle(self.old, at(self.cluster.now_us));
     }
 
@@ -63,7 +63,7 @@ impl Transfer {
 
     fn send(&mut self, n: usize, lines: &str) -> Client {
         let node = &mut self.cluster.nodes[n];
-        let client = node.client_open(node.shared.clients.accept(100).unwrap(), &Address::default());
+        let client = node.client_open(node.cx.shared.clients.accept(100).unwrap(), &Address::default());
         node.client_data(client, format!("{lines}\n").as_bytes(), at(self.cluster.now_us));
         (n, client)
     }
@@ -164,7 +164,7 @@ fn a_scan_and_a_count_leave_out_the_children_that_another_node_leads() {
         assert!(t.cluster.now_us < 3_000_000, "the partition is sealed");
     }
     let send_unpaused = |t: &mut Transfer, line: &str| {
-        t.cluster.nodes[t.new].clients.pause_for_split(false);
+        t.cluster.nodes[t.new].cx.clients.pause_for_split(false);
         let client = t.send(t.new, line);
         t.cluster.nodes[t.new].run_fast_path(at(t.cluster.now_us));
         client
@@ -172,7 +172,7 @@ fn a_scan_and_a_count_leave_out_the_children_that_another_node_leads() {
     let [scanner, counter, flusher] = [&scan, "DBSIZE", "FLUSHALL"].map(|line| send_unpaused(&mut t, line));
     t.run(50, &[]);
     let late_scanner = send_unpaused(&mut t, "SCAN 0");
-    t.cluster.nodes.iter().for_each(|node| node.shared.set_kept(node.shared.epoch()));
+    t.cluster.nodes.iter().for_each(|node| node.cx.shared.set_kept(node.cx.shared.epoch()));
     t.run(100, &[]);
     assert_eq!(t.output(counter), ":0");
     for reply in [t.output(scanner), t.output(late_scanner)] {

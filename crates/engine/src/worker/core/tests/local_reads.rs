@@ -159,11 +159,11 @@ impl Hosted {
 fn a_node_answers_as_leader_and_as_follower_without_a_request_on_a_link() {
     let mut hosted = Hosted::new();
     let reads = [0, 1, 2].map(|node| format!("GET {}", hosted.key_led_by(node)));
-    let asked = |hosted: &Hosted| hosted.cluster.nodes[0].local_reads.requests_sent();
-    let before = asked(&hosted);
+    let asked = |hosted: &mut Hosted| hosted.cluster.nodes[0].commands.local_reads().requests_sent();
+    let before = asked(&mut hosted);
     let pipeline: Vec<&str> = reads.iter().cycle().take(30).map(String::as_str).collect();
     assert_eq!(hosted.ask_locally(&pipeline), ("$3\r\nold\r\n".repeat(30), true));
-    assert!(asked(&hosted) - before <= 4, "each leader is asked once, and gets the report of the keys");
+    assert!(asked(&mut hosted) - before <= 4, "each leader is asked once, and gets the report of the keys");
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn a_leader_without_a_lease_gives_no_index() {
     let mut hosted = Hosted::new();
     let key = hosted.key_led_by(1);
     let (id, now_us) = (hosted.group_of(1, &key).id(), hosted.cluster.now_us);
-    let leader = hosted.cluster.nodes[1].groups.get_mut(id.0).unwrap();
+    let leader = hosted.cluster.nodes[1].cx.groups.get_mut(id.0).unwrap();
     assert!(leader.read_index(at(now_us)).is_some());
     assert!(leader.read_index(at(now_us + crate::shard::lease::LEASE_US)).is_none());
 }

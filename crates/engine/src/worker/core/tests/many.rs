@@ -163,11 +163,13 @@ fn no_request_reaches_a_group_of_another_count() {
     let (node, now, map) =
         (&mut linked.cluster.nodes[linked.leader], at(linked.cluster.now_us), sample_map());
     node.link_data(linked.link, &frames, now).unwrap();
-    node.split_links(&map, now);
+    node.commands.split_links(&mut node.cx, &mut node.hubs, &mut node.reporting, &map, now);
     let mut expected = Vec::new();
-    for (id, status) in
-        [(2, Status::NotHere(node.shared.epoch())), (1, Status::Done(&[0])), (3, Status::NotHere(map.epoch))]
-    {
+    for (id, status) in [
+        (2, Status::NotHere(node.cx.shared.epoch())),
+        (1, Status::Done(&[0])),
+        (3, Status::NotHere(map.epoch)),
+    ] {
         Reply { id, status }.encode(&mut expected);
     }
     assert!(node.link_output(linked.link).0.ends_with(&expected));

@@ -52,7 +52,7 @@ impl Cluster {
     fn finish_replay(&mut self) {
         self.turns_max = usize::MAX;
         self.run(1_000_000, |_| false);
-        assert!(self.nodes.iter().all(|node| node.shared.leaders.replaying().is_empty()));
+        assert!(self.nodes.iter().all(|node| node.cx.shared.leaders.replaying().is_empty()));
     }
 }
 
@@ -64,7 +64,7 @@ fn a_slow_entry_delays_only_its_own_partition_when_all_nodes_restart() {
     assert_eq!(cluster.call_leader("other", "INCR other"), ":2\r\n");
     assert_eq!(cluster.leader_of("k"), None);
     for n in 0..3 {
-        assert_eq!(cluster.nodes[n].shared.leaders.replaying(), [group().partition().unwrap()]);
+        assert_eq!(cluster.nodes[n].cx.shared.leaders.replaying(), [group().partition().unwrap()]);
         for line in ["GET k", "INCR k", "DBSIZE", "SCAN 0", "FLUSHALL"] {
             assert_eq!(cluster.call(n, line), LOADING, "{line}");
         }
@@ -85,7 +85,7 @@ fn a_replica_that_replays_redirects_votes_and_appends_but_does_not_lead() {
     assert!(cluster.call(old, "DBSIZE").starts_with(':'));
     // Not even a leadership transfer makes the replaying replica lead.
     let replica = cluster.slow_group(old).raft().replica();
-    let leader = cluster.nodes[new].groups.get_mut(group().0).unwrap();
+    let leader = cluster.nodes[new].cx.groups.get_mut(group().0).unwrap();
     assert!(!leader.transfer(Some(replica)), "the replica has reported that it would ignore it");
     // A leader of version 0.4.0 does not understand that report.
     leader.raft_mut().transfer_leader(replica);
@@ -134,6 +134,6 @@ fn a_follower_that_stops_right_after_a_write_records_its_commit() {
         }
     }
     cluster.nodes[follower].last_sync().run().unwrap();
-    let written = cluster.nodes[follower].log.borrow().hard_state(group().0).unwrap();
+    let written = cluster.nodes[follower].storage.log().hard_state(group().0).unwrap();
     assert_eq!(written.commit, cluster.slow_group(leader).raft().last_index());
 }

@@ -16,7 +16,7 @@ fn a_leader_confirms_settings_only_once_it_has_applied_them() {
             // The meta group would supersede a map that it does not commit.
             node.propose_meta_write(&Change { expected_epoch, map: map.clone() }.encode());
             let without_map = node.report_settings(map.epoch);
-            node.shared.set_map(&map);
+            node.cx.shared.set_map(&map);
             node.turn(&At(at(cluster.now_us))).unwrap();
             let without_entry = node.report_settings(map.epoch);
             for report in [without_map, without_entry] {

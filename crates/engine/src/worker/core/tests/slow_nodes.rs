@@ -25,7 +25,7 @@ impl Cluster {
     /// For 2 s, keeps some nodes from their ticks for 160 ms of every 200, in which they use `cpu_us`.
     fn delay(&mut self, cpu_us: u64, is_delayed: fn(usize) -> bool) {
         for _ in 0..10 {
-            self.nodes.iter_mut().for_each(|node| node.time.mark_active());
+            self.nodes.iter_mut().for_each(|node| node.cx.time.mark_active());
             self.run(160_000, is_delayed);
             CPU_US.set(CPU_US.get() + cpu_us);
             self.run(40_000, |_| false);
@@ -112,7 +112,7 @@ fn leaders_leave_a_node_whose_syncs_take_a_tenth_of_a_second() {
         cluster.run(120_000, |_| false);
         cluster.led_terms(&[0]).is_empty()
     });
-    assert!(has_left && !cluster.nodes[0].health.disk.is_slow());
+    assert!(has_left && !cluster.nodes[0].storage.is_disk_slow());
     assert_eq!(cluster.slow_reason(), Some(SlowReason::Disk));
 }
 

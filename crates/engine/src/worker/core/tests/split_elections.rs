@@ -25,7 +25,7 @@ fn a_child_is_led_soon_after_its_second_replica_starts_and_the_third_lags_by_its
     cluster.nodes.iter_mut().for_each(|node| node.meta_write(1, &announcement));
     run_ticks(&mut cluster, 10);
     for n in 0..2 {
-        let shared = &cluster.nodes[n].shared;
+        let shared = &cluster.nodes[n].cx.shared;
         shared.set_kept(shared.epoch());
         run_ticks(&mut cluster, 4);
     }

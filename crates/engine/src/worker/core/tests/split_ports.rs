@@ -77,8 +77,8 @@ impl Node {
 
     fn step(&mut self, step: &SplitStep) {
         ringfort_cluster::meta::split::apply(&mut self.map, step).unwrap();
-        assert!(self.workers[0].shared.set_map(&self.map));
-        self.workers[0].shared.set_kept(self.map.epoch);
+        assert!(self.workers[0].cx.shared.set_map(&self.map));
+        self.workers[0].cx.shared.set_kept(self.map.epoch);
     }
 
     fn announce(&mut self) {
@@ -92,7 +92,7 @@ impl Node {
     }
 
     fn open(&mut self, lines: &str) -> u64 {
-        let permit = self.workers[0].shared.clients.accept(100).unwrap();
+        let permit = self.workers[0].cx.shared.clients.accept(100).unwrap();
         let client = self.workers[0].client_open(permit, &Address::default());
         self.send(client, lines);
         client
@@ -201,7 +201,7 @@ fn a_node_reports_its_seals_only_after_a_long_read() {
         let parent = node.workers[0].group(GroupId(1)).unwrap();
         has_read_under_seal |= parent.is_sealed() && parent.has_long_work();
         // This returns whether the other two workers are ready.
-        if node.workers[0].shared.splits.sealed.record(1, 1) {
+        if node.workers[0].cx.shared.splits.sealed.record(1, 1) {
             break;
         }
     }

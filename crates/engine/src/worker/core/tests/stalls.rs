@@ -110,7 +110,7 @@ fn a_leader_whose_append_hangs_hands_over_and_touches_no_file() {
     let stalled = bench.leader();
     bench.stall(&[stalled]);
     let ops = bench.disks[stalled].ops();
-    bench.cluster.nodes[stalled].snapshots.request(bench.id.0);
+    bench.cluster.nodes[stalled].storage.snapshots_mut().request(bench.id.0);
     assert!(!bench.set(1));
     bench.run(500);
     assert_eq!(bench.cluster.led_terms(&[stalled]).len(), 0);
@@ -133,7 +133,7 @@ fn a_follower_stages_a_bounded_amount_behind_a_late_append() {
     let mut bench = Bench::new();
     let follower = (bench.leader() + 1) % 3;
     bench.stall(&[follower]);
-    let can_append = |bench: &Bench, bytes| bench.cluster.nodes[follower].can_append(bytes);
+    let can_append = |bench: &Bench, bytes| bench.cluster.nodes[follower].storage.can_append(bytes);
     assert!(can_append(&bench, 16 << 20));
     assert!(bench.set(1000));
     assert!(can_append(&bench, 1000) && !can_append(&bench, (16 << 20) - 1000));
@@ -157,12 +157,12 @@ fn the_replicas_of_a_group_write_their_snapshots_at_different_sizes() {
 #[test]
 fn a_piece_that_the_device_refuses_only_discards_its_snapshot() {
     let mut bench = Bench::new();
-    bench.cluster.nodes.iter_mut().for_each(|node| node.options.compact_bytes_min = u64::MAX);
+    bench.cluster.nodes.iter_mut().for_each(|node| node.cx.options.compact_bytes_min = u64::MAX);
     assert!(bench.set(1 << 20));
     bench.run(2000);
     bench.disks[0].fail_next_sync();
     for is_written in [false, true] {
-        bench.cluster.nodes[0].snapshots.request(bench.id.0);
+        bench.cluster.nodes[0].storage.snapshots_mut().request(bench.id.0);
         bench.run(200);
         assert_eq!(bench.replica(0).raft().mark_index() > 0, is_written);
     }

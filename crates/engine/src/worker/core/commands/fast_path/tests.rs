@@ -31,7 +31,8 @@ impl Trio {
         let mut nodes = [1, 2, 3].map(|n| start(n, &map, &MemDisk::new(), false));
         let group = GroupId::of(map.partitions.of(slot_of(b"k")));
         nodes.sort_by_key(|node| !node.group(group).unwrap().is_preferred());
-        let client = nodes[0].client_open(nodes[0].shared.clients.accept(10).unwrap(), &Address::default());
+        let client =
+            nodes[0].client_open(nodes[0].cx.shared.clients.accept(10).unwrap(), &Address::default());
         let mut trio = Self { nodes, client, clock: At(1_000_000) };
         for _ in 0..10 {
             trio.nodes.iter_mut().for_each(|node| node.tick(1, trio.clock.now()).unwrap());
@@ -50,7 +51,7 @@ impl Trio {
             node.send_raft_output(|to, _, bytes| sent.push((to.clone(), bytes.to_vec())));
             for (to, bytes) in sent {
                 let (node, mut rest) =
-                    (self.nodes.iter_mut().find(|n| n.options.node == to).unwrap(), &bytes[..]);
+                    (self.nodes.iter_mut().find(|n| n.cx.options.node == to).unwrap(), &bytes[..]);
                 while let Some(frame) = frame::next(rest, Channel::Raft).unwrap() {
                     node.handle_peer_frame(frame.kind, frame.body, self.clock.now()).unwrap();
                     rest = &rest[frame.consumed..];
@@ -148,7 +149,7 @@ fn what_a_client_sent_before_it_left_is_done() {
     trio.send(&encoded("SET k new"));
     let node = &mut trio.nodes[0];
     node.client_close(trio.client);
-    trio.client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    trio.client = node.client_open(node.cx.shared.clients.accept(10).unwrap(), &Address::default());
     trio.settle();
     assert_eq!(trio.ask("GET k"), "$3\r\nnew\r\n");
 }
@@ -159,10 +160,10 @@ fn no_read_is_answered_ahead_of_one_that_is_executed_again() {
     trio.send(&encoded("MGET k k;GET k"));
     let (node, now) = (&mut trio.nodes[0], trio.clock.now());
     node.run_fast_path(now);
-    node.execute_reads(now);
+    node.commands.execute_reads(&mut node.cx, now);
     trio.clock.0 += 1_000_000;
-    node.finish_reads(trio.clock.now());
-    let other = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    node.commands.finish_reads(&mut node.cx, &mut node.rounds, trio.clock.now());
+    let other = node.client_open(node.cx.shared.clients.accept(10).unwrap(), &Address::default());
     node.client_data(other, &encoded("SET k new"), trio.clock.now());
     trio.settle();
     assert_eq!(trio.output(), format!("*2\r\n{}", "$3\r\nnew\r\n".repeat(3)));
@@ -175,7 +176,7 @@ fn commands_that_wait_in_the_session_are_executed_after_the_client_has_left() {
     trio.send(&encoded("SET k 1;GET k;INCR k;GET k;INCR k"));
     let (node, departed) = (&mut trio.nodes[0], trio.client);
     node.client_close(departed);
-    trio.client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    trio.client = node.client_open(node.cx.shared.clients.accept(10).unwrap(), &Address::default());
     trio.settle();
     assert_eq!(trio.ask("GET k"), "$1\r\n3\r\n");
     assert!(trio.nodes[0].client_output(departed).is_none());
@@ -189,7 +190,7 @@ fn reads_and_writes_of_different_keys_in_one_slot_are_in_flight_together() {
     assert_eq!(trio.ask(&pipeline), replies);
     trio.send(&encoded(&format!("{pipeline};SET k new;GET k")));
     trio.nodes[0].run_fast_path(trio.clock.now());
-    let unanswered = trio.nodes[0].ports.clients.get(trio.client).unwrap().session.unanswered();
+    let unanswered = trio.nodes[0].cx.ports.clients.get(trio.client).unwrap().session.unanswered();
     assert_eq!(unanswered, 20, "only the write of the key that is read waits");
     trio.settle();
     assert_eq!(trio.output(), format!("{replies}+OK\r\n$3\r\nnew\r\n"));

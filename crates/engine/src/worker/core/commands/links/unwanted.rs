@@ -5,34 +5,31 @@
 //! If the client is still there, the proxy sends them again, one command at a time.
 
 use crate::shard::{Origin, Ports as _};
-use crate::worker::core::Core;
+use crate::worker::core::context::Context;
 use ringfort_session::TOO_MANY_LARGE;
 use ringfort_wire::request::{Status, connection_of};
 
-impl Core {
-    /// Drops the rest of large reply `id`, and refuses the reads of its connection that are parked with a large reply, or
-    /// wait in a group behind a delayed read.
-    #[cold]
-    pub(super) fn drop_unwanted(&mut self, link: u64, id: u64) {
-        // This comes first, because a dropped reply no longer shows which group has reads behind it.
-        self.refuse_delayed_reads(link, id);
-        self.ports.drop_rest(link, id);
-    }
+/// Drops the rest of large reply `id`, and refuses the reads of its connection that are parked with a large reply, or
+/// wait in a group behind a delayed read.
+#[cold]
+pub(super) fn drop_unwanted(cx: &mut Context, link: u64, id: u64) {
+    // This comes first, because a dropped reply no longer shows which group has reads behind it.
+    refuse_delayed_reads(cx, link, id);
+    cx.ports.drop_rest(link, id);
+}
 
-    fn refuse_delayed_reads(&mut self, link: u64, id: u64) {
-        let (Some(state), Some(connection)) = (self.ports.links.get_mut(link), connection_of(id)) else {
-            return;
-        };
-        let (groups, refusal) =
-            (state.replies.delayed_groups_of(connection), Status::Refused(TOO_MANY_LARGE));
-        for id in state.replies.take_parked_large_of(connection) {
-            self.ports.reply(Origin::Link { link, id }, refusal);
-        }
-        for group in groups {
-            let Some(group) = self.groups.get_mut(group.0) else { continue };
-            for origin in group.take_reads_of_connection(Origin::Link { link, id }) {
-                self.ports.reply(origin, refusal);
-            }
+fn refuse_delayed_reads(cx: &mut Context, link: u64, id: u64) {
+    let (Some(state), Some(connection)) = (cx.ports.links.get_mut(link), connection_of(id)) else {
+        return;
+    };
+    let (groups, refusal) = (state.replies.delayed_groups_of(connection), Status::Refused(TOO_MANY_LARGE));
+    for id in state.replies.take_parked_large_of(connection) {
+        cx.ports.reply(Origin::Link { link, id }, refusal);
+    }
+    for group in groups {
+        let Some(group) = cx.groups.get_mut(group.0) else { continue };
+        for origin in group.take_reads_of_connection(Origin::Link { link, id }) {
+            cx.ports.reply(origin, refusal);
         }
     }
 }

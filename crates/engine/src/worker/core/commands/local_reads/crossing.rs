@@ -3,8 +3,10 @@
 //! Reads and replies both travel as a list of parts: the read's index in its batch (2 bytes), and the encoded command or
 //! the reply (4 + n). A read that is declined has no part among the replies.
 
-use super::{Batch, Core, LocalReads, Read, fetch_ahead};
+use super::{Batch, LocalReads, Read, fetch_ahead};
 use crate::shard::machine::parse;
+use crate::worker::core::context::Context;
+use crate::worker::core::storage::Storage;
 use crate::worker::exchange::Item;
 use ringfort_resp::ReplyWriter;
 use ringfort_store::Name;
@@ -27,7 +29,7 @@ pub(super) struct Crossing {
 
 impl Crossing {
     /// Adds the read with this index in the open batch. `encode` appends its command.
-    pub(super) fn add(&mut self, worker: u16, index: usize, encode: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn add(&mut self, worker: u16, index: usize, encode: impl FnOnce(&mut Vec<u8>)) {
         let at = usize::from(worker);
         if self.parts.len() <= at {
             self.parts.resize_with(at + 1, Vec::new);
@@ -66,7 +68,7 @@ fn parts(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 
 impl LocalReads {
     /// Takes another worker's replies for the batch `id`, unless that batch has stopped waiting.
-    pub(in crate::worker::core) fn take_crossing_replies(&mut self, id: u64, bytes: &[u8]) {
+    pub(crate) fn take_crossing_replies(&mut self, id: u64, bytes: &[u8]) {
         let Ok(at) = self.waiting.binary_search_by_key(&id, |batch| batch.id) else { return };
         let batch = &mut self.waiting[at];
         batch.awaited_workers -= 1;
@@ -82,20 +84,12 @@ impl LocalReads {
             batch.reads[usize::from(index)] = Read::Elsewhere(Some(start..batch.bytes.len()));
         }
     }
-}
 
-impl Core {
     /// Sends the other workers their reads of the batch that was submitted last.
-    pub(super) fn send_crossing_reads(&mut self) {
-        let Some(batch) = self.local_reads.waiting.last_mut() else { return };
-        for (to, parts) in
-            (0..).zip(&mut self.local_reads.crossing.parts).filter(|(_, parts)| !parts.is_empty())
-        {
-            self.ports.workers.put(
-                to,
-                Item::LocalReads { worker: self.options.worker, batch: batch.id },
-                parts,
-            );
+    pub(super) fn send_crossing_reads(&mut self, cx: &mut Context) {
+        let Some(batch) = self.waiting.last_mut() else { return };
+        for (to, parts) in (0..).zip(&mut self.crossing.parts).filter(|(_, parts)| !parts.is_empty()) {
+            cx.ports.workers.put(to, Item::LocalReads { worker: cx.options.worker, batch: batch.id }, parts);
             batch.awaited_workers += 1;
             parts.clear();
             parts.shrink_to(KEPT_BYTES);
@@ -103,23 +97,32 @@ impl Core {
     }
 
     /// Takes the reads that `worker` has sent of its batch `id`, as a batch of this worker.
-    pub(in crate::worker::core) fn take_crossing_reads(&mut self, worker: u16, id: u64, bytes: &[u8]) {
+    pub(crate) fn take_crossing_reads(
+        &mut self,
+        cx: &Context,
+        storage: &Storage,
+        worker: u16,
+        id: u64,
+        bytes: &[u8],
+    ) {
         for (index, body) in parts(bytes) {
             let is_added = parse(body).is_some_and(|(body, command, args)| {
                 let (key, database) = (args.first().copied().unwrap_or_default(), body.database());
-                let slot = self.ports.map.as_ref().map(|map| map.implied_tags().slot_in(database, key));
-                slot.is_some_and(|slot| self.add_own_read(command.spec(), slot, Name { key, database }))
+                let slot = cx.ports.map.as_ref().map(|map| map.implied_tags().slot_in(database, key));
+                slot.is_some_and(|slot| {
+                    self.add_own_read(cx, storage, command.spec(), slot, Name { key, database })
+                })
             });
-            put_part(&mut self.local_reads.open.bytes, index, |out| {
+            put_part(&mut self.open.bytes, index, |out| {
                 out.extend_from_slice(if is_added { body } else { &[] });
                 is_added
             });
         }
-        self.local_reads.submit(Some(worker), id);
+        self.submit(Some(worker), id);
     }
 
     /// Executes the ready batches of other workers, and sends the replies.
-    pub(super) fn answer_crossing_reads(&mut self, mut batches: Vec<Batch>) {
+    pub(super) fn answer_crossing_reads(&mut self, cx: &mut Context, mut batches: Vec<Batch>) {
         let mut replies = Vec::new();
         for at in 0..batches.len() {
             let bodies = std::mem::take(&mut batches[at].bytes);
@@ -128,21 +131,21 @@ impl Core {
                     break;
                 }
                 if batches[at].fetched <= number {
-                    fetch_ahead(batches[at..].iter_mut(), number, |group| self.groups.get(group));
+                    fetch_ahead(batches[at..].iter_mut(), number, |group| cx.groups.get(group));
                 }
                 let batch = &batches[at];
                 if let (Read::Here(read), Some((body, _, args))) = (&batch.reads[number], parse(body)) {
                     put_part(&mut replies, index, |out| {
                         let reply = &mut ReplyWriter::new(out, body.protocol);
-                        self.execute_local_read(*read, batch.request, args.iter().copied(), reply)
+                        self.execute_local_read(cx, *read, batch.request, args.iter().copied(), reply)
                     });
                 }
             }
             if let Batch { sender: Some(worker), tag, .. } = batches[at] {
-                self.ports.workers.put(worker, Item::LocalReplies { batch: tag }, &replies);
+                cx.ports.workers.put(worker, Item::LocalReplies { batch: tag }, &replies);
             }
             replies.clear();
         }
-        batches.into_iter().for_each(|batch| self.local_reads.reuse(batch));
+        batches.into_iter().for_each(|batch| self.reuse(batch));
     }
 }

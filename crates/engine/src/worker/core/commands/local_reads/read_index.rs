@@ -5,12 +5,13 @@
 //! reply to any request from that number on. A request also carries a sample of the keys that the followers have read,
 //! because the leader chooses what to evict.
 
-use super::{Core, LocalReads, OwnRead};
+use super::{LocalReads, OwnRead};
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::lease::LEASE_US;
 use crate::shard::machine::fetch_records;
 use crate::worker::WorkerOptions;
+use crate::worker::core::context::Context;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::context::run_queue::RunQueue;
 use crate::worker::ports::{PortTable, worker_of};
@@ -24,7 +25,7 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 
 /// Time after which a request counts as lost, µs. Its reads then go to their lanes, which find a new leader.
-pub(super) const TIMEOUT_US: u64 = 100_000;
+pub(crate) const TIMEOUT_US: u64 = 100_000;
 /// Time for which a request in flight holds back the next one to the same worker, µs. Between close nodes, reads thus
 /// gather while one request is in flight. Between distant ones, the next request leaves in the first turn after this
 /// time, at the next tick at the latest.
@@ -120,7 +121,7 @@ impl Requests {
 
     /// The leader's answer to a request from number `first` on.
     #[inline]
-    pub(super) fn answer(&self, group: u16, first: u64) -> Option<ReadIndex> {
+    pub(crate) fn answer(&self, group: u16, first: u64) -> Option<ReadIndex> {
         let (number, answer) = self.groups.get(usize::from(group))?.answer?;
         (first <= number).then_some(answer)
     }
@@ -189,7 +190,7 @@ impl Requests {
     }
 
     /// Sends the requests that are due.
-    pub(super) fn send(&mut self, options: &WorkerOptions, ports: &mut PortTable, now_us: u64) {
+    pub(crate) fn send(&mut self, options: &WorkerOptions, ports: &mut PortTable, now_us: u64) {
         if !std::mem::take(&mut self.has_unsent) {
             return;
         }
@@ -225,7 +226,7 @@ impl Requests {
     }
 
     /// Gives up the requests that have had no reply for [`TIMEOUT_US`].
-    pub(super) fn expire(&mut self, now_us: u64) {
+    pub(crate) fn expire(&mut self, now_us: u64) {
         while let Some(request) =
             self.in_flight.pop_front_if(|request| request.sent_us + TIMEOUT_US <= now_us)
         {
@@ -255,7 +256,7 @@ impl Requests {
 
 impl LocalReads {
     /// Takes a leader's reply. The next turn applies what it commits, and then ends the waits for it.
-    pub(in crate::worker::core) fn read_index_reply(
+    pub(crate) fn read_index_reply(
         &mut self,
         body: &[u8],
         groups: &mut Groups,
@@ -281,54 +282,48 @@ impl LocalReads {
     }
 
     /// Lets the reads that wait for a node go to their lanes, because a link to that node has broken.
-    pub(in crate::worker::core) fn lose_requests(&mut self, node: &NodeId) {
+    pub(crate) fn lose_requests(&mut self, node: &NodeId) {
         self.requests.lose(node);
         self.has_news |= !self.waiting.is_empty();
     }
 }
 
-impl Core {
-    /// Answers a follower's request, which arrived before `now`.
-    pub(in crate::worker::core) fn read_index_request(
-        &mut self,
-        body: &[u8],
-        now: Now,
-    ) -> Result<(), WireError> {
-        let request = ReadIndexRequest::decode(body)?;
-        self.time.mark_active();
-        let answers = request.groups().filter(|&id| id != GroupId::META.0).filter_map(|id| {
-            let group = self.groups.get_mut(id)?;
-            let answer = group.read_index(now);
-            if group.raft().is_leader() && group.must_renew(now) {
-                self.run_queue.push(id);
-            }
-            answer
-        });
-        self.ports.peers.send_to_worker(&NodeId(request.node.to_owned()), request.worker, |out| {
-            ReadIndex::encode_reply(out, request.number, answers);
-        });
-        self.record_uses(request.uses(), now);
-        Ok(())
-    }
-
-    /// Marks the keys that a follower has read as used.
-    fn record_uses<'a>(&self, uses: impl Iterator<Item = (u8, &'a [u8])>, now: Now) {
-        let Some(map) = &self.ports.map else { return };
-        let mut found = uses.filter(|(database, _)| *database < DATABASES).filter_map(|(database, key)| {
-            let slot = map.implied_tags().slot_in(database, key);
-            let group = self.groups.get(GroupId::of(map.partitions.of(slot)).0)?;
-            let (store, now_ms) = (group.store()?, group.time_ms(now));
-            let location = store.key_location_in(slot.0, Name { key, database })?;
-            store.prefetch(location, PrefetchStage::Slot);
-            Some((store, location, key, now_ms))
-        });
-        loop {
-            let next: SmallVec<[_; FETCH_USES]> = found.by_ref().take(FETCH_USES).collect();
-            if next.is_empty() {
-                return;
-            }
-            fetch_records(next.iter().map(|&(store, location, ..)| (store, location)));
-            next.iter().for_each(|&(store, location, key, now_ms)| store.record_use(location, key, now_ms));
+/// Answers a follower's request, which arrived before `now`.
+pub(crate) fn read_index_request(cx: &mut Context, body: &[u8], now: Now) -> Result<(), WireError> {
+    let request = ReadIndexRequest::decode(body)?;
+    cx.time.mark_active();
+    let answers = request.groups().filter(|&id| id != GroupId::META.0).filter_map(|id| {
+        let group = cx.groups.get_mut(id)?;
+        let answer = group.read_index(now);
+        if group.raft().is_leader() && group.must_renew(now) {
+            cx.run_queue.push(id);
         }
+        answer
+    });
+    cx.ports.peers.send_to_worker(&NodeId(request.node.to_owned()), request.worker, |out| {
+        ReadIndex::encode_reply(out, request.number, answers);
+    });
+    record_uses(cx, request.uses(), now);
+    Ok(())
+}
+
+/// Marks the keys that a follower has read as used.
+fn record_uses<'a>(cx: &Context, uses: impl Iterator<Item = (u8, &'a [u8])>, now: Now) {
+    let Some(map) = &cx.ports.map else { return };
+    let mut found = uses.filter(|(database, _)| *database < DATABASES).filter_map(|(database, key)| {
+        let slot = map.implied_tags().slot_in(database, key);
+        let group = cx.groups.get(GroupId::of(map.partitions.of(slot)).0)?;
+        let (store, now_ms) = (group.store()?, group.time_ms(now));
+        let location = store.key_location_in(slot.0, Name { key, database })?;
+        store.prefetch(location, PrefetchStage::Slot);
+        Some((store, location, key, now_ms))
+    });
+    loop {
+        let next: SmallVec<[_; FETCH_USES]> = found.by_ref().take(FETCH_USES).collect();
+        if next.is_empty() {
+            return;
+        }
+        fetch_records(next.iter().map(|&(store, location, ..)| (store, location)));
+        next.iter().for_each(|&(store, location, key, now_ms)| store.record_use(location, key, now_ms));
     }
 }

@@ -4,11 +4,13 @@
 //! the turn has applied what is committed. So neither kind overtakes the other. Every request is answered by the next
 //! turn; a part that cannot be served by then is declined, and the proxy resends it alone.
 
-use super::{Core, level_of};
 use crate::clock::Now;
 use crate::shard::machine::{fetch_records, prefetch_keys};
 use crate::shard::reads::PartRead;
 use crate::shard::{Group, Origin, Ports as _};
+use crate::worker::core::commands::Commands;
+use crate::worker::core::commands::links::level_of;
+use crate::worker::core::context::Context;
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
@@ -52,7 +54,7 @@ struct Part {
 }
 
 impl ManyReads {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
@@ -72,15 +74,15 @@ impl ManyReads {
     }
 }
 
-impl Core {
+impl Commands {
     /// Queues a bundle. The caller has already charged it to the link's credit.
-    pub(in crate::worker::core) fn queue_many(&mut self, link: u64, request: &ReadMany<'_>) {
-        let own_count = with_splits(0, self.splits());
+    pub(crate) fn queue_many(&mut self, cx: &mut Context, link: u64, request: &ReadMany<'_>) {
+        let own_count = with_splits(0, cx.splits);
         let (many, origin) = (&mut self.batch.many, Origin::Link { link, id: request.id });
         if BYTES_MAX < many.bytes() + request.parts.len() {
-            return self.ports.reply(origin, Status::Busy);
+            return cx.ports.reply(origin, Status::Busy);
         }
-        let level = self.view.map().map_or(0, |map| map.feature_level);
+        let level = cx.view.map().map_or(0, |map| map.feature_level);
         let first = many.parts.len();
         for (partition, body) in many::parts(request.parts) {
             let partition = PartitionId(partition.0 ^ own_count);
@@ -100,35 +102,35 @@ impl Core {
     }
 
     /// Answers all queued bundles with none of their parts.
-    pub(in crate::worker::core) fn decline_many(&mut self, now: Now) {
+    pub(crate) fn decline_many(&mut self, cx: &mut Context, now: Now) {
         self.batch.many.parts.iter_mut().for_each(|part| part.read = PartRead::Declined);
-        self.finish_many(now);
+        self.finish_many(cx, now);
     }
 
     /// Executes the parts that have arrived since the last call.
-    pub(super) fn execute_many(&mut self, now: Now) {
+    pub(super) fn execute_many(&mut self, cx: &mut Context, now: Now) {
         while self.batch.many.tried_len < self.batch.many.parts.len() {
             let first = self.batch.many.tried_len;
-            let next = first..first + self.fetch_parts(first);
+            let next = first..first + self.fetch_parts(cx, first);
             self.batch.many.tried_len = next.end;
-            self.execute_parts(next, now);
+            self.execute_parts(cx, next, now);
         }
     }
 
     /// Retries the parts that no lease covered before the turn's rounds.
-    pub(in crate::worker::core) fn execute_uncovered(&mut self, now: Now) {
-        self.execute_parts(0..self.batch.many.tried_len, now);
+    pub(crate) fn execute_uncovered(&mut self, cx: &mut Context, now: Now) {
+        self.execute_parts(cx, 0..self.batch.many.tried_len, now);
     }
 
     /// Prefetches the records of about [`FETCH_KEYS`] keys, from the part `first` on. Returns the number of those parts.
-    fn fetch_parts(&self, first: usize) -> usize {
+    fn fetch_parts(&self, cx: &Context, first: usize) -> usize {
         let mut locations: SmallVec<[(&Store, KeyLocation); 2 * FETCH_KEYS]> = SmallVec::new();
         let mut fetched = 0;
         for part in &self.batch.many.parts[first..] {
             if locations.len() >= FETCH_KEYS {
                 break;
             }
-            if let Some(store) = self.groups.get(part.group).and_then(Group::store) {
+            if let Some(store) = cx.groups.get(part.group).and_then(Group::store) {
                 let body = &self.batch.many.bodies[part.body.clone()];
                 prefetch_keys(store, body, |location| locations.push((store, location)));
             }
@@ -138,53 +140,53 @@ impl Core {
         fetched
     }
 
-    fn execute_parts(&mut self, parts: Range<usize>, now: Now) {
+    fn execute_parts(&mut self, cx: &mut Context, parts: Range<usize>, now: Now) {
         for at in parts {
             if self.batch.many.parts[at].read != PartRead::Uncovered {
                 continue;
             }
             // A part with a large reply is declined, because large replies must be sent in pieces.
             let most =
-                BYTES_MAX.saturating_sub(self.batch.many.bytes()).min(self.options.limits.large_reply_bytes);
+                BYTES_MAX.saturating_sub(self.batch.many.bytes()).min(cx.options.limits.large_reply_bytes);
             let ManyReads { parts, bodies, replies, .. } = &mut self.batch.many;
             let (part, start) = (&mut parts[at], replies.len());
             let id = part.group;
-            let Some(group) = self.groups.get_mut(id) else { continue };
-            let room = self.ports.room(part.origin).min(most);
+            let Some(group) = cx.groups.get_mut(id) else { continue };
+            let room = cx.ports.room(part.origin).min(most);
             part.read = group.read_part(&bodies[part.body.clone()], room, now, replies);
             part.reply = start..replies.len();
-            self.ports.reserve(part.origin, part.reply.len());
+            cx.ports.reserve(part.origin, part.reply.len());
             if group.has_reads_to_serve(now) {
-                self.schedule(id);
+                cx.run_queue.push(id);
             }
         }
     }
 
     /// Answers every bundle, with the replies of the parts whose lease still holds at `after`. Must run before other
     /// reads are answered.
-    pub(super) fn finish_many(&mut self, after: Now) {
+    pub(super) fn finish_many(&mut self, cx: &mut Context, after: Now) {
         if self.batch.many.is_empty() {
             return;
         }
         // The commands are no longer needed, so their buffer is reused for the answers.
         let ManyReads { requests, parts, bodies: answers, replies, .. } = &mut self.batch.many;
         for (link, id, range) in requests.drain(..) {
-            let Some(state) = self.ports.links.get_mut(link) else { continue };
+            let Some(state) = cx.ports.links.get_mut(link) else { continue };
             answers.clear();
             for part in &parts[range] {
                 let mut answer = None;
                 // Check the lease again: it may have ended while the part was executed. A part without an answer is
                 // declined.
                 if let PartRead::Executed { term, applied_index } = part.read
-                    && self.groups.get_mut(part.group).is_some_and(|group| group.finish_part(term, after))
+                    && cx.groups.get_mut(part.group).is_some_and(|group| group.finish_part(term, after))
                 {
-                    self.clients.stats().asked_by_proxy();
+                    cx.clients.stats().asked_by_proxy();
                     answer = Some(Answered { applied_index, reply: &replies[part.reply.clone()] });
                 }
                 many::put_answer(answers, answer);
             }
             if state.replies.is_flushed() {
-                self.ports.touched_links.push(link);
+                cx.ports.touched_links.push(link);
             }
             state.replies.put_whole(&Reply { id, status: Status::Done(answers) });
             state.unanswered = state.unanswered.saturating_sub(1);

@@ -1,12 +1,14 @@
 use super::*;
 use crate::clock::{Clock, ClusterTime, Trust};
 use crate::log::LogOptions;
+use crate::shard::Machine;
 use crate::worker::core::tests::Still;
 use crate::worker::shared::Shared;
 use crate::worker::{Core, WorkerOptions};
 use ringfort_cluster::samples::sample_map;
 use ringfort_ring::NodeId;
 use ringfort_testing::MemDisk;
+use ringfort_wire::entry::OpKind;
 use ringfort_wire::map::{MapGroup, MapNode, MapRecovery, MapSeat};
 use std::sync::Arc;
 
@@ -40,13 +42,13 @@ fn start(map: &ClusterMap, disk: &MemDisk, has_run: bool) -> Core {
 
 /// Gives the worker a map that is durable in its data folder, and runs the turns and jobs that follow.
 fn follow(core: &mut Core, map: &ClusterMap) {
-    core.shared.set_kept(map.epoch);
+    core.cx.shared.set_kept(map.epoch);
     follow_unkept(core, map);
 }
 
 /// Gives the worker a map that is not durable yet, and runs the turns and jobs that follow.
 fn follow_unkept(core: &mut Core, map: &ClusterMap) {
-    core.shared.set_map(map);
+    core.cx.shared.set_map(map);
     for _ in 0..3 {
         core.turn(&Still).unwrap();
         core.tick(1, Still.now()).unwrap();
@@ -93,7 +95,7 @@ fn a_replica_begins_leaves_and_ends_as_the_map_says_and_after_restarts() {
     let mut other = start(&leaving, &disk, true);
     follow(&mut other, &gone);
     assert_eq!(replica(&other), None);
-    assert!(other.log.borrow().group(GROUP.0).is_none(), "its log is gone");
+    assert!(other.storage.log().group(GROUP.0).is_none(), "its log is gone");
     drop(other);
 
     // A new seat on the same node gets a new replica id.
@@ -126,7 +128,7 @@ fn what_a_restart_finds_of_a_forgotten_replica_is_removed() {
     gone.groups[4].leaving.clear();
     let core = start(&gone, &disk, true);
     assert_eq!(replica(&core), None);
-    assert!(core.log.borrow().group(GROUP.0).is_none());
+    assert!(core.storage.log().group(GROUP.0).is_none());
 }
 
 #[test]
@@ -140,7 +142,7 @@ fn a_node_that_left_and_rejoins_starts_afresh_with_its_folder() {
     groups.for_each(|group| group.seats.retain(|seat| seat.node != n1()));
     again.nodes.iter_mut().filter(|n| n.id == n1()).for_each(|n| n.store_id = 0);
     follow(&mut core, &again);
-    assert_eq!((replica(&core), core.log.borrow().group(GROUP.0).is_some()), (None, false));
+    assert_eq!((replica(&core), core.storage.log().group(GROUP.0).is_some()), (None, false));
     again.nodes.iter_mut().filter(|n| n.id == n1()).for_each(|n| n.store_id = own);
     let fresh = again.next_replica;
     follow(&mut core, &later(&again, Some(fresh)));
@@ -154,7 +156,7 @@ fn a_node_that_the_cluster_knows_by_another_folder_stops() {
     let mut core = start(&map, &disk, false);
     let mut other = ClusterMap { epoch: map.epoch + 1, ..map };
     other.nodes.iter_mut().filter(|n| n.id == n1()).for_each(|n| n.store_id += 1);
-    core.shared.set_map(&other);
+    core.cx.shared.set_map(&other);
     let error = core.turn(&Still).unwrap_err().to_string();
     assert!(error.contains("by another data folder now"), "{error}");
 }
@@ -172,11 +174,11 @@ fn a_node_that_left_the_cluster_ends_its_replicas_and_keeps_running() {
     }
     follow(&mut core, &without);
     assert_eq!(core.groups().count(), 0);
-    assert!(core.log.borrow().group(GROUP.0).is_none(), "its logs are gone");
+    assert!(core.storage.log().group(GROUP.0).is_none(), "its logs are gone");
 }
 
 fn again(core: Core, map: &ClusterMap, disk: &MemDisk, is_suspect: bool) -> Core {
-    let options = WorkerOptions { is_restart: true, has_run: true, is_suspect, ..core.options.clone() };
+    let options = WorkerOptions { is_restart: true, has_run: true, is_suspect, ..core.cx.options.clone() };
     drop(core);
     let store_id = map.node(&n1()).unwrap().store_id;
     let shared = Arc::new(Shared::new(n1(), store_id, 1, 1, 7000, 10));
@@ -185,7 +187,7 @@ fn again(core: Core, map: &ClusterMap, disk: &MemDisk, is_suspect: bool) -> Core
 }
 
 fn is_quarantined(core: &Core) -> bool {
-    core.group(GROUP).is_none() && core.partitions.quarantine.contains(GROUP.0)
+    core.group(GROUP).is_none() && core.replicas.quarantine.contains(GROUP.0)
 }
 
 /// Writes two log entries for the group, each of which opens a session.
@@ -202,7 +204,7 @@ fn write_entries(core: &Core) {
     builder.push(&open);
     let data: bytes::Bytes = builder.finish(1, 5, 0).into();
     let entry = |index| crate::log::LogEntry { index, term: 1, kind: 0, data: data.clone() };
-    let mut log = core.log.borrow_mut();
+    let mut log = core.storage.log_mut();
     log.stage_entries(GROUP.0, &[entry(1), entry(2)]).unwrap();
     log.stage_hard_state(GROUP.0, &crate::log::HardState { term: 1, vote: 0, commit: 0 }).unwrap();
     log.write().unwrap();
@@ -236,10 +238,10 @@ fn a_leaving_leader_of_the_meta_group_receives_reports_as_well() {
     map.next_replica += 1;
     map.meta.set_seats(seats);
     follow(&mut core, &map);
-    core.ports.peers.flush(false, |_, _, _| {});
-    core.report_to_meta(&MetaChange::Left(vec![(3, vec![8])]));
+    core.cx.ports.peers.flush(false, |_, _, _| {});
+    core.meta.report_to_meta(&mut core.cx, &MetaChange::Left(vec![(3, vec![8])]));
     let mut recipients = Vec::new();
-    core.ports.peers.flush(false, |node, _, _| recipients.push(node.clone()));
+    core.cx.ports.peers.flush(false, |node, _, _| recipients.push(node.clone()));
     assert!(recipients.contains(&leader) && recipients.contains(&NodeId("n4".into())), "{recipients:?}");
 }
 
@@ -264,7 +266,7 @@ fn a_suspect_replica_does_not_run_until_a_new_one_has_its_seat() {
     follow(&mut core, &reseated);
     assert_eq!(replica(&core), Some(map.next_replica));
     assert_eq!(core.group(GROUP).unwrap().raft().last_index(), 0, "it begins with nothing");
-    assert!(!core.partitions.quarantine.contains(GROUP.0));
+    assert!(!core.replicas.quarantine.contains(GROUP.0));
 }
 
 #[test]
@@ -273,15 +275,15 @@ fn a_diverged_replica_is_reported_only_once_its_group_must_restart() {
     let mut core = start(&map, &disk, false);
     core.stop_diverged(GROUP).unwrap();
     // Any write of another group would count as that of the quarantine.
-    core.partitions.quarantine.assign_write(1);
+    core.replicas.quarantine.assign_write(1);
     for (loss_accepted_ms, reports, diverged) in [(None, 0, 1), (Some(1), 1, 0)] {
         map.epoch += 1;
         map.groups[4].loss_accepted_ms = loss_accepted_ms;
         follow(&mut core, &map);
         core.process_quarantined().unwrap();
         assert!(is_quarantined(&core));
-        assert_eq!(core.partitions.quarantine.reports(&map, u64::MAX).len(), reports);
-        assert_eq!(core.shared.diverged.lock().len(), diverged);
+        assert_eq!(core.replicas.quarantine.reports(&map, u64::MAX).len(), reports);
+        assert_eq!(core.cx.shared.diverged.lock().len(), diverged);
     }
     assert!(is_quarantined(&again(core, &map, &disk, false)), "a reported quarantine is final");
 }
@@ -295,8 +297,8 @@ fn a_worker_stops_instead_of_deleting_a_diverged_replica() {
     follow(&mut core, &moved);
     moved.epoch += 1;
     moved.groups[4].leaving.clear();
-    core.shared.set_kept(moved.epoch);
-    core.shared.set_map(&moved);
+    core.cx.shared.set_kept(moved.epoch);
+    core.cx.shared.set_map(&moved);
     assert!(core.turn(&Still).unwrap_err().is::<crate::shard::Diverged>());
     assert!(is_quarantined(&core));
 }
@@ -347,7 +349,7 @@ fn the_log_of_a_replica_that_ended_stays_until_no_start_can_take_it_for_a_new_on
     let mut core = start(&first, &disk, false);
     follow_unkept(&mut core, &seated);
     let promise = crate::log::HardState { term: 7, vote: seated.next_replica, commit: 0 };
-    core.log.borrow_mut().stage_hard_state(GROUP.0, &promise).unwrap();
+    core.storage.log_mut().stage_hard_state(GROUP.0, &promise).unwrap();
     follow_unkept(&mut core, &without);
     assert_eq!(replica(&core), None);
     // Restart with a map from before the replica existed. A lagging node then sends the map that seats it.
@@ -356,9 +358,9 @@ fn the_log_of_a_replica_that_ended_stays_until_no_start_can_take_it_for_a_new_on
     let term = core.group(GROUP).expect("it goes on").raft().term();
     assert_eq!((replica(&core), term), (Some(first.next_replica), 7), "it knows what it promised");
     follow_unkept(&mut core, &without);
-    assert!(core.log.borrow().group(GROUP.0).is_some());
+    assert!(core.storage.log().group(GROUP.0).is_some());
     follow(&mut core, &without);
-    assert!(core.log.borrow().group(GROUP.0).is_none(), "nobody can take it for a new one now");
+    assert!(core.storage.log().group(GROUP.0).is_none(), "nobody can take it for a new one now");
 }
 
 #[test]
@@ -373,12 +375,12 @@ fn a_group_restarts_with_all_that_the_recovery_source_holds_whenever_it_crashes(
         let next = next_incarnation(&map);
         // Depending on the seed, kill the node between two steps of the conversion, or lose its unsynced writes too.
         if seed > 0 {
-            core.shared.set_map(&next);
+            core.cx.shared.set_map(&next);
             for _ in 0..1 + seed % 3 {
                 core.turn(&Still).unwrap();
             }
             drop(core.take_jobs());
-            let options = core.options.clone();
+            let options = core.cx.options.clone();
             drop(core);
             if seed % 2 == 0 {
                 disk.kill()
@@ -389,8 +391,11 @@ fn a_group_restarts_with_all_that_the_recovery_source_holds_whenever_it_crashes(
             core = again(start_with(options, map, &disk), map, &disk, false);
         }
         follow(&mut core, &next);
-        core.groups.iter_mut().for_each(|group| group.set_cluster_time(ClusterTime::own(Trust::Agreed), 0));
-        core.schedule(GROUP.0);
+        core.cx
+            .groups
+            .iter_mut()
+            .for_each(|group| group.set_cluster_time(ClusterTime::own(Trust::Agreed), 0));
+        core.cx.run_queue.push(GROUP.0);
         follow(&mut core, &ClusterMap { epoch: next.epoch + 1, ..next.clone() });
         let group = core.group(GROUP).expect("it runs");
         let founder = next.groups[4].replica_on(&n1()).unwrap();
@@ -456,7 +461,7 @@ fn a_lost_log_is_no_beginning() {
     let shared = Arc::new(Shared::new(n1(), store_id, 1, 1, 7000, 10));
     let seated = later(&without_n1(), Some(map.next_replica));
     for map in [&map, &seated] {
-        let options = start(map, &MemDisk::new(), false).options;
+        let options = start(map, &MemDisk::new(), false).cx.options;
         let options = WorkerOptions { has_run: true, ..options };
         let error = Core::new(options, Arc::clone(&shared), map, Arc::new(MemDisk::new())).unwrap_err();
         assert!(error.to_string().contains("its log is missing"), "{error}");

@@ -7,10 +7,14 @@
 //! The map can still drop such a replica, as when its node was silent for `down_after`. The whole node then stops, so that
 //! the replica's files stay. It could not start a new replica of that group beside them.
 
-use super::{Core, QuarantinedReplica};
+use super::QuarantinedReplica;
 use crate::log::{Identity, LogError, Recovered, Standing};
 use crate::shard::divergence::Diverged;
+use crate::worker::core::Core;
+use crate::worker::core::context::Context;
+use crate::worker::core::replicas::Replicas;
 use crate::worker::core::replicas::members::{ReplicaState, classify_replica};
+use crate::worker::core::storage::Storage;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
@@ -34,18 +38,18 @@ impl Core {
     /// [`Diverged`] if the meta group's replica is in the minority, because the node would go on spreading a wrong map.
     pub(super) fn quarantine_diverged(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
         let ids: Vec<_> =
-            self.groups.iter().filter(|group| group.is_in_minority()).map(|group| group.id()).collect();
+            self.cx.groups.iter().filter(|group| group.is_in_minority()).map(|group| group.id()).collect();
         ids.into_iter().try_for_each(|id| self.stop_diverged(id))?;
-        Ok(self.release_diverged(map)?)
+        Ok(self.replicas.release_diverged(&self.cx, &self.storage, map)?)
     }
 
     /// Stops the replica of one group, and lists it as diverged. Fails for the meta group, whose whole node must stop.
     pub(in crate::worker::core) fn stop_diverged(&mut self, id: GroupId) -> Result<(), Diverged> {
         let Some(group) = self.forget_group(id.0) else { return Ok(()) };
-        self.shared.diverged.lock().insert(id.0, group.raft().replica());
+        self.cx.shared.diverged.lock().insert(id.0, group.raft().replica());
         let partition = id.partition().ok_or(Diverged)?;
-        self.partitions.quarantine.replicas.insert(id.0, QuarantinedReplica::of(&group, Standing::Active));
-        self.partitions.quarantine.diverged.insert(id.0);
+        self.replicas.quarantine.replicas.insert(id.0, QuarantinedReplica::of(&group, Standing::Active));
+        self.replicas.quarantine.diverged.insert(id.0);
         ringfort_net::event!(
             ERROR,
             partition = partition.0,
@@ -53,43 +57,52 @@ impl Core {
         );
         Ok(())
     }
+}
 
+impl Replicas {
     /// Quarantines a replica from the log if it had diverged before the restart, and returns whether it had.
-    pub(in crate::worker::core) fn keep_diverged(
+    pub(crate) fn keep_diverged(
         &mut self,
+        cx: &Context,
+        storage: &Storage,
         id: GroupId,
         recovered: Option<&Recovered>,
     ) -> bool {
-        let Some(replica) = self.shared.diverged.lock().get(&id.0).copied() else { return false };
+        let Some(replica) = cx.shared.diverged.lock().get(&id.0).copied() else { return false };
         let Some(recovered) = recovered.filter(|recovered| {
             recovered.identity.replica == replica && recovered.identity.standing != Standing::Withdrawn
         }) else {
             // The replica was reported just before the node stopped.
-            self.shared.diverged.lock().remove(&id.0);
+            cx.shared.diverged.lock().remove(&id.0);
             return false;
         };
-        self.keep_quarantined(recovered, Some(0));
-        self.partitions.quarantine.diverged.insert(id.0);
+        self.keep_quarantined(cx, storage, recovered, Some(0));
+        self.quarantine.diverged.insert(id.0);
         true
     }
 
     /// Has the diverged replicas reported whose groups must restart.
-    fn release_diverged(&mut self, map: &ClusterMap) -> Result<(), LogError> {
-        for id in self.partitions.quarantine.diverged.clone() {
-            let stored = self.stored_id(id);
-            let Some(replica) = self.partitions.quarantine.replicas.get_mut(&id) else { continue };
+    fn release_diverged(
+        &mut self,
+        cx: &Context,
+        storage: &Storage,
+        map: &ClusterMap,
+    ) -> Result<(), LogError> {
+        for id in self.quarantine.diverged.clone() {
+            let stored = cx.stored_id(id);
+            let Some(replica) = self.quarantine.replicas.get_mut(&id) else { continue };
             // A group that gets no report restarts empty, although this replica has data.
             let must_restart = map
                 .group(GroupId(id))
                 .is_some_and(|spec| spec.loss_accepted_ms.is_some() || is_stopped(spec));
-            if !must_restart || self.log_writer.is_failing() {
+            if !must_restart || storage.is_failing() {
                 continue;
             }
             replica.identity.standing = Standing::Withdrawn;
             replica.write = None;
-            self.log.borrow_mut().stage_identity(stored, &replica.identity)?;
-            self.partitions.quarantine.diverged.remove(&id);
-            self.shared.diverged.lock().remove(&id);
+            storage.log_mut().stage_identity(stored, &replica.identity)?;
+            self.quarantine.diverged.remove(&id);
+            cx.shared.diverged.lock().remove(&id);
         }
         Ok(())
     }

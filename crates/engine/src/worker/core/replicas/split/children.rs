@@ -8,13 +8,15 @@
 //! - A child releases its parent only when its own files are durable, or their removal is.
 
 use crate::failpoint::{self, Point};
-use crate::log::{HardState, Identity, LogError, SnapshotPoint, Standing};
+use crate::log::{HardState, Identity, LogError, SnapshotPoint, Standing, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, Machine};
-use crate::worker::core::storage::log_writer::WRITE_RETRY_TICKS;
-use crate::worker::core::{Core, Job};
+use crate::worker::core::Job;
+use crate::worker::core::context::Context;
+use crate::worker::core::replicas::Replicas;
+use crate::worker::core::storage::{Storage, WRITE_RETRY_TICKS};
 use crate::worker::splits::ChildStep;
 use crate::worker::worker_of;
 use ringfort_cluster::meta::recover::first_index;
@@ -52,41 +54,45 @@ impl Children {
     }
 }
 
-impl Core {
+impl Replicas {
     /// Whether the replica of a child is about to start on this worker.
-    pub(in crate::worker::core) fn awaits_child(&self, id: GroupId) -> bool {
-        self.partitions.split.children.unsaved.contains_key(&id.0)
-            && self.groups.get(id.0).is_none()
-            && !self.partitions.quarantine.contains(id.0)
+    pub(crate) fn awaits_child(&self, cx: &Context, id: GroupId) -> bool {
+        self.split.children.unsaved.contains_key(&id.0)
+            && cx.groups.get(id.0).is_none()
+            && !self.quarantine.contains(id.0)
     }
 
     /// Whether the log of a child starts at a state that only its parent's files hold.
-    pub(in crate::worker::core) fn is_unsaved_child(&self, id: u16) -> bool {
-        let stored = self.stored_id(id);
-        self.partitions.split.children.unsaved.contains_key(&id)
-            && self.log.borrow().first_index(stored) > 1
-            && self.snapshots.files().index_of(stored) == 0
+    pub(crate) fn is_unsaved_child(&self, cx: &Context, storage: &Storage, id: u16) -> bool {
+        let stored = cx.stored_id(id);
+        self.split.children.unsaved.contains_key(&id)
+            && storage.log().first_index(stored) > 1
+            && storage.snapshots().files().index_of(stored) == 0
     }
 
     /// Whether the log does not show the children's founders yet, because the disk is full or stalled.
-    pub(in crate::worker::core) fn is_founding_children(&self) -> bool {
-        self.partitions.split.children.founding_write.is_some_and(|write| self.log.borrow().written() < write)
+    pub(crate) fn is_founding_children(&self, storage: &Storage) -> bool {
+        self.split.children.founding_write.is_some_and(|write| storage.log().written() < write)
     }
 
     /// Finds the unsaved children of the stored `map`, and stages the first records of the founders that have no log.
     ///
     /// Nothing waits for the sync of these records. Under `fsync`, a vote's sync covers them. Otherwise, a start after a
     /// power loss writes them again, before it marks all replicas as suspect.
-    pub(in crate::worker::core) fn found_children(&mut self, map: &ClusterMap) -> Result<(), LogError> {
-        let (node, mut log) = (&self.options.node, self.log.borrow_mut());
+    pub(crate) fn found_children(
+        &mut self,
+        cx: &Context,
+        storage: &Storage,
+        map: &ClusterMap,
+    ) -> Result<(), LogError> {
+        let (node, mut log) = (&cx.options.node, storage.log_mut());
         let parents =
             map.parents().filter(|parents| parents.unsettled.contains(node) && !self.lifecycle.is_log_lost());
         for (id, spec) in map.all_groups().filter(|(id, _)| map.splits() != 0 && *id != GroupId::META) {
-            if worker_of(id, self.shared.workers) != self.options.worker {
+            if worker_of(id, cx.shared.workers) != cx.options.worker {
                 continue;
             }
-            let (stored, children) =
-                (self.partitions.split.stored_id(id.0), &mut self.partitions.split.children);
+            let (stored, children) = (stored_id(id.0, cx.splits), &mut self.split.children);
             let founders = spec.founders();
             let founder = spec.counted().find(|seat| seat.node == *node && founders.contains(&seat.replica));
             let is_unsaved = match (parents.map(|parents| parents.incarnation), log.group(stored), founder) {
@@ -115,12 +121,12 @@ impl Core {
     }
 
     /// Asks for the first state of an unsaved child, unless that has been done. Returns whether it has arrived.
-    pub(in crate::worker::core) fn want_first_state(&mut self, id: u16) -> bool {
-        let is_unsaved = self.is_unsaved_child(id);
-        match self.partitions.split.children.unsaved.get_mut(&id).filter(|_| is_unsaved) {
+    pub(crate) fn want_first_state(&mut self, cx: &mut Context, storage: &Storage, id: u16) -> bool {
+        let is_unsaved = self.is_unsaved_child(cx, storage, id);
+        match self.split.children.unsaved.get_mut(&id).filter(|_| is_unsaved) {
             Some(state @ FirstState::WithParent) => {
                 *state = FirstState::Wanted;
-                self.send_child_step(self.partitions.split.parents.parent_of(id), id, ChildStep::Wanted);
+                self.send_child_step(cx, self.split.parents.parent_of(id), id, ChildStep::Wanted);
                 false
             }
             state => matches!(state, Some(FirstState::Arrived(_))),
@@ -128,89 +134,82 @@ impl Core {
     }
 
     /// Takes the first state of an unsaved child. Asks for it, and returns `None`, if it has not arrived.
-    pub(in crate::worker::core) fn take_first_state(&mut self, id: u16) -> Option<Machine> {
-        if !self.want_first_state(id) {
+    pub(crate) fn take_first_state(
+        &mut self,
+        cx: &mut Context,
+        storage: &Storage,
+        id: u16,
+    ) -> Option<Machine> {
+        if !self.want_first_state(cx, storage, id) {
             return None;
         }
-        match std::mem::take(self.partitions.split.children.unsaved.get_mut(&id)?) {
+        match std::mem::take(self.split.children.unsaved.get_mut(&id)?) {
             FirstState::Arrived(state) => Some(Machine::Partition(state)),
             _ => None,
         }
     }
 
-    pub(super) fn receive_child(&mut self, id: u16, state: Box<PartitionMachine>) {
-        match self.partitions.split.children.unsaved.get_mut(&id) {
+    pub(super) fn receive_child(&mut self, cx: &mut Context, id: u16, state: Box<PartitionMachine>) {
+        match self.split.children.unsaved.get_mut(&id) {
             Some(first) => *first = FirstState::Arrived(state),
-            None => self.jobs.push(Job::Free(state)),
+            None => cx.jobs.push(Job::Free(state)),
         }
-    }
-
-    /// Starts the children whose first states have arrived.
-    pub(super) fn start_children(&mut self) -> anyhow::Result<()> {
-        self.ports.map.clone().map_or(Ok(()), |map| self.start_missing(&map))
-    }
-
-    /// Completes the start of an unsaved child, which is among the running replicas by now.
-    pub(in crate::worker::core) fn start_child(&mut self, id: GroupId) {
-        failpoint::pass(Point::SplitChild);
-        // A follower that needs a snapshot then makes it write one.
-        self.groups.get_mut(id.0).into_iter().for_each(Group::snapshot_lost);
-        self.begin_replay_of(id);
     }
 
     /// Requests the next snapshot, and releases the parents of the children that are saved or gone. Nothing may be staged.
-    pub(super) fn save_children(&mut self) {
+    pub(super) fn save_children(&mut self, cx: &mut Context, storage: &mut Storage) {
         // A full disk may have kept the founders from starting.
-        self.partitions.split.has_news |= self.partitions.split.children.founding_write.take().is_some();
-        let (written, synced) = (self.log.borrow().written(), self.log.borrow().synced());
+        self.split.has_news |= self.split.children.founding_write.take().is_some();
+        let (written, synced) = (storage.log().written(), storage.log().synced());
         let saved =
-            self.partitions.split.children.unsaved.keys().copied().filter(|&id| !self.is_unsaved_child(id));
+            self.split.children.unsaved.keys().copied().filter(|&id| !self.is_unsaved_child(cx, storage, id));
         for id in saved.collect::<Vec<_>>() {
             failpoint::pass(Point::SplitSaved);
-            if let Some(FirstState::Arrived(state)) = self.partitions.split.children.unsaved.remove(&id) {
-                self.jobs.push(Job::Free(state));
+            if let Some(FirstState::Arrived(state)) = self.split.children.unsaved.remove(&id) {
+                cx.jobs.push(Job::Free(state));
             }
-            self.partitions.split.children.releasing.insert(id, written);
+            self.split.children.releasing.insert(id, written);
             // The child may have left while it waited for its state.
-            self.set_replaying(GroupId(id), self.groups.get(id).is_some_and(Group::is_replaying));
+            cx.set_replaying(GroupId(id), cx.groups.get(id).is_some_and(Group::is_replaying));
         }
-        let durable = self.partitions.split.children.releasing.extract_if(.., |_, write| *write <= synced);
+        let durable = self.split.children.releasing.extract_if(.., |_, write| *write <= synced);
         for (id, _) in durable.collect::<Vec<_>>() {
-            self.send_child_step(self.partitions.split.parents.parent_of(id), id, ChildStep::Released);
+            self.send_child_step(cx, self.split.parents.parent_of(id), id, ChildStep::Released);
         }
-        if !self.partitions.split.children.releasing.is_empty() {
-            self.sync();
+        if !self.split.children.releasing.is_empty() {
+            storage.sync(cx);
         }
         // Clients wait for the elections, which must not compete with snapshots.
-        if !self.partitions.split.is_starting {
-            self.request_child_snapshot();
+        if !self.split.is_starting {
+            self.request_child_snapshot(cx, storage);
         }
     }
 
     /// Requests one snapshot at a time, because a queue of them would be written without pauses. In the order of the
     /// ids, the children of one parent follow each other, so its space is freed early.
-    fn request_child_snapshot(&mut self) {
-        let children = &mut self.partitions.split.children;
+    fn request_child_snapshot(&mut self, cx: &Context, storage: &mut Storage) {
+        let children = &mut self.split.children;
         if let Some(id) = children.saving.filter(|id| children.unsaved.contains_key(id)) {
-            if self.snapshots.is_requested(id) || self.groups.get(id).is_some_and(Group::is_writing_snapshot)
+            if storage.snapshots().is_requested(id)
+                || cx.groups.get(id).is_some_and(Group::is_writing_snapshot)
             {
                 return;
             }
             children.saving = None;
             children.failed = id;
-            children.retry_at = self.time.ticks() + WRITE_RETRY_TICKS;
+            children.retry_at = cx.time.ticks() + WRITE_RETRY_TICKS;
         }
-        if self.time.ticks() < children.retry_at {
+        if cx.time.ticks() < children.retry_at {
             return;
         }
         let can_save = |group: &Group| {
             !group.is_replaying()
                 && !group.is_busy()
-                && self.disk_space.can_compact(group.next_snapshot().bytes)
+                && storage.disk_space().can_compact(group.next_snapshot().bytes)
         };
         let later = children.unsaved.range(children.failed + 1..);
         let mut candidates = later.chain(children.unsaved.range(..=children.failed)).map(|(&id, _)| id);
-        children.saving = candidates.find(|&id| self.groups.get(id).is_some_and(can_save));
-        children.saving.into_iter().for_each(|id| self.snapshots.request(id));
+        children.saving = candidates.find(|&id| cx.groups.get(id).is_some_and(can_save));
+        children.saving.into_iter().for_each(|id| storage.snapshots_mut().request(id));
     }
 }

@@ -50,7 +50,7 @@ impl Inherited {
 
 impl InheritJob {
     /// Returns `None` without reading if nobody waits for the outcome any more.
-    pub(in crate::worker::core) fn run(self) -> Option<Inherited> {
+    pub(crate) fn run(self) -> Option<Inherited> {
         if self.waiter.strong_count() == 0 {
             return None;
         }

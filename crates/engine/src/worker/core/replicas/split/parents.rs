@@ -12,8 +12,11 @@ use crate::log::{parse_stored_id, stored_id};
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::split::Division;
-use crate::worker::core::rounds::replay::ReplayFailed;
-use crate::worker::core::{Core, Job};
+use crate::worker::core::Job;
+use crate::worker::core::context::Context;
+use crate::worker::core::replicas::Replicas;
+use crate::worker::core::rounds::ReplayFailed;
+use crate::worker::core::storage::Storage;
 use crate::worker::splits::ChildStep;
 use crate::worker::worker_of;
 use anyhow::Context as _;
@@ -58,81 +61,64 @@ impl Parents {
     }
 }
 
-impl Core {
+impl Replicas {
     /// Whether the log or a snapshot of a partition of an earlier count is on this worker's disk.
-    pub fn has_parent_files(&self) -> bool {
-        !self.parent_files().is_empty()
+    pub(crate) fn has_parent_files(&self, cx: &Context, storage: &Storage) -> bool {
+        !self.parent_files(cx, storage).is_empty()
     }
 
     /// Takes charge of the parents of `map`, and divides the `stopped` replicas that are ready for it.
-    pub(in crate::worker::core) fn keep_parents(&mut self, map: &ClusterMap, stopped: Vec<Group>) {
+    pub(crate) fn keep_parents(&mut self, cx: &mut Context, map: &ClusterMap, stopped: Vec<Group>) {
         let Some(old) = map.splits().checked_sub(1).and_then(|splits| map.partitions_after(splits)) else {
             return;
         };
-        let parents = &mut self.partitions.split.parents;
+        let parents = &mut self.split.parents;
         parents.factor = map.partitions.get() / old.get();
         let is_own =
-            |child: &u16| worker_of(parents.parent_of(*child), self.shared.workers) == self.options.worker;
+            |child: &u16| worker_of(parents.parent_of(*child), cx.shared.workers) == cx.options.worker;
         parents.unreleased = (1..=map.partitions.get()).filter(is_own).collect();
         for parent in stopped {
             let Some(division) = Division::of(map).filter(|division| parent.can_divide(division)) else {
-                self.jobs.push(Job::Free(Box::new(parent.into_garbage())));
+                cx.jobs.push(Job::Free(Box::new(parent.into_garbage())));
                 continue;
             };
             let children = parents.children_of(parent.id().0);
             let (states, garbage) = parent.divide(&division);
             parents.states.extend(children.zip(states.into_iter().map(Box::new)));
-            self.jobs.push(Job::Free(Box::new(garbage)));
+            cx.jobs.push(Job::Free(Box::new(garbage)));
         }
     }
 
     /// Sends the wanted states that are in memory, and starts to rebuild the next parent of which one is missing.
-    pub(super) fn serve_children(&mut self) -> anyhow::Result<()> {
-        let Parents { wanted, states, .. } = &mut self.partitions.split.parents;
+    pub(super) fn serve_children(&mut self, cx: &mut Context, storage: &Storage) -> anyhow::Result<()> {
+        let Parents { wanted, states, .. } = &mut self.split.parents;
         let ready: Vec<_> = states.extract_if(.., |child, _| wanted.remove(child)).collect();
         for (child, state) in ready {
-            self.send_child_step(GroupId(child), child, ChildStep::State(state));
+            self.send_child_step(cx, GroupId(child), child, ChildStep::State(state));
         }
-        let parents = &self.partitions.split.parents;
+        let parents = &self.split.parents;
         if let Some(&child) = parents.wanted.first().filter(|_| parents.inheriting.is_none()) {
             let parent = parents.parent_of(child);
             let waiter = Arc::new(Waiter);
-            let job = self.inherit_job(parent, &waiter).map_err(|error| cannot_inherit(parent, error))?;
-            self.partitions.split.parents.inheriting = job.is_some().then_some(waiter);
-            self.jobs.extend(job.map(|job| Job::Inherit(Box::new(job))));
+            let job =
+                inherit_job(cx, storage, parent, &waiter).map_err(|error| cannot_inherit(parent, error))?;
+            self.split.parents.inheriting = job.is_some().then_some(waiter);
+            cx.jobs.extend(job.map(|job| Job::Inherit(Box::new(job))));
         }
         Ok(())
-    }
-
-    /// Returns `None` if the map lists no parents, which happens only when the children have left this node.
-    fn inherit_job(&self, parent: GroupId, waiter: &Arc<Waiter>) -> anyhow::Result<Option<InheritJob>> {
-        let Some(map) = self.view.cluster_map() else { return Ok(None) };
-        let (Some(division), Some(parents), Some(partition)) =
-            (Division::of(map), map.parents(), parent.partition())
-        else {
-            return Ok(None);
-        };
-        let (id, log) = (stored_id(parent.0, division.splits), self.log.borrow());
-        let snapshot = self.snapshots.files().open(id)?;
-        // The stored commit index may lag. The node has reported the seal as applied, so all up to it is committed.
-        let end = log.last_index(id).max(self.snapshots.files().index_of(id));
-        let files = log.pin(id, snapshot, end).context("its snapshot is missing")?;
-        let (first, last) = parents.partitions.slots(partition);
-        let empty = PartitionMachine::new(first.0, last.0).with_implied_tags(map.implied_tags());
-        Ok(Some(InheritJob { parent, division, files, empty, waiter: Arc::downgrade(waiter) }))
     }
 
     /// Handles the outcome of an [`InheritJob`], if there is one.
     ///
     /// # Errors
     /// A child needs the parent's files, and they are damaged. The node must stop, as with any damage at its start.
-    pub(in crate::worker::core) fn take_rebuilt_parent(&mut self, done: Inherited) -> anyhow::Result<()> {
-        if !self.partitions.split.parents.inheriting.as_ref().is_some_and(|waiter| done.is_for(waiter)) {
-            self.jobs.push(Job::Free(Box::new(done)));
+    pub(crate) fn take_rebuilt_parent(&mut self, cx: &mut Context, done: Inherited) -> anyhow::Result<()> {
+        if !self.split.parents.inheriting.as_ref().is_some_and(|waiter| done.is_for(waiter)) {
+            cx.jobs.push(Job::Free(Box::new(done)));
             return Ok(());
         }
-        self.partitions.split.has_news = true;
-        let parents = &mut self.partitions.split.parents;
+        self.split.has_news = true;
+        let parents = &mut self.split.parents;
         parents.inheriting = None;
         let children = parents.children_of(done.parent.0);
         let states = match done.children {
@@ -145,17 +131,17 @@ impl Core {
             if parents.wanted.contains(&child) {
                 parents.states.insert(child, state);
             } else {
-                self.jobs.push(Job::Free(state));
+                cx.jobs.push(Job::Free(state));
             }
         }
         Ok(())
     }
 
     /// Starts to remove the parents that all their children have released, and whatever is left of earlier counts.
-    pub(super) fn remove_parents(&mut self) -> anyhow::Result<()> {
-        for id in self.parent_files() {
-            let ((parent, splits), parents) = (parse_stored_id(id), &self.partitions.split.parents);
-            let is_needed = splits + 1 == self.splits()
+    pub(super) fn remove_parents(&mut self, cx: &mut Context, storage: &mut Storage) -> anyhow::Result<()> {
+        for id in self.parent_files(cx, storage) {
+            let ((parent, splits), parents) = (parse_stored_id(id), &self.split.parents);
+            let is_needed = splits + 1 == cx.splits
                 && parents.children_of(parent).any(|child| parents.unreleased.contains(&child));
             if !is_needed && !self.lifecycle.is_removing(id) {
                 failpoint::pass(Point::SplitRemove);
@@ -163,17 +149,40 @@ impl Core {
                 self.lifecycle.remove(id, 0);
             }
         }
-        self.remove_ended()?;
-        self.write_log()
+        self.remove_ended(cx, storage)?;
+        storage.write_log(cx, self)
     }
 
     /// The stored ids of the partitions of earlier counts that have files, or whose removal is not durable yet.
-    fn parent_files(&self) -> BTreeSet<u16> {
-        let log = self.log.borrow();
-        let snapshots = self.snapshots.files().current().map(|(id, _)| id);
+    fn parent_files(&self, cx: &Context, storage: &Storage) -> BTreeSet<u16> {
+        let log = storage.log();
+        let snapshots = storage.snapshots().files().current().map(|(id, _)| id);
         let all = log.group_ids().chain(snapshots).chain(self.lifecycle.removing());
-        all.filter(|&id| matches!(parse_stored_id(id), (1.., splits) if splits < self.splits())).collect()
+        all.filter(|&id| matches!(parse_stored_id(id), (1.., splits) if splits < cx.splits)).collect()
     }
+}
+
+/// Returns `None` if the map lists no parents, which happens only when the children have left this node.
+fn inherit_job(
+    cx: &Context,
+    storage: &Storage,
+    parent: GroupId,
+    waiter: &Arc<Waiter>,
+) -> anyhow::Result<Option<InheritJob>> {
+    let Some(map) = cx.view.cluster_map() else { return Ok(None) };
+    let (Some(division), Some(parents), Some(partition)) =
+        (Division::of(map), map.parents(), parent.partition())
+    else {
+        return Ok(None);
+    };
+    let (id, log) = (stored_id(parent.0, division.splits), storage.log());
+    let snapshot = storage.snapshots().files().open(id)?;
+    // The stored commit index may lag. The node has reported the seal as applied, so all up to it is committed.
+    let end = log.last_index(id).max(storage.snapshots().files().index_of(id));
+    let files = log.pin(id, snapshot, end).context("its snapshot is missing")?;
+    let (first, last) = parents.partitions.slots(partition);
+    let empty = PartitionMachine::new(first.0, last.0).with_implied_tags(map.implied_tags());
+    Ok(Some(InheritJob { parent, division, files, empty, waiter: Arc::downgrade(waiter) }))
 }
 
 fn cannot_inherit(parent: GroupId, error: anyhow::Error) -> anyhow::Error {

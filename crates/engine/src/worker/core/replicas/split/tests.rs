@@ -52,7 +52,7 @@ impl Node {
         let mut node = Self::start(Arc::new(map.expect("one node is enough")), disks, None);
         node.increment_to(1);
         for worker in &mut node.workers {
-            (1..=8).for_each(|id| worker.snapshots.request(id));
+            (1..=8).for_each(|id| worker.storage.snapshots_mut().request(id));
         }
         node.run(1);
         node.increment_to(2);

@@ -166,9 +166,9 @@ impl Trio {
             CommandBody::encode(&mut body, Command::Set as u16, Protocol::Resp2, args.iter());
             let write = Submission::without_session(Origin::None, &body);
             let core = &mut self.cores[leader];
-            let group = core.groups.get_mut(GROUP.0).expect("it leads");
-            group.write(OpKind::Command, write, &mut core.ports);
-            core.schedule(GROUP.0);
+            let group = core.cx.groups.get_mut(GROUP.0).expect("it leads");
+            group.write(OpKind::Command, write, &mut core.cx.ports);
+            core.cx.run_queue.push(GROUP.0);
             self.tick();
         }
         self.until("the others have it", Self::is_equal);
@@ -216,7 +216,7 @@ fn a_follower_that_needs_an_entry_that_decayed_gets_a_snapshot() {
         let mut trio = Trio { is_doubled, ..Trio::new() };
         if has_snapshot {
             trio.write(0..3);
-            (0..3).for_each(|n| trio.cores[n].snapshots.wanted.push_back(GROUP.0));
+            (0..3).for_each(|n| trio.cores[n].storage.snapshots.wanted.push_back(GROUP.0));
             trio.until("snapshots", |trio| (0..3).all(|n| trio.group(n).raft().mark_index() > 0));
             trio.write(3..4);
         }
@@ -241,20 +241,20 @@ fn a_snapshot_given_up_while_a_piece_is_written_ends_with_that_piece() {
     let mut trio = Trio::new();
     trio.write(0..3);
     let core = &mut trio.cores[0];
-    core.snapshots.wanted.push_back(GROUP.0);
-    core.build_snapshot().unwrap();
+    core.storage.snapshots.wanted.push_back(GROUP.0);
+    core.storage.build_snapshot(&mut core.cx).unwrap();
     let jobs = core.take_jobs();
     assert!(jobs.iter().any(|job| matches!(job, Job::Write { .. })));
     assert!(!core.has_background_work(), "turns go on when the piece is in the file");
-    core.snapshots.give_up_building(GROUP.0);
-    core.groups.get_mut(GROUP.0).unwrap().snapshot_abort();
+    core.storage.snapshots.give_up_building(GROUP.0);
+    core.cx.groups.get_mut(GROUP.0).unwrap().snapshot_abort();
     for job in jobs {
         core.job_done(job.run()).unwrap();
     }
     assert!(core.take_jobs().is_empty(), "nothing is made durable");
     let names = trio.disks[0].list().unwrap();
     assert!(names.iter().all(|name| !name.starts_with("snap-")), "{names:?}");
-    trio.cores[0].snapshots.wanted.push_back(GROUP.0);
+    trio.cores[0].storage.snapshots.wanted.push_back(GROUP.0);
     trio.until("the next one", |trio| trio.group(0).raft().mark_index() > 0);
 }
 
@@ -274,7 +274,7 @@ fn a_damaged_snapshot_is_not_sent_but_rebuilt() {
         trio.write(0..4);
         let others: Vec<usize> = (0..3).filter(|n| *n != absent).collect();
         for &n in &others {
-            trio.cores[n].snapshots.wanted.push_back(GROUP.0);
+            trio.cores[n].storage.snapshots.wanted.push_back(GROUP.0);
         }
         trio.until("snapshots", |trio| others.iter().all(|&n| trio.group(n).raft().mark_index() > 0));
         others.iter().for_each(|&n| trio.damage(n, "snap-5-", offset));
@@ -292,12 +292,12 @@ fn a_snapshot_that_is_damaged_on_its_way_is_refused_and_the_next_one_serves() {
     // Restore the snapshot either as it arrives, or from its file once it is complete.
     for restores_at_once in [4, 0] {
         let mut trio = Trio::new();
-        trio.cores.iter_mut().for_each(|core| core.options.limits.restores_at_once = restores_at_once);
+        trio.cores.iter_mut().for_each(|core| core.cx.options.limits.restores_at_once = restores_at_once);
         let absent = (trio.leader().expect("a leader") + 1) % 3;
         trio.cut = Some(absent);
         trio.write(0..40);
         let others: Vec<usize> = (0..3).filter(|n| *n != absent).collect();
-        others.iter().for_each(|&n| trio.cores[n].snapshots.wanted.push_back(GROUP.0));
+        others.iter().for_each(|&n| trio.cores[n].storage.snapshots.wanted.push_back(GROUP.0));
         trio.until("snapshots", |trio| others.iter().all(|&n| trio.group(n).raft().mark_index() > 0));
         trio.damaged_transfers = 2;
         trio.cut = None;
@@ -305,7 +305,7 @@ fn a_snapshot_that_is_damaged_on_its_way_is_refused_and_the_next_one_serves() {
         assert_eq!(trio.damaged_transfers, 0);
         assert!(trio.group(absent).raft().mark_index() > 0, "by a snapshot");
         assert_eq!(
-            Arc::strong_count(&trio.cores[absent].snapshots.restoring),
+            Arc::strong_count(&trio.cores[absent].storage.snapshots.restoring),
             1,
             "all places are free again"
         );
@@ -320,7 +320,7 @@ fn only_snapshots_with_a_permit_are_restored_as_they_arrive() {
     let (incarnation, replica) = (group.incarnation(), group.raft().replica());
     let mut message = Vec::new();
     Message::of_snapshot(replica, 9).encode(&mut message);
-    let most = core.options.limits.restores_at_once;
+    let most = core.cx.options.limits.restores_at_once;
     let mut receive = || core.receive_snapshot(GROUP.0, incarnation, &message).unwrap().unwrap();
     let mut receives: Vec<_> = (0..most).map(|_| receive()).collect();
     assert!(receives.iter().all(|receive| receive.restore.is_some()));
@@ -339,12 +339,12 @@ fn a_late_piece_of_a_snapshot_is_larger() {
             keys.filter(|key| GroupId::of(partitions.of(ringfort_testing::slot_of(key))) == GROUP).take(50),
         );
         let core = &mut trio.cores[0];
-        core.options.limits.snapshot_step_bytes = 64;
-        core.snapshots.request(GROUP.0);
+        core.cx.options.limits.snapshot_step_bytes = 64;
+        core.storage.snapshots_mut().request(GROUP.0);
         let mut pieces = 0;
         while core.has_background_work() {
-            core.ports.now_us += late_us;
-            core.build_snapshot().unwrap();
+            core.cx.ports.now_us += late_us;
+            core.storage.build_snapshot(&mut core.cx).unwrap();
             core.take_jobs().into_iter().for_each(|job| core.job_done(job.run()).unwrap());
             pieces += 1;
         }

@@ -71,13 +71,13 @@ fn a_write_with_a_large_reply_waits_for_a_long_script_outside_the_log() {
 #[test]
 fn the_copies_of_a_delayed_write_do_not_congest_their_link() {
     let (mut leader, [(key, session), _]) = stalled_leader();
-    leader.node().ports.limits.reply_room_bytes = 250_000 / 32;
+    leader.node().cx.ports.limits.reply_room_bytes = 250_000 / 32;
     (1..=6).for_each(|id| leader.pop_in_session(id, &key, session));
     leader.cluster.turns_max = usize::MAX;
     let mut replies = Vec::new();
     for _ in 0..6 {
         leader.run(50_000);
-        let ports = &leader.node().ports;
+        let ports = &leader.node().cx.ports;
         assert!(ports.links.values().all(|link| !link.replies.is_congested(&ports.limits)));
         replies.extend(leader.take_replies());
     }
@@ -131,7 +131,7 @@ fn a_worker_reports_its_work_after_each_long_turn() {
     leader.run(5_000);
     for _ in 0..10 {
         leader.cluster.now_us += 200_000;
-        leader.node().time.mark_active();
+        leader.node().cx.time.mark_active();
         leader.run(1_000);
     }
     leader.drain();
@@ -276,7 +276,7 @@ fn a_cancelled_reply_ends_the_reads_behind_it() {
         leader.run(10_000);
         leader.drain();
     }
-    assert_eq!(leader.node().ports.links.get(link).unwrap().unanswered, 0);
+    assert_eq!(leader.node().cx.ports.links.get(link).unwrap().unanswered, 0);
     leader.replies.sort();
     let replies: Vec<_> = leader.replies.into_iter().map(|(_, reply)| reply).collect();
     assert_eq!(replies, [&["refused"; 5][..], &["large"; 6]].concat());

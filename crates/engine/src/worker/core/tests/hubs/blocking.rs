@@ -45,7 +45,7 @@ impl HubLinks {
     /// Sends a command as a new client of the first node, and returns the client's id.
     fn ask(&mut self, line: &str) -> u64 {
         let node = &mut self.cluster.nodes[0];
-        let client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+        let client = node.client_open(node.cx.shared.clients.accept(10).unwrap(), &Address::default());
         node.client_data(client, format!("{line}\r\n").as_bytes(), at(self.cluster.now_us));
         client
     }
@@ -120,7 +120,7 @@ fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
     let mut hubs = HubLinks::new();
     let ((key, partition, _), nodes) = (hubs.led(), &mut hubs.cluster.nodes);
     let links = [0, 1, 2].map(|n| {
-        let id = nodes[n].options.node.clone();
+        let id = nodes[n].cx.options.node.clone();
         (nodes[0].hub_link_up(&id, 0, 1), nodes[n].link_open(FEATURE_LEVEL))
     });
     let group = GroupId::of(ringfort_ring::PartitionId(partition));
@@ -146,7 +146,7 @@ fn a_node_that_stops_begins_no_pop() {
     hubs.push_one();
     hubs.ask(&format!("BLPOP {} 0", hubs.led().0));
     let (node, now) = (&mut hubs.cluster.nodes[0], at(hubs.cluster.now_us));
-    node.local_hub.hub.stop_claims();
+    node.hubs.local_mut().stop_claims();
     node.turn(&At(now)).unwrap();
     hubs.run();
     assert!(hubs.cluster.nodes[0].has_blocked_clients() && !hubs.cluster.nodes[0].has_claims());

@@ -27,8 +27,8 @@ impl Hosted {
     fn log_step(&mut self, node: usize, key: &str, body: &[u8]) {
         let (id, core) = (self.group_of(node, key).id(), &mut self.cluster.nodes[node]);
         let step = Submission::without_session(Origin::None, body);
-        core.groups.get_mut(id.0).unwrap().write(OpKind::Command, step, &mut core.ports);
-        core.schedule(id.0);
+        core.cx.groups.get_mut(id.0).unwrap().write(OpKind::Command, step, &mut core.cx.ports);
+        core.cx.run_queue.push(id.0);
         (0..5).for_each(|_| self.step(|_| false));
     }
 }

@@ -1,0 +1,192 @@
+//! The tick, in which a worker does its periodic work. [`time`](super::context::time) decides when ticks are due.
+
+use super::commands::DISK_FULL;
+use super::context::time::TICK_US;
+use super::meta::changes::supersede_diverged_map;
+use super::meta::raise::raise_old_level;
+use super::reporting::publish_status;
+use super::{Core, HOUSEKEEPING_TICKS, PUBLISH_TICKS};
+use crate::clock::Now;
+use crate::shard::fitness::Fitness;
+use crate::shard::raft::TICK_MS;
+use crate::shard::scripts::ScriptSettings;
+use crate::shard::{Group, memory};
+
+/// Ticks between two campaigns of the first leader of a new group (30 ms).
+const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
+/// Ticks between two checks of expired keys and of the memory limit (100 ms).
+const EXPIRE_TICKS: u64 = 100 / TICK_MS;
+
+impl Core {
+    /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`Self::next_tick_us`],
+    /// and before handling messages from peers. An error in a tick is returned by the next turn.
+    pub fn pass_time(&mut self, now: Now) -> bool {
+        let Some((ticks, late_us)) = self.cx.time.take_due_ticks(now) else { return false };
+        self.health.count_delay(late_us);
+        self.rounds.age_scripts(&mut self.cx, late_us / TICK_US);
+        if let Err(error) = self.tick(ticks, now) {
+            self.cx.time.fail(error);
+        }
+        self.check_activity();
+        self.cx.time.plan_next_wake(now);
+        true
+    }
+
+    /// If the worker is about to become idle, checks for ongoing work that does not call `Time::mark_active` itself.
+    fn check_activity(&mut self) {
+        if !self.cx.time.is_about_to_idle() {
+            return;
+        }
+        let is_moving = self.cx.ports.map.as_ref().is_none_or(|map| map.change.is_some());
+        let is_active = is_moving
+            || self.replicas.are_changing(&self.cx)
+            || self.storage.is_busy()
+            || self.health.needs_ticks()
+            || self.has_background_work()
+            || self.commands.has_waiting_clients(&self.cx)
+            || !self.cx.groups.iter().all(Group::is_quiescent);
+        if is_active {
+            self.cx.time.mark_active();
+        }
+    }
+
+    /// Advances the worker by `ticks` ticks, and does the periodic work that is due.
+    ///
+    /// [`Self::pass_time`] decides when to call this. Only the last of the ticks may be a multiple of the idle
+    /// interval, or periodic work would be skipped.
+    ///
+    /// # Errors
+    /// The log cannot be maintained. The process must stop.
+    pub fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
+        self.cx.time.advance(ticks);
+        self.commands.renew_libraries_allowance();
+        let is_beat = self.cx.time.is_beat();
+        let by_clock = self.meta.tick_clocks(&mut self.cx, now);
+        if self.meta.tick_leases(&mut self.cx, &self.storage, now) {
+            self.cx.time.mark_active();
+            self.start_missing()?;
+        }
+        self.commands.unpark_all(&mut self.cx, &self.storage, now);
+        if self.storage.is_space_check_due(&self.cx) {
+            self.storage.check_disk_space(&mut self.cx, self.rounds.is_replaying());
+        }
+        let lacks_space = self.storage.lacks_space();
+        let by_speed =
+            self.health.update(&self.cx, &mut self.storage, ticks, self.rounds.is_replaying(), now);
+        let fitness = if lacks_space { Fitness::CannotWrite } else { by_speed.min(by_clock) };
+        self.rounds.tick_reclaim(self.cx.time.is_every(EXPIRE_TICKS));
+        self.tick_groups(ticks, is_beat, fitness, now);
+        if self.cx.options.worker == 0 && self.cx.time.is_every(PUBLISH_TICKS) {
+            self.cx.shared.leaders.age();
+        }
+        if is_beat {
+            self.reporting.announcements().repeat(&mut self.cx, now);
+        }
+        self.feeds.tick(&mut self.cx, &mut self.meta, &self.rounds);
+        self.tick_split()?;
+        self.retry_founders()?;
+        self.replicas.remove_ended(&self.cx, &mut self.storage)?;
+        // Retry a write that found the disk full, or take the result of a late one. There may be no round that would do so.
+        if self.storage.is_failing() || self.storage.is_append_late() {
+            self.storage.write_log(&mut self.cx, &mut self.replicas)?;
+        }
+        self.replicas.retry_hand_over(&mut self.cx, &self.storage);
+        // An idle worker's status rarely changes, so it is published less often.
+        let publishes_every = if self.cx.time.is_idle() { HOUSEKEEPING_TICKS } else { PUBLISH_TICKS };
+        let publishes = self.cx.time.is_every(publishes_every);
+        self.replicas.transfer_to_preferred(&mut self.cx, lacks_space);
+        self.meta.decide_split(&mut self.cx);
+        // While the cluster is changing, reconcile at every tick, so that each membership step follows the previous one
+        // promptly.
+        let is_moving = self.cx.ports.map.as_ref().is_some_and(|map| map.change.is_some());
+        if is_moving || publishes {
+            self.replicas.reconcile(&mut self.cx, &mut self.meta, &mut self.feeds);
+        }
+        if self.cx.time.is_work_report_due() {
+            self.rounds.report_working(&mut self.cx);
+        }
+        if self.cx.time.is_every(PUBLISH_TICKS) {
+            self.check_progress(now)?;
+        }
+        if publishes {
+            // Publish the groups before the worker's status. `View::node_json` reads them in the opposite order.
+            self.reporting.publish(&self.cx);
+            publish_status(&self.cx, &self.storage, now);
+        }
+        if !self.cx.shared.has_disk {
+            self.storage.drop_applied_entries(&mut self.cx, &mut self.replicas)?;
+        }
+        self.storage.free_segments(&mut self.cx, ticks)?;
+        if self.cx.time.is_every(HOUSEKEEPING_TICKS) {
+            self.reporting.update_command_rate(&self.cx, now);
+            self.housekeeping()?;
+        } else if self.storage.is_sync_overdue(now) {
+            // A worker with long turns counts few ticks, but what a power cut loses goes by the clock.
+            self.storage.sync(&mut self.cx);
+        }
+        Ok(())
+    }
+
+    /// Ticks every replica. Every 100 ms, it also lets them expire keys and follow the memory limit and the script settings.
+    fn tick_groups(&mut self, ticks: u64, is_beat: bool, fitness: Fitness, now: Now) {
+        let share = || self.cx.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
+        let limit = self.cx.time.is_every(EXPIRE_TICKS).then(share);
+        let scripts = limit.and_then(|_| self.cx.view.cluster_map()).map(|map| ScriptSettings::of(map));
+        let write_refusal = self.storage.is_disk_full().then_some(DISK_FULL);
+        let is_recovering = fitness == Fitness::Slow && self.cx.shared.health.is_recovering();
+        for group in self.cx.groups.iter_mut() {
+            group.set_fitness(fitness);
+            group.set_recovering(is_recovering);
+            group.refuse_tried_writes(write_refusal);
+            let mut is_busy = group.tick(ticks, is_beat, &mut self.cx.ports);
+            is_busy |= group.age_acceptance(ticks, now);
+            is_busy |= is_beat && group.keep_lease(now);
+            if self.cx.time.is_every(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
+                // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
+                group.campaign();
+                is_busy = true;
+            }
+            if let Some(limit) = &limit {
+                group.expire(now);
+                group.follow_limit(limit);
+                scripts.into_iter().for_each(|scripts| group.follow_script_settings(scripts));
+                group.evict_excess();
+                // A fence must begin and end on slow or nearly full disks too.
+                if !self.storage.is_failing() {
+                    self.cx.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map));
+                    group.follow_level();
+                }
+                is_busy |= group.has_proposable();
+            }
+            if is_busy {
+                self.cx.run_queue.push(group.id().0);
+            }
+        }
+    }
+
+    /// Advances the protocols that take a step every 100 ms.
+    fn check_progress(&mut self, now: Now) -> anyhow::Result<()> {
+        self.process_quarantined()?;
+        supersede_diverged_map(&mut self.cx);
+        raise_old_level(&mut self.cx, now);
+        self.storage.record_commits(&self.cx)?;
+        self.storage.advance_durability(&mut self.cx, &mut self.meta);
+        self.hubs.finish_transactions(&mut self.cx, PUBLISH_TICKS * TICK_MS, now);
+        self.cx.ports.check_progress();
+        self.reporting.answer_queries(&self.cx);
+        Ok(())
+    }
+
+    /// Does the work that is due once a second.
+    fn housekeeping(&mut self) -> anyhow::Result<()> {
+        self.storage.expire_pins(&mut self.cx);
+        self.process_idle_clients();
+        self.meta.check_timeouts(&mut self.cx);
+        if self.storage.keeps_log(&self.cx) {
+            self.storage.compact_large_logs(&self.cx);
+        }
+        // This is the periodic sync of `buffered` mode. In `fsync` mode only commit indexes are left to sync.
+        self.storage.sync(&mut self.cx);
+        Ok(())
+    }
+}
