@@ -40,7 +40,7 @@ pub(crate) struct Client {
     /// The replies so far to the oldest operation, which may have several commands.
     pub(crate) replies: Vec<Value>,
     pub(crate) transactions: TransactionState,
-    /// The highest database that the current connection has selected. The feature level allows all lower ones too.
+    /// The highest database that the current connection has selected.
     pub(crate) selected: u8,
     /// Whether the client sends READONLY and only reads.
     pub(crate) is_readonly: bool,

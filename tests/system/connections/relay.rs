@@ -26,8 +26,6 @@ const MARK: &str = "for-nobody-else";
 const HANDSHAKE: u8 = 0x16;
 /// The bytes before the content of a TLS record. The last two are its length.
 const HEADER_BYTES: usize = 5;
-/// More than the hello of a plain link. A caller without a map sends one if a node closes a connection unanswered.
-const HELLO_BYTES_MAX: usize = 256;
 /// The time for a snapshot. The tests of overload run at the same time.
 const SNAPSHOT: Duration = Duration::from_secs(120);
 /// The pause between two attempts to reach a node.
@@ -205,8 +203,7 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
     {
         let all = all.lock();
         let streams = || all.iter().flat_map(|seen| &seen.bytes).filter(|bytes| !bytes.is_empty());
-        let mut plain = streams().filter(|bytes| bytes[0] != HANDSHAKE);
-        assert!(plain.all(|bytes| bytes.len() < HELLO_BYTES_MAX), "a link is not encrypted");
+        assert!(streams().all(|bytes| bytes[0] == HANDSHAKE), "a link is not encrypted");
         assert!(!streams().any(|bytes| String::from_utf8_lossy(bytes).contains(MARK)));
         // The SET, its two copies, the GET's reply and the snapshot.
         assert!(streams().map(Vec::len).sum::<usize>() > 5 * value.len(), "traffic has bypassed the relay");
