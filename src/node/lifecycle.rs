@@ -51,7 +51,9 @@ pub(super) async fn run_node(
     started_with: Option<StartKeys>,
 ) -> anyhow::Result<()> {
     let (node, ports) = open::open(options, page, None).await?;
-    node.control.shared.started_with.get_or_init(|| serde_json::json!(started_with));
+    if let Some(keys) = started_with {
+        node.control.shared.started_with.get_or_init(|| keys);
+    }
     let mut signals = StopSignals::new()?;
     let Some((mut workers, access_confirmed)) = join::join(&node, &ports, &mut signals).await? else {
         return Ok(());

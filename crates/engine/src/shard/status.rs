@@ -72,7 +72,7 @@ pub struct Activity {
 }
 
 /// A follower as its leader sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct FollowerStatus {
     /// The follower's node.
     pub node: NodeId,

@@ -262,7 +262,7 @@ impl Shell {
                 self.follow_peers();
                 self.follow_hub();
                 if let Some(percent) = load.sample(now.boot_us, crate::clock::thread_cpu_us) {
-                    self.shared.busy_percents[usize::from(self.worker)].store(percent, Ordering::Relaxed);
+                    self.shared.published_by(self.worker).busy_percent.store(percent, Ordering::Relaxed);
                 }
             }
             if core.wants_turn() {

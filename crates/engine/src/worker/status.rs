@@ -1,6 +1,7 @@
 //! A worker's metrics. The worker counts in ordinary fields and publishes a copy every 100 ms (every second when idle),
 //! so counting costs only an addition.
 
+use super::shared::node_report::DatabaseSize;
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::stats::Histogram;
 use ringfort_store::Store;
@@ -19,12 +20,6 @@ impl Durations {
     pub fn record(&mut self, us: u64) {
         self.histogram.record(us);
         self.micros += us;
-    }
-
-    /// Counts `count` durations of `us` each.
-    pub fn record_many(&mut self, us: u64, count: u64) {
-        self.histogram.record_many(us, count);
-        self.micros += us * count;
     }
 
     /// Adds the durations of another worker.
@@ -76,14 +71,18 @@ pub struct WorkerStatus {
 pub struct DatabaseSizes {
     /// The number of keys in database 0, the only one on a node's port, and how many of them expire.
     pub(super) first: [usize; 2],
-    /// The number, keys and logical bytes of the partition's unsharded database, if it has one with keys.
-    pub(super) unsharded: Option<(u8, usize, u64)>,
+    /// The partition's unsharded database, if it has one with keys.
+    pub(super) unsharded: Option<DatabaseSize>,
 }
 
 impl DatabaseSizes {
     /// Reads the sizes of a replica's store.
     pub fn of(store: &Store) -> Self {
-        let mut sizes = UNSHARDED_DATABASES.map(|n| (n, store.lens_in(n)[0], store.logical_bytes_in(n)));
-        Self { first: store.lens_in(0), unsharded: sizes.find(|(_, keys, _)| *keys != 0) }
+        let size = |database| DatabaseSize {
+            database,
+            keys: store.lens_in(database)[0] as u64,
+            bytes: store.logical_bytes_in(database),
+        };
+        Self { first: store.lens_in(0), unsharded: UNSHARDED_DATABASES.map(size).find(|size| size.keys != 0) }
     }
 }

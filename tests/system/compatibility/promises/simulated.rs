@@ -13,7 +13,7 @@ use ringfort_engine::clock::{ClusterTime, Trust};
 use ringfort_engine::shard::membership::Membership;
 use ringfort_engine::shard::scripts::{LongScript, ScriptStatus};
 use ringfort_engine::shard::{Activity, FollowerStatus, GroupStatus};
-use ringfort_engine::worker::shared::NodeState;
+use ringfort_engine::worker::shared::{NodeState, ReplicaStatuses};
 use ringfort_engine::worker::status::{DatabaseSizes, WorkerStatus};
 use ringfort_engine::worker::{ClockStatus, Shared, SlowReason, View, WorkerHealth};
 use ringfort_net::http::health;
@@ -219,18 +219,18 @@ fn full_node(map: &ClusterMap, config: &Config) -> View {
     node.diverged.lock().insert(1, 1);
     node.unreached.add(&map.nodes[1].id, &std::io::ErrorKind::TimedOut.into());
     let running = Some(LongScript { name: "f".to_owned(), ms: 1, is_killable: true });
-    node.publish_scripts(0, [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into());
+    let scripts = [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into();
     let stuck = serde_json::json!([{"partition": 0, "slots": 1, "slot": 1, "home": 0, "since_ms": 1}]);
-    node.publish_stuck_slots(0, serde_json::from_value(stuck).expect("the shape of stuck slots"));
-    let scripts =
+    let stuck_slots = serde_json::from_value(stuck).expect("the shape of stuck slots");
+    let in_proxies =
         serde_json::json!([{"name": "f", "is_function": true, "client": "id=1", "slots": 2, "ms": 1}]);
-    node.publish_proxy_scripts(0, serde_json::from_value(scripts).expect("the shape of scripts"));
+    let proxy_scripts = serde_json::from_value(in_proxies).expect("the shape of scripts");
     let mut store = Store::new(0, 1023);
     store.select(16);
     let (context, reply) = (ApplyContext { log_time_ms: 1, seed: 1 }, &mut Vec::new());
     store.apply(&context, Command::Set, &[b"k", b"v"], &mut ReplyWriter::new(reply, Protocol::Resp2));
-    node.publish_databases(0, [(groups[1].id, DatabaseSizes::of(&store))].into());
-    node.publish(0, 0, groups);
+    let databases = [(groups[1].id, DatabaseSizes::of(&store))].into();
+    node.publish(0, 0, ReplicaStatuses { groups, databases, scripts, stuck_slots, proxy_scripts });
     node.publish_worker(0, WorkerStatus { proxy_level: Some(1), ..WorkerStatus::default() });
     node.memory_bytes.store(1, Ordering::Relaxed);
     *node.last_trouble.lock() = Some(Event::trouble(EventKind::Node, "node n1 is lost", 1));
@@ -243,7 +243,7 @@ fn full_node(map: &ClusterMap, config: &Config) -> View {
     node.leaders
         .receive(&Leads { node: map.nodes[0].id.clone(), worker: 0, workers: 1, leader_terms }, map.splits());
     let keys = StartKeys::of(config, "x.toml".as_ref(), config.nodes.first());
-    node.started_with.get_or_init(|| serde_json::json!(keys));
+    node.started_with.get_or_init(|| keys);
     node.set_state(NodeState::Up);
     View::new(node)
 }

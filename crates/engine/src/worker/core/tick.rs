@@ -109,7 +109,7 @@ impl Core {
             self.check_progress(now)?;
         }
         if publishes {
-            // Publish the groups before the worker's status. `View::node_json` reads them in the opposite order.
+            // Publish the groups before the worker's status. `NodeReport::of` reads them in the opposite order.
             self.reporting.publish(&self.cx);
             publish_status(&self.cx, &self.storage, now);
         }

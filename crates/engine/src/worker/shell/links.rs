@@ -108,7 +108,7 @@ impl Shell {
                         // Check on every read: the cluster's feature level may have risen past this proxy's since it
                         // connected.
                         if let Err(error) = self.shared.admit("the proxy", level) {
-                            ringfort_net::event!(WARN, error, "a proxy's link is dropped");
+                            ringfort_net::event!(WARN, %error, "a proxy's link is dropped");
                             break;
                         }
                         let now = self.clock.now();

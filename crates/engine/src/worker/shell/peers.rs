@@ -143,7 +143,7 @@ impl Shell {
             };
             failpoint::pass(Point::PeerReceive);
             if let Err(error) = self.shared.admit("the peer", level) {
-                ringfort_net::event!(WARN, error, "a peer's link is dropped");
+                ringfort_net::event!(WARN, %error, "a peer's link is dropped");
                 return;
             }
             let now = self.clock.now();

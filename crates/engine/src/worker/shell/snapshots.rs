@@ -148,7 +148,7 @@ impl Shell {
         let took = async move { take_bytes(stream.attach()?, body, receive, &shared).await };
         let (stream, receive) = self.transfers.run(took).await?;
         // The cluster's level may have risen meanwhile.
-        self.shared.admit("the sender", level).map_err(anyhow::Error::msg)?;
+        self.shared.admit("the sender", level)?;
         let id = self.core.borrow_mut().snapshot_received(receive)?;
         let mut stream = stream.attach()?;
         let id = id.ok_or_else(|| anyhow::anyhow!("another snapshot of the group came just before"))?;

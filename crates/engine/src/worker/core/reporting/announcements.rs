@@ -151,7 +151,7 @@ impl Announcements {
         // A replica's counts fall when it undoes a run of several turns, and Prometheus would take that for a restart.
         totals.events = totals.events.zip(self.report.stats.events, u64::max);
         totals.evicted_misses = totals.evicted_misses.max(self.report.evicted_misses);
-        cx.shared.publish_totals(cx.ports.worker, totals);
+        *cx.shared.published_by(cx.options.worker).totals.lock() = totals;
         self.finisher_log.follow(&totals.transactions, cx.time.ticks() * TICK_MS);
         let resident_bytes = cx.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
         let scripts = cx.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();

@@ -15,6 +15,7 @@ use super::context::Context;
 use super::storage::Storage;
 use crate::clock::Now;
 use crate::shard::Group;
+use crate::worker::shared::ReplicaStatuses;
 use crate::worker::status::{DatabaseSizes, WorkerStatus};
 use announcements::Announcements;
 use digests::Digests;
@@ -70,18 +71,17 @@ impl Reporting {
         self.announcements.publish_totals(cx);
         let stripes = cx.groups.iter().map(Group::stripes).min().unwrap_or(FACTOR_MAX);
         cx.shared.splits.publish_stripes(cx.options.worker, stripes);
-        let sizes =
-            cx.groups.iter().filter_map(|group| Some((group.id(), DatabaseSizes::of(group.store()?))));
-        cx.shared.publish_databases(cx.options.worker, sizes.collect());
-        let scripts = cx.groups.iter().filter_map(|group| Some((group.id(), group.script_status()?)));
-        cx.shared.publish_scripts(cx.options.worker, scripts.collect());
-        let scripts = cx.groups.iter().flat_map(Group::proxy_scripts);
-        cx.shared.publish_proxy_scripts(cx.options.worker, scripts.collect());
-        cx.shared.publish_stuck_slots(
-            cx.options.worker,
-            cx.groups.iter().filter_map(Group::stuck_slots).collect(),
-        );
-        cx.shared.publish(cx.options.worker, cx.splits, cx.groups.iter().map(Group::status).collect());
+        let groups = || cx.groups.iter();
+        let replicas = ReplicaStatuses {
+            groups: groups().map(Group::status).collect(),
+            databases: groups()
+                .filter_map(|group| Some((group.id(), DatabaseSizes::of(group.store()?))))
+                .collect(),
+            scripts: groups().filter_map(|group| Some((group.id(), group.script_status()?))).collect(),
+            stuck_slots: groups().filter_map(Group::stuck_slots).collect(),
+            proxy_scripts: groups().flat_map(Group::proxy_scripts).collect(),
+        };
+        cx.shared.publish(cx.options.worker, cx.splits, replicas);
     }
 }
 

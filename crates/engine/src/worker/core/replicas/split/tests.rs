@@ -198,7 +198,7 @@ fn a_split_waits_for_no_timer_and_reads_files_only_when_the_stripes_are_used_up(
     assert!(node.run_until(Node::is_serving) <= 2);
     node.increment_to(3);
     node.settle(64);
-    assert_eq!(node.shared.split_factor_max(), 1);
+    assert_eq!(node.shared.splits.stripes_min(), 1);
     node.holds = |_, _| false;
     node.announce(128);
     node.increment_to(4);
