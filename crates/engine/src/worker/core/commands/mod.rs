@@ -10,6 +10,7 @@ mod fast_path;
 mod leader_wait;
 mod links;
 mod local_reads;
+mod other_workers;
 mod reads;
 mod scans;
 mod split_ports;

@@ -7,20 +7,22 @@
 //! - The log drops entries only after the snapshot that covers them is durable.
 //! - A worker builds one snapshot at a time, and each group has at most one received snapshot that waits for Raft.
 
+mod restore;
+
+pub use restore::Restore;
+
 use super::{Storage, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
     IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint, SnapshotReader,
     SnapshotWriter, WRITE_OUT, parse_stored_id, stored_id,
 };
-use crate::shard::machine::MachineRestorer;
 use crate::shard::membership::Membership;
 use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
 use crate::worker::core::Job;
 use crate::worker::core::context::Context;
 use crate::worker::core::feeds::Feeds;
-use ringfort_cluster::meta::MetaMachine;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use std::collections::{BTreeMap, VecDeque};
@@ -586,65 +588,6 @@ pub(crate) fn cause(error: &LogError) -> String {
         LogError::Damaged { file, offset, what } => format!("{file} is damaged at byte {offset}: {what}"),
         LogError::Io { action, file, source } => format!("cannot {action} {file}: {source}"),
         other => other.to_string(),
-    }
-}
-
-/// Restores a snapshot into fresh state. Can run on any thread.
-#[derive(Debug)]
-pub enum Restore {
-    /// A partition's state, restored incrementally.
-    Partition(Box<MachineRestorer>),
-    /// The meta group's state. Its bytes are collected, and decoded at the end.
-    Meta(Vec<u8>),
-}
-
-impl Restore {
-    /// Creates a restorer for the same kind of state machine as `kind`.
-    pub(crate) fn of(kind: &Machine) -> Self {
-        match kind {
-            Machine::Partition(machine) => Self::Partition(Box::new(machine.restorer())),
-            Machine::Meta(_) => Self::Meta(Vec::new()),
-        }
-    }
-
-    /// Restores a whole snapshot from its file.
-    ///
-    /// # Errors
-    /// The file is damaged or holds no valid state.
-    pub(crate) fn run(mut self, mut reader: SnapshotReader) -> anyhow::Result<Machine> {
-        while let Some(chunk) = reader.next_chunk()? {
-            self.push(&chunk)?;
-        }
-        self.finish()
-    }
-
-    /// Consumes the next bytes, which may be split anywhere.
-    ///
-    /// # Errors
-    /// The bytes are no valid state.
-    fn push(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
-        match self {
-            Self::Partition(restorer) => restorer.push(bytes).map_err(anyhow::Error::msg),
-            Self::Meta(whole) => {
-                whole.extend_from_slice(bytes);
-                Ok(())
-            }
-        }
-    }
-
-    /// Returns the restored state.
-    ///
-    /// # Errors
-    /// The snapshot is incomplete or holds no valid state.
-    pub(crate) fn finish(self) -> anyhow::Result<Machine> {
-        match self {
-            Self::Partition(restorer) => {
-                Ok(Machine::Partition(Box::new(restorer.finish().map_err(anyhow::Error::msg)?)))
-            }
-            Self::Meta(whole) => {
-                Ok(Machine::Meta(Box::new(MetaMachine::restore(&whole).map_err(anyhow::Error::msg)?)))
-            }
-        }
     }
 }
 
