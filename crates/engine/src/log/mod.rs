@@ -111,7 +111,7 @@ pub use append::AppendThread;
 pub use disk::FsDisk;
 pub use error::LogError;
 pub use names::{parse_stored_id, stored_id};
-pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
+pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedError, PinnedPart};
 pub use read_only::ReadOnlyDisk;
 pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
 pub(crate) use snapshot::WRITE_OUT;

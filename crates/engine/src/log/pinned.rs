@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::index::Location;
 use super::names::segment_name;
 use super::record::{self, RECORD_HEADER_BYTES, Record};
-use super::snapshot::Verifier;
+use super::snapshot::{Fault, Verifier};
 use super::{Log, LogError, SnapshotReader, WRITE_BYTES_MAX};
 use ringfort_disk::DiskFile;
 
@@ -148,6 +148,20 @@ pub(crate) struct PinnedDecoder {
     rest: Vec<u8>,
 }
 
+/// Why a [`PinnedDecoder`] has stopped.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PinnedError<E> {
+    #[error(transparent)]
+    Snapshot(#[from] Fault),
+    #[error("the end of the snapshot is missing")]
+    NoEnd,
+    #[error("the record of entry {0} is damaged")]
+    Record(u64),
+    /// The caller could not use a part.
+    #[error("{0}")]
+    Part(E),
+}
+
 impl PinnedDecoder {
     pub(crate) fn new(group: u16, snapshot_bytes: u64) -> Self {
         let verifier = Verifier::new(group);
@@ -163,24 +177,24 @@ impl PinnedDecoder {
     ///
     /// # Errors
     /// The bytes are damaged, or `take` has failed.
-    pub(crate) fn push(
+    pub(crate) fn push<E>(
         &mut self,
         bytes: &[u8],
-        mut take: impl FnMut(PinnedPart<'_>) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut take: impl FnMut(PinnedPart<'_>) -> Result<(), E>,
+    ) -> Result<(), PinnedError<E>> {
         let (snapshot, records) = bytes.split_at(self.snapshot_bytes_left.min(bytes.len() as u64) as usize);
         if !snapshot.is_empty() {
             let mut taken = Ok(());
-            self.verifier.verify(snapshot, |state| {
+            self.verifier.feed(snapshot, |state| {
                 if taken.is_ok() {
                     taken = take(PinnedPart::State(state));
                 }
             })?;
-            taken?;
+            taken.map_err(PinnedError::Part)?;
             self.snapshot_bytes_left -= snapshot.len() as u64;
             if self.snapshot_bytes_left == 0 {
-                self.index = self.verifier.complete_index().ok_or("the end of the snapshot is missing")?;
-                take(PinnedPart::SnapshotEnd)?;
+                self.index = self.verifier.complete_index().ok_or(PinnedError::NoEnd)?;
+                take(PinnedPart::SnapshotEnd).map_err(PinnedError::Part)?;
             }
         }
         self.rest.extend_from_slice(records);
@@ -195,9 +209,9 @@ impl PinnedDecoder {
                 Ok((group, Record::Entry { index, kind, data, .. }))
                     if (group, index) == (self.group, next) =>
                 {
-                    take(PinnedPart::Entry { index, kind, data })?;
+                    take(PinnedPart::Entry { index, kind, data }).map_err(PinnedError::Part)?;
                 }
-                _ => return Err(format!("the record of entry {next} is damaged")),
+                _ => return Err(PinnedError::Record(next)),
             }
             (self.index, rest) = (next, &rest[len..]);
         }
@@ -214,6 +228,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use ringfort_testing::MemDisk;
+    use std::convert::Infallible;
 
     /// Gives group 1 a snapshot at `index` that holds `state`, and drops the entries up to there.
     fn compact(log: &mut Log, files: &mut SnapshotFiles, index: u64, state: &[u8]) {
@@ -228,7 +243,11 @@ mod tests {
     }
 
     /// The state and the entries of a stream, joined.
-    fn decode(pinned: &Pinned, stream: &[u8], piece_len: usize) -> Result<(Vec<u8>, Option<u64>), String> {
+    fn decode(
+        pinned: &Pinned,
+        stream: &[u8],
+        piece_len: usize,
+    ) -> Result<(Vec<u8>, Option<u64>), PinnedError<Infallible>> {
         let (mut decoder, mut all) = (PinnedDecoder::new(1, pinned.snapshot_bytes()), Vec::new());
         for piece in stream.chunks(piece_len) {
             decoder.push(piece, |part| {

@@ -88,10 +88,13 @@ pub struct SnapshotHeader {
 }
 
 /// Why bytes cannot be read as a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Fault {
+    #[error("the snapshot is damaged: {0}")]
     Damaged(&'static str),
+    #[error("the snapshot is of a later version of Ringfort")]
     Version,
+    #[error("{}", .0.data_message())]
     Draft(level::OtherDraft),
 }
 
@@ -694,22 +697,13 @@ impl Verifier {
         Self { group, header: None, state: State::Fixed, pending: Vec::new(), totals: Totals::default() }
     }
 
-    /// Like [`Verifier::feed`], for a reader that has no file to name.
-    pub(super) fn verify(&mut self, bytes: &[u8], content: impl FnMut(&[u8])) -> Result<(), String> {
-        self.feed(bytes, content).map_err(|fault| match fault {
-            Fault::Damaged(what) => format!("the snapshot is damaged: {what}"),
-            Fault::Version => "the snapshot is of a later version of Ringfort".to_owned(),
-            Fault::Draft(other) => other.data_message(),
-        })
-    }
-
     /// The snapshot's index, once all its bytes have been verified.
     pub(super) fn complete_index(&self) -> Option<u64> {
         self.header.as_ref().filter(|_| self.state == State::Done).map(|header| header.index)
     }
 
     /// Verifies the next bytes, and passes the chunk data in them to `content`.
-    fn feed(&mut self, mut bytes: &[u8], mut content: impl FnMut(&[u8])) -> Result<(), Fault> {
+    pub(super) fn feed(&mut self, mut bytes: &[u8], mut content: impl FnMut(&[u8])) -> Result<(), Fault> {
         while !bytes.is_empty() {
             let wanted = match self.state {
                 State::Fixed => FIXED_HEADER_BYTES,

@@ -32,7 +32,7 @@ mod storage;
 mod tick;
 mod turn;
 
-pub use context::jobs::{Job, JobDone};
+pub use context::jobs::{Job, JobDone, ReceiveError};
 pub use replicas::{InheritJob, Inherited, check_diverged};
 pub use rounds::{ReplayFailed, largest_window};
 pub use storage::snapshots::{Restore, SnapshotReceive, SnapshotSend};

@@ -170,18 +170,7 @@ fn first_cause(error: anyhow::Error, inbox: &Inbox) -> anyhow::Error {
 /// clean.
 fn late_failure(inbox: &Inbox) -> anyhow::Result<()> {
     for done in inbox.drain_jobs() {
-        match done {
-            JobDone::Synced(Err(error)) => return Err(error.into()),
-            JobDone::Snapshot(_, _, Err(error)) if error.is_failed_sync() => {
-                return Err(error.into());
-            }
-            JobDone::Received(_, _, _, Err(error))
-                if error.downcast_ref().is_some_and(LogError::is_failed_sync) =>
-            {
-                return Err(error);
-            }
-            _ => {}
-        }
+        done.unless_sync_failed()?;
     }
     Ok(())
 }

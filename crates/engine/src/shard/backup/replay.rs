@@ -46,7 +46,7 @@ impl Replay {
         let Self { decoder, restorer, machine } = self;
         machine.reclaim(RECLAIM_STEPS);
         let mut turns = Turns::new(usize::MAX);
-        decoder.push(bytes, |part| match part {
+        let decoded = decoder.push(bytes, |part| match part {
             PinnedPart::State(state) => restorer.as_mut().map_or(Ok(()), |restorer| restorer.push(state)),
             PinnedPart::SnapshotEnd => {
                 *machine = restorer.take().ok_or("there are two snapshots")?.finish()?;
@@ -57,7 +57,8 @@ impl Replay {
                     .map_err(|error| format!("entry {index} cannot be applied: {error}"))
             }
             PinnedPart::Entry { .. } => Ok(()),
-        })
+        });
+        decoded.map_err(|error| error.to_string())
     }
 
     /// Returns the partition's state at the index of `cut`.

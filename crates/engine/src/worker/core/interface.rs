@@ -135,7 +135,7 @@ impl Core {
                     submission,
                 );
             }
-            Err(error) => self.cx.ports.meta_answers.push((number, MetaAnswer::Refused(error))),
+            Err(error) => self.cx.ports.meta_answers.push((number, MetaAnswer::Refused(error.to_string()))),
         }
     }
 
@@ -155,11 +155,8 @@ impl Core {
     /// # Errors
     /// A sync failed, so the contents of the disk are unknown. The process must stop.
     pub fn job_done(&mut self, done: JobDone) -> anyhow::Result<()> {
-        match done {
-            JobDone::Synced(result) => {
-                // Never retry a failed sync: the kernel may have dropped the dirty pages, and a second sync would
-                // succeed without them.
-                result?;
+        match done.unless_sync_failed()? {
+            JobDone::Synced(_) => {
                 self.storage.sync_finished(&mut self.cx);
                 self.finish_removals()?;
                 // Writes that were made during this sync need another one.
@@ -169,13 +166,6 @@ impl Core {
             }
             JobDone::Rewrite(result) => self.storage.rewrite_read(&self.cx, result)?,
             JobDone::Written(result) => self.storage.snapshots_mut().piece_written(&mut self.cx, result)?,
-            // A failed sync of a snapshot is fatal too, because the log's files are in the same folder.
-            JobDone::Snapshot(_, _, Err(error)) if error.is_failed_sync() => return Err(error.into()),
-            JobDone::Received(_, _, _, Err(error))
-                if error.downcast_ref().is_some_and(LogError::is_failed_sync) =>
-            {
-                return Err(error);
-            }
             JobDone::Snapshot(id, header, result) => {
                 self.storage.snapshot_synced(&mut self.cx, id, header, result)?
             }

@@ -63,11 +63,40 @@ pub enum JobDone {
     /// A local replica's snapshot is durable.
     Snapshot(u16, SnapshotHeader, Result<(), LogError>),
     /// A received snapshot is durable, and this is its restored state.
-    Received(u16, SnapshotHeader, Message, anyhow::Result<Machine>),
+    Received(u16, SnapshotHeader, Message, Result<Machine, ReceiveError>),
     /// The states of a split partition's children; `None` if nobody waited for them any more.
     Inherited(Option<Inherited>),
     /// A value was dropped.
     Freed,
+}
+
+/// Why a received snapshot cannot be offered to Raft.
+#[derive(Debug, thiserror::Error)]
+pub enum ReceiveError {
+    /// The file is unreadable, or holds no valid state.
+    #[error(transparent)]
+    Restore(anyhow::Error),
+    /// The file could not be made durable.
+    #[error(transparent)]
+    Store(#[from] LogError),
+}
+
+impl JobDone {
+    /// Passes the outcome on, unless a sync has failed.
+    ///
+    /// Such a sync must never be retried: the kernel may have dropped the dirty pages, and a second sync would succeed
+    /// without them. That of a snapshot is fatal too, because the log's files are in the same folder.
+    pub(crate) fn unless_sync_failed(self) -> Result<Self, LogError> {
+        match self {
+            Self::Synced(Err(error)) => Err(error),
+            Self::Snapshot(.., Err(error)) | Self::Received(.., Err(ReceiveError::Store(error)))
+                if error.is_failed_sync() =>
+            {
+                Err(error)
+            }
+            done => Ok(done),
+        }
+    }
 }
 
 impl Job {
@@ -94,7 +123,9 @@ impl Job {
                 let restored = if permit.is_some() { restore.finish() } else { from_file(restore) };
                 // Run the job only after a successful restore, so that an invalid snapshot never gets its final file
                 // name.
-                let machine = restored.and_then(|machine| Ok(job.run().map(|()| machine)?));
+                let machine = restored
+                    .map_err(ReceiveError::Restore)
+                    .and_then(|machine| Ok(job.run().map(|()| machine)?));
                 JobDone::Received(group, header, message, machine)
             }
             Self::Inherit(job) => JobDone::Inherited(job.run()),

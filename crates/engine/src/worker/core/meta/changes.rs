@@ -5,20 +5,38 @@ use super::reports::queue_meta_write;
 use crate::shard::{Machine, Origin, Submission};
 use crate::worker::core::context::Context;
 use ringfort_cluster::meta::Change;
+use ringfort_ring::NodeId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::map::{DurabilityStep, LeaseStep};
 use ringfort_wire::{GroupId, MetaAnswer, MetaChange, level, settings};
 
+/// Why a change is not proposed. The text is the error reply.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("ERR {0}")]
+    Malformed(String),
+    #[error("{0}")]
+    Setting(String),
+    #[error("ERR this change is not a client's to make")]
+    NotForClients,
+    #[error("ERR {}", level::too_old(who, *known, *level))]
+    TooOld { who: String, known: u16, level: u16 },
+    #[error(
+        "ERR node {0} cannot be reached, and may run an older version: start it, or take it out of the cluster, and ask again"
+    )]
+    Unreachable(NodeId),
+}
+
 /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows.
-pub(crate) fn check_level(cx: &Context, write: MetaChange) -> Result<MetaChange, String> {
+pub(crate) fn check_level(cx: &Context, write: MetaChange) -> Result<MetaChange, Refusal> {
     let leads = cx.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
     let (&MetaChange::Level(level), Some(map)) = (&write, &cx.ports.map) else { return Ok(write) };
     if !leads || level <= map.feature_level {
         return Ok(write);
     }
     let own = cx.options.limits.feature_level;
-    let refuse = |who: &str, known| Err(format!("ERR {}", level::too_old(who, known, level)));
+    let refuse = |who: &str, known| Err(Refusal::TooOld { who: who.to_owned(), known, level });
     if own < level {
         return refuse("this node", own);
     }
@@ -27,13 +45,7 @@ pub(crate) fn check_level(cx: &Context, write: MetaChange) -> Result<MetaChange,
         match cx.ports.peers.level(&node.id) {
             Some(known) if level <= known => {}
             Some(known) => return refuse(&format!("node {}", node.id), known),
-            None => {
-                return Err(format!(
-                    "ERR node {} cannot be reached, and may run an older version: start it, or take it out of the cluster, \
-                         and ask again",
-                    node.id
-                ));
-            }
+            None => return Err(Refusal::Unreachable(node.id.clone())),
         }
     }
     let statuses = cx.shared.worker_statuses();
@@ -102,8 +114,8 @@ pub(crate) fn supersede_diverged_map(cx: &mut Context) {
 }
 
 /// Decodes and validates a change before it is logged. Once it is in the log, every version must accept it.
-pub(crate) fn checked(body: &[u8]) -> Result<MetaChange, String> {
-    match MetaChange::from_json(body).map_err(|error| format!("ERR {error}"))? {
+pub(crate) fn checked(body: &[u8]) -> Result<MetaChange, Refusal> {
+    match MetaChange::from_json(body).map_err(Refusal::Malformed)? {
         write @ (MetaChange::Import(_)
         | MetaChange::Users(_)
         | MetaChange::Durability(DurabilityStep::Request { .. })) => Ok(write),
@@ -116,7 +128,7 @@ pub(crate) fn checked(body: &[u8]) -> Result<MetaChange, String> {
             let pairs = write.to_settings().unwrap_or_default();
             let args: Vec<&[u8]> =
                 pairs.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]).collect();
-            settings::parse_pairs(&args).map(MetaChange::Set)
+            settings::parse_pairs(&args).map(MetaChange::Set).map_err(Refusal::Setting)
         }
         write @ (MetaChange::TlsClient(..)
         | MetaChange::Addresses(_)
@@ -143,6 +155,6 @@ pub(crate) fn checked(body: &[u8]) -> Result<MetaChange, String> {
         | MetaChange::Down(_)
         | MetaChange::Split(_)
         | MetaChange::Lease(_)
-        | MetaChange::Recover { .. } => Err("ERR this change is not a client's to make".to_owned()),
+        | MetaChange::Recover { .. } => Err(Refusal::NotForClients),
     }
 }

@@ -19,7 +19,9 @@ pub use diverged::check_diverged;
 use super::Replicas;
 use super::members::{ReplicaState, classify_replica};
 use super::start::new_machine;
-use crate::log::{HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
+use crate::log::{
+    HardState, Identity, LogError, Recovered, SnapshotFiles, SnapshotHeader, SnapshotPoint, Standing,
+};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Group, Machine, skip};
@@ -352,9 +354,9 @@ impl Replicas {
             return Ok(());
         }
         let recovered = storage.logged(cx, id);
-        if let Err(error) = self.stage_next_incarnation(cx, storage, &map, GroupId(id), recovered.as_ref()) {
+        if !self.stage_next_incarnation(cx, storage, &map, GroupId(id), recovered.as_ref())? {
             self.quarantine.recover_again_at = cx.time.ticks() + WRITE_RETRY_TICKS;
-            return Ok(ignore_disk_full(error.downcast::<LogError>()?)?);
+            return Ok(());
         }
         self.quarantine.recovery_sources.pop_front();
         self.quarantine.replicas.remove(&id);
@@ -364,7 +366,7 @@ impl Replicas {
     }
 
     /// Stages the log records that found the group's current incarnation with the state of `old`, or with empty state
-    /// if `old` is `None`.
+    /// if `old` is `None`. Returns `false` if the disk has no room for the snapshot.
     pub(super) fn stage_next_incarnation(
         &mut self,
         cx: &mut Context,
@@ -372,8 +374,8 @@ impl Replicas {
         map: &ClusterMap,
         id: GroupId,
         old: Option<&Recovered>,
-    ) -> anyhow::Result<()> {
-        let Some(spec) = map.group(id) else { return Ok(()) };
+    ) -> anyhow::Result<bool> {
+        let Some(spec) = map.group(id) else { return Ok(true) };
         let founders = spec.founders();
         let (&[replica], incarnation) = (&founders[..], spec.incarnation) else {
             anyhow::bail!("group {id}: incarnation {} does not have exactly one founder", spec.incarnation);
@@ -406,17 +408,9 @@ impl Replicas {
                     term,
                     conf: conf.clone(),
                 };
-                let mut writer = storage.snapshots_mut().files_mut().create(header)?;
-                machine.snapshot_begin();
-                let mut is_done = false;
-                while !is_done {
-                    let mut bytes = Vec::new();
-                    is_done = machine.snapshot_next(SNAPSHOT_BYTES, &mut bytes);
-                    bytes.chunks(crate::log::CHUNK_BYTES_MAX).try_for_each(|chunk| writer.chunk(chunk))?;
+                if let Err(error) = write_snapshot(storage.snapshots_mut().files_mut(), header, machine) {
+                    return Ok(ignore_disk_full(error).map(|()| false)?);
                 }
-                // Sync the snapshot before the old entries are dropped below.
-                writer.finish()?.run()?;
-                storage.snapshots_mut().files_mut().complete(stored, index)?;
                 term
             }
         };
@@ -431,7 +425,7 @@ impl Replicas {
             group = %id, incarnation, from, replica,
             "the group restarts from this replica's data; acknowledged writes that it does not hold are lost"
         );
-        Ok(())
+        Ok(true)
     }
 
     /// Rebuilds the state of a recovery source from its snapshot and every entry in its log, committed or not.
@@ -526,4 +520,24 @@ pub(super) fn quarantine_skipping(
         }
     }
     Ok(())
+}
+
+/// Writes the whole snapshot of `machine`, and blocks until it is durable.
+fn write_snapshot(
+    files: &mut SnapshotFiles,
+    header: SnapshotHeader,
+    mut machine: Machine,
+) -> Result<(), LogError> {
+    let (stored, index) = (header.group, header.index);
+    let mut writer = files.create(header)?;
+    machine.snapshot_begin();
+    let mut is_done = false;
+    while !is_done {
+        let mut bytes = Vec::new();
+        is_done = machine.snapshot_next(SNAPSHOT_BYTES, &mut bytes);
+        bytes.chunks(crate::log::CHUNK_BYTES_MAX).try_for_each(|chunk| writer.chunk(chunk))?;
+    }
+    // Sync the snapshot before the caller drops the old entries.
+    writer.finish()?.run()?;
+    files.complete(stored, index)
 }

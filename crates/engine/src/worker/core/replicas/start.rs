@@ -156,11 +156,9 @@ impl Core {
             self.replicas.lifecycle.retry_at = Some(self.cx.time.ticks() + 1);
             return Ok(());
         }
-        if let Err(error) =
-            self.replicas.stage_next_incarnation(&mut self.cx, &mut self.storage, map, id, None)
-        {
+        if !self.replicas.stage_next_incarnation(&mut self.cx, &mut self.storage, map, id, None)? {
             self.replicas.lifecycle.retry_at = Some(self.cx.time.ticks() + WRITE_RETRY_TICKS);
-            return Ok(ignore_disk_full(error.downcast()?)?);
+            return Ok(());
         }
         let written = self.storage.log_mut().write();
         written.map(drop).or_else(ignore_disk_full)?;

@@ -8,7 +8,7 @@
 use super::Storage;
 use super::diskless::Retention;
 use super::snapshots::cause;
-use crate::log::{Pinned, parse_stored_id, stored_id};
+use crate::log::{LogError, Pinned, parse_stored_id, stored_id};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Ports as _, Submission, machine};
 use crate::worker::core::Job;
@@ -33,11 +33,33 @@ const READS_MAX: usize = 64;
 const SHORT_LOG_BYTES: u64 = 1 << 20;
 
 const OK: &[u8] = b"+OK\r\n";
-const NO_REPLICA: &str = "ERR this node has no running replica of the partition";
-const BEHIND: &str = "TRYAGAIN this replica has not reached the cut yet";
-const OTHER_COUNT: &str = "ERR the number of partitions has changed";
-const UNSAVED: &str = "ERR this replica is still writing its first snapshot after a split";
-const GONE: &str = "ERR this replica no longer has the partition as it was at the cut";
+
+/// Why a backup's request is refused. The text is the error reply.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("ERR syntax error")]
+    Syntax,
+    #[error("ERR this node has no running replica of the partition")]
+    NoReplica,
+    #[error("TRYAGAIN this replica has not reached the cut yet")]
+    Behind,
+    #[error("ERR the number of partitions has changed")]
+    OtherCount,
+    #[error("ERR this replica is still writing its first snapshot after a split")]
+    Unsaved,
+    #[error("ERR this replica no longer has the partition as it was at the cut")]
+    Gone,
+    #[error("ERR this backup has not pinned the partition here")]
+    NotPinned,
+    #[error("TRYAGAIN too many reads of backups are in flight")]
+    TooManyReads,
+    #[error("BUSY {} backups are running already; one that has died counts for 30 s", BACKUPS_MAX)]
+    TooManyBackups,
+    #[error("ERR this node is short of file descriptors: raise `ulimit -n`")]
+    ShortOfFiles,
+    #[error("ERR {}", cause(.0))]
+    Unreadable(LogError),
+}
 
 /// The pins of a worker's replicas, and the reads of them.
 #[derive(Default)]
@@ -80,7 +102,7 @@ impl BackupRead {
         let out = &mut ReplyWriter::new(&mut reply, Protocol::Resp2);
         match self.files.read(self.offset, &mut piece) {
             Ok(len) => out.bulk(&piece[..len]),
-            Err(error) => out.error(&format!("ERR {}", cause(&error))),
+            Err(error) => out.error(&Refusal::Unreadable(error).to_string()),
         }
         BackupPiece { origin: self.origin, reply }
     }
@@ -99,10 +121,10 @@ impl Backups {
         offset: u64,
         bytes: u64,
         ticks: u64,
-    ) -> Result<(), &'static str> {
-        let pin = self.pins.get_mut(&key).ok_or("ERR this backup has not pinned the partition here")?;
+    ) -> Result<(), Refusal> {
+        let pin = self.pins.get_mut(&key).ok_or(Refusal::NotPinned)?;
         if self.reads_in_flight >= READS_MAX {
-            return Err("TRYAGAIN too many reads of backups are in flight");
+            return Err(Refusal::TooManyReads);
         }
         pin.used_ticks = ticks;
         let bytes = bytes.min(PIECE_BYTES_MAX as u64) as usize;
@@ -137,7 +159,7 @@ impl Storage {
             Some(Request::Probe | Request::Pause | Request::Resume | Request::Compact)
                 if stored != cx.stored_id(id.0) =>
             {
-                Err(OTHER_COUNT.to_owned())
+                Err(Refusal::OtherCount)
             }
             // A write that its leader alone has acknowledged may still be queued, or wait for a slot.
             Some(Request::Probe) => {
@@ -166,11 +188,13 @@ impl Storage {
                 Ok(OK.to_vec())
             }
             Some(Request::Read { backup, offset, bytes }) => {
-                let read = self.backups.read(origin, (stored, backup), offset, bytes, cx.time.ticks());
-                let Err(error) = read else { return None };
-                Err(error.to_owned())
+                match self.backups.read(origin, (stored, backup), offset, bytes, cx.time.ticks()) {
+                    // The reply follows when the shell has done the read.
+                    Ok(()) => return None,
+                    Err(refusal) => Err(refusal),
+                }
             }
-            _ => Err("ERR syntax error".to_owned()),
+            _ => Err(Refusal::Syntax),
         };
         cx.ports.reply_bytes(origin, &reply.unwrap_or_else(|error| format!("-{error}\r\n").into_bytes()));
         None
@@ -190,7 +214,7 @@ impl Storage {
     }
 
     /// Pins the state at `index` of the group with this id on disk, or renews the pin. Returns the size of its snapshot.
-    pub(crate) fn pin(
+    fn pin(
         &mut self,
         cx: &Context,
         replicas: &Replicas,
@@ -198,43 +222,40 @@ impl Storage {
         backup: u64,
         incarnation: u32,
         index: u64,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, Refusal> {
         if let Some(pin) = self.backups.pins.get_mut(&(id, backup)) {
             pin.used_ticks = cx.time.ticks();
             return Ok(pin.files.snapshot_bytes());
         }
         if self.backups.pins.range((id, 0)..=(id, u64::MAX)).count() >= BACKUPS_MAX {
-            return Err(format!(
-                "BUSY {BACKUPS_MAX} backups are running already; one that has died counts for 30 s"
-            ));
+            return Err(Refusal::TooManyBackups);
         }
         let (group, splits) = parse_stored_id(id);
         if splits != cx.splits {
-            return Err(OTHER_COUNT.to_owned());
+            return Err(Refusal::OtherCount);
         }
         if replicas.is_unsaved_child(cx, self, group) {
-            return Err(UNSAVED.to_owned());
+            return Err(Refusal::Unsaved);
         }
         if self.prepare_for_backup(cx, group) {
-            return Err(GONE.to_owned());
+            return Err(Refusal::Gone);
         }
-        let group = cx.groups.get(group).ok_or(NO_REPLICA)?;
+        let group = cx.groups.get(group).ok_or(Refusal::NoReplica)?;
         if group.incarnation() != incarnation || self.snapshots.files().index_of(id) > index {
-            return Err(GONE.to_owned());
+            return Err(Refusal::Gone);
         }
         // Raft may know an entry that the file lacks, or where the file still has one of a deposed leader. Equal terms at
         // the index mean equal entries up to it (Raft §5.3).
         let log = self.log.borrow();
         let term = log.term(id, index);
         if group.raft().commit_index() < index || term.is_none() || term != group.raft().term_at(index) {
-            return Err(BEHIND.to_owned());
+            return Err(Refusal::Behind);
         }
-        let snapshot = self.snapshots.files().open(id);
-        let snapshot = snapshot.map_err(|error| format!("ERR {}", cause(&error)))?;
-        let files = Arc::new(log.pin(id, snapshot, index).ok_or(GONE)?);
+        let snapshot = self.snapshots.files().open(id).map_err(Refusal::Unreadable)?;
+        let files = Arc::new(log.pin(id, snapshot, index).ok_or(Refusal::Gone)?);
         // A node that cannot open its next log segment must stop.
         if files.is_reserved() {
-            return Err("ERR this node is short of file descriptors: raise `ulimit -n`".to_owned());
+            return Err(Refusal::ShortOfFiles);
         }
         let snapshot_bytes = files.snapshot_bytes();
         self.backups.pins.insert((id, backup), Pin { files, used_ticks: cx.time.ticks() });

@@ -20,9 +20,9 @@ use crate::log::{
 use crate::shard::membership::Membership;
 use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
-use crate::worker::core::Job;
 use crate::worker::core::context::Context;
 use crate::worker::core::feeds::Feeds;
+use crate::worker::core::{Job, ReceiveError};
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use std::collections::{BTreeMap, VecDeque};
@@ -498,13 +498,13 @@ impl Storage {
         id: u16,
         header: SnapshotHeader,
         message: Message,
-        result: anyhow::Result<Machine>,
+        result: Result<Machine, ReceiveError>,
     ) -> anyhow::Result<()> {
         self.snapshots.received.remove(&id);
         let machine = match result {
             Ok(machine) => machine,
             Err(error) => {
-                let error = format!("{error:#}");
+                let error = format!("{:#}", anyhow::Error::from(error));
                 ringfort_net::event!(
                     WARN,
                     group = id,

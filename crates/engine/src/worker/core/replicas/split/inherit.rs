@@ -4,7 +4,7 @@
 //! and if a child without a snapshot becomes a recovery source. It changes no file, so a crash does it no harm.
 
 use crate::failpoint::{self, Point};
-use crate::log::{Pinned, PinnedDecoder, PinnedPart, stored_id};
+use crate::log::{LogError, Pinned, PinnedDecoder, PinnedError, PinnedPart, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::split::Division;
@@ -33,8 +33,19 @@ pub struct InheritJob {
 pub struct Inherited {
     pub(super) parent: GroupId,
     /// In the order of their slots.
-    pub(super) children: Result<Vec<PartitionMachine>, String>,
+    pub(super) children: Result<Vec<PartitionMachine>, InheritError>,
     waiter: Weak<Waiter>,
+}
+
+/// Why a parent's state cannot be rebuilt from its files.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InheritError {
+    #[error("{}", cause(.0))]
+    Unreadable(LogError),
+    #[error("its log ends before the seal")]
+    NoSeal,
+    #[error("{0}")]
+    Invalid(PinnedError<String>),
 }
 
 /// Held by the worker while it waits for an [`InheritJob`]. A stop drops it, so that no queued job reads the files.
@@ -60,15 +71,15 @@ impl InheritJob {
         Some(Inherited { parent, children, waiter })
     }
 
-    fn sealed_state(self) -> Result<PartitionMachine, String> {
+    fn sealed_state(self) -> Result<PartitionMachine, InheritError> {
         let Self { parent, division, files, empty: mut state, .. } = self;
         let mut decoder = PinnedDecoder::new(stored_id(parent.0, division.splits), files.snapshot_bytes());
         let mut restorer = (files.snapshot_bytes() != 0).then(|| state.restorer());
         let (mut piece, mut offset) = (vec![0; READ_BYTES], 0);
         loop {
-            let len = files.read(offset, &mut piece).map_err(|error| cause(&error))?;
+            let len = files.read(offset, &mut piece).map_err(InheritError::Unreadable)?;
             if len == 0 {
-                return Err("its log ends before the seal".to_owned());
+                return Err(InheritError::NoSeal);
             }
             offset += len as u64;
             let decoded = decoder.push(&piece[..len], |part| match part {
@@ -88,7 +99,7 @@ impl InheritJob {
             if state.can_divide(&division) {
                 return Ok(state);
             }
-            decoded?;
+            decoded.map_err(InheritError::Invalid)?;
             state.reclaim(RECLAIM_STEPS);
         }
     }

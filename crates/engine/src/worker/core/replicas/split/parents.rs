@@ -123,7 +123,7 @@ impl Replicas {
         let children = parents.children_of(done.parent.0);
         let states = match done.children {
             Err(error) if children.clone().any(|child| parents.wanted.contains(&child)) => {
-                return Err(cannot_inherit(done.parent, anyhow::Error::msg(error)));
+                return Err(cannot_inherit(done.parent, error.into()));
             }
             states => states.unwrap_or_default(),
         };
