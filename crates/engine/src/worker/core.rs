@@ -14,8 +14,8 @@
 //!
 //! # The parts
 //! [`Core`] has one struct for each folder here, and only that folder sees the struct's fields. A part's methods take the
-//! [`Context`] and those other parts that they need. What involves most parts is a method of [`Core`] itself: the
-//! [turn], the [tick], the input of [peers] and clients, and the start and end of a replica.
+//! `Context` and those other parts that they need. What involves most parts is a method of [`Core`] itself: the
+//! turn (`core/turn.rs`), the tick, the input of peers and clients, and the start and end of a replica.
 
 mod commands;
 mod context;

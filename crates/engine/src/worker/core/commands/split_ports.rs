@@ -235,7 +235,7 @@ fn open_attempt_number(cx: &Context) -> Option<u64> {
     Some(cx.ports.map.as_ref()?.split_attempt()?.number)
 }
 
-/// Whether a command for one of this worker's groups must be [deferred](Core::defer).
+/// Whether a command for one of this worker's groups must be [deferred](defer).
 #[inline]
 pub(super) fn must_defer(
     cx: &Context,

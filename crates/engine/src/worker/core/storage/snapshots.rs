@@ -269,7 +269,7 @@ impl Snapshots {
 }
 
 impl Storage {
-    /// Takes the snapshots to send. The caller reports the outcome of each with [`Self::snapshot_sent`].
+    /// Takes the snapshots to send. The caller reports the outcome of each with [`snapshot_sent`].
     pub(crate) fn take_snapshot_sends(&mut self, cx: &mut Context) -> Vec<SnapshotSend> {
         let mut out = Vec::new();
         for (to, group, message) in std::mem::take(&mut cx.ports.snapshots) {
