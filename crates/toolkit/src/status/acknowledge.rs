@@ -1,47 +1,32 @@
 //! Says what `acknowledge leader` gives up, and sums up the writes that the nodes have answered under it. Does no I/O.
 
-use serde::{Deserialize, Serialize};
-
 use crate::terminal::output::{counted, grouped};
+use ringfort_engine::worker::shared::node_report::LeaderAcknowledged;
 
-/// The setting and the counts of one node's own port, or their sums over all nodes that answer.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct LeaderAcknowledged {
-    /// Whether the setting `acknowledge` is `leader`.
-    is_default: bool,
-    /// Writes answered before their commit since the start of each node.
-    writes: u64,
-    unconfirmed: u64,
-    lost: u64,
+pub(super) fn sum<'a>(nodes: impl Iterator<Item = &'a LeaderAcknowledged>) -> LeaderAcknowledged {
+    nodes.fold(LeaderAcknowledged::default(), |sum, node| LeaderAcknowledged {
+        is_default: sum.is_default || node.is_default,
+        writes: sum.writes.saturating_add(node.writes),
+        unconfirmed: sum.unconfirmed.saturating_add(node.unconfirmed),
+        lost: sum.lost.saturating_add(node.lost),
+    })
 }
 
-impl LeaderAcknowledged {
-    pub(super) fn sum<'a>(nodes: impl Iterator<Item = &'a Self>) -> Self {
-        nodes.fold(Self::default(), |sum, node| Self {
-            is_default: sum.is_default || node.is_default,
-            writes: sum.writes.saturating_add(node.writes),
-            unconfirmed: sum.unconfirmed.saturating_add(node.unconfirmed),
-            lost: sum.lost.saturating_add(node.lost),
-        })
-    }
-
-    /// The risk and the figures in words; empty if neither the setting nor a client of a node has chosen `leader`.
-    pub(super) fn sentences(&self) -> Vec<String> {
-        let who = match (self.is_default, self.writes) {
-            (true, _) => "leader: a SET is answered before a majority has it",
-            (false, 1..) => "majority, but some connections have chosen leader",
-            (false, 0) => return Vec::new(),
-        };
-        let writes = counted(self.writes, "such write", "such writes");
-        let [unconfirmed, lost] = [self.unconfirmed, self.lost].map(grouped);
-        vec![
-            who.to_owned(),
-            "without WAIT, it can be lost with its leader on a node's port,".to_owned(),
-            "and with both its leader and its proxy otherwise".to_owned(),
-            format!("on nodes' ports: {writes}, {unconfirmed} unconfirmed, {lost} may be lost"),
-        ]
-    }
+/// The risk and the figures in words; empty if neither the setting nor a client of a node has chosen `leader`.
+pub(super) fn sentences(counts: &LeaderAcknowledged) -> Vec<String> {
+    let who = match (counts.is_default, counts.writes) {
+        (true, _) => "leader: a SET is answered before a majority has it",
+        (false, 1..) => "majority, but some connections have chosen leader",
+        (false, 0) => return Vec::new(),
+    };
+    let writes = counted(counts.writes, "such write", "such writes");
+    let [unconfirmed, lost] = [counts.unconfirmed, counts.lost].map(grouped);
+    vec![
+        who.to_owned(),
+        "without WAIT, it can be lost with its leader on a node's port,".to_owned(),
+        "and with both its leader and its proxy otherwise".to_owned(),
+        format!("on nodes' ports: {writes}, {unconfirmed} unconfirmed, {lost} may be lost"),
+    ]
 }
 
 #[cfg(test)]
@@ -50,8 +35,9 @@ mod tests {
     use serde_json::{Value, json};
 
     fn sentences(nodes: Value) -> Vec<String> {
-        LeaderAcknowledged::sum(serde_json::from_value::<Vec<LeaderAcknowledged>>(nodes).unwrap().iter())
-            .sentences()
+        super::sentences(&super::sum(
+            serde_json::from_value::<Vec<LeaderAcknowledged>>(nodes).unwrap().iter(),
+        ))
     }
 
     #[test]

@@ -1,21 +1,12 @@
 //! Describes the nodes that have used up their budgets or lack the memory for them, and the unsharded databases. Does no I/O.
 
 use ringfort_cluster::memory::unmet_need;
+use ringfort_engine::worker::shared::node_report::DatabaseSize;
 use ringfort_ring::{NodeId, PartitionId};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::merge::{NodeStatus, Status};
 use crate::terminal::output::{bytes, grouped};
-
-/// An unsharded database that has keys, as a replica of its partition counts them.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct DatabaseSize {
-    database: u8,
-    /// The number of keys.
-    pub keys: u64,
-    /// Logical bytes.
-    pub bytes: u64,
-}
 
 /// The status of an unsharded database that has keys.
 #[derive(Debug, Serialize)]

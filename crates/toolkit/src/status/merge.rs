@@ -9,9 +9,10 @@ use ringfort_cluster::config::{Durability, StartKeys};
 use ringfort_cluster::meta::leaders::Succession;
 use ringfort_cluster::meta::moves::{aim_of, received};
 use ringfort_cluster::meta::plan::split::{Demand, SplitRoom};
-use ringfort_engine::shard::scripts::LongScript;
 use ringfort_engine::worker::feed_reports::FeedStatus;
 use ringfort_engine::worker::import_reports::ImportStatus;
+use ringfort_engine::worker::shared;
+use ringfort_engine::worker::shared::node_report::{LeaderAcknowledged, NodeReport, Role, Transactions};
 use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
 use ringfort_wire::following::{Fence, Following};
 use ringfort_wire::map::split::SplitState;
@@ -19,15 +20,13 @@ use ringfort_wire::map::{DurabilityChange, LeaderPreference, MapChange, MapGroup
 use ringfort_wire::{budget, level};
 use serde::{Deserialize, Serialize};
 
-use super::acknowledge::LeaderAcknowledged;
 use super::health::{self, Health};
 use super::implied_tags::{self, ImpliedTagStatus};
 use super::leaders::Leadership;
 use super::lookups;
-use super::memory::{DatabaseSize, DatabaseStatus};
+use super::memory::DatabaseStatus;
 use super::recovery::{self, Recovery, Waiting};
 use super::split::SplitStatus;
-use super::transactions::Transactions;
 use super::trouble::LastTrouble;
 use leader::{Leader, is_in_sync};
 
@@ -117,143 +116,8 @@ impl MapNode {
     }
 }
 
-/// Reply of `RINGFORT NODE`.
-#[derive(Debug, Deserialize)]
-pub(super) struct NodeAnswer {
-    id: NodeId,
-    state: NodeState,
-    commands_per_s: u64,
-    workers: u16,
-    #[serde(default)]
-    split_room: Option<SplitRoom>,
-    /// An older node does not report how busy it is.
-    #[serde(default)]
-    busy_percent: Option<u8>,
-    /// Memory of the node's machine. An older node does not report it.
-    #[serde(default)]
-    memory_bytes: Option<u64>,
-    /// The node's memory budget; 0 if there is no limit. An older node does not report it.
-    #[serde(default)]
-    budget_bytes: u64,
-    /// Whether the node is full and cannot evict. An older node does not report it.
-    #[serde(default)]
-    is_out_of_memory: Option<bool>,
-    /// Whether the node's disk is so full that it refuses writes. An older node does not report it.
-    #[serde(default)]
-    is_disk_full: bool,
-    /// Whether the node's disk is so slow that other nodes should lead. An older node does not report it.
-    #[serde(default)]
-    is_disk_slow: bool,
-    #[serde(default)]
-    slow_reason: Option<String>,
-    #[serde(default)]
-    clock_error_ms: Option<i64>,
-    #[serde(default)]
-    uptime_s: Option<u64>,
-    #[serde(default)]
-    last_trouble: Option<ringfort_session::Event>,
-    #[serde(default)]
-    unsynced_ms: Option<u64>,
-    /// The node's Ringfort version. 0.1.0 does not report it, hence the default.
-    #[serde(default = "first_version")]
-    version: String,
-    #[serde(default = "first_level")]
-    feature_level: u16,
-    #[serde(default)]
-    proxy_level: Option<u16>,
-    #[serde(default)]
-    lookup_problems: lookups::Problems,
-    #[serde(default)]
-    unreached: BTreeSet<NodeId>,
-    #[serde(default)]
-    refusing_ports: Vec<String>,
-    /// The partitions whose replicas on this node have diverged.
-    #[serde(default)]
-    diverged: Vec<u16>,
-    #[serde(default)]
-    feeds: Vec<FeedStatus>,
-    #[serde(default)]
-    imports: Vec<ImportStatus>,
-    /// An older node does not report its transactions.
-    #[serde(default)]
-    transactions: Transactions,
-    #[serde(default)]
-    leader_acknowledged: LeaderAcknowledged,
-    /// For each partition, the node that keeps announcing to this one that it leads. An older node does not report it.
-    #[serde(default)]
-    announced_leaders: Vec<Option<NodeId>>,
-    #[serde(default)]
-    started_with: Option<StartKeys>,
-    groups: Vec<Group>,
-}
-
-impl NodeAnswer {
-    fn knows_no_leader(&self) -> bool {
-        self.state == NodeState::Up
-            && !self.groups.is_empty()
-            && self.groups.iter().all(|group| group.leader.is_none() && !group.is_replaying)
-    }
-
-    fn is_out_of_memory(&self) -> bool {
-        let partitions = || self.groups.iter().filter(|group| group.partition.is_some());
-        self.is_out_of_memory.unwrap_or_else(|| {
-            budget::is_full(partitions().map(|group| group.bytes).sum(), self.budget_bytes)
-                && partitions().all(|group| group.policy == "noeviction")
-        })
-    }
-}
-
-fn first_version() -> String {
-    "0.1.0".to_owned()
-}
-
 fn first_level() -> u16 {
     level::FIRST
-}
-
-/// One replica on a node.
-#[derive(Debug, Default, Deserialize)]
-struct Group {
-    /// `None` for the meta group.
-    partition: Option<PartitionId>,
-    role: String,
-    /// Present if the replica knows a leader.
-    leader: Option<NodeId>,
-    #[serde(default)]
-    replica: u64,
-    #[serde(default)]
-    voters: Vec<u64>,
-    #[serde(default)]
-    commit: u64,
-    term: u64,
-    keys: u64,
-    bytes: u64,
-    /// The partition's equal share of `maxmemory`; 0 if there is no limit.
-    #[serde(default)]
-    quota: u64,
-    /// The partition's `maxmemory-policy`.
-    #[serde(default)]
-    policy: String,
-    /// The progress of the other replicas, while this one leads.
-    followers: Vec<Follower>,
-    /// Replicas that do not vote yet.
-    #[serde(default)]
-    learners: Vec<u64>,
-    #[serde(default)]
-    running_script: Option<LongScript>,
-    #[serde(default)]
-    is_replaying: bool,
-    /// The partition's unsharded database, if it has one with keys.
-    #[serde(default)]
-    database: Option<DatabaseSize>,
-}
-
-/// A follower as its leader sees it.
-#[derive(Debug, Deserialize)]
-struct Follower {
-    node: NodeId,
-    behind: u64,
-    in_sync: bool,
 }
 
 /// What `ringfort status --json` prints.
@@ -428,6 +292,16 @@ pub enum NodeState {
     Down,
 }
 
+impl From<shared::NodeState> for NodeState {
+    fn from(state: shared::NodeState) -> Self {
+        match state {
+            shared::NodeState::Up => Self::Up,
+            shared::NodeState::Loading => Self::Loading,
+            shared::NodeState::Leaving => Self::Leaving,
+        }
+    }
+}
+
 impl NodeState {
     /// The name in reports.
     pub const fn as_str(self) -> &'static str {
@@ -491,16 +365,16 @@ impl core::fmt::Display for Moves {
 ///
 /// # Errors
 /// The map is inconsistent, which means that it comes from another version.
-pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) -> anyhow::Result<Status> {
+pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) -> anyhow::Result<Status> {
     let count = PartitionCount::new(map.partitions)
         .filter(|count| usize::from(count.get()) == map.placement.len())
         .with_context(|| {
             format!("the map has {} partitions, {} placed", map.partitions, map.placement.len())
         })?;
     let checked = map.nodes.iter().zip(answers).map(|(node, answer)| check_id(node, answer?));
-    let answers: Vec<Result<NodeAnswer, String>> =
+    let answers: Vec<Result<NodeReport, String>> =
         checked.map(|answer| answer.map_err(|error| format!("{error:#}"))).collect();
-    let up: Vec<&NodeAnswer> = answers.iter().flatten().collect();
+    let up: Vec<&NodeReport> = answers.iter().flatten().collect();
     let leaders: Vec<Option<Leader<'_>>> =
         count.iter().map(|partition| Leader::of(Some(partition), &up)).collect();
 
@@ -540,7 +414,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             client: node.address().to_owned(),
             peer: node.peer.clone(),
             zone: node.zone.clone(),
-            state: answer.as_ref().map_or(NodeState::Down, |answer| answer.state),
+            state: answer.as_ref().map_or(NodeState::Down, |answer| answer.state.into()),
             drained: node.is_drained,
             problem: answer.as_ref().err().cloned(),
             is_replaced: node.is_down,
@@ -570,7 +444,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             split_room: answer
                 .as_ref()
                 .ok()
-                .and_then(|it| it.split_room.filter(|_| it.state == NodeState::Up)),
+                .and_then(|it| it.split_room.filter(|_| it.state == shared::NodeState::Up)),
             started_with: answer.as_ref().ok().and_then(|answer| answer.started_with.clone()),
             memory_bytes: answer.as_ref().ok().and_then(|answer| answer.memory_bytes),
         }
@@ -586,12 +460,12 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     // Collect the problems last, since they are derived from the nodes and partitions above.
     let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some(), map.feature_level);
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
-    let leaderless = up.iter().filter(|answer| answer.knows_no_leader());
+    let leaderless = up.iter().filter(|answer| knows_no_leader(answer));
     problems.extend(leaderless.filter_map(|answer| health::cut_off(&answer.id, &partitions)));
     problems.extend(super::cuts::problems(&nodes));
     problems.extend(health::absences(&nodes, &partitions, replicas, &awaited, map.moving.down_after_s));
     problems.extend(health::out_of_memory(
-        up.iter().filter(|answer| answer.is_out_of_memory()).map(|answer| &answer.id),
+        up.iter().filter(|answer| answer.is_out_of_memory).map(|answer| &answer.id),
     ));
     let refusing: BTreeSet<&String> = up.iter().flat_map(|answer| &answer.refusing_ports).collect();
     problems.extend(refusing.into_iter().map(|port| health::refusal(port)));
@@ -606,12 +480,12 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             &replaying.filter_map(|group| Some(group.partition?.0)).collect::<Vec<_>>(),
         )
     }));
-    let led = up.iter().flat_map(|answer| &answer.groups).filter(|group| group.role == "leader");
+    let led = up.iter().flat_map(|answer| &answer.groups).filter(|group| group.role == Role::Leader);
     problems.extend(
         led.filter_map(|group| health::long_script(group.partition?, group.running_script.as_ref()?)),
     );
-    let transactions = Transactions::sum(up.iter().map(|answer| &answer.transactions));
-    problems.extend(transactions.problems());
+    let transactions = super::transactions::sum(up.iter().map(|answer| &answer.transactions));
+    problems.extend(super::transactions::problems(&transactions));
     problems
         .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
     let feeds = super::feeds::latest(up.iter().flat_map(|answer| &answer.feeds));
@@ -666,7 +540,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         partitions,
         databases: leaders.iter().flatten().filter_map(database).collect(),
         transactions,
-        leader_acknowledged: LeaderAcknowledged::sum(up.iter().map(|answer| &answer.leader_acknowledged)),
+        leader_acknowledged: super::acknowledge::sum(up.iter().map(|answer| &answer.leader_acknowledged)),
         moves: moves(map, &leaders),
         learners: leaders.iter().flatten().map(|leader| leader.group.learners.len()).sum(),
         waiting,
@@ -697,8 +571,14 @@ fn moves(map: &ClusterMap, leaders: &[Option<Leader<'_>>]) -> Moves {
     }
 }
 
+fn knows_no_leader(node: &NodeReport) -> bool {
+    node.state == shared::NodeState::Up
+        && !node.groups.is_empty()
+        && node.groups.iter().all(|group| group.leader.is_none() && !group.is_replaying)
+}
+
 /// Returns `answer` if it comes from `node`, and an error if another node answered at that address.
-pub(super) fn check_id(node: &MapNode, answer: NodeAnswer) -> anyhow::Result<NodeAnswer> {
+pub(super) fn check_id(node: &MapNode, answer: NodeReport) -> anyhow::Result<NodeReport> {
     anyhow::ensure!(answer.id == node.id, "the node at {} is {}", node.client, answer.id);
     Ok(answer)
 }
@@ -722,7 +602,7 @@ pub(super) mod tests {
     }
 
     /// Builds a node's reply. Each of `groups` is a partition, a role, a term and a number of keys.
-    fn answer(id: &str, groups: &[(Option<u16>, &str, u64, u64)]) -> NodeAnswer {
+    fn answer(id: &str, groups: &[(Option<u16>, &str, u64, u64)]) -> NodeReport {
         let group = |(partition, role, term, keys): &(Option<u16>, &str, u64, u64)| {
             json!({"partition": partition, "role": role, "leader": "n1", "term": term, "commit": 1, "applied": 1,
                    "last": 1, "keys": keys, "bytes": keys * 2,
@@ -731,11 +611,12 @@ pub(super) mod tests {
         let groups: Vec<_> = groups.iter().map(group).collect();
         serde_json::from_value(json!({
             "id": id, "state": "up", "store_id": "s", "workers": 1, "commands_per_s": 12_500, "term_meta": 1, "groups": groups,
+            "version": "0.5.0", "feature_level": 9, "epoch": 7,
         }))
         .expect("the shape of RINGFORT NODE")
     }
 
-    pub(in super::super) fn two_nodes_one_down() -> (ClusterMap, Vec<anyhow::Result<NodeAnswer>>) {
+    pub(in super::super) fn two_nodes_one_down() -> (ClusterMap, Vec<anyhow::Result<NodeReport>>) {
         let groups = [
             (None, "leader", 9, 99_999),
             (Some(0), "leader", 2, 1_000),
@@ -801,7 +682,7 @@ pub(super) mod tests {
                    "state": "up", "drained": false, "leaders": 2, "replicas": 16, "keys": 1203, "bytes": 2406, "ops_per_second": 12_500, "busy_percent": null,
                    "lag": 0, "is_replaced": false, "budget_bytes": null, "is_memory_full": false,
                    "is_disk_full": false, "is_disk_slow": false,
-                   "version": "0.1.0", "feature_level": 1, "proxy_level": null})
+                   "version": "0.5.0", "feature_level": 9, "proxy_level": null})
         );
         assert_eq!(status["nodes"][1]["state"], "down");
         assert_eq!(status["nodes"][1]["problem"], "connection refused");

@@ -1,15 +1,16 @@
 //! Tells a cluster that is down from one whose nodes this process cannot ask, or its proxy cannot reach.
 
+use ringfort_engine::worker::shared::node_report::NodeReport;
 use ringfort_resp::ErrorClass;
 
-use super::merge::{ClusterMap, NodeAnswer, NodeState, Status};
+use super::merge::{ClusterMap, NodeState, Status};
 use crate::access::client::AccessDenied;
 use crate::access::find::Target;
 
 /// Returns why a node that may well be serving was not asked: it denies access, or has no port for a tool with TLS.
 pub(super) fn obstacle(
     map: &ClusterMap,
-    answers: &[anyhow::Result<NodeAnswer>],
+    answers: &[anyhow::Result<NodeReport>],
     is_tls: bool,
 ) -> Option<anyhow::Error> {
     map.nodes.iter().zip(answers).find_map(|(node, answer)| {

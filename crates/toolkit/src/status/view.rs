@@ -131,8 +131,8 @@ pub(super) fn sections(status: &Status) -> Vec<Section> {
                 status.bytes / status.partitions.len().max(1) as u64,
             ),
         ),
-        ("transactions", status.transactions.sentences()),
-        ("acknowledge", status.leader_acknowledged.sentences()),
+        ("transactions", super::transactions::sentences(&status.transactions)),
+        ("acknowledge", super::acknowledge::sentences(&status.leader_acknowledged)),
         ("recovered", recovery::sentences(&status.recoveries, status.at_ms)),
     ]
 }

@@ -3,22 +3,21 @@
 //! A firewall or a certificate may hide a leader from this process while it serves everybody else. The nodes that answer
 //! are then believed.
 
+use ringfort_engine::worker::shared::node_report::{NodeReport, ReplicaReport, Role};
 use std::sync::LazyLock;
 
 use ringfort_ring::{NodeId, PartitionId};
-
-use super::{Group, NodeAnswer};
 
 /// The most entries by which a replica that is in sync may be behind, as a leader judges it.
 const LAG_MAX: u64 = 256;
 
 /// Stands in for a partition of which no replica answers.
-static UNKNOWN: LazyLock<Group> = LazyLock::new(Group::default);
+static UNKNOWN: LazyLock<ReplicaReport> = LazyLock::new(ReplicaReport::default);
 
 pub(super) struct Leader<'a> {
     pub(super) node: &'a NodeId,
     /// The leader's replica or, if it does not answer, its most advanced follower.
-    pub(super) group: &'a Group,
+    pub(super) group: &'a ReplicaReport,
     /// The leader, and the nodes that answer and have its log. A silent follower is left out even if its leader has not
     /// noticed yet.
     pub(super) in_sync: Vec<&'a NodeId>,
@@ -27,7 +26,7 @@ pub(super) struct Leader<'a> {
 impl<'a> Leader<'a> {
     /// Finds the leader of `partition`, or of the meta group for `None`. Among several, the highest term wins, since the
     /// others have been deposed.
-    pub(super) fn of(partition: Option<PartitionId>, up: &[&'a NodeAnswer]) -> Option<Self> {
+    pub(super) fn of(partition: Option<PartitionId>, up: &[&'a NodeReport]) -> Option<Self> {
         let answers = |node: &NodeId| up.iter().any(|answer| answer.id == *node);
         let all = up.iter().flat_map(|answer| answer.groups.iter().map(|group| (&answer.id, group)));
         let replicas: Vec<_> = all.filter(|(_, group)| group.partition == partition).collect();
@@ -43,7 +42,7 @@ impl<'a> Leader<'a> {
             let close = followers.filter(|(_, other)| group.commit - other.commit <= LAG_MAX);
             return Some(Self { node, group, in_sync: close.map(|(id, _)| *id).chain([node]).collect() });
         }
-        let leading = replicas.iter().filter(|(_, group)| group.role == "leader");
+        let leading = replicas.iter().filter(|(_, group)| group.role == Role::Leader);
         if let Some(&(node, group)) = leading.max_by_key(|(_, group)| group.term) {
             let close = group.followers.iter().filter(|follower| follower.in_sync && answers(&follower.node));
             return Some(Self { node, group, in_sync: close.map(|it| &it.node).chain([node]).collect() });
