@@ -88,7 +88,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let tls = tls.map(Arc::new);
     let options =
         NodeOptions { config, id, data_dir, workers, tls, rebuild: args.rebuild, has_moved: args.moved };
-    match crate::node::run(options, Some(page), Some(started_with)) {
+    match crate::node::run(options, Some(page), started_with) {
         Err(error) if error.is::<MustRestart>() => Err(anyhow::Error::from(restart()).context(error)),
         outcome => outcome,
     }

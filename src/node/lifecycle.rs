@@ -48,12 +48,10 @@ struct ClientPorts {
 pub(super) async fn run_node(
     options: NodeOptions,
     page: Option<Page>,
-    started_with: Option<StartKeys>,
+    started_with: StartKeys,
 ) -> anyhow::Result<()> {
     let (node, ports) = open::open(options, page, None).await?;
-    if let Some(keys) = started_with {
-        node.control.shared.started_with.get_or_init(|| keys);
-    }
+    node.control.shared.started_with.get_or_init(|| started_with);
     let mut signals = StopSignals::new()?;
     let Some((mut workers, access_confirmed)) = join::join(&node, &ports, &mut signals).await? else {
         return Ok(());

@@ -66,11 +66,7 @@ pub struct NodeOptions {
 ///
 /// # Errors
 /// The node could not start, or had to stop.
-pub(crate) fn run(
-    options: NodeOptions,
-    page: Option<Page>,
-    started_with: Option<StartKeys>,
-) -> anyhow::Result<()> {
+pub(crate) fn run(options: NodeOptions, page: Option<Page>, started_with: StartKeys) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     LocalSet::new().block_on(&runtime, lifecycle::run_node(options, page, started_with))
 }

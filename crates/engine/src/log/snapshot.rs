@@ -413,12 +413,6 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Returns the number of bytes written so far.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.output.bytes
-    }
-
     /// Writes the trailer and returns the job that makes the file durable. The snapshot becomes current once that job
     /// has run and [`SnapshotFiles::complete`] is called.
     ///

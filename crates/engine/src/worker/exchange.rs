@@ -35,17 +35,6 @@ pub enum WorkerMessage {
         /// The encoded command.
         body: Vec<u8>,
     },
-    /// Execute a command on all partitions that the node leads.
-    Everywhere {
-        /// Where the answer goes.
-        origin: Origin,
-        /// The command.
-        command: Command,
-        /// The protocol version of the reply.
-        protocol: Protocol,
-        /// The encoded command.
-        body: Vec<u8>,
-    },
     /// A report to the meta group ([`ringfort_wire::MetaChange`] as JSON).
     Meta(Vec<u8>),
     /// An answer for a client of the receiver.
@@ -79,7 +68,7 @@ pub struct Batch {
 pub(super) enum Item {
     /// The inline form of [`WorkerMessage::Command`]. Its bytes are the body.
     Command { origin: Origin, group: GroupId, access: Access, is_after_queued: bool },
-    /// Like [`WorkerMessage::Everywhere`], from a worker that has followed `splits` splits. Its bytes are the body.
+    /// A command for all partitions that the node leads, from a worker that has followed `splits` splits. Its bytes are the body.
     Everywhere { origin: Origin, splits: u8, command: Command, protocol: Protocol },
     /// The inline form of [`WorkerMessage::ClientReply`]. Its bytes are the reply.
     Reply { client: u64, ticket: Ticket },

@@ -119,35 +119,17 @@ impl Core {
                 // Function libraries may be megabytes and the checks do not alter them, so skip encoding them again.
                 let body =
                     if matches!(write, MetaChange::Functions(_)) { body.to_vec() } else { write.to_json() };
-                let submission = Submission {
-                    origin: Origin::Meta { number },
-                    session: 0,
-                    seq: 0,
-                    acked: 0,
-                    is_after_queued: false,
-                    body: &body,
-                };
+                let write = Submission::without_session(Origin::Meta { number }, &body);
                 self.commands.submit_write(
                     &mut self.cx,
                     &self.storage,
                     GroupId::META,
                     OpKind::Command,
-                    submission,
+                    write,
                 );
             }
             Err(error) => self.cx.ports.meta_answers.push((number, MetaAnswer::Refused(error.to_string()))),
         }
-    }
-
-    /// Applies all that the logs of the partitions hold as committed, and writes nothing. Without this call the turns do the same
-    /// in slices, and serve each partition as soon as it is done.
-    ///
-    /// # Errors
-    /// An entry cannot be applied: the process must stop.
-    pub fn replay(&mut self, now: Now) -> anyhow::Result<()> {
-        self.rounds.finish_replay(&mut self.cx, &self.storage, &mut self.hubs, now)?;
-        self.reporting.publish(&self.cx);
-        Ok(())
     }
 
     /// Handles the result of a finished [`Job`].

@@ -51,6 +51,15 @@ impl Core {
         self.commands.submit_write(&mut self.cx, &self.storage, id, kind, write);
     }
 
+    /// Applies all that the logs of the partitions hold as committed, and writes nothing.
+    fn replay(&mut self, now: Now) -> anyhow::Result<()> {
+        while self.rounds.is_replaying() {
+            self.rounds.resume_long_work(&mut self.cx, &self.storage, &mut self.hubs, &At(now), now)?;
+        }
+        self.reporting.publish(&self.cx);
+        Ok(())
+    }
+
     pub(super) fn sync(&mut self) {
         self.storage.sync(&mut self.cx);
     }

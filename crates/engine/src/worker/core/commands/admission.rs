@@ -3,8 +3,7 @@
 use super::Commands;
 use crate::shard::backpressure::may_return_data;
 use crate::shard::{Group, Origin, Ports as _, Submission};
-use crate::worker::core::context::Context;
-use crate::worker::core::storage::Storage;
+use crate::worker::core::{Context, Storage};
 use crate::worker::replies::admission::DelayedWrite;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;

@@ -6,7 +6,7 @@
 
 use crate::shard::backup::is_backup_request;
 use crate::shard::{Access, Group, Origin, Submission};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use crate::worker::deferred::{DeferredCommand, Destination};
 use ringfort_wire::GroupId;
 use ringfort_wire::leads::LeaderTerm;

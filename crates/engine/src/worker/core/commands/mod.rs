@@ -20,8 +20,7 @@ pub(super) use links::DISK_FULL;
 pub(super) use links::split::are_links_quiet;
 pub(super) use local_reads::read_index::read_index_request;
 
-use super::context::Context;
-use super::replicas::Replicas;
+use super::{Context, Replicas};
 use crate::shard::functions::Allowance;
 use fast_path::FastPath;
 use local_reads::LocalReads;

@@ -21,9 +21,6 @@ impl Core {
             WorkerMessage::Command { origin, group, access, is_after_queued, body } => {
                 self.execute_at(origin, Destination::decode(group), access, is_after_queued, &body, now);
             }
-            WorkerMessage::Everywhere { origin, command, protocol, body } => {
-                self.execute_everywhere(origin, self.cx.splits, command, protocol, &body, now);
-            }
             WorkerMessage::ClientReply { client, ticket, reply } => {
                 self.cx.ports.client_reply(client, ticket, &reply)
             }

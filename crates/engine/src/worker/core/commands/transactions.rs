@@ -3,7 +3,7 @@
 use super::Commands;
 use crate::clock::Now;
 use crate::shard::{Ports as _, Submission};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_resp::Command;
 use ringfort_wire::distributed::{Announcement, Step, step_of};
 use ringfort_wire::request::Status;

@@ -10,10 +10,7 @@ mod reads;
 mod recordings;
 mod saved;
 
-use super::PUBLISH_TICKS;
-use super::context::Context;
-use super::meta::Meta;
-use super::rounds::Rounds;
+use super::{Context, Meta, PUBLISH_TICKS, Rounds};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Group, Origin, Ports as _, machine};
 use crate::worker::exchange::Item;

@@ -5,7 +5,7 @@ use super::{Feeds, reply_to_feed};
 use crate::shard::raft::TICK_MS;
 use crate::shard::recording::Recording;
 use crate::shard::{Group, Origin, Ports as _};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_wire::feed::{Answer, Cursor, Position, Progress, READ_BYTES_MAX, WAIT_MS_MAX};
 
 /// Most reads that wait in one worker. A further one is answered at once.

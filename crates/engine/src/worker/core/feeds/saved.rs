@@ -17,7 +17,7 @@ use super::Feeds;
 use super::recordings::Ended;
 use crate::log::names::{is_recordings, recordings_name};
 use crate::shard::recording::{Recording, RecordingAccount};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use crate::worker::worker_of;
 use anyhow::Context as _;
 use ringfort_disk::{Disk, DiskFile};

@@ -5,8 +5,7 @@
 
 mod lost_time;
 
-use super::context::Context;
-use super::storage::Storage;
+use super::{Context, Storage};
 use crate::clock::Now;
 use crate::shard::fitness::Fitness;
 use crate::worker::node_health::{SlowReason, WorkerHealth};

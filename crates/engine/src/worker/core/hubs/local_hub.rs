@@ -8,10 +8,9 @@
 use super::Hubs;
 use crate::clock::Now;
 use crate::shard::transactions::finisher::FinisherRequest;
-use crate::worker::core::WorkerOptions;
-use crate::worker::core::context::Context;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::context::run_queue::RunQueue;
+use crate::worker::core::{Context, WorkerOptions};
 use crate::worker::exchange::Item;
 use crate::worker::hubs::HubRoute;
 use crate::worker::ports::{PortTable, worker_of};

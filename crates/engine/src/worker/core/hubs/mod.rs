@@ -5,8 +5,7 @@
 
 mod local_hub;
 
-use super::context::Context;
-use super::storage::Storage;
+use super::{Context, Storage};
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::transactions::finisher::FinisherRequest;

@@ -3,7 +3,7 @@
 
 use super::reports::queue_meta_write;
 use crate::shard::{Machine, Origin, Submission};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_cluster::meta::Change;
 use ringfort_ring::NodeId;
 use ringfort_wire::entry::OpKind;

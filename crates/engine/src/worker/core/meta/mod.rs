@@ -13,7 +13,7 @@ pub(super) mod raise;
 mod reports;
 mod split_decision;
 
-use super::context::Context;
+use super::Context;
 use crate::worker::node_lease::{LeaseRequests, NodeLease};
 use clocks::Clocks;
 use failure_detector::FailureDetector;

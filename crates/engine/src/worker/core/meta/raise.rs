@@ -6,7 +6,7 @@
 use super::reports::queue_meta_write;
 use crate::clock::Now;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_wire::{GroupId, MetaChange};
 use std::sync::atomic::Ordering;

@@ -3,7 +3,7 @@
 use super::Meta;
 use crate::shard::{Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::map::split::SplitStep;

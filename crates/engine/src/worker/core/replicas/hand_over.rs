@@ -3,9 +3,7 @@
 use super::Replicas;
 use crate::shard::Group;
 use crate::shard::raft::{HEARTBEAT_TICKS, TICK_MS};
-use crate::worker::core::PUBLISH_TICKS;
-use crate::worker::core::context::Context;
-use crate::worker::core::storage::Storage;
+use crate::worker::core::{Context, PUBLISH_TICKS, Storage};
 
 /// Ticks between two attempts to transfer leaderships (50 ms).
 const HAND_OVER_TICKS: u64 = 50 / TICK_MS;

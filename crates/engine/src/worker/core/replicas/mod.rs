@@ -14,7 +14,7 @@ mod start;
 pub use quarantine::check_diverged;
 pub use split::inherit::{InheritJob, Inherited};
 
-use super::context::Context;
+use super::Context;
 use lifecycle::Lifecycle;
 use quarantine::Quarantine;
 use ringfort_wire::ClusterMap;

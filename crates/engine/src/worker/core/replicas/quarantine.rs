@@ -25,11 +25,9 @@ use crate::log::{
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Group, Machine, skip};
-use crate::worker::core::context::Context;
-use crate::worker::core::meta::Meta;
 use crate::worker::core::storage::snapshots::Restore;
-use crate::worker::core::storage::{Storage, WRITE_RETRY_TICKS, ignore_disk_full};
-use crate::worker::core::{Core, HOUSEKEEPING_TICKS};
+use crate::worker::core::storage::{WRITE_RETRY_TICKS, ignore_disk_full};
+use crate::worker::core::{Context, Core, HOUSEKEEPING_TICKS, Meta, Storage};
 use ringfort_cluster::meta::{MetaMachine, recover};
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;

@@ -8,7 +8,7 @@ use super::finisher_log::FinisherLog;
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use crate::worker::totals::Totals;
 use ringfort_resp::level;
 use ringfort_session::transaction_stats::PartitionStats;

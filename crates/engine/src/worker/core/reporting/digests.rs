@@ -5,7 +5,7 @@
 //! previous digests in the answer, or none. Whoever compares digests must ask again until every replica has reported.
 
 use crate::shard::Machine;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_store::PartialDigest;
 use ringfort_wire::GroupId;
 use std::sync::atomic::Ordering;

@@ -1,6 +1,6 @@
 //! Searches the partitions that a worker leads for their largest keys, when RINGFORT BIGKEYS or the page has asked.
 
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_store::{LargestKeys, SizeCursor};
 
 /// Keys and empty slots that are visited every 100 ms. That is few enough for no command to notice.

@@ -11,8 +11,7 @@ pub(super) mod settings_report;
 pub(super) mod stats;
 mod timings;
 
-use super::context::Context;
-use super::storage::Storage;
+use super::{Context, Storage};
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::worker::shared::ReplicaStatuses;

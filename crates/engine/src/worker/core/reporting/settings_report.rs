@@ -2,7 +2,7 @@
 
 use crate::shard::memory;
 use crate::shard::scripts::ScriptSettings;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_wire::settings::SettingsReport;
 
 /// Reports on the settings of `epoch` or a later one. Leaders log them now instead of at a later tick.

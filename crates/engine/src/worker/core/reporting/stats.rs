@@ -3,7 +3,7 @@
 use super::Reporting;
 use crate::clock::Now;
 use crate::shard::Group;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use std::sync::atomic::Ordering;
 
 /// The node's command count at one moment, from which the next rate is computed.

@@ -2,7 +2,7 @@
 
 use super::Reporting;
 use crate::clock::Now;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use crate::worker::ports::PortTable;
 use ringfort_session::clients::WorkerClients;
 use ringfort_wire::working::{Subject, Timing, Working};

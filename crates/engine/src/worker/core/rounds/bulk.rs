@@ -14,7 +14,7 @@ use crate::clock::{Clock, Now};
 use crate::shard::Group;
 use crate::shard::limits::Limits;
 use crate::shard::raft::BulkProgress;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::context::run_queue::RunQueue;
 use crate::worker::ports::{PortTable, put_raft_frame, worker_of};

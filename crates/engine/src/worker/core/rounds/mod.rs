@@ -17,11 +17,8 @@ pub use bulk::largest_window;
 pub(super) use bulk::small_bytes;
 pub use replay::ReplayFailed;
 
-use super::Core;
-use super::context::Context;
-use super::hubs::Hubs;
 use super::meta::changes::follow_meta;
-use super::storage::Storage;
+use super::{Context, Core, Hubs, Storage};
 use crate::clock::{Clock, Now};
 use crate::shard::Group;
 use crate::shard::machine::fetch_records;

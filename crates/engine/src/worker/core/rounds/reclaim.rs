@@ -6,7 +6,7 @@
 use super::Rounds;
 use crate::clock::Clock;
 use crate::shard::Group;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 
 /// The length of a slice, which commands wait for.
 const SLICE_US: u64 = 1000;

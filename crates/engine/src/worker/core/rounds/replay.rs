@@ -6,11 +6,8 @@
 use super::Rounds;
 use super::long::LongWork;
 use crate::clock::{Clock, Now};
-use crate::worker::core::context::Context;
 use crate::worker::core::context::groups::Groups;
-use crate::worker::core::hubs::Hubs;
-use crate::worker::core::replicas::Replicas;
-use crate::worker::core::storage::Storage;
+use crate::worker::core::{Context, Hubs, Replicas, Storage};
 use anyhow::Context as _;
 use ringfort_wire::GroupId;
 
@@ -33,9 +30,6 @@ struct Replaying {
 #[derive(Debug, thiserror::Error)]
 #[error("the log cannot be replayed")]
 pub struct ReplayFailed;
-
-/// A clock that always shows the same time.
-struct FixedClock(Now);
 
 impl ReplayQueue {
     pub(super) fn is_empty(&self) -> bool {
@@ -63,27 +57,7 @@ impl ReplayQueue {
     }
 }
 
-impl Clock for FixedClock {
-    fn now(&self) -> Now {
-        self.0
-    }
-}
-
 impl Rounds {
-    /// Runs the replay to its end.
-    pub(crate) fn finish_replay(
-        &mut self,
-        cx: &mut Context,
-        storage: &Storage,
-        hubs: &mut Hubs,
-        now: Now,
-    ) -> anyhow::Result<()> {
-        while !self.replays.is_empty() {
-            self.continue_replay(cx, storage, hubs, &FixedClock(now), now)?;
-        }
-        Ok(())
-    }
-
     /// Starts the replay of every partition that has committed entries after its snapshot.
     pub(crate) fn begin_replay(&mut self, cx: &mut Context, storage: &Storage, replicas: &Replicas) {
         for id in (1..cx.run_queue.groups_len() as u16).map(GroupId) {

@@ -5,7 +5,7 @@
 
 use super::Storage;
 use crate::log::{HardState, LogError};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 
 impl Storage {
     /// Records each applied index that is above the commit index in the log. Nothing waits for this write's sync.

@@ -16,8 +16,7 @@ use super::{Storage, ignore_disk_full};
 use crate::log::{LogError, RewriteRead, parse_stored_id};
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::context::Context;
-use crate::worker::core::{HOUSEKEEPING_TICKS, Job};
+use crate::worker::core::{Context, HOUSEKEEPING_TICKS, Job};
 use ringfort_wire::{ClusterMap, GroupId};
 
 /// Ticks between two checks of the free disk space (100 ms). While it is short, every tick checks it.

@@ -6,8 +6,7 @@
 use super::Storage;
 use crate::log::{SnapshotPoint, stored_id};
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::context::Context;
-use crate::worker::core::replicas::Replicas;
+use crate::worker::core::{Context, Replicas};
 
 /// Ticks for which the log is kept after a backup's last request. A backup waits at most 2 s between attempts.
 const KEEP_TICKS: u64 = 10_000 / TICK_MS;

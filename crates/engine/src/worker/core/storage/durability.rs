@@ -6,8 +6,7 @@
 //!   after a power loss relies on that.
 
 use super::Storage;
-use crate::worker::core::context::Context;
-use crate::worker::core::meta::Meta;
+use crate::worker::core::{Context, Meta};
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, MetaChange};
 

@@ -2,7 +2,7 @@
 
 use super::Storage;
 use crate::shard::Group;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_store::AppliedFlush;
 use ringfort_wire::ClusterMap;
 use std::sync::Arc;

@@ -22,7 +22,7 @@ pub(super) use disk_space::may_use_reserve;
 pub use flushes::FlushKeeper;
 pub(super) use log_writer::WRITE_RETRY_TICKS;
 
-use super::context::Context;
+use super::Context;
 use crate::log::{Log, LogEntry, LogError, SnapshotFiles, parse_stored_id};
 use crate::shard::raft::EntryReader;
 use crate::worker::WorkerOptions;

@@ -20,9 +20,7 @@ use crate::log::{
 use crate::shard::membership::Membership;
 use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
-use crate::worker::core::context::Context;
-use crate::worker::core::feeds::Feeds;
-use crate::worker::core::{Job, ReceiveError};
+use crate::worker::core::{Context, Feeds, Job, ReceiveError};
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use std::collections::{BTreeMap, VecDeque};

@@ -6,7 +6,7 @@ use super::Storage;
 use crate::log::LogError;
 use crate::log::append::AppendThread;
 use crate::shard::raft::{ELECTION_TICKS_MIN, TICK_MS};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 
 /// Staged bytes beyond which followers drop entries while an append is late. Their leaders send them again.
 const LATE_BYTES_MAX: usize = 16 << 20;

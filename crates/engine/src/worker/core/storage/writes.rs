@@ -6,9 +6,7 @@ use crate::failpoint::{self, Point};
 use crate::log::{LogError, SyncJob, stored_id};
 use crate::shard::Group;
 use crate::shard::raft::Round;
-use crate::worker::core::Job;
-use crate::worker::core::context::Context;
-use crate::worker::core::replicas::Replicas;
+use crate::worker::core::{Context, Job, Replicas};
 use crate::worker::ports::PortTable;
 use std::sync::atomic::Ordering;
 

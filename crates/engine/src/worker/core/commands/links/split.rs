@@ -6,10 +6,7 @@
 use crate::clock::Now;
 use crate::shard::split::LateRequest;
 use crate::shard::{Origin, Ports as _, Submission};
-use crate::worker::core::commands::Commands;
-use crate::worker::core::context::Context;
-use crate::worker::core::hubs::Hubs;
-use crate::worker::core::reporting::Reporting;
+use crate::worker::core::{Commands, Context, Hubs, Reporting};
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::entry::OpKind;

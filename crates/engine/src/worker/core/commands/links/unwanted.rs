@@ -5,7 +5,7 @@
 //! If the client is still there, the proxy sends them again, one command at a time.
 
 use crate::shard::{Origin, Ports as _};
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use ringfort_session::TOO_MANY_LARGE;
 use ringfort_wire::request::{Status, connection_of};
 

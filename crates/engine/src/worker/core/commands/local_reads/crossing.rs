@@ -5,8 +5,7 @@
 
 use super::{Batch, LocalReads, Read, fetch_ahead};
 use crate::shard::machine::parse;
-use crate::worker::core::context::Context;
-use crate::worker::core::storage::Storage;
+use crate::worker::core::{Context, Storage};
 use crate::worker::exchange::Item;
 use ringfort_resp::ReplyWriter;
 use ringfort_store::Name;

@@ -11,7 +11,7 @@ use crate::shard::Group;
 use crate::shard::lease::LEASE_US;
 use crate::shard::machine::fetch_records;
 use crate::worker::WorkerOptions;
-use crate::worker::core::context::Context;
+use crate::worker::core::Context;
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::context::run_queue::RunQueue;
 use crate::worker::ports::{PortTable, worker_of};

@@ -5,8 +5,7 @@
 
 use super::{LocalReads, Read, other_owner};
 use crate::shard::Group;
-use crate::worker::core::context::Context;
-use crate::worker::core::storage::Storage;
+use crate::worker::core::{Context, Storage};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_session::{Args, ClientCommand, OUTPUT_PAUSE_BYTES};

@@ -10,11 +10,8 @@
 use super::QuarantinedReplica;
 use crate::log::{Identity, LogError, Recovered, Standing};
 use crate::shard::divergence::Diverged;
-use crate::worker::core::Core;
-use crate::worker::core::context::Context;
-use crate::worker::core::replicas::Replicas;
 use crate::worker::core::replicas::members::{ReplicaState, classify_replica};
-use crate::worker::core::storage::Storage;
+use crate::worker::core::{Context, Core, Replicas, Storage};
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;

@@ -8,10 +8,7 @@
 use crate::failpoint::{self, Point};
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::context::Context;
-use crate::worker::core::meta::Meta;
-use crate::worker::core::replicas::Replicas;
-use crate::worker::core::storage::Storage;
+use crate::worker::core::{Context, Meta, Replicas, Storage};
 use crate::worker::worker_of;
 use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::{ClusterMap, MetaChange};
