@@ -27,11 +27,10 @@ use super::access::find::{Target, in_parallel, query_node, try_each_address};
 pub use health::{Health, durability_sentence};
 pub use implied_tags::ImpliedTagStatus;
 pub use leaders::Leadership;
-pub use memory::{DatabaseSize, DatabaseStatus};
+pub use memory::DatabaseStatus;
 pub use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
 use merge::{check_id, merge};
 pub use split::{SplitStatus, split_progress};
-pub use transactions::Transactions;
 
 /// How long the other nodes may go on naming a leader that has died, µs.
 pub const CONFIRM_US: u64 = 1_600_000;

@@ -35,9 +35,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn sentences(nodes: Value) -> Vec<String> {
-        super::sentences(&super::sum(
-            serde_json::from_value::<Vec<LeaderAcknowledged>>(nodes).unwrap().iter(),
-        ))
+        super::sentences(&sum(serde_json::from_value::<Vec<LeaderAcknowledged>>(nodes).unwrap().iter()))
     }
 
     #[test]

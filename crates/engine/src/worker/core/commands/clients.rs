@@ -198,12 +198,7 @@ impl Core {
     }
 
     /// Submits the command that is encoded in `scratch`. Returns the worker that owns its slot, if that is another one.
-    pub(in crate::worker::core) fn submit(
-        &mut self,
-        client: u64,
-        accepted: AcceptedCommand,
-        now: Now,
-    ) -> Option<u16> {
+    pub(super) fn submit(&mut self, client: u64, accepted: AcceptedCommand, now: Now) -> Option<u16> {
         let AcceptedCommand { ticket, spec, protocol, access, target } = accepted;
         let (state, partitions) = (self.cx.ports.clients.get(client)?, self.cx.view.map()?.partitions);
         let (is_after_queued, is_tls) =

@@ -114,12 +114,7 @@ impl Core {
         Ok(())
     }
 
-    pub(in crate::worker::core) fn request(
-        &mut self,
-        link: u64,
-        request: &Request<'_>,
-        now: Now,
-    ) -> Result<(), WireError> {
+    fn request(&mut self, link: u64, request: &Request<'_>, now: Now) -> Result<(), WireError> {
         self.take_credit(link)?;
         let origin = Origin::Link { link, id: request.id };
         let partitions = self.cx.view.map().map_or(0, |m| m.partitions.get());
