@@ -192,10 +192,7 @@ mod tests {
 
     fn sample() -> Status {
         let (map, answers) = two_nodes_one_down();
-        let mut status = Status { feature_level: 9, ..merge(&map, answers).unwrap() };
-        status.nodes[0].version = Some("0.5.0".to_owned());
-        status.nodes[0].feature_level = Some(9);
-        status
+        Status { feature_level: 9, ..merge(&map, answers).unwrap() }
     }
 
     #[test]
