@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -25,12 +24,8 @@ use tokio::time::{sleep, timeout};
 use cluster::{Cluster, call, process_id};
 use schedule::{Action, Endpoint, Fault, Schedule};
 
-pub use schedule::{Kind, ProxyFault, Slowdown};
+pub use schedule::Kind;
 
-/// Extra time that each fsync takes on a slow disk, in milliseconds.
-const SYNC_LONGER_MS: &str = "2000";
-/// Extra time that each fsync takes on a lagging disk, in milliseconds. No single sync then reaches a timeout.
-const SYNC_LAG_MS: &str = "100";
 /// A starved process is stopped for this long at a time, well below an election timeout.
 const STARVED_PAUSE: Duration = Duration::from_millis(80);
 /// How long a starved process runs between two pauses.
@@ -53,10 +48,6 @@ const GRACE: Duration = Duration::from_secs(1);
 pub struct Options {
     /// The kinds of faults, from which each fault is chosen at random.
     pub kinds: Vec<Kind>,
-    /// Further faults, for the first target, which must be a proxy that something restarts.
-    pub proxy_faults: Vec<ProxyFault>,
-    /// Further faults, which slow a node down.
-    pub slowdowns: Vec<Slowdown>,
     /// Time between faults. The next one is delayed while the cluster is not healthy.
     pub every: Duration,
 }
@@ -73,12 +64,6 @@ pub struct Done {
     /// The longest outage attributed to the fault, in milliseconds: one during which it started, or one that started
     /// between it and the next fault.
     pub outage_ms: f64,
-}
-
-impl Done {
-    fn is_of_proxy(&self) -> bool {
-        ProxyFault::ALL.iter().any(|fault| self.text.starts_with(&fault.text()))
-    }
 }
 
 /// Outage statistics for one kind of fault.
@@ -126,18 +111,21 @@ impl Report {
                 fault.outage_ms = fault.outage_ms.max((to - from) as f64 / 1e6);
             }
         }
-        self.kinds = Self::rows(self.faults.iter().filter(|fault| !fault.is_of_proxy()));
+        self.kinds = self.rows(|kind| (!kind.is_of_proxy()).then_some(kind.family()));
     }
 
     /// Outage statistics for each kind of fault of the proxy.
     pub(crate) fn proxy_rows(&self) -> Vec<Row> {
-        Self::rows(self.faults.iter().filter(|fault| fault.is_of_proxy()))
+        self.rows(|kind| kind.is_of_proxy().then_some(kind))
     }
 
-    fn rows<'a>(faults: impl Iterator<Item = &'a Done>) -> Vec<Row> {
+    /// The statistics of the faults for which `row_of` names a row.
+    fn rows(&self, row_of: impl Fn(Kind) -> Option<Kind>) -> Vec<Row> {
         let mut by_kind: BTreeMap<Kind, Vec<f64>> = BTreeMap::new();
-        for fault in faults {
-            by_kind.entry(fault.kind).or_default().push(fault.outage_ms);
+        for fault in &self.faults {
+            if let Some(kind) = row_of(fault.kind) {
+                by_kind.entry(kind).or_default().push(fault.outage_ms);
+            }
         }
         let rows = by_kind.into_iter().map(|(kind, mut outages)| {
             outages.sort_by(f64::total_cmp);
@@ -156,7 +144,6 @@ impl Report {
 pub(crate) struct Nemesis {
     stop: oneshot::Sender<()>,
     report: oneshot::Receiver<Report>,
-    _thread: JoinHandle<()>,
 }
 
 impl Nemesis {
@@ -175,14 +162,13 @@ impl Nemesis {
         let cluster = Cluster::find(target)
             .await
             .map_err(|error| format!("cannot inject faults into the cluster at {target}: {error}"))?;
-        if cluster.proxy.is_none() && !options.proxy_faults.is_empty() {
+        if cluster.proxy.is_none() && options.kinds.iter().any(|kind| kind.is_of_proxy()) {
             return Err(format!(
                 "{target} is a node: kill-proxy and pause-proxy need a proxy as the first target"
             ));
         }
         // Fail now, rather than at the first fault, if a process was started without `--faults`.
-        let of_slowdowns = options.slowdowns.iter().map(|slowdown| slowdown.kind());
-        if options.kinds.iter().copied().chain(of_slowdowns).any(Kind::needs_faults) {
+        if options.kinds.iter().any(|kind| kind.needs_faults()) {
             for (_, address) in cluster.endpoints() {
                 let result = call(address, &["RINGFORT", "FAULT"]).await;
                 result.map_err(|error| {
@@ -191,9 +177,7 @@ impl Nemesis {
             }
         }
         let names = cluster.nodes.iter().map(|node| node.id.clone()).collect();
-        let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every)
-            .with_proxy_faults(options.proxy_faults.clone())
-            .with_slowdowns(options.slowdowns.clone());
+        let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every);
         let (stop, stopped) = oneshot::channel();
         let (report_out, report) = oneshot::channel();
         let run = Run {
@@ -211,7 +195,8 @@ impl Nemesis {
             // Sending fails only if the check has already ended.
             let _ = report_out.send(runtime.block_on(run.run(stopped)));
         });
-        Ok(Self { stop, report, _thread: thread.map_err(|error| error.to_string())? })
+        thread.map_err(|error| error.to_string())?;
+        Ok(Self { stop, report })
     }
 
     /// Stops injecting faults, heals the current one, waits until the cluster is healthy, and compares the replicas.
@@ -277,70 +262,46 @@ impl Run {
     async fn inject(&mut self, fault: &Fault, stopped: &mut oneshot::Receiver<()>) -> io::Result<bool> {
         let limit = millis(fault.length + GRACE);
         match &fault.action {
-            Action::Kill(nodes) => {
-                for pid in self.processes(nodes).await? {
+            Action::Kill(endpoints) => {
+                for pid in self.processes(endpoints).await? {
                     kill_process(pid, Signal::KILL)?;
                 }
             }
-            Action::Stop(node) => {
-                for pid in self.processes(&[*node]).await? {
-                    kill_process(pid, Signal::TERM)?;
-                }
-            }
+            Action::Stop(node) => kill_process(self.process(*node).await?, Signal::TERM)?,
             Action::Transfer(moves) => {
                 for &(number, replica) in moves {
                     self.cluster.transfer(number, replica).await?;
                 }
             }
-            Action::Pause(nodes) => {
-                let pids = self.processes(nodes).await?;
-                let paused: Vec<Paused> =
+            Action::Pause(endpoints) => {
+                let pids = self.processes(endpoints).await?;
+                let _paused: Vec<Paused> =
                     pids.into_iter().map(|pid| Paused::new(pid, fault.length)).collect::<io::Result<_>>()?;
-                let is_over = timeout(fault.length, stopped).await.is_ok();
-                drop(paused);
-                return Ok(is_over);
-            }
-            Action::Proxy(ProxyFault::Kill) => {
-                kill_process(self.process(Endpoint::Proxy).await?, Signal::KILL)?
-            }
-            Action::Proxy(ProxyFault::Pause) => {
-                let _paused = Paused::new(self.process(Endpoint::Proxy).await?, fault.length)?;
                 return Ok(timeout(fault.length, stopped).await.is_ok());
             }
             Action::Cut(cuts) => {
                 for &(at, from) in cuts {
                     self.cluster.cut(at, from, &limit).await?;
                 }
-                let is_over = timeout(fault.length, stopped).await.is_ok();
-                self.heal().await?;
-                return Ok(is_over);
+                return self.heal_after(fault.length, stopped).await;
             }
             Action::DiskFull(nodes) => {
-                for node in nodes.iter().filter_map(|n| self.cluster.nodes.get(*n)) {
-                    call(&node.client, &["RINGFORT", "FAULT", "DISK-FULL", &limit]).await?;
+                for &node in nodes {
+                    self.cluster.fault(node, &["DISK-FULL", &limit]).await?;
                 }
-                let is_over = timeout(fault.length, stopped).await.is_ok();
-                self.heal().await?;
-                return Ok(is_over);
+                return self.heal_after(fault.length, stopped).await;
             }
-            Action::Slow(node, Slowdown::Starve) => {
-                let pid = self.process(Endpoint::Node(*node)).await?;
+            Action::DiskSlow(node, longer) => {
+                self.cluster.fault(*node, &["DISK-SLOW", &millis(*longer), &limit]).await?;
+                return self.heal_after(fault.length, stopped).await;
+            }
+            Action::Starve(node) => {
+                let pid = self.process(*node).await?;
                 let _paused = Paused::new(pid, fault.length)?;
                 return repeat(fault.length, stopped, async || starve(pid).await).await;
             }
-            Action::Slow(node, Slowdown::PacketLoss) => {
-                let node = Endpoint::Node(*node);
-                return repeat(fault.length, stopped, async || self.lose_packets(node).await).await;
-            }
-            Action::DiskSlow(node) | Action::Slow(node, Slowdown::DiskLag) => {
-                let longer =
-                    if matches!(fault.action, Action::Slow(..)) { SYNC_LAG_MS } else { SYNC_LONGER_MS };
-                if let Some(node) = self.cluster.nodes.get(*node) {
-                    call(&node.client, &["RINGFORT", "FAULT", "DISK-SLOW", longer, &limit]).await?;
-                }
-                let is_over = timeout(fault.length, stopped).await.is_ok();
-                self.heal().await?;
-                return Ok(is_over);
+            Action::LosePackets(node) => {
+                return repeat(fault.length, stopped, async || self.lose_packets(*node).await).await;
             }
         }
         Ok(false)
@@ -356,17 +317,19 @@ impl Run {
         Ok(())
     }
 
-    async fn heal(&self) -> io::Result<()> {
-        for (_, address) in self.cluster.endpoints() {
-            call(address, &["RINGFORT", "FAULT", "HEAL"]).await?;
+    /// Heals all faults of links and disks after `length`, or when the check ends. Returns whether it has ended.
+    async fn heal_after(&self, length: Duration, stopped: &mut oneshot::Receiver<()>) -> io::Result<bool> {
+        let is_over = timeout(length, stopped).await.is_ok();
+        for (endpoint, _) in self.cluster.endpoints() {
+            self.cluster.fault(endpoint, &["HEAL"]).await?;
         }
-        Ok(())
+        Ok(is_over)
     }
 
-    async fn processes(&self, nodes: &[usize]) -> io::Result<Vec<Pid>> {
+    async fn processes(&self, endpoints: &[Endpoint]) -> io::Result<Vec<Pid>> {
         let mut pids = Vec::new();
-        for &node in nodes {
-            pids.push(self.process(Endpoint::Node(node)).await?);
+        for &endpoint in endpoints {
+            pids.push(self.process(endpoint).await?);
         }
         Ok(pids)
     }
@@ -546,7 +509,7 @@ mod tests {
 
     #[test]
     fn faults_of_the_proxy_have_their_own_statistics() {
-        let of_proxy = Done { text: ProxyFault::Kill.text(), ..fault(Kind::Kill, 2.0) };
+        let of_proxy = fault(Kind::KillProxy, 2.0);
         let mut report = Report { faults: vec![fault(Kind::Kill, 1.0), of_proxy], ..Report::default() };
         report.attribute(&[(1_000_000_000, 1_100_000_000), (2_000_000_000, 2_300_000_000)]);
         let longest = |rows: &[Row]| rows.iter().map(|row| (row.count, row.longest_ms)).collect::<Vec<_>>();

@@ -56,9 +56,7 @@ fn validate(options: &Options) -> Result<(), CheckError> {
         "the share of reads is above 100 %".to_owned()
     } else if options.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
         "the rate must be above 0".to_owned()
-    } else if options.nemesis.as_ref().is_some_and(|nemesis| {
-        nemesis.kinds.is_empty() && nemesis.proxy_faults.is_empty() && nemesis.slowdowns.is_empty()
-    }) {
+    } else if options.nemesis.as_ref().is_some_and(|nemesis| nemesis.kinds.is_empty()) {
         "a nemesis needs at least one kind of fault".to_owned()
     } else if options.is_cluster && !options.deliveries.is_empty() {
         "--deliveries blocks on keys in several slots: use a proxy as the target, and leave out --cluster"

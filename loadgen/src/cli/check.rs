@@ -3,11 +3,10 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::str::FromStr;
 use std::time::Duration;
 
 use crate::check::{self, Delivery, Findings, Locking, Options, Report, Transactions};
-use crate::nemesis::{self, Kind, ProxyFault, Row, Slowdown};
+use crate::nemesis::{self, Kind, Row};
 use crate::plural::counted;
 use crate::terminal::escape;
 use ringfort_resp::ErrorClass;
@@ -90,7 +89,7 @@ pub(super) struct Args {
     /// disk-full, disk-slow, disk-lag, starve, packet-loss; on all nodes at once: kill-all, pause-all, disk-full-all;
     /// on the proxy: kill-proxy, pause-proxy. Faults of links and disks need 'up --faults'
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
-    nemesis: Vec<Fault>,
+    nemesis: Vec<Kind>,
     /// Time between faults
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = super::duration, requires = "nemesis")]
     fault_every: Duration,
@@ -111,35 +110,6 @@ pub(super) struct Args {
     quiet: bool,
     #[command(flatten)]
     pub(super) tls: crate::tls::Flags,
-}
-
-/// A value of `--nemesis`.
-#[derive(Debug, Clone, Copy)]
-enum Fault {
-    OfNodes(Kind),
-    OfProxy(ProxyFault),
-    Slow(Slowdown),
-}
-
-impl FromStr for Fault {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let slow = Slowdown::ALL.map(|(name, slowdown)| (name.to_owned(), Self::Slow(slowdown)));
-        let of_proxy = ProxyFault::ALL.map(|fault| (proxy_fault_name(fault.kind()), Self::OfProxy(fault)));
-        let (names, faults): (Vec<_>, Vec<_>) = of_proxy.into_iter().chain(slow).unzip();
-        match names.iter().position(|name| name == text) {
-            Some(n) => Ok(faults[n]),
-            None => text
-                .parse()
-                .map(Self::OfNodes)
-                .map_err(|expected| format!("{expected}, {}", names.join(", "))),
-        }
-    }
-}
-
-fn proxy_fault_name(kind: Kind) -> String {
-    format!("{kind}-proxy")
 }
 
 pub(super) fn main(args: Args) -> ExitCode {
@@ -230,14 +200,6 @@ async fn shutdown_signal() {
 
 impl Args {
     fn into_options(self) -> Options {
-        let (mut kinds, mut proxy_faults, mut slowdowns) = (Vec::new(), Vec::new(), Vec::new());
-        for fault in &self.nemesis {
-            match *fault {
-                Fault::OfNodes(kind) => kinds.push(kind),
-                Fault::OfProxy(fault) => proxy_faults.push(fault),
-                Fault::Slow(slowdown) => slowdowns.push(slowdown),
-            }
-        }
         Options {
             targets: self.target,
             clients: self.clients,
@@ -251,12 +213,8 @@ impl Args {
             seed: self.seed.unwrap_or_else(seed_from_clock),
             keep: self.keep,
             progress: !self.quiet,
-            nemesis: (!self.nemesis.is_empty()).then_some(nemesis::Options {
-                kinds,
-                proxy_faults,
-                slowdowns,
-                every: self.fault_every,
-            }),
+            nemesis: (!self.nemesis.is_empty())
+                .then_some(nemesis::Options { kinds: self.nemesis, every: self.fault_every }),
             has_transactions: self.transactions,
             deliveries: self.deliveries,
             locking: self.locks,
@@ -322,9 +280,7 @@ fn describe(report: &Report, proxy_faults: &[Row], was_cluster: bool) -> String 
             "{:14} {:>5} {:>12} {:>9} {:>9}",
             "fault", "count", "outage p50", "p99", "longest"
         );
-        let of_nodes = nemesis.kinds.iter().map(|row| (row.kind.to_string(), row));
-        let of_proxy = proxy_faults.iter().map(|row| (proxy_fault_name(row.kind), row));
-        for (kind, Row { count, p50_ms, p99_ms, longest_ms, .. }) in of_nodes.chain(of_proxy) {
+        for Row { kind, count, p50_ms, p99_ms, longest_ms } in nemesis.kinds.iter().chain(proxy_faults) {
             let _ =
                 writeln!(text, "{kind:14} {count:>5} {p50_ms:>9.0} ms {p99_ms:>6.0} ms {longest_ms:>6.0} ms");
         }

@@ -152,8 +152,13 @@ impl Cluster {
 
     /// Drops all that `from` sends to `at`, for so many milliseconds.
     pub(super) async fn cut(&self, at: Endpoint, from: Endpoint, millis: &str) -> io::Result<()> {
+        self.fault(at, &["CUT", self.name(from), millis]).await
+    }
+
+    /// Sends `RINGFORT FAULT` with these arguments to an endpoint.
+    pub(super) async fn fault(&self, at: Endpoint, arguments: &[&str]) -> io::Result<()> {
         let Some(address) = self.address(at) else { return Ok(()) };
-        call(address, &["RINGFORT", "FAULT", "CUT", self.name(from), millis]).await.map(drop)
+        call(address, &[&["RINGFORT", "FAULT"], arguments].concat()).await.map(drop)
     }
 
     /// The client address of an endpoint, to which fault commands are sent.
@@ -184,15 +189,8 @@ impl Cluster {
         if let Some(proxy) = &self.proxy {
             call(proxy, &["PING"]).await.map_err(|error| format!("the proxy: {error}"))?;
         }
-        let result = self.poll(seen).await;
-        match result {
-            Ok(None) => Ok(()),
-            Ok(Some(why)) => Err(why),
-            Err(why) => {
-                seen.clear();
-                Err(why)
-            }
-        }
+        let missing = self.poll(seen).await.inspect_err(|_| seen.clear())?;
+        missing.map_or(Ok(()), Err)
     }
 
     /// Polls every node once. Returns a description of a replica that has not been seen in sync yet, if there is one.
@@ -286,7 +284,7 @@ fn group_name(partition: Option<u16>) -> String {
     partition.map_or_else(|| "the meta group".to_owned(), |partition| format!("partition {partition}"))
 }
 
-/// The lines of INFO that show leftovers of transactions. A node of an older release has no such lines.
+/// The lines of INFO that show leftovers of transactions.
 fn leftovers(info: &str) -> Vec<&str> {
     let is_leftover = |(name, value)| LEFTOVER_FIELDS.contains(&name) && value != "0";
     info.lines().filter(|line| line.split_once(':').is_some_and(is_leftover)).collect()

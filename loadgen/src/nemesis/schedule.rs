@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::rng::Rng;
 
@@ -12,10 +12,13 @@ use crate::rng::Rng;
 const LENGTH_MIN: Duration = Duration::from_millis(500);
 /// Number of leaderships that one `transfer` fault moves.
 const TRANSFERS: usize = 8;
+/// Extra time that each fsync takes on a slow disk.
+const SYNC_LONGER: Duration = Duration::from_secs(2);
+/// Extra time that each fsync takes on a lagging disk. No single sync then reaches a timeout.
+const SYNC_LAG: Duration = Duration::from_millis(100);
 
 /// A kind of fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// SIGKILL for one node.
     Kill,
@@ -37,11 +40,21 @@ pub enum Kind {
     Stop,
     /// Some partitions get another preferred leader.
     Transfer,
+    /// SIGKILL for the first target, which must be a proxy that something restarts.
+    KillProxy,
+    /// SIGSTOP for that proxy, SIGCONT some seconds later.
+    PauseProxy,
+    /// Each fsync on one node takes a little longer.
+    DiskLag,
+    /// One node gets only a small share of CPU time.
+    Starve,
+    /// The links of one node lose packets.
+    PacketLoss,
 }
 
 impl Kind {
     /// Every kind of fault.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 15] = [
         Self::Kill,
         Self::KillAll,
         Self::Pause,
@@ -52,9 +65,14 @@ impl Kind {
         Self::DiskSlow,
         Self::Stop,
         Self::Transfer,
+        Self::KillProxy,
+        Self::PauseProxy,
+        Self::DiskLag,
+        Self::Starve,
+        Self::PacketLoss,
     ];
 
-    /// The kind's name on the command line and in reports.
+    /// The kind's name on the command line.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -67,12 +85,38 @@ impl Kind {
             Self::DiskSlow => "disk-slow",
             Self::Stop => "stop",
             Self::Transfer => "transfer",
+            Self::KillProxy => "kill-proxy",
+            Self::PauseProxy => "pause-proxy",
+            Self::DiskLag => "disk-lag",
+            Self::Starve => "starve",
+            Self::PacketLoss => "packet-loss",
         }
     }
 
+    /// The kind under which the JSON report lists this one: its harsher form, or the same fault of a node.
+    pub(super) const fn family(self) -> Self {
+        match self {
+            Self::KillProxy => Self::Kill,
+            Self::PauseProxy | Self::Starve => Self::Pause,
+            Self::DiskLag => Self::DiskSlow,
+            Self::PacketLoss => Self::Partition,
+            other => other,
+        }
+    }
+
+    pub(super) const fn is_of_proxy(self) -> bool {
+        matches!(self, Self::KillProxy | Self::PauseProxy)
+    }
+
     /// Whether the processes must have been started with `--faults`.
-    pub(crate) const fn needs_faults(self) -> bool {
-        matches!(self, Self::Partition | Self::DiskFull | Self::DiskFullAll | Self::DiskSlow)
+    pub(super) const fn needs_faults(self) -> bool {
+        matches!(self.family(), Self::Partition | Self::DiskFull | Self::DiskFullAll | Self::DiskSlow)
+    }
+}
+
+impl Serialize for Kind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.family().as_str().serialize(serializer)
     }
 }
 
@@ -94,66 +138,6 @@ impl FromStr for Kind {
     }
 }
 
-/// A fault of the proxy under test.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ProxyFault {
-    /// SIGKILL for the proxy. `ringfort up` restarts it.
-    Kill,
-    /// SIGSTOP for the proxy, SIGCONT some seconds later.
-    Pause,
-}
-
-impl ProxyFault {
-    pub(crate) const ALL: [Self; 2] = [Self::Kill, Self::Pause];
-
-    /// The kind under which a report lists the fault.
-    pub(crate) const fn kind(self) -> Kind {
-        match self {
-            Self::Kill => Kind::Kill,
-            Self::Pause => Kind::Pause,
-        }
-    }
-
-    /// The start of the fault's description.
-    pub(super) fn text(self) -> String {
-        format!("{} the proxy", self.kind())
-    }
-}
-
-/// A fault under which a node keeps working, but slowly. A report lists it under the [`Kind`] of which it is a milder form.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Slowdown {
-    /// Each fsync on the node takes a little longer.
-    DiskLag,
-    /// The node gets only a small share of CPU time.
-    Starve,
-    /// The links of the node lose packets.
-    PacketLoss,
-}
-
-impl Slowdown {
-    /// Each slowdown, with its name on the command line.
-    pub(crate) const ALL: [(&str, Self); 3] =
-        [("disk-lag", Self::DiskLag), ("starve", Self::Starve), ("packet-loss", Self::PacketLoss)];
-
-    /// The kind of which this is a milder form, and under which a report lists it.
-    pub(super) const fn kind(self) -> Kind {
-        match self {
-            Self::DiskLag => Kind::DiskSlow,
-            Self::Starve => Kind::Pause,
-            Self::PacketLoss => Kind::Partition,
-        }
-    }
-
-    fn text(self, node: &str) -> String {
-        match self {
-            Self::DiskLag => format!("the disk of {node} lags"),
-            Self::Starve => format!("starve {node} of CPU time"),
-            Self::PacketLoss => format!("{node} loses packets"),
-        }
-    }
-}
-
 /// One end of a network link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Endpoint {
@@ -163,18 +147,19 @@ pub(super) enum Endpoint {
     Proxy,
 }
 
-/// The concrete action of a fault. Nodes are given by their index in the cluster map.
+/// The concrete action of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
-    Kill(Vec<usize>),
-    Pause(Vec<usize>),
-    Proxy(ProxyFault),
+    Kill(Vec<Endpoint>),
+    Pause(Vec<Endpoint>),
     /// One-way cuts: in each pair, the first endpoint receives nothing from the second.
     Cut(Vec<(Endpoint, Endpoint)>),
-    DiskFull(Vec<usize>),
-    DiskSlow(usize),
-    Slow(usize, Slowdown),
-    Stop(usize),
+    DiskFull(Vec<Endpoint>),
+    /// Each fsync on the node takes so much longer.
+    DiskSlow(Endpoint, Duration),
+    Starve(Endpoint),
+    LosePackets(Endpoint),
+    Stop(Endpoint),
     /// Pairs of a partition and the replica that is to lead it, each modulo the available choices.
     Transfer(Vec<(u16, usize)>),
 }
@@ -195,8 +180,6 @@ pub(super) struct Fault {
 pub(super) struct Schedule {
     rng: Rng,
     kinds: Vec<Kind>,
-    proxy_faults: Vec<ProxyFault>,
-    slowdowns: Vec<Slowdown>,
     names: Vec<String>,
     has_proxy: bool,
     length_max: Duration,
@@ -212,58 +195,37 @@ impl Schedule {
         every: Duration,
     ) -> Self {
         let length_max = every.mul_f64(0.8).max(LENGTH_MIN);
-        Self {
-            rng: Rng::new(seed, u64::MAX - 1),
-            kinds: kinds.to_vec(),
-            proxy_faults: Vec::new(),
-            slowdowns: Vec::new(),
-            names,
-            has_proxy,
-            length_max,
-        }
-    }
-
-    /// Adds faults of the proxy. Each is drawn as often as each other kind.
-    pub(super) fn with_proxy_faults(self, proxy_faults: Vec<ProxyFault>) -> Self {
-        Self { proxy_faults, ..self }
-    }
-
-    /// Adds slowdowns. Each is drawn as often as each other kind.
-    pub(super) fn with_slowdowns(self, slowdowns: Vec<Slowdown>) -> Self {
-        Self { slowdowns, ..self }
+        Self { rng: Rng::new(seed, u64::MAX - 1), kinds: kinds.to_vec(), names, has_proxy, length_max }
     }
 
     pub(super) fn next(&mut self) -> Fault {
-        let first_slowdown = self.kinds.len() + self.proxy_faults.len();
-        let drawn = self.rng.index(first_slowdown + self.slowdowns.len());
-        let node = self.rng.index(self.names.len());
-        let name = self.names[node].clone();
+        let kind = self.kinds[self.rng.index(self.kinds.len())];
+        let index = self.rng.index(self.names.len());
+        let (node, name) = (Endpoint::Node(index), self.names[index].clone());
         let spread = self.length_max.saturating_sub(LENGTH_MIN);
         let length = LENGTH_MIN + spread.mul_f64(self.rng.unit());
-        if let Some(slowdown) = drawn.checked_sub(first_slowdown).map(|n| self.slowdowns[n]) {
-            let text = format!("{} for {:.1} s", slowdown.text(&name), length.as_secs_f64());
-            return Fault { kind: slowdown.kind(), text, action: Action::Slow(node, slowdown), length };
-        }
-        let of_proxy = drawn.checked_sub(self.kinds.len()).map(|n| self.proxy_faults[n]);
-        let kind = of_proxy.map_or_else(|| self.kinds[drawn], ProxyFault::kind);
-        let all = || (0..self.names.len()).collect::<Vec<_>>();
+        let all = || (0..self.names.len()).map(Endpoint::Node).collect();
         let (action, text) = match kind {
             Kind::Kill => (Action::Kill(vec![node]), format!("kill {name}")),
             Kind::KillAll => (Action::Kill(all()), "kill all nodes".to_owned()),
+            Kind::KillProxy => (Action::Kill(vec![Endpoint::Proxy]), "kill the proxy".to_owned()),
             Kind::Pause => (Action::Pause(vec![node]), format!("pause {name}")),
             Kind::PauseAll => (Action::Pause(all()), "pause all nodes".to_owned()),
+            Kind::PauseProxy => (Action::Pause(vec![Endpoint::Proxy]), "pause the proxy".to_owned()),
             Kind::DiskFull => (Action::DiskFull(vec![node]), format!("the disk of {name} is full")),
             Kind::DiskFullAll => (Action::DiskFull(all()), "all disks are full".to_owned()),
-            Kind::DiskSlow => (Action::DiskSlow(node), format!("the disk of {name} is slow")),
+            Kind::DiskSlow => (Action::DiskSlow(node, SYNC_LONGER), format!("the disk of {name} is slow")),
+            Kind::DiskLag => (Action::DiskSlow(node, SYNC_LAG), format!("the disk of {name} lags")),
+            Kind::Starve => (Action::Starve(node), format!("starve {name} of CPU time")),
+            Kind::PacketLoss => (Action::LosePackets(node), format!("{name} loses packets")),
             Kind::Stop => (Action::Stop(node), format!("stop {name}")),
             Kind::Transfer => self.transfers(),
-            Kind::Partition => self.partition(node),
+            Kind::Partition => self.partition(index),
         };
-        let (action, text) = of_proxy.map_or((action, text), |fault| (Action::Proxy(fault), fault.text()));
-        let lasts = !matches!(kind, Kind::Kill | Kind::KillAll | Kind::Stop | Kind::Transfer);
-        let length = if lasts { length } else { Duration::ZERO };
-        let text = if lasts { format!("{text} for {:.1} s", length.as_secs_f64()) } else { text };
-        Fault { kind, text, action, length }
+        if matches!(action, Action::Kill(_) | Action::Stop(_) | Action::Transfer(_)) {
+            return Fault { kind, text, action, length: Duration::ZERO };
+        }
+        Fault { kind, text: format!("{text} for {:.1} s", length.as_secs_f64()), action, length }
     }
 
     fn transfers(&mut self) -> (Action, String) {
@@ -355,8 +317,8 @@ mod tests {
                         |n| cuts.iter().all(|&(at, from)| !is_between(at, n) || !is_between(from, n));
                     assert!(!cuts.is_empty() && (0..3).any(spares), "{cuts:?}");
                 }
-                Action::DiskSlow(_) | Action::Stop(_) => {}
-                Action::Transfer(_) | Action::Proxy(_) | Action::Slow(..) => {
+                Action::DiskSlow(..) | Action::Stop(_) => {}
+                Action::Transfer(_) | Action::Starve(_) | Action::LosePackets(_) => {
                     panic!("nobody asked for {fault:?}")
                 }
             }
@@ -368,8 +330,8 @@ mod tests {
     #[test]
     fn faults_of_the_proxy_come_alone_or_among_the_others() {
         for kinds in [&[][..], &[Kind::Stop]] {
-            let schedule = Schedule::new(1, kinds, vec!["n1".to_owned()], true, Duration::ZERO);
-            let mut schedule = schedule.with_proxy_faults(ProxyFault::ALL.into());
+            let all = [kinds, &[Kind::KillProxy, Kind::PauseProxy]].concat();
+            let mut schedule = Schedule::new(1, &all, vec!["n1".to_owned()], true, Duration::ZERO);
             let texts: std::collections::BTreeSet<_> = (0..100).map(|_| schedule.next().text).collect();
             let expected = ["kill the proxy", "pause the proxy for 0.5 s", "stop n1"];
             assert_eq!(Vec::from_iter(texts), expected[..2 + kinds.len()]);
@@ -378,9 +340,8 @@ mod tests {
 
     #[test]
     fn slowdowns_come_among_the_other_faults() {
-        let mut schedule = Schedule::new(1, &[Kind::Stop], vec!["n1".to_owned()], true, Duration::ZERO)
-            .with_proxy_faults(vec![ProxyFault::Kill])
-            .with_slowdowns(Slowdown::ALL.map(|(_, slowdown)| slowdown).into());
+        let kinds = [Kind::Stop, Kind::KillProxy, Kind::DiskLag, Kind::Starve, Kind::PacketLoss];
+        let mut schedule = Schedule::new(1, &kinds, vec!["n1".to_owned()], true, Duration::ZERO);
         let texts: std::collections::BTreeSet<_> = (0..100).map(|_| schedule.next().text).collect();
         let expected = [
             "kill the proxy",
@@ -390,6 +351,14 @@ mod tests {
             "the disk of n1 lags for 0.5 s",
         ];
         assert_eq!(Vec::from_iter(texts), expected);
+    }
+
+    #[test]
+    fn the_json_report_lists_a_kind_under_its_family() {
+        let kinds =
+            [Kind::KillAll, Kind::KillProxy, Kind::PauseProxy, Kind::DiskLag, Kind::Starve, Kind::PacketLoss];
+        let names = ["kill-all", "kill", "pause", "disk-slow", "pause", "partition"];
+        assert_eq!(serde_json::json!(kinds), serde_json::json!(names));
     }
 
     #[test]
