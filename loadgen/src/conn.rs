@@ -2,16 +2,16 @@
 
 mod stream;
 
-pub use ringfort_client::{Endpoint, PASSWORD, USER, login};
 pub(crate) use stream::Stream;
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringfort_client::Login;
+use ringfort_client::{Endpoint, Login};
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_resp::reply::{Value, frame_len, parse};
+use ringfort_resp::write_command;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
@@ -70,7 +70,7 @@ async fn authenticate(stream: &Stream, login: &Login) -> io::Result<()> {
 /// Sends a command, and fails unless its reply is a simple string.
 async fn demand_ok(stream: &Stream, words: &[&str]) -> io::Result<()> {
     let mut command = Vec::new();
-    ringfort_resp::write_command(words, &mut command);
+    write_command(words, &mut command);
     stream.write_all(&command).await?;
     let mut reply = Vec::new();
     while !reply.ends_with(b"\r\n") {
@@ -93,7 +93,7 @@ pub(crate) fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Resu
 
 /// A connection on which commands are written and replies read in order.
 #[derive(Debug)]
-pub struct Conn {
+pub(crate) struct Conn {
     stream: Stream,
     buf: Vec<u8>,
     /// Length of the reply returned last. It stays at the front of `buf` until the next read.
@@ -105,7 +105,7 @@ impl Conn {
     ///
     /// # Errors
     /// The connection was refused, or no address of the host accepted it within `limit`.
-    pub async fn connect(endpoint: impl Into<Endpoint>, limit: Duration) -> io::Result<Self> {
+    pub(crate) async fn connect(endpoint: impl Into<Endpoint>, limit: Duration) -> io::Result<Self> {
         let stream = open(&endpoint.into(), limit).await?;
         Ok(Self { stream, buf: Vec::new(), taken: 0 })
     }
@@ -114,15 +114,23 @@ impl Conn {
     ///
     /// # Errors
     /// The connection failed, or `deadline` passed. Some of the bytes may have been sent.
-    pub async fn send(&mut self, bytes: &[u8], deadline: Instant) -> io::Result<()> {
+    pub(crate) async fn send(&mut self, bytes: &[u8], deadline: Instant) -> io::Result<()> {
         timeout_at(deadline, self.stream.write_all(bytes)).await?
+    }
+
+    /// Sends one command, and returns its reply.
+    pub(crate) async fn call(&mut self, words: &[&str], deadline: Instant) -> io::Result<Value> {
+        let mut command = Vec::new();
+        write_command(words, &mut command);
+        self.send(&command, deadline).await?;
+        self.value(deadline).await
     }
 
     /// Reads the next reply.
     ///
     /// # Errors
     /// The connection failed or was closed, the data is not RESP, or `deadline` passed. Discard the connection then.
-    pub async fn reply(&mut self, deadline: Instant) -> io::Result<Reply<'_>> {
+    pub(crate) async fn reply(&mut self, deadline: Instant) -> io::Result<Reply<'_>> {
         match reply::parse(self.frame(deadline).await?) {
             Ok(Some((reply, _))) => Ok(reply),
             _ => Err(io::Error::other("a reply changed while it was read")),
@@ -144,7 +152,7 @@ impl Conn {
     ///
     /// # Errors
     /// The connection failed or was closed, the data is not RESP, or `deadline` passed.
-    pub async fn frame(&mut self, deadline: Instant) -> io::Result<&[u8]> {
+    async fn frame(&mut self, deadline: Instant) -> io::Result<&[u8]> {
         self.buf.drain(..self.taken);
         self.taken = 0;
         loop {
@@ -183,7 +191,8 @@ mod tests {
             server.write_all(reply).await?;
             server.shutdown().await
         };
-        let endpoints = Endpoint::parse_all(&["redis://:secret word@host"], &crate::tls::Flags::default());
+        let endpoints =
+            Endpoint::parse_all(&["redis://:secret word@host"], &ringfort_client::tls::Flags::default());
         let login = endpoints.unwrap().remove(0).login.unwrap();
         let (result, served) = tokio::join!(authenticate(&client, &login), serve);
         served.and(result)

@@ -407,7 +407,7 @@ impl Run {
 
     fn log(&self, text: &str) {
         if self.is_verbose {
-            let text = crate::terminal::escape(text);
+            let text = ringfort_client::terminal::escape(text);
             // Keep running even if standard error is closed.
             let _ = writeln!(io::stderr(), "{:6.1} s  nemesis: {text}", self.start.elapsed().as_secs_f64());
         }

@@ -3,15 +3,15 @@
 use std::io;
 use std::time::Duration;
 
+use ringfort_client::Endpoint;
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
-use ringfort_resp::reply::{self, Value};
+use ringfort_resp::reply::Value;
 use ringfort_resp::{parse_moved, parse_redirect};
 use ringfort_ring::ImpliedTags;
 use ringfort_ring::slot::{SLOTS, Slot};
 use tokio::time::Instant;
 
-use crate::conn::{Conn, Endpoint};
-use crate::encode;
+use crate::conn::Conn;
 
 /// Timeout of one connection attempt or request while fetching the slot map.
 const FETCH_MAX: Duration = Duration::from_secs(1);
@@ -74,10 +74,10 @@ impl Routes {
 
     async fn query_slots(conn: &mut Conn, address: &str) -> io::Result<Option<Self>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let slots = call(conn, &[b"CLUSTER", b"SLOTS"]).await?;
-        let Some(routes) = slots.and_then(|value| Self::from_slots(&value, host)) else { return Ok(None) };
+        let slots = call(conn, &["CLUSTER", "SLOTS"]).await?;
+        let Some(routes) = Self::from_slots(&slots, host) else { return Ok(None) };
         // Any other server answers with an error, and has no implied tags.
-        let tags = call(conn, &[b"RINGFORT", b"MAP"]).await?.as_ref().and_then(implied_tags);
+        let tags = implied_tags(&call(conn, &["RINGFORT", "MAP"]).await?);
         Ok(Some(Self { tags: tags.unwrap_or_default(), ..routes }))
     }
 
@@ -175,11 +175,11 @@ async fn look_up(addresses: &[String]) {
 
 /// The nodes' addresses, if the other end is a proxy of Ringfort.
 async fn nodes_behind(conn: &mut Conn) -> Option<Vec<String>> {
-    let info = call(conn, &[b"INFO", b"server"]).await.ok()??;
+    let info = call(conn, &["INFO", "server"]).await.ok()?;
     if !String::from_utf8_lossy(info.as_bytes()?).contains("ringfort_role:proxy") {
         return None;
     }
-    let map = call(conn, &[b"RINGFORT", b"MAP"]).await.ok()??;
+    let map = call(conn, &["RINGFORT", "MAP"]).await.ok()?;
     let map: serde_json::Value = serde_json::from_slice(map.as_bytes()?).ok()?;
     map["nodes"].as_array()?.iter().map(|node| node["client"].as_str().map(str::to_owned)).collect()
 }
@@ -190,12 +190,8 @@ fn implied_tags(map: &Value) -> Option<ImpliedTags> {
     serde_json::from_value(map["meta"]["implied_tags"].clone()).ok()
 }
 
-async fn call(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Option<Value>> {
-    let mut out = Vec::new();
-    encode::command(&mut out, words);
-    let deadline = Instant::now() + FETCH_MAX;
-    conn.send(&out, deadline).await?;
-    Ok(reply::parse(conn.frame(deadline).await?).map_err(io::Error::other)?.map(|(value, _)| value))
+async fn call(conn: &mut Conn, words: &[&str]) -> io::Result<Value> {
+    conn.call(words, Instant::now() + FETCH_MAX).await
 }
 
 #[cfg(test)]
@@ -203,7 +199,7 @@ mod tests {
     use super::*;
 
     fn routes(text: &[u8]) -> Option<Routes> {
-        let (value, _) = reply::parse(text).expect("a reply").expect("a whole one");
+        let (value, _) = ringfort_resp::reply::parse(text).expect("a reply").expect("a whole one");
         Routes::from_slots(&value, "h")
     }
 

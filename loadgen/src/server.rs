@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use ringfort_client::Endpoint;
 use ringfort_resp::ErrorClass;
 use ringfort_resp::reply::Value;
 use tokio::time::Instant;
 
-use crate::conn::{self, Conn, Endpoint};
-use crate::encode;
+use crate::conn::{self, Conn};
 
 /// Timeout for connecting, and again for the reply.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -21,17 +21,17 @@ const VERSIONS: [(&str, &str); 4] = [
 
 /// Returns the server's name and version, such as `Redis 7.0.15`; `None` if INFO does not say.
 pub(crate) fn version(endpoint: &Endpoint) -> Option<String> {
-    version_in(&String::from_utf8_lossy(call(endpoint, &[b"INFO", b"server"])?.as_bytes()?))
+    version_in(&String::from_utf8_lossy(call(endpoint, &["INFO", "server"])?.as_bytes()?))
 }
 
 /// Whether the server refuses commands for lack of a password.
 pub(crate) fn needs_password(endpoint: &Endpoint) -> bool {
-    matches!(call(endpoint, &[b"ECHO", b"ringfort"]), Some(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth)
+    matches!(call(endpoint, &["ECHO", "ringfort"]), Some(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth)
 }
 
 /// Whether the server says that it has keys.
 pub(crate) fn has_keys(endpoint: &Endpoint) -> bool {
-    matches!(call(endpoint, &[b"DBSIZE"]), Some(Value::Integer(1..)))
+    matches!(call(endpoint, &["DBSIZE"]), Some(Value::Integer(1..)))
 }
 
 fn version_in(info: &str) -> Option<String> {
@@ -41,13 +41,9 @@ fn version_in(info: &str) -> Option<String> {
 }
 
 /// Sends one command on a new connection, and blocks until its reply arrives.
-fn call(endpoint: &Endpoint, command: &[&[u8]]) -> Option<Value> {
+fn call(endpoint: &Endpoint, command: &[&str]) -> Option<Value> {
     let reply = conn::block_on(async {
-        let (mut conn, mut out) = (Conn::connect(endpoint.clone(), WAIT_MAX).await?, Vec::new());
-        encode::command(&mut out, command);
-        let deadline = Instant::now() + WAIT_MAX;
-        conn.send(&out, deadline).await?;
-        conn.value(deadline).await
+        Conn::connect(endpoint.clone(), WAIT_MAX).await?.call(command, Instant::now() + WAIT_MAX).await
     });
     reply.ok()
 }

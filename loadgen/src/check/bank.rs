@@ -13,10 +13,10 @@
 use std::fmt;
 
 use ringfort_resp::reply::Value;
+use ringfort_resp::write_command;
 use serde::Serialize;
 
 use super::history::{History, Kind, ObjectId};
-use crate::encode::command;
 use crate::rng::Rng;
 
 /// Number of banks of each layout: enough that every node of a small cluster leads some of them.
@@ -198,25 +198,31 @@ impl Transaction {
     pub(super) fn encode(&self, counter: &str, out: &mut Vec<u8>) -> usize {
         match self {
             Self::Transfer(Transfer { from, to, amount }) => {
-                command(out, &[b"DECRBY", from, amount.to_string().as_bytes()]);
-                command(out, &[b"INCRBY", to, amount.to_string().as_bytes()]);
+                write_command(&[b"DECRBY".as_slice(), from, amount.to_string().as_bytes()], out);
+                write_command(&[b"INCRBY".as_slice(), to, amount.to_string().as_bytes()], out);
                 2
             }
             Self::Watched(Transfer { from, to, amount }, seen) => {
-                command(out, &[b"GET", from]);
-                command(out, &[b"GET", to]);
-                command(out, &[b"SET", from, seen[0].saturating_sub(*amount).to_string().as_bytes()]);
-                command(out, &[b"SET", to, seen[1].saturating_add(*amount).to_string().as_bytes()]);
+                write_command(&[b"GET".as_slice(), from], out);
+                write_command(&[b"GET".as_slice(), to], out);
+                write_command(
+                    &[b"SET".as_slice(), from, seen[0].saturating_sub(*amount).to_string().as_bytes()],
+                    out,
+                );
+                write_command(
+                    &[b"SET".as_slice(), to, seen[1].saturating_add(*amount).to_string().as_bytes()],
+                    out,
+                );
                 4
             }
             Self::Audit if Layout::of(counter) == Layout::AnySlots => {
                 let [a, b, c, d] = accounts(counter);
-                command(out, &[b"MGET", &a, &b, &c, &d]);
+                write_command(&[b"MGET".as_slice(), &a, &b, &c, &d], out);
                 1
             }
             Self::Audit => {
                 for account in accounts(counter) {
-                    command(out, &[b"GET", &account]);
+                    write_command(&[b"GET".as_slice(), &account], out);
                 }
                 ACCOUNTS
             }

@@ -3,14 +3,14 @@
 use std::cell::RefCell;
 
 use ringfort_resp::reply::Value;
+use ringfort_resp::write_command;
 use tokio::time::{Instant, sleep};
 
 use super::bank::{Layout, Transaction, Transfer, accounts, balance};
-use super::client::{BACK_OFF, CONNECT_MAX, Failure, call, classify};
+use super::client::{BACK_OFF, CONNECT_MAX, call, is_refusal};
 use super::history::{ObjectId, Outcome, Phase, Sender};
 use super::{Shared, VERIFY_MAX};
 use crate::conn::Conn;
-use crate::encode::command;
 use crate::reply::Reply;
 use crate::rng::Rng;
 
@@ -77,7 +77,7 @@ impl BankClient<'_> {
             let accounts = accounts(self.shared.borrow().history.key(self.bank));
             let mut out = Vec::new();
             for account in &accounts {
-                command(&mut out, &[b"DEL", account]);
+                write_command(&[b"DEL".as_slice(), account], &mut out);
             }
             // Cleanup is best effort.
             self.call(&out, accounts.len()).await;
@@ -88,9 +88,9 @@ impl BankClient<'_> {
     /// Watches both accounts, and returns their balances.
     async fn watch(&mut self, Transfer { from, to, .. }: &Transfer) -> Option<[i64; 2]> {
         let mut out = Vec::new();
-        command(&mut out, &[b"WATCH", from, to]);
-        command(&mut out, &[b"GET", from]);
-        command(&mut out, &[b"GET", to]);
+        write_command(&[b"WATCH".as_slice(), from, to], &mut out);
+        write_command(&[b"GET".as_slice(), from], &mut out);
+        write_command(&[b"GET".as_slice(), to], &mut out);
         let [Value::Simple(_), from, to] = &self.call(&out, 3).await[..] else { return None };
         Some([balance(from)?, balance(to)?])
     }
@@ -99,7 +99,7 @@ impl BankClient<'_> {
     /// transaction was committed or aborted by WATCH.
     async fn exec(&mut self, transaction: &Transaction) -> bool {
         let mut out = Vec::new();
-        command(&mut out, &[b"MULTI"]);
+        write_command(&["MULTI"], &mut out);
         let (operation, queued) = {
             let shared = &mut *self.shared.borrow_mut();
             let (by, now) = (Sender { client: self.client, batch: shared.next_batch() }, shared.now());
@@ -109,7 +109,7 @@ impl BankClient<'_> {
             };
             (operation, 1 + transaction.encode(shared.history.key(self.bank), &mut out))
         };
-        command(&mut out, &[b"EXEC"]);
+        write_command(&["EXEC"], &mut out);
         // MULTI and EXEC add two replies to those of the queued commands.
         let replies = self.call(&out, queued + 2).await;
 
@@ -129,7 +129,7 @@ impl BankClient<'_> {
                 }
                 Outcome::Done(counter_reply(&replies[0]))
             }
-            (Some(Value::Error(text)), _) if classify(text.as_bytes()) == Failure::NotDone => Outcome::Failed,
+            (Some(Value::Error(text)), _) if is_refusal(text.as_bytes()) => Outcome::Failed,
             (Some(Value::Error(_)) | None, _) => Outcome::Unknown,
             (Some(other), _) => {
                 shared.history.add_stale(

@@ -28,33 +28,22 @@ const BEHIND_MAX: Duration = Duration::from_secs(1);
 /// this many goes to the list-append workload, if that runs.
 const TRANSACTION_ONE_IN: u64 = 4;
 
-/// What an error reply says about a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Failure {
-    /// The write did not take effect and never will.
-    NotDone,
-    /// The write may or may not have taken effect.
-    Unknown,
-    /// An error that the checker does not know. It is treated like `Unknown`.
-    Unexpected,
-}
-
-/// Classifies the text of an error reply (without its `-`).
-pub fn classify(text: &[u8]) -> Failure {
-    match ErrorClass::of_text(text) {
-        ErrorClass::OutcomeUnknown => Failure::Unknown,
+/// Whether an error reply (without its `-`) says that a write did not take effect and never will. After any other
+/// error the outcome is unknown.
+pub(super) fn is_refusal(text: &[u8]) -> bool {
+    matches!(
+        ErrorClass::of_text(text),
         ErrorClass::ClusterDown
-        | ErrorClass::CrossSlot
-        | ErrorClass::ExecAbort
-        | ErrorClass::Misconf
-        | ErrorClass::TryAgain
-        | ErrorClass::Loading
-        | ErrorClass::Moved
-        | ErrorClass::ReadOnly
-        | ErrorClass::OutOfMemory { .. }
-        | ErrorClass::Rejected(Rejection::TooManyClients) => Failure::NotDone,
-        _ => Failure::Unexpected,
-    }
+            | ErrorClass::CrossSlot
+            | ErrorClass::ExecAbort
+            | ErrorClass::Misconf
+            | ErrorClass::TryAgain
+            | ErrorClass::Loading
+            | ErrorClass::Moved
+            | ErrorClass::ReadOnly
+            | ErrorClass::OutOfMemory { .. }
+            | ErrorClass::Rejected(Rejection::TooManyClients)
+    )
 }
 
 /// Runs client number `id` until the run is over.
@@ -395,10 +384,7 @@ fn outcome_of<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Repl
             shared.history.set_lacks_compare();
             return Outcome::Failed;
         }
-        return match classify(text) {
-            Failure::NotDone => Outcome::Failed,
-            Failure::Unknown | Failure::Unexpected => Outcome::Unknown,
-        };
+        return if is_refusal(text) { Outcome::Failed } else { Outcome::Unknown };
     }
     let is_expected = match (operation.is_write(), shared.history.kind(operation.object)) {
         (false, _) => true,

@@ -3,6 +3,7 @@
 //! It uses SADD, SREM and SMEMBERS; HSET, HDEL, HINCRBY and HGETALL; ZADD, ZREM, ZINCRBY and ZRANGE.
 
 use ringfort_resp::reply::array_elements;
+use ringfort_resp::write_command;
 
 use super::history::{Kind, Outcome, Phase, Time, Violations};
 use crate::reply::{self, Reply};
@@ -188,7 +189,7 @@ impl Elements {
             // ZADD and ZINCRBY take the score before the member.
             words.insert(if self.kind == Kind::Leaderboard { 2 } else { 3 }, value.as_bytes());
         }
-        crate::encode::command(out, &words);
+        write_command(&words, out);
         number as u32
     }
 
@@ -569,7 +570,7 @@ mod tests {
                 elements.end_write(number as u32, 1, &Outcome::Done(Reply::Integer(1)), 1);
             }
             let mut frame = Vec::new();
-            crate::encode::command(&mut frame, &reply.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            write_command(&reply.split(' ').collect::<Vec<_>>(), &mut frame);
             let complaint = elements.end_read(Reply::Array(&frame), (2, 2, 2), Phase::Final);
             assert_eq!(
                 (elements.violations(), complaint.is_none()),
@@ -592,7 +593,7 @@ mod tests {
             elements.violations = CLEAN;
             let mut frame = Vec::new();
             let members: Vec<&[u8]> = members.iter().map(|member| member.as_bytes()).collect();
-            crate::encode::command(&mut frame, &members);
+            write_command(&members, &mut frame);
             assert!(elements.end_read(Reply::Array(&frame), (1, 1, 1), Phase::Final).is_some());
             assert_eq!(elements.violations(), violations, "{members:?}");
         }

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use ringfort_resp::write_command;
+
 use super::counter::Counter;
 use super::elements::Elements;
 use super::list::{self, List};
@@ -49,7 +51,7 @@ impl Kind {
             Self::Queue => &[b"LRANGE", key, b"0", b"-1"],
             Self::Leaderboard => &[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"],
         };
-        crate::encode::command(out, words);
+        write_command(words, out);
     }
 }
 
@@ -118,11 +120,6 @@ impl Operation {
     /// Whether the operation is a write.
     pub fn is_write(&self) -> bool {
         self.is_write
-    }
-
-    /// When the operation was invoked.
-    pub fn invoked(&self) -> Time {
-        self.invoked
     }
 }
 
@@ -241,19 +238,19 @@ impl History {
             Checker::Register(register) => {
                 let number = register.begin_write(now);
                 let value = format!("{:05x}:{number}", object.0);
-                crate::encode::command(out, &[b"SET", key.as_bytes(), value.as_bytes()]);
+                write_command(&["SET", key, &value], out);
                 (number, 0)
             }
             Checker::Counter(counter) => {
                 counter.begin_write();
-                crate::encode::command(out, &[b"INCR", key.as_bytes()]);
+                write_command(&["INCR", key], out);
                 (0, counter.floor())
             }
             Checker::List(list) => {
                 let floor = list.write_floor();
                 let number = list.begin_write(by.client, by.batch, now);
                 let token = list::encode_token(object.0, number);
-                crate::encode::command(out, &[b"APPEND", key.as_bytes(), token.as_bytes()]);
+                write_command(&["APPEND", key, &token], out);
                 (number, floor)
             }
             Checker::Mixed(mixed) => {
@@ -261,7 +258,7 @@ impl History {
                 let (name, words) = op.words();
                 let mut parts = vec![name.as_bytes(), key.as_bytes()];
                 parts.extend(words);
-                crate::encode::command(out, &parts);
+                write_command(&parts, out);
                 (number, 0)
             }
             Checker::Elements(elements) => (elements.begin_write(key, by.client, out), 0),

@@ -25,9 +25,9 @@
 //! its final read.
 //!
 //! # Outcomes
-//! An operation is *acknowledged*, *failed* (the error says that it was not executed, see [`classify`]) or *unknown* (a
-//! timeout, a connection that broke after the request was sent, or any other error). An unknown operation may take
-//! effect once at any later time, or never; both are correct.
+//! An operation is *acknowledged*, *failed* (the error says that it was not executed) or *unknown* (a timeout, a
+//! connection that broke after the request was sent, or any other error). An unknown operation may take effect
+//! once at any later time, or never; both are correct.
 //!
 //! # Outages
 //! The slots are divided into 64 buckets. An outage lasts from the start of the first unsuccessful write, including the
@@ -88,7 +88,6 @@ use outage::Outages;
 use plan::Plan;
 
 pub use bank::{CrossSlot, Transactions};
-pub use client::{Failure, classify};
 pub use delivery::{Deliveries, Delivery};
 pub use leader_writes::LeaderWrites;
 pub use locks::{Locking, Locks};
@@ -250,6 +249,25 @@ pub struct Report {
     /// The faults that the nemesis injected, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nemesis: Option<nemesis::Report>,
+    /// Counts of transactions; `None` if they were not enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transactions: Option<Transactions>,
+    /// Counts for the deliveries that were enabled.
+    #[serde(skip_serializing_if = "Deliveries::is_empty")]
+    pub deliveries: Deliveries,
+    /// Outage statistics for the faults of the proxy. The nemesis's report lists these faults, but leaves them out of
+    /// its own statistics.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxy_faults: Vec<nemesis::Row>,
+    /// Counts for locks; `None` if they were not enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub locks: Option<Locks>,
+    /// Counts for writes under `CLIENT ACKNOWLEDGE LEADER`; `None` if they were not enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_writes: Option<LeaderWrites>,
+    /// Reads that found no value; `None` unless a cache was checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub misses: Option<u64>,
 }
 
 impl Report {
@@ -257,11 +275,7 @@ impl Report {
     /// the cluster recovered with identical replicas.
     pub fn is_clean(&self) -> bool {
         let is_healthy = self.nemesis.as_ref().is_none_or(|nemesis| nemesis.problems.is_empty());
-        is_healthy && self.is_exact()
-    }
-
-    fn is_exact(&self) -> bool {
-        self.lost == 0 && self.stale == 0 && self.duplicated == 0 && self.keys_unread == 0
+        is_healthy && self.lost == 0 && self.stale == 0 && self.duplicated == 0 && self.keys_unread == 0
     }
 }
 
@@ -281,33 +295,6 @@ impl fmt::Display for Report {
     }
 }
 
-/// A report, together with how much work the optional workloads did.
-#[derive(Debug, Clone, Serialize)]
-pub struct Findings {
-    /// The report, which includes the violations that those workloads found.
-    #[serde(flatten)]
-    pub report: Report,
-    /// Counts of transactions; `None` if they were not enabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub transactions: Option<Transactions>,
-    /// Counts for the deliveries that were enabled.
-    #[serde(skip_serializing_if = "Deliveries::is_empty")]
-    pub deliveries: Deliveries,
-    /// Outage statistics for the faults of the proxy. The nemesis's report lists these faults, but leaves them out of
-    /// its own statistics.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub proxy_faults: Vec<nemesis::Row>,
-    /// Counts for locks; `None` if they were not enabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub locks: Option<Locks>,
-    /// Counts for writes under `CLIENT ACKNOWLEDGE LEADER`; `None` if they were not enabled.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub leader_writes: Option<LeaderWrites>,
-    /// Reads that found no value; `None` unless a cache was checked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) misses: Option<u64>,
-}
-
 /// The state that all clients of a run share. They all run on one thread.
 #[derive(Debug)]
 struct Shared {
@@ -319,7 +306,6 @@ struct Shared {
     banks: Banks,
     /// The lists that the list-append workload uses now; `None` while it does not run.
     round: Option<appends::SharedRound>,
-    deliveries: Deliveries,
     locks: Locks,
     leader_writes: leader_writes::Progress,
     cache: cache::Cache,

@@ -1,30 +1,26 @@
 //! Probes a server before a check: whether it requires a password, and which data types and transactions it supports.
 
 use std::io;
-use std::time::Duration;
 
 use ringfort_client::Login;
 use ringfort_resp::reply::Value;
-use ringfort_resp::{ErrorClass, parse_redirect};
+use ringfort_resp::{ErrorClass, write_command};
 use tokio::time::{Instant, sleep};
 
 use super::appends::DATABASE_MAX;
 use super::bank::Layout;
-use super::client::{BACK_OFF, exchange};
+use super::client::{BACK_OFF, CONNECT_MAX, exchange};
 use super::history::Kind;
 use super::{CheckError, FIRST_CONNECT_MAX, Options};
 use crate::conn::Conn;
-use crate::reply::Reply;
 
-/// Timeout of one connection attempt.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// The optional kinds of keys. Each has its name in the report, and a probe: a write that changes nothing, given as the
 /// command and the arguments after the key.
-pub(super) const OPTIONAL_KINDS: [(Kind, &str, &[&[u8]]); 4] = [
-    (Kind::Set, "sets", &[b"SREM", b"none"]),
-    (Kind::Hash, "hashes", &[b"HDEL", b"none"]),
-    (Kind::Queue, "lists", &[b"LPOP"]),
-    (Kind::Leaderboard, "sorted sets", &[b"ZREM", b"none"]),
+pub(super) const OPTIONAL_KINDS: [(Kind, &str, &[&str]); 4] = [
+    (Kind::Set, "sets", &["SREM", "none"]),
+    (Kind::Hash, "hashes", &["HDEL", "none"]),
+    (Kind::Queue, "lists", &["LPOP"]),
+    (Kind::Leaderboard, "sorted sets", &["ZREM", "none"]),
 ];
 
 /// Fails if a target requires a password or refuses it. An unreachable target is no error, because the clients fail
@@ -32,7 +28,7 @@ pub(super) const OPTIONAL_KINDS: [(Kind, &str, &[&[u8]]); 4] = [
 pub(super) async fn check_auth(targets: &[String]) -> Result<(), CheckError> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in targets {
-        let (text, remedy) = match error_reply(target, &[b"ECHO", b"rfcheck"], deadline).await {
+        let (text, remedy) = match error_reply(target, &["ECHO", "rfcheck"], deadline).await {
             Ok(Some(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth => (text, Login::advice()),
             Err(error) if ErrorClass::of(error.to_string().as_bytes()) == Some(ErrorClass::WrongPass) => {
                 (error.to_string(), Login::explain_refusal())
@@ -51,7 +47,7 @@ pub(super) async fn check_auth(targets: &[String]) -> Result<(), CheckError> {
 pub(super) async fn supported_kinds(options: &Options, run: &str) -> Vec<Kind> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in options.targets.iter().cycle() {
-        match probe_kinds(options, target, run, deadline).await {
+        match probe_kinds(target, run, deadline).await {
             Ok(kinds) => return kinds,
             Err(_) if Instant::now() >= deadline => break,
             Err(_) => sleep(BACK_OFF).await,
@@ -60,18 +56,13 @@ pub(super) async fn supported_kinds(options: &Options, run: &str) -> Vec<Kind> {
     OPTIONAL_KINDS.map(|(kind, ..)| kind).into()
 }
 
-async fn probe_kinds(options: &Options, target: &str, run: &str, deadline: Instant) -> io::Result<Vec<Kind>> {
+async fn probe_kinds(target: &str, run: &str, deadline: Instant) -> io::Result<Vec<Kind>> {
     let key = format!("rfcheck:{run}");
     let mut kinds = Vec::new();
     for (kind, _, command) in OPTIONAL_KINDS {
-        let command = [&[command[0], key.as_bytes()], &command[1..]].concat();
-        let mut refused = error_reply(target, &command, deadline).await?;
-        // Follow a redirection, because only the key's leader checks a write against the feature level.
-        let moved = refused.as_deref().and_then(parse_redirect);
-        if let Some((_, leader)) = moved.filter(|_| options.is_cluster) {
-            refused = error_reply(leader, &command, deadline).await?;
-        }
-        // `ERR` means that the command is unknown, or disabled until the cluster's upgrade is finished.
+        let command = [&[command[0], key.as_str()], &command[1..]].concat();
+        let refused = error_reply(target, &command, deadline).await?;
+        // `ERR` means that the command is unknown.
         if !matches!(refused.map(ErrorClass::of_text), Some(ErrorClass::Rejected(_))) {
             kinds.push(kind);
         }
@@ -112,18 +103,14 @@ async fn probe_transaction(target: &str, run: &str, deadline: Instant) -> io::Re
         format!("MULTI; LPOP rfcheck:{run}:{{a}}; SELECT {DATABASE_MAX}; LPOP rfcheck:{run}:{{b}}; EXEC");
     let mut out = Vec::new();
     for line in lines.split("; ") {
-        crate::encode::command(&mut out, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        write_command(&line.split(' ').collect::<Vec<_>>(), &mut out);
     }
     let mut conn = Conn::connect(target, CONNECT_MAX).await?;
     exchange(&mut conn, &out, lines.split("; ").count(), deadline).await
 }
 
 /// Sends one command; returns the text of its reply if that is an error.
-async fn error_reply(address: &str, command: &[&[u8]], deadline: Instant) -> io::Result<Option<String>> {
-    let mut conn = Conn::connect(address, CONNECT_MAX).await?;
-    let mut out = Vec::new();
-    crate::encode::command(&mut out, command);
-    conn.send(&out, deadline).await?;
-    let Reply::Error(text) = conn.reply(deadline).await? else { return Ok(None) };
-    Ok(Some(String::from_utf8_lossy(text).into_owned()))
+async fn error_reply(address: &str, command: &[&str], deadline: Instant) -> io::Result<Option<String>> {
+    let reply = Conn::connect(address, CONNECT_MAX).await?.call(command, deadline).await?;
+    Ok(reply.as_error().map(str::to_owned))
 }

@@ -1,6 +1,7 @@
 //! The checker for a FIFO queue, which is a list written with LPOP and RPUSH of unique jobs, and read with LRANGE.
 
 use ringfort_resp::reply::array_elements;
+use ringfort_resp::write_command;
 
 use super::elements::{decode_name, encode_name, text};
 use super::history::{Outcome, Phase, Violations};
@@ -141,11 +142,11 @@ impl Queue {
     /// Starts a push or a pop. Appends the command to `out`, and returns the write's number.
     pub(super) fn begin_write(&mut self, key: &str, batch: u64, out: &mut Vec<u8>) -> u32 {
         if self.rng.below(self.len_max + 1) <= self.len {
-            crate::encode::command(out, &[b"LPOP", key.as_bytes()]);
+            write_command(&["LPOP", key], out);
             return self.begin_pop(batch);
         }
         let job = encode_name(self.object, self.jobs.len()) + &self.padding;
-        crate::encode::command(out, &[b"RPUSH", key.as_bytes(), job.as_bytes()]);
+        write_command(&["RPUSH", key, &job], out);
         self.begin_push(batch)
     }
 
@@ -364,7 +365,7 @@ mod tests {
     fn end(queue: &mut Queue, words: &[&str], number: u32, call: Call) -> Option<String> {
         let jobs: Vec<String> = words[1..].iter().map(|job| format!("00001:{job}")).collect();
         let mut frame = Vec::new();
-        crate::encode::command(&mut frame, &jobs.iter().map(String::as_bytes).collect::<Vec<_>>());
+        write_command(&jobs.iter().map(String::as_bytes).collect::<Vec<_>>(), &mut frame);
         let outcome = match words {
             [_, "?"] => Outcome::Unknown,
             [_, "!"] => Outcome::Failed,

@@ -1,4 +1,4 @@
-//! The checker's entry point: it validates the options, starts the workloads and the nemesis, and gathers the findings.
+//! The checker's entry point: it validates the options, starts the workloads and the nemesis, and completes the report.
 
 use std::cell::RefCell;
 use std::io::Write as _;
@@ -12,11 +12,11 @@ use super::history::{History, Violations};
 use super::outage::{BUCKETS, Outages};
 use super::plan::Plan;
 use super::{
-    CheckError, Deliveries, FIRST_CONNECT_MAX, Findings, KINDS, Locks, Options, RECORDED_MAX, Report, Shared,
-    appends, bank_client, cache, client, delivery, join, leader_writes, locks, probe, verify,
+    CheckError, FIRST_CONNECT_MAX, KINDS, Locks, Options, RECORDED_MAX, Report, Shared, appends, bank_client,
+    cache, client, delivery, join, leader_writes, locks, probe, verify,
 };
 use crate::conn::Conn;
-use crate::nemesis::{self, Nemesis};
+use crate::nemesis::Nemesis;
 use crate::plural::counted;
 use crate::routes::Routes;
 
@@ -25,7 +25,7 @@ use crate::routes::Routes;
 ///
 /// # Errors
 /// The options are invalid, or no target accepts the clients.
-pub fn run(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Findings, CheckError> {
+pub fn run(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Report, CheckError> {
     validate(options)?;
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("check".to_owned()).spawn_scoped(scope, move || {
@@ -69,7 +69,7 @@ fn validate(options: &Options) -> Result<(), CheckError> {
     Err(CheckError::Usage(problem))
 }
 
-async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Findings, CheckError> {
+async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Report, CheckError> {
     let routes = connect_once(options).await?;
     let run = format!("{:016x}", run_id(options.seed));
     let newer = probe::supported_kinds(options, &run).await;
@@ -90,7 +90,6 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Findi
         plan,
         banks,
         round: None,
-        deliveries: Deliveries::default(),
         locks: Locks::default(),
         leader_writes: leader_writes::Progress::default(),
         cache: cache::Cache::default(),
@@ -154,16 +153,7 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Findi
     leader_writes::verify(&shared).await;
     let mut shared = shared.borrow_mut();
     shared.report.seconds = seconds;
-    let report = conclude(&mut shared);
-    Ok(Findings {
-        proxy_faults: report.nemesis.as_ref().map(nemesis::Report::proxy_rows).unwrap_or_default(),
-        misses: options.is_cache.then_some(shared.cache.misses),
-        report,
-        transactions: options.has_transactions.then_some(shared.banks.answered),
-        deliveries: std::mem::take(&mut shared.deliveries),
-        locks: options.locking.map(|_| shared.locks),
-        leader_writes: options.has_leader_writes.then_some(shared.leader_writes.counts),
-    })
+    Ok(conclude(&mut shared))
 }
 
 fn conclude(shared: &mut Shared) -> Report {
@@ -172,6 +162,7 @@ fn conclude(shared: &mut Shared) -> Report {
     let longest = shared.outages.finish(end);
     if let Some(nemesis) = &mut shared.report.nemesis {
         nemesis.attribute(shared.outages.noted());
+        shared.report.proxy_faults = nemesis.proxy_rows();
     }
     let Violations { lost, stale, duplicated } = shared.history.violations();
     let width = ringfort_ring::slot::SLOTS / BUCKETS as u16;
@@ -192,6 +183,10 @@ fn conclude(shared: &mut Shared) -> Report {
         longest_outage_slots: [first, first + (width - 1)],
         buckets_out_100_ms: shared.outages.by_bucket().filter(|&length| length > 100_000_000).count() as u64,
         violations: shared.history.complaints().to_vec(),
+        misses: shared.options.is_cache.then_some(shared.cache.misses),
+        transactions: shared.options.has_transactions.then_some(shared.banks.answered),
+        locks: shared.options.locking.map(|_| shared.locks),
+        leader_writes: shared.options.has_leader_writes.then_some(shared.leader_writes.counts),
         ..std::mem::take(&mut shared.report)
     }
 }
@@ -204,7 +199,7 @@ async fn connect_once(options: &Options) -> Result<Option<Routes>, CheckError> {
         let result = if options.is_cluster {
             Routes::fetch(std::slice::from_ref(target)).await.map(Some)
         } else {
-            Conn::connect(target, Duration::from_secs(1)).await.map(|_| None)
+            Conn::connect(target, client::CONNECT_MAX).await.map(|_| None)
         };
         // Check the password before a failure is retried: a node that requires one also refuses to send its slot map.
         probe::check_auth(if result.is_ok() { &options.targets } else { std::slice::from_ref(target) })

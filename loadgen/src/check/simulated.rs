@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringfort_resp::write_command;
+
 use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Violations};
 use crate::linear::{self, Op};
 use crate::reply::Reply;
@@ -295,7 +297,7 @@ fn apply_to_queue(jobs: &mut VecDeque<String>, command: &[String]) -> Answer {
 
 fn array<'a>(words: impl Iterator<Item = &'a String>) -> Answer {
     let mut frame = Vec::new();
-    crate::encode::command(&mut frame, &words.map(String::as_bytes).collect::<Vec<_>>());
+    write_command(&words.map(String::as_bytes).collect::<Vec<_>>(), &mut frame);
     Answer::Elements(frame)
 }
 

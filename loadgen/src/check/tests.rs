@@ -1,8 +1,8 @@
 //! Tests that the checker classifies known-bad histories correctly, and accepts good ones that use every allowance.
 
+use super::client::is_refusal;
 use super::history::{History, Kind, ObjectId, Operation, Outcome, Phase, Sender, Time, Violations};
 use super::list::encode_token;
-use super::{Failure, classify};
 use crate::reply::Reply;
 
 /// The history of one key, with timestamps chosen by the test.
@@ -391,15 +391,15 @@ fn would_lose_agrees_with_the_final_check() {
 #[test]
 fn error_replies_are_classified_by_prefix() {
     let table = [
-        ("CLUSTERDOWN The cluster is down", Failure::NotDone),
-        ("MOVED 1 127.0.0.1:1", Failure::NotDone),
-        ("ERR max number of clients reached", Failure::NotDone),
-        ("OOM command not allowed", Failure::NotDone),
-        ("ERR outcome unknown: no answer in time", Failure::Unknown),
-        ("ERR something else", Failure::Unexpected),
-        ("WRONGTYPE", Failure::Unexpected),
+        ("CLUSTERDOWN The cluster is down", true),
+        ("MOVED 1 127.0.0.1:1", true),
+        ("ERR max number of clients reached", true),
+        ("OOM command not allowed", true),
+        ("ERR outcome unknown: no answer in time", false),
+        ("ERR something else", false),
+        ("WRONGTYPE", false),
     ];
-    for (text, failure) in table {
-        assert_eq!(classify(text.as_bytes()), failure, "{text}");
+    for (text, expected) in table {
+        assert_eq!(is_refusal(text.as_bytes()), expected, "{text}");
     }
 }

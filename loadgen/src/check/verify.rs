@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use ringfort_resp::write_command;
+
+use super::client::{CONNECT_MAX, exchange};
 use super::history::{History, ObjectId, Outcome, Phase, Sender};
 use super::{Shared, VERIFY_MAX};
 use crate::conn::Conn;
@@ -16,8 +19,6 @@ use crate::reply::Reply;
 const BATCH: usize = 64;
 /// Pause after an error, and before a suspicious key is read again.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Timeout of one connection attempt.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Timeout of one batch of reads.
 const BATCH_MAX: Duration = Duration::from_secs(5);
 /// Timeout for deleting all keys.
@@ -140,13 +141,8 @@ impl Reader {
                 // Cleanup is best effort.
                 let Some(mut conn) = self.connected(&address).await else { break };
                 let out = remove(&self.shared.borrow().history, batch);
-                if conn.send(&out, deadline).await.is_err() {
+                if exchange(&mut conn, &out, batch.len(), deadline).await.is_err() {
                     break;
-                }
-                for _ in batch {
-                    if conn.reply(deadline).await.is_err() {
-                        return;
-                    }
                 }
                 self.conns.insert(address.clone(), conn);
             }
@@ -173,7 +169,7 @@ impl Reader {
 fn remove(history: &History, objects: &[ObjectId]) -> Vec<u8> {
     let mut out = Vec::new();
     for &object in objects {
-        crate::encode::command(&mut out, &[b"DEL", history.key(object).as_bytes()]);
+        write_command(&["DEL", history.key(object)], &mut out);
     }
     out
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use ringfort_client::terminal::escape;
 use ringfort_client::{Endpoint, Login};
 use ringfort_resp::ErrorClass;
 
@@ -9,7 +10,6 @@ use crate::load::workload::{Commands, ELEMENTS, Span};
 use crate::load::ycsb::Form;
 use crate::load::{Options, Summary, Target};
 use crate::server;
-use crate::terminal::escape;
 
 /// Returns the lines that follow the figures of a run. `program` is the command to which `fill` is appended. After a run
 /// of mostly errors, this asks the server whether it needs a password.

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::check::{self, Delivery, Findings, Locking, Options, Report, Transactions};
+use super::{exit, warn};
+use crate::check::{self, Delivery, Locking, Options, Report};
 use crate::nemesis::{self, Kind, Row};
 use crate::plural::counted;
-use crate::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::ErrorClass;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -109,7 +110,7 @@ pub(super) struct Args {
     #[arg(long)]
     quiet: bool,
     #[command(flatten)]
-    pub(super) tls: crate::tls::Flags,
+    pub(super) tls: ringfort_client::tls::Flags,
 }
 
 pub(super) fn main(args: Args) -> ExitCode {
@@ -117,64 +118,52 @@ pub(super) fn main(args: Args) -> ExitCode {
     let options = args.into_options();
     let mut out = std::io::stdout();
     let _ = writeln!(out, "checking {} with seed {}", options.targets.join(", "), options.seed);
-    let findings = match check::run(&options, shutdown_signal()) {
-        Ok(found) => found,
+    let report = match check::run(&options, shutdown_signal()) {
+        Ok(report) => report,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {}", escape(&error.to_string()));
+            warn(&error.to_string());
             return ExitCode::from(2);
         }
     };
-    let Findings { report, transactions, deliveries, proxy_faults, locks, leader_writes, misses } = &findings;
     // Ignore write errors: a closed standard output must not change the exit code.
-    let _ = out.write_all(describe(report, proxy_faults, options.is_cluster).as_bytes());
-    if let Some(transactions) = transactions {
-        let _ = writeln!(out, "{transactions}");
-        if let Some(cross_slot) = transactions.cross_slot {
-            let _ = writeln!(out, "{cross_slot}");
-        }
-    }
-    let is_conclusive = transactions.as_ref().is_none_or(Transactions::is_conclusive);
-    if !is_conclusive {
-        let _ = writeln!(
-            out,
-            "PROBLEM not every kind of transaction was committed: see the errors, or run longer"
-        );
-    }
-    let _ = write!(out, "{deliveries}");
-    if !deliveries.is_conclusive() {
-        let _ = writeln!(out, "PROBLEM not every kind of delivery took place: see the errors, or run longer");
-    }
-    if let Some(locks) = locks {
-        let _ = writeln!(out, "{locks}");
-    }
-    let are_locks_conclusive = locks.is_none_or(|locks| locks.is_conclusive());
-    if !are_locks_conclusive {
-        let _ = writeln!(
-            out,
-            "PROBLEM no holder of a lock wrote both in time and too late: see the errors, or run longer"
-        );
-    }
-    if let Some(leader_writes) = leader_writes {
-        let _ = writeln!(out, "{leader_writes}");
-    }
-    let has_leader_written = leader_writes.is_none_or(|counts| counts.acknowledged > 0);
-    if !has_leader_written {
-        let _ = writeln!(out, "PROBLEM no write under CLIENT ACKNOWLEDGE LEADER succeeded: see the errors");
-    }
-    if let Some(misses) = misses {
-        let _ = writeln!(out, "cache: hits {}, misses {misses}", report.reads - misses);
-    }
-    let has_hits = *misses != Some(report.reads);
-    if !has_hits {
-        let _ = writeln!(out, "PROBLEM no read found a value: see the errors, or run longer");
-    }
-    let is_conclusive =
-        is_conclusive && deliveries.is_conclusive() && are_locks_conclusive && has_leader_written && has_hits;
-    let is_written = json.is_none_or(|path| super::write_json(&path, &findings));
+    let _ = out.write_all(describe(&report, options.is_cluster).as_bytes());
+    let is_conclusive = print_workloads(&report);
+    let is_written = json.is_none_or(|path| super::write_json(&path, &report));
     let _ = writeln!(out, "{report}");
     let is_good =
         report.is_clean() && !(is_strict && report.failed + report.unknown + report.reads_failed > 0);
-    if is_good && is_conclusive && is_written { ExitCode::SUCCESS } else { ExitCode::from(1) }
+    exit(is_good && is_conclusive && is_written)
+}
+
+/// Prints the counts of the optional workloads. Returns whether each has done enough to find a violation.
+fn print_workloads(report: &Report) -> bool {
+    let mut are_conclusive = true;
+    let mut print = |counts: String, is_conclusive: bool, problem: &str| {
+        let problem = if is_conclusive { String::new() } else { format!("PROBLEM {problem}\n") };
+        let _ = write!(std::io::stdout(), "{counts}{problem}");
+        are_conclusive &= is_conclusive;
+    };
+    if let Some(counts) = &report.transactions {
+        let cross_slot = counts.cross_slot.map(|counts| format!("{counts}\n")).unwrap_or_default();
+        let problem = "not every kind of transaction was committed: see the errors, or run longer";
+        print(format!("{counts}\n{cross_slot}"), counts.is_conclusive(), problem);
+    }
+    let problem = "not every kind of delivery took place: see the errors, or run longer";
+    print(report.deliveries.to_string(), report.deliveries.is_conclusive(), problem);
+    if let Some(counts) = report.locks {
+        let problem = "no holder of a lock wrote both in time and too late: see the errors, or run longer";
+        print(format!("{counts}\n"), counts.is_conclusive(), problem);
+    }
+    if let Some(counts) = report.leader_writes {
+        let problem = "no write under CLIENT ACKNOWLEDGE LEADER succeeded: see the errors";
+        print(format!("{counts}\n"), counts.acknowledged > 0, problem);
+    }
+    if let Some(misses) = report.misses {
+        let hits = report.reads - misses;
+        let problem = "no read found a value: see the errors, or run longer";
+        print(format!("cache: hits {hits}, misses {misses}\n"), hits > 0, problem);
+    }
+    are_conclusive
 }
 
 /// Completes on Ctrl-C or SIGTERM. A second signal exits the process, because the final reads can take long.
@@ -230,7 +219,7 @@ fn seed_from_clock() -> u64 {
 }
 
 /// Formats the details of a report, which precede its summary line.
-fn describe(report: &Report, proxy_faults: &[Row], was_cluster: bool) -> String {
+fn describe(report: &Report, was_cluster: bool) -> String {
     use std::fmt::Write as _;
     let mut text = String::new();
     for violation in &report.violations {
@@ -280,7 +269,9 @@ fn describe(report: &Report, proxy_faults: &[Row], was_cluster: bool) -> String 
             "{:14} {:>5} {:>12} {:>9} {:>9}",
             "fault", "count", "outage p50", "p99", "longest"
         );
-        for Row { kind, count, p50_ms, p99_ms, longest_ms } in nemesis.kinds.iter().chain(proxy_faults) {
+        for Row { kind, count, p50_ms, p99_ms, longest_ms } in
+            nemesis.kinds.iter().chain(&report.proxy_faults)
+        {
             let _ =
                 writeln!(text, "{kind:14} {count:>5} {p50_ms:>9.0} ms {p99_ms:>6.0} ms {longest_ms:>6.0} ms");
         }

@@ -3,12 +3,13 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use ringfort_client::terminal::escape;
+
 use crate::compare::{self, Options, Outcome};
 use crate::load::timeline::Origin;
 use crate::load::{LoadError, Target};
 use crate::plural::counted;
 use crate::report::{self, figures};
-use crate::terminal::escape;
 
 use super::advice;
 use super::flags::Load;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Args, FromArgMatches};
+use ringfort_client::tls;
 
 use super::{Command, check, compare, load, replay};
-use crate::tls;
 
 const CHECK_EXAMPLES: &str = "\
 Examples:
@@ -123,20 +123,6 @@ fn config_flag() -> Arg {
         .conflicts_with("target")
         .display_order(0)
         .help("The file that describes the cluster, instead of an address")
-}
-
-impl Check {
-    /// Runs the check and prints its result.
-    pub fn run(self) -> ExitCode {
-        self.0.run()
-    }
-}
-
-impl Bench {
-    /// Sends the load and prints what was measured.
-    pub fn run(self) -> ExitCode {
-        self.0.run()
-    }
 }
 
 impl Args for Check {

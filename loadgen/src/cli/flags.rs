@@ -23,7 +23,7 @@ pub(super) struct Access {
     #[arg(long, aliases = ["db", "dbnum", "select-db"], value_name = "N", default_value_t = 0)]
     database: u8,
     #[command(flatten)]
-    pub(super) tls: crate::tls::Flags,
+    pub(super) tls: ringfort_client::tls::Flags,
 }
 
 /// Flags for the clients and the keys.

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ringfort_client::terminal::escape;
+
 use crate::load::mix::Mix;
 use crate::load::timeline::{self, Origin, Row};
 use crate::load::ycsb::Letter;
@@ -12,7 +14,6 @@ use crate::load::{self, LoadError, Options, Target};
 use crate::plural::counted;
 use crate::report::{self, Context, Server, figures};
 use crate::server;
-use crate::terminal::escape;
 
 use super::advice;
 use super::flags::{Access, Clients, Load, STDOUT};
@@ -197,7 +198,7 @@ impl Failure {
     /// Prints the error and its remedy.
     pub(super) fn exit(self) -> ExitCode {
         for line in std::iter::once(self.error.to_string()).chain(self.remedy) {
-            let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {}", escape(&line));
+            super::warn(&line);
         }
         ExitCode::from(if matches!(self.error, LoadError::Fill(_) | LoadError::NoSlotMap(_)) { 1 } else { 2 })
     }
@@ -207,10 +208,6 @@ impl From<LoadError> for Failure {
     fn from(error: LoadError) -> Self {
         Self { error, remedy: None }
     }
-}
-
-pub(super) fn exit(is_good: bool) -> ExitCode {
-    if is_good { ExitCode::SUCCESS } else { ExitCode::from(1) }
 }
 
 /// Writes timeline rows to a file or to standard output. Returns `false` if that failed.

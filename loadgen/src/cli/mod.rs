@@ -18,12 +18,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use ringfort_client::terminal::{escape, escape_json};
 use ringfort_client::{install_targets, is_url};
 use serde::Serialize;
 
 use crate::load::LoadError;
 use crate::report::{Context, Document};
-use crate::terminal::escape_json;
 
 /// Benchmark and check a server that speaks the Redis protocol.
 #[derive(Debug, Parser)]
@@ -60,9 +60,9 @@ impl Command {
     /// `program` is what the user typed before the subcommand, for advice that names another one.
     fn run(self, program: &str) -> ExitCode {
         let outcome = match self {
-            Self::Fill(args) => load::fill(&args).map(load::exit),
-            Self::Run(args) => load::run(program, &args).map(load::exit),
-            Self::Compare(args) => compare::main(program, &args).map(load::exit),
+            Self::Fill(args) => load::fill(&args).map(exit),
+            Self::Run(args) => load::run(program, &args).map(exit),
+            Self::Compare(args) => compare::main(program, &args).map(exit),
             Self::Replay(args) => replay::main(args).map_err(Into::into),
             Self::Check(mut args) => match install_targets(args.target.iter_mut().collect(), &args.tls) {
                 Ok(()) => Ok(check::main(args)),
@@ -91,6 +91,14 @@ fn address(text: &str) -> Result<String, String> {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
         _ => Err("expected host:port, such as 127.0.0.1:6379, or a redis:// URL".to_owned()),
     }
+}
+
+fn exit(is_good: bool) -> ExitCode {
+    if is_good { ExitCode::SUCCESS } else { ExitCode::from(1) }
+}
+
+fn warn(line: &str) {
+    let _ = writeln!(io::stderr(), "ringfort-loadgen: {}", escape(line));
 }
 
 /// Writes a measurement with its context to a file as JSON. On failure, prints the error and returns `false`.

@@ -6,17 +6,19 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::conn::Endpoint;
+use ringfort_client::Endpoint;
+use ringfort_client::terminal::escape;
+
 use crate::load::LoadError;
 use crate::plural::counted;
 use crate::replay::{Input, Options, Replay, ReplayError, ReplaySummary, Trace};
 use crate::report::{Context, Server};
 use crate::server;
-use crate::terminal::escape;
 
 use super::advice;
 use super::flags::Access;
-use super::load::{exit, print_summary};
+use super::load::print_summary;
+use super::{exit, warn};
 
 /// Replay a cache trace, write each key after a miss, and count the misses.
 ///
@@ -147,8 +149,4 @@ fn exit_with_error(error: ReplayError, options: &Options, endpoint: &Endpoint) -
         warn(&remedy);
     }
     ExitCode::from(code)
-}
-
-fn warn(line: &str) {
-    let _ = writeln!(io::stderr(), "ringfort-loadgen: {}", escape(line));
 }

@@ -7,7 +7,7 @@ use rustls::ClientConnection;
 use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 
-use crate::tls::explain;
+use ringfort_client::tls::explain;
 
 #[derive(Debug)]
 pub(crate) struct Stream {

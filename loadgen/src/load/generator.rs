@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use ringfort_resp::{Protocol, ReplyWriter, write_command};
+
 use super::Options;
 use super::keys::{Chooser, Records};
 use super::lookup::{Lookup, elements};
@@ -10,7 +12,6 @@ use super::pipeline::{Answer, Op, Pipeline};
 use super::program::{Kind, Program};
 use super::template::{Draws, Template, key_digits};
 use super::ycsb::SCAN_RECORDS_MAX;
-use crate::encode;
 use crate::rng::Rng;
 
 /// Generates the commands of one client.
@@ -74,13 +75,13 @@ impl Generator {
         if self.program.transaction_commands == 0 {
             self.write_commands(op, op, pipeline);
         } else {
-            encode::command(pipeline.expect(op, Lookup::None), &[b"MULTI"]);
+            write_command(&["MULTI"], pipeline.expect(op, Lookup::None));
             self.write_commands(op, op, pipeline);
             for _ in 1..self.program.transaction_commands {
                 let further = self.draw().unwrap_or(op);
                 self.write_commands(further, op, pipeline);
             }
-            encode::command(pipeline.expect(op, Lookup::Exec), &[b"EXEC"]);
+            write_command(&["EXEC"], pipeline.expect(op, Lookup::Exec));
         }
         pipeline.end_operation();
     }
@@ -93,11 +94,11 @@ impl Generator {
             return write_one_of(&operation.templates, drawn.key, op, program, draws, pipeline);
         };
         let end = records.end().clamp(drawn.key + 1, drawn.key + 1 + draws.rng.below(SCAN_RECORDS_MAX));
-        let out = pipeline.expect(op, Lookup::Each);
-        encode::header(out, b'*', 1 + (end - drawn.key) as usize);
-        encode::bulk(out, b"MGET");
+        let mut out = ReplyWriter::new(pipeline.expect(op, Lookup::Each), Protocol::Resp2);
+        out.array(1 + (end - drawn.key) as usize);
+        out.bulk(b"MGET");
         for number in drawn.key..end {
-            encode::bulk(out, &[prefix.as_bytes(), &key_digits(number)].concat());
+            out.bulk(&[prefix.as_bytes(), &key_digits(number)].concat());
         }
     }
 
@@ -114,10 +115,10 @@ impl Generator {
             Kind::ReadModifyWrite(writes) => write_one_of(writes, op.key, op, program, draws, pipeline),
             Kind::ScanHashes if answer.reads.hits > 0 => {
                 for key in elements(answer.reply) {
-                    let out = pipeline.expect(op, Lookup::None);
-                    encode::header(out, b'*', 2);
-                    encode::bulk(out, b"HGETALL");
-                    out.extend_from_slice(key);
+                    let mut out = ReplyWriter::new(pipeline.expect(op, Lookup::None), Protocol::Resp2);
+                    out.array(2);
+                    out.bulk(b"HGETALL");
+                    out.buffer().extend_from_slice(key);
                 }
             }
             _ => return false,

@@ -34,9 +34,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringfort_client::Endpoint;
 use serde::{Serialize, Serializer};
 
-use crate::conn::{self, Endpoint};
+use crate::conn;
 use crate::routes::Routes;
 use generator::Generator;
 use keys::Records;

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use ringfort_client::Endpoint;
 use tokio::task::{AbortHandle, spawn_local, yield_now};
 use tokio::time::sleep;
 
 use super::traffic::{Link, Traffic};
 use super::{CONNECT_MAX, DRAIN_MAX, LoadError, Options};
-use crate::conn::{self, Endpoint, Stream};
+use crate::conn::{self, Stream};
 use crate::platform::Timer;
 use crate::routes::Routes;
 

@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use ringfort_resp::commands::is_option;
+use ringfort_resp::{Protocol, ReplyWriter};
 
 use super::keys::Chooser;
 use super::lookup::{Lookup, key_indexes};
 use super::words::{self, Words};
 use super::workload::{Span, Workload};
-use crate::encode;
 use crate::rng::{Rng, mix};
 
 /// Decimal digits of a key's number.
@@ -140,7 +140,7 @@ impl Template {
         let mut compiler = Compiler { workload, noise, has_key: false, has_ttl: false };
         let mut parts = Vec::new();
         for words in &commands {
-            push(&mut parts, header(b'*', words.len()));
+            push(&mut parts, header('*', words.len()));
             let mut keys = key_indexes(words.len(), |index| &words[index]).peekable();
             for (index, word) in words.iter().enumerate() {
                 let content = compiler.compile(word, keys.next_if_eq(&index).is_some())?;
@@ -245,7 +245,7 @@ fn push_argument(parts: &mut Vec<Part>, content: Vec<Part>) {
     let Some(len) = content.iter().map(Part::fixed_len).sum() else {
         return parts.push(Part::Argument(content));
     };
-    push(parts, header(b'$', len));
+    push(parts, header('$', len));
     content.into_iter().for_each(|part| push(parts, part));
     push(parts, Part::Text(b"\r\n".to_vec()));
 }
@@ -258,10 +258,8 @@ fn push(parts: &mut Vec<Part>, part: Part) {
     }
 }
 
-fn header(kind: u8, len: usize) -> Part {
-    let mut text = Vec::new();
-    encode::header(&mut text, kind, len);
-    Part::Text(text)
+fn header(kind: char, len: usize) -> Part {
+    Part::Text(format!("{kind}{len}\r\n").into_bytes())
 }
 
 impl Part {
@@ -309,7 +307,7 @@ impl Writer<'_> {
                     self.write(content, out);
                     let end = out.len();
                     // The length is known only now, so the header is written last, and moved to the front.
-                    encode::header(out, b'$', end - start);
+                    ReplyWriter::new(out, Protocol::Resp2).bulk_head(end - start);
                     let header_len = out.len() - end;
                     out[start..].rotate_right(header_len);
                     out.extend_from_slice(b"\r\n");

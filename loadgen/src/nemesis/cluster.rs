@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use ringfort_resp::reply::{self, Value};
+use ringfort_resp::reply::Value;
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::schedule::Endpoint;
 use crate::conn::Conn;
-use crate::encode;
 
 /// Timeout of one request to a node or proxy.
 const CALL_MAX: Duration = Duration::from_secs(2);
@@ -101,7 +100,7 @@ impl Cluster {
     /// Fetches the cluster map from `target`, and verifies that all nodes are processes on this machine.
     pub(super) async fn find(target: &str) -> io::Result<Self> {
         let mut map: MapReply = json(target, &["RINGFORT", "MAP"]).await?;
-        if crate::tls::installed().is_some() {
+        if ringfort_client::tls::installed().is_some() {
             for node in &mut map.nodes {
                 let missing = || io::Error::other(format!("node {} has no TLS address", node.id));
                 node.client = node.tls_client.clone().ok_or_else(missing)?;
@@ -315,16 +314,9 @@ pub(super) async fn process_id(address: &str) -> io::Result<i32> {
 /// Sends one command on a new connection. An error reply is returned as `Err`.
 pub(super) async fn call(address: &str, words: &[&str]) -> io::Result<Value> {
     let deadline = Instant::now() + CALL_MAX;
-    let mut conn = Conn::connect(address, CALL_MAX).await?;
-    let mut out = Vec::new();
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    encode::command(&mut out, &words);
-    conn.send(&out, deadline).await?;
-    let frame = conn.frame(deadline).await?;
-    match reply::parse(frame).map_err(io::Error::other)? {
-        Some((Value::Error(text), _)) => Err(io::Error::other(text)),
-        Some((value, _)) => Ok(value),
-        None => Err(io::Error::other("incomplete reply")),
+    match Conn::connect(address, CALL_MAX).await?.call(words, deadline).await? {
+        Value::Error(text) => Err(io::Error::other(text)),
+        value => Ok(value),
     }
 }
 

@@ -19,12 +19,12 @@ use std::io;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use ringfort_resp::ErrorClass;
+use ringfort_client::Endpoint;
+use ringfort_resp::{ErrorClass, write_command};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::conn::{Conn, Endpoint};
-use crate::encode;
+use crate::conn::Conn;
 use crate::load::{LATE_MIN, LATE_ONE_OF};
 use crate::reply::Reply;
 use crate::rng::Rng;
@@ -284,8 +284,8 @@ fn encode_request(
     out: &mut Vec<u8>,
 ) {
     let (name, flags): (&[u8], &[&[u8]]) = match operation {
-        Operation::Get | Operation::GetOrSet => return encode::command(out, &[b"GET", key]),
-        Operation::Delete => return encode::command(out, &[b"DEL", key]),
+        Operation::Get | Operation::GetOrSet => return write_command(&[b"GET".as_slice(), key], out),
+        Operation::Delete => return write_command(&[b"DEL".as_slice(), key], out),
         Operation::Set => (b"SET", &[]),
         Operation::Add => (b"SET", &[b"NX"]),
         Operation::Replace => (b"SET", &[b"XX"]),
@@ -303,5 +303,5 @@ fn encode_request(
     if *ttl_s > 0 && !matches!(operation, Operation::Append | Operation::Increment) {
         args.extend([b"EX".as_slice(), ttl.as_bytes()]);
     }
-    encode::command(out, &args);
+    write_command(&args, out);
 }

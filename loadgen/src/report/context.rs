@@ -1,8 +1,8 @@
 //! When and how a report was measured, and on which servers.
 
+use ringfort_client::Endpoint;
 use serde::Serialize;
 
-use crate::conn::Endpoint;
 use crate::server;
 
 /// What a report says beyond the measurement. It holds no password.

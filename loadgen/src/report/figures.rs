@@ -4,7 +4,7 @@ use crate::compare::{Comparison, Figures, Outcome, Spread};
 use crate::load::stats::{Latency, Reads};
 use crate::load::{CommandSummary, Summary};
 use crate::plural::counted;
-use crate::terminal::escape;
+use ringfort_client::terminal::escape;
 
 /// Number of characters of a command that a table shows.
 const NAME_CHARS_MAX: usize = 48;

@@ -350,7 +350,7 @@ fn notes(options: &Options, series: &[Series<'_>]) -> String {
 
 /// Escapes text for HTML. A browser obeys bidirectional marks as a terminal does, so those are escaped too.
 fn escape(text: &str) -> String {
-    crate::terminal::escape(text)
+    ringfort_client::terminal::escape(text)
         .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

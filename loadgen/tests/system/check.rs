@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringfort_loadgen::check::{self, CheckError, Options, Report};
 
-use crate::server::{Data, Fault, serve, serve_data, serve_follower};
+use crate::server::{Data, Fault, serve, serve_data};
 
 /// The number of operations that the server counts in one run. Most faults strike once in a hundred.
 const ENOUGH: u64 = 3000;
@@ -25,10 +25,6 @@ fn options(target: String) -> Options {
 
 /// Checks a new server until it has counted [`ENOUGH`] operations, however long a busy machine takes for them.
 fn check(fault: Fault) -> Report {
-    check_with(fault, options)
-}
-
-fn check_with(fault: Fault, options: impl FnOnce(String) -> Options) -> Report {
     let data = Arc::new(Mutex::new(Data::default()));
     let options = options(serve_data(Arc::clone(&data), fault));
     let enough = async {
@@ -36,7 +32,7 @@ fn check_with(fault: Fault, options: impl FnOnce(String) -> Options) -> Report {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let report = check::run(&options, enough).expect("the server runs").report;
+    let report = check::run(&options, enough).expect("the server runs");
     assert!(report.acknowledged > 1000, "{report}");
     assert!(report.reads > 500, "{report:?}");
     // The rate allows 20,000 operations a second, plus the last batches.
@@ -132,9 +128,8 @@ fn jobs_and_ranks_in_a_wrong_order_are_flagged() {
 }
 
 #[test]
-fn a_cluster_at_an_older_level_is_checked_without_lists_and_sorted_sets() {
-    let through_follower = |leader: String| Options { is_cluster: true, ..options(serve_follower(&leader)) };
-    let report = check_with(Fault::LacksOrdered, through_follower);
+fn a_server_without_lists_and_sorted_sets_is_checked_without_them() {
+    let report = check(Fault::LacksOrdered);
     assert!(report.is_clean() && report.errors.is_empty(), "{report:?}");
     assert_eq!(report.left_out, ["lists", "sorted sets"]);
 }
@@ -207,7 +202,7 @@ fn an_outage_is_timed() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let report = check::run(&options(address), over).expect("the server runs").report;
+    let report = check::run(&options(address), over).expect("the server runs");
     outage.join().expect("no panic");
     assert!(report.is_clean(), "{report:?}");
     assert!(report.longest_outage_ms >= 650.0, "{report:?}");
@@ -223,7 +218,7 @@ fn a_run_that_is_ended_early_has_a_report() {
             tokio::task::yield_now().await;
         }
     };
-    let report = check::run(&options, enough()).expect("the server runs").report;
+    let report = check::run(&options, enough()).expect("the server runs");
     assert!(report.is_clean() && report.acknowledged > 100, "{report:?}");
     assert_eq!(report.unknown, 0, "operations in flight were awaited: {report:?}");
 }
@@ -234,8 +229,7 @@ fn no_server_is_an_error() {
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
     let result =
-        check::run(&options(socket.local_addr().expect("bound").to_string()), core::future::pending())
-            .map(|findings| findings.report);
+        check::run(&options(socket.local_addr().expect("bound").to_string()), core::future::pending());
     assert!(matches!(result, Err(CheckError::Connect { .. })), "{result:?}");
 }
 

@@ -158,10 +158,10 @@ fn check(flaw: Flaw) -> (Report, Transactions) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let findings =
-        check::run(&Options { has_transactions: true, ..options }, enough).expect("the server runs");
+    let report = check::run(&Options { has_transactions: true, ..options }, enough).expect("the server runs");
     assert_eq!(server.lock().expect("no thread panicked").keys, Keys::new(), "the keys are removed");
-    (findings.report, findings.transactions.expect("they are enabled"))
+    let transactions = report.transactions.expect("they are enabled");
+    (report, transactions)
 }
 
 fn complains(report: &Report, key: &str, text: &str) -> bool {

@@ -41,7 +41,7 @@ pub(crate) enum Fault {
     RanksByName,
     /// Does not support collections. This is not a bug.
     LacksElements,
-    /// Is at a feature level without lists and sorted sets. This is not a bug.
+    /// Does not support lists and sorted sets. This is not a bug.
     LacksOrdered,
     /// Does not confirm the write by which the checker probes for sets. This is not a bug.
     TimesOutAtProbe,
@@ -214,9 +214,7 @@ impl Data {
         let is_on_list = [&b"RPUSH"[..], b"LPOP", b"LRANGE"].contains(&args[0].as_slice());
         let is_on_scores = [&b"ZADD"[..], b"ZREM", b"ZINCRBY", b"ZRANGE"].contains(&args[0].as_slice());
         if fault == Fault::LacksOrdered && (is_on_list || is_on_scores) {
-            return Answer::Reply(
-                b"-ERR this command is not supported by the feature level of the cluster\r\n".to_vec(),
-            );
+            return Answer::Reply(b"-ERR unknown command\r\n".to_vec());
         }
         if fault == Fault::TimesOutAtProbe && args[0] == b"SREM" && args[2] == b"none" {
             return Answer::Reply(b"-ERR outcome unknown\r\n".to_vec());

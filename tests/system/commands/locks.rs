@@ -33,10 +33,10 @@ fn the_checker_finds_old_writes_only_without_a_fence() {
         let options = check::Options { locking: Some(locking), ..options.clone() };
         check::run(&options, std::future::pending()).expect("the check runs")
     });
-    assert_clean(&fenced.report);
+    assert_clean(&fenced);
     assert!(fenced.locks.is_some_and(|locks| locks.is_conclusive()), "{:?}", fenced.locks);
     assert!(set_nx.locks.is_some_and(|locks| locks.old_writes > 0), "{:?}", set_nx.locks);
-    assert!(!set_nx.report.is_clean());
+    assert!(!set_nx.is_clean());
 }
 
 #[track_caller]

@@ -183,8 +183,8 @@ fn transfers_keep_their_sum_while_a_node_is_killed() {
     wait_for_execs(&mut cluster.client());
     for (end, checking) in checks {
         drop(end);
-        let findings = checking.join().expect("the check ends").expect("the check can run");
-        let (report, transactions) = (findings.report, findings.transactions.expect("they are enabled"));
+        let report = checking.join().expect("the check ends").expect("the check can run");
+        let transactions = report.transactions.expect("they are enabled");
         assert_clean(&report);
         assert!(transactions.is_conclusive(), "{transactions}");
     }

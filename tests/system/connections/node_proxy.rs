@@ -65,6 +65,6 @@ fn a_nodes_workers_serve_everything_on_its_proxy_port_while_another_node_is_kill
     wait_for_follower_reads(&cluster);
     wait_for_execs(&mut one);
     drop(end);
-    let report = checking.join().expect("the check ends").expect("the check can run").report;
+    let report = checking.join().expect("the check ends").expect("the check can run");
     assert!(report.is_clean() && report.acknowledged > 0, "{report}\n{:#?}", report.violations);
 }

@@ -170,9 +170,7 @@ pub(crate) fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
     let ports = [cluster.proxy_address, cluster.addresses[leader].client];
     let options =
         check::Options { rate: Some(ORDINARY_RATE), ..cluster.check_options(size.part * PARTS.len() as u32) };
-    let checking = std::thread::spawn(move || {
-        check::run(&options, core::future::pending()).map(|findings| findings.report)
-    });
+    let checking = std::thread::spawn(move || check::run(&options, core::future::pending()));
     let bystander = Bystander::start(cluster.proxy_address);
     let pass = |since: Instant| {
         eventually("the end of a part", START, || {

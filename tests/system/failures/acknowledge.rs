@@ -103,9 +103,9 @@ fn the_check_writes_under_it_through_a_proxy_and_on_the_nodes_ports() {
     };
     let targets = vec![cluster.addresses[0].client.to_string()];
     for options in [check::Options { targets, is_cluster: true, ..through_proxy.clone() }, through_proxy] {
-        let findings = check::run(&options, core::future::pending()).unwrap();
-        assert!(findings.report.is_clean(), "{:?}", findings.report);
-        assert!(findings.leader_writes.unwrap().acknowledged > 0);
+        let report = check::run(&options, core::future::pending()).unwrap();
+        assert!(report.is_clean(), "{report:?}");
+        assert!(report.leader_writes.unwrap().acknowledged > 0);
     }
     let mut client = cluster.client();
     assert!(count(&mut client, "writes") > 0 && count(&mut client, "lost") == 0);

@@ -104,7 +104,7 @@ fn a_follower_gets_a_snapshot_when_the_entries_that_it_needs_cannot_be_read() {
     cluster.kill(2);
     let options =
         check::Options { clients: 6, rate: paced_rate(), ..cluster.check_options(Duration::from_secs(2)) };
-    assert_clean(&check::run(&options, core::future::pending()).expect("the check can run").report);
+    assert_clean(&check::run(&options, core::future::pending()).expect("the check can run"));
     // After a restart, these two nodes have the entries only on disk, not in memory.
     for n in 0..2 {
         cluster.kill(n);
@@ -134,7 +134,7 @@ fn a_node_that_cannot_read_what_it_must_apply_gets_a_snapshot() {
     cluster.start_all();
     let options =
         check::Options { clients: 6, rate: paced_rate(), ..cluster.check_options(Duration::from_secs(2)) };
-    assert_clean(&check::run(&options, core::future::pending()).expect("the check can run").report);
+    assert_clean(&check::run(&options, core::future::pending()).expect("the check can run"));
     cluster.kill(2);
     control(&cluster, 2, "log.read=eio\n");
     cluster.start_node(2);

@@ -150,9 +150,7 @@ impl Load {
                 while !is_over.load(Ordering::Relaxed)
                     || (acknowledged(&reports) < ACKNOWLEDGED_MIN && reports.len() < RUNS_MAX)
                 {
-                    reports.push(
-                        check::run(&options, core::future::pending()).expect("the check can run").report,
-                    );
+                    reports.push(check::run(&options, core::future::pending()).expect("the check can run"));
                 }
                 reports
             }

@@ -153,9 +153,7 @@ fn a_follower_on_a_full_disk_holds_up_nobody_and_catches_up() {
     assert_eq!(client.call("SET k before"), "+OK\r\n");
     let follower = (cluster.leader_of("k") + 1) % 3;
     let load = check::Options { rate: paced_rate(), ..cluster.check_options(Duration::from_secs(3)) };
-    let checking = std::thread::spawn(move || {
-        check::run(&load, core::future::pending()).map(|findings| findings.report)
-    });
+    let checking = std::thread::spawn(move || check::run(&load, core::future::pending()));
     assert!(cluster.node_client(follower).call("RINGFORT FAULT DISK-FULL 60000").starts_with('$'));
     // The node transfers its leaderships of other partitions.
     cluster.wait_until_its_disk_has_it_lead_nothing(follower, "full");
@@ -188,9 +186,7 @@ fn a_leader_whose_disk_stalls_hands_over_and_loses_nothing() {
     assert_eq!(client.call("SET k before"), "+OK\r\n");
     let leader = cluster.leader_of("k");
     let load = check::Options { rate: paced_rate(), ..cluster.check_options(Duration::from_secs(3)) };
-    let checking = std::thread::spawn(move || {
-        check::run(&load, core::future::pending()).map(|findings| findings.report)
-    });
+    let checking = std::thread::spawn(move || check::run(&load, core::future::pending()));
     // With this delay, no sync finishes before the test heals the fault.
     assert!(cluster.node_client(leader).call("RINGFORT FAULT DISK-SLOW 600000 600000").starts_with('$'));
     assert_eq!(client.call("SET k after"), "+OK\r\n");

@@ -39,7 +39,7 @@ fn keys_keep_their_slot_in_one_cluster_and_find_theirs_in_another() {
     let mut options = cluster.check_options(Duration::from_millis(200));
     options.is_cluster = true;
     assert_clean(&eventually("a run with enough writes", START, || {
-        let report = check::run(&options, core::future::pending()).unwrap().report;
+        let report = check::run(&options, core::future::pending()).unwrap();
         options.duration *= 2;
         if report.is_clean() && report.acknowledged < ACKNOWLEDGED_MIN {
             Err(report.to_string())

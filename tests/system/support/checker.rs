@@ -35,8 +35,7 @@ impl Checker {
             tokio::time::sleep(duration_min).await;
             let _ = ended.await;
         };
-        let thread =
-            std::thread::spawn(move || check::run(&options, until).expect("the check can run").report);
+        let thread = std::thread::spawn(move || check::run(&options, until).expect("the check can run"));
         let checker = Self { end, thread };
         checker.wait_for_progress(cluster);
         checker

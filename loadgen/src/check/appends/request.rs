@@ -1,10 +1,10 @@
 //! Draws and encodes the operations of the list-append workload, and decodes their replies. It does no I/O.
 
 use ringfort_resp::reply::Value;
+use ringfort_resp::write_command;
 
 use super::{LISTS, Round};
-use crate::check::client::{Failure, classify};
-use crate::encode::command;
+use crate::check::client::is_refusal;
 use crate::rng::Rng;
 use crate::serial::{Operation, Outcome, Step};
 
@@ -85,20 +85,20 @@ impl Request {
     pub(super) fn encode(&self, round: &Round, out: &mut Vec<u8>) {
         let key = |list: usize| format!("{}:{}", round.prefix, LISTS[list].1).into_bytes();
         if self.is_transaction {
-            command(out, &[b"MULTI"]);
+            write_command(&["MULTI"], out);
         }
         for &each in &self.commands {
             match each {
-                Command::Select(database) => command(out, &[b"SELECT", database.to_string().as_bytes()]),
+                Command::Select(database) => write_command(&["SELECT", &database.to_string()], out),
                 Command::Append(list, value) => {
-                    command(out, &[b"RPUSH", &key(list), value.to_string().as_bytes()]);
+                    write_command(&[b"RPUSH".as_slice(), &key(list), value.to_string().as_bytes()], out);
                 }
-                Command::Read(list) => command(out, &[b"LRANGE", &key(list), b"0", b"-1"]),
-                Command::Delete(list) => command(out, &[b"DEL", &key(list)]),
+                Command::Read(list) => write_command(&[b"LRANGE".as_slice(), &key(list), b"0", b"-1"], out),
+                Command::Delete(list) => write_command(&[b"DEL".as_slice(), &key(list)], out),
             }
         }
         if self.is_transaction {
-            command(out, &[b"EXEC"]);
+            write_command(&["EXEC"], out);
         }
     }
 
@@ -116,9 +116,9 @@ impl Request {
             None if replies.is_empty() => return Ok(self.unanswered(invoked, Outcome::Unknown)),
             Some(Value::Null) => return Ok(self.unanswered(invoked, Outcome::NotExecuted)),
             Some(Value::Error(text)) => {
-                let is_refused = classify(text.as_bytes()) == Failure::NotDone;
-                return Ok(self
-                    .unanswered(invoked, if is_refused { Outcome::NotExecuted } else { Outcome::Unknown }));
+                let outcome =
+                    if is_refusal(text.as_bytes()) { Outcome::NotExecuted } else { Outcome::Unknown };
+                return Ok(self.unanswered(invoked, outcome));
             }
             Some(exec) => exec.elements().unwrap_or_default(),
             None => replies,

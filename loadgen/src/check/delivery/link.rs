@@ -5,11 +5,12 @@ use std::io;
 use std::time::Duration;
 
 use ringfort_resp::reply::Value;
+use ringfort_resp::write_command;
 use tokio::time::{Instant, sleep};
 
 use super::history::{Span, WriteOutcome};
 use crate::check::Shared;
-use crate::check::client::{CONNECT_MAX, Failure, classify};
+use crate::check::client::{CONNECT_MAX, is_refusal};
 use crate::conn::Conn;
 
 /// Pause after a failure. These clients do not measure outages, so they need not retry quickly.
@@ -80,7 +81,7 @@ impl<'a> Link<'a> {
         let mut out = Vec::new();
         for line in lines {
             let words: Vec<_> = line.as_ref().split(' ').map(str::as_bytes).collect();
-            crate::encode::command(&mut out, &words);
+            write_command(&words, &mut out);
         }
         let deadline = self.deadline();
         self.conn.insert(conn).send(&out, deadline).await.map_err(|error| self.broke(&error))
@@ -99,11 +100,7 @@ impl<'a> Link<'a> {
         let Some(text) = value.as_error() else { return Ok(value) };
         self.has_failed = true;
         self.shared.borrow_mut().count_error(text);
-        Err(if classify(text.as_bytes()) == Failure::NotDone {
-            CallError::Refused
-        } else {
-            CallError::Unknown
-        })
+        Err(if is_refusal(text.as_bytes()) { CallError::Refused } else { CallError::Unknown })
     }
 
     pub(super) fn deadline(&self) -> Instant {

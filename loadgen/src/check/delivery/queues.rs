@@ -14,8 +14,6 @@ use crate::rng::Rng;
 
 /// A proxy waits for a pop in flight until at least a second after the command's timeout. This is a little less.
 const POP_LATE: Duration = Duration::from_millis(900);
-/// Whatever the timeout, a proxy of 0.3.0 waits 5 s for a pop before it tries the other keys. This is a little less.
-const POP_WAIT_MAX: Duration = Duration::from_millis(4_500);
 /// In the hang-up workload, the client disconnects during one blocking command in this many.
 const HANG_UP_ONE_IN: u64 = 4;
 /// Longest time that a client stays blocked before it disconnects, in milliseconds.
@@ -77,7 +75,7 @@ pub(super) fn record_job(topics: &[&Topic], served: &Topic, item: usize, span: S
 /// Whether a command has taken so long that its proxy may have answered it with a pop still in flight.
 fn may_have_abandoned_a_pop(span: Span, timeout: Duration) -> bool {
     let taken = Duration::from_nanos(span.ended - span.begun);
-    taken >= POP_WAIT_MAX || !timeout.is_zero() && taken >= timeout + POP_LATE
+    !timeout.is_zero() && taken >= timeout + POP_LATE
 }
 
 /// Sends the blocking command `line` on a separate connection, closes that for writing, and keeps reading, so that a

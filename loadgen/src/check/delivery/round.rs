@@ -151,7 +151,7 @@ impl Round {
         shared.report.keys_unread += u64::from(result.is_none());
         let CheckResult { violations, excused, complaints } = result.unwrap_or_default();
         shared.history.add_violations(&topic.name, violations, &complaints);
-        let counts = shared.deliveries.0.entry(mechanism_name).or_default();
+        let counts = shared.report.deliveries.0.entry(mechanism_name).or_default();
         counts.sent += sent;
         counts.delivered += delivered;
         counts.excused += excused;

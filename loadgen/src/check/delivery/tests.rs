@@ -103,7 +103,7 @@ fn jobs_keep_their_order_unless_put_back() {
 
 #[test]
 fn only_a_late_job_excuses_a_put_back_and_only_in_the_other_keys() {
-    for (timeout_ms, taken_ms, excuses) in [(100, 900, 0), (100, 1_100, 1), (0, 4_000, 0), (0, 5_000, 1)] {
+    for (timeout_ms, taken_ms, excuses) in [(100, 900, 0), (100, 1_100, 1), (0, 5_000, 0)] {
         let [slow, served] = ["slow", "served"].map(|name| Topic {
             name: name.to_owned(),
             history: Default::default(),

@@ -2,6 +2,7 @@
 
 use super::json::Fields;
 use super::list::List;
+use ringfort_loadgen::check;
 use ringfort_loadgen::compare::{self, Comparison, Figures, Outcome, Ratio, Spread};
 use ringfort_loadgen::load::search::{Search, Trial};
 use ringfort_loadgen::load::stats::{Latency, Point};
@@ -10,8 +11,8 @@ use ringfort_loadgen::load::workload::{Commands, Span};
 use ringfort_loadgen::load::ycsb::{Form, Letter, Ycsb};
 use ringfort_loadgen::load::{CommandSummary, Options, Summary};
 use ringfort_loadgen::nemesis::{self, Done, Kind};
+use ringfort_loadgen::replay::{self, ReplaySummary};
 use ringfort_loadgen::report::{Context, Document, Server};
-use ringfort_loadgen::{ReplayOptions, ReplaySummary, check};
 use serde::Serialize;
 use serde_json::Value as Json;
 
@@ -38,8 +39,8 @@ pub(super) fn add(list: &mut List) {
     Fields::of([json(&checked()), json(&check::Report::default())])
         .add_to(list, "ringfort-loadgen check --json");
     let replay = ReplaySummary { first_error: Some("ERR".to_owned()), ..ReplaySummary::default() };
-    let paced = ReplayOptions { rate: Some(std::num::NonZeroU32::MIN), ..ReplayOptions::default() };
-    Fields::of([document(paced, &replay), document(ReplayOptions::default(), &ReplaySummary::default())])
+    let paced = replay::Options { rate: Some(std::num::NonZeroU32::MIN), ..replay::Options::default() };
+    Fields::of([document(paced, &replay), document(replay::Options::default(), &ReplaySummary::default())])
         .add_to(list, "ringfort-loadgen replay --json");
     add_timeline(list);
 }
