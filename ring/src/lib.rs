@@ -11,11 +11,11 @@ pub mod ring;
 pub mod slot;
 mod tags;
 
-pub use placement::{NodeSpec, PlaceError, Placement, Seats, minimum_moves, place, shares};
+pub use placement::{NodeSpec, PlaceError, Placement, Seats, minimum_moves, place};
 pub use plan::{Move, Plan, plan};
 pub use ring::{HashRing, TOKENS_PER_WEIGHT, WEIGHT_MAX};
 pub use slot::{
-    PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES, slot_in, slot_of,
+    PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES, slot_of,
     slot_of_pattern, unsharded_slot,
 };
 pub use tags::{ImpliedTags, ImpliedTagsError};

@@ -24,8 +24,6 @@
 //!
 //! One change may move several replicas of the same partition. The caller must carry those moves out one at a time.
 
-use std::collections::BTreeMap;
-
 use crate::flow::{Candidate, Problem, Share};
 use crate::ring::WEIGHT_MAX;
 use crate::{HashRing, NodeId, PartitionCount};
@@ -59,26 +57,6 @@ pub struct Seats {
 pub struct Placement {
     /// One entry per partition, indexed by partition id.
     pub partitions: Vec<Seats>,
-}
-
-impl Placement {
-    /// Counts the replicas on each node. Nodes without any are omitted.
-    pub fn replicas_per_node(&self) -> BTreeMap<&NodeId, usize> {
-        count(self.partitions.iter().flat_map(|seats| &seats.replicas))
-    }
-
-    /// Counts the partitions whose preferred leader each node is. Nodes without any are omitted.
-    pub fn leaders_per_node(&self) -> BTreeMap<&NodeId, usize> {
-        count(self.partitions.iter().map(|seats| &seats.leader))
-    }
-}
-
-fn count<'a>(ids: impl Iterator<Item = &'a NodeId>) -> BTreeMap<&'a NodeId, usize> {
-    let mut counts = BTreeMap::new();
-    for id in ids {
-        *counts.entry(id).or_default() += 1;
-    }
-    counts
 }
 
 /// Why the input of a placement is invalid.
@@ -136,28 +114,6 @@ pub fn place(
         leader: id(&leader[0]),
     };
     Ok(Placement { partitions: seats.iter().zip(&leaders).map(partition).collect() })
-}
-
-/// Returns the number of replicas that each node should hold: its weighted share, or 0 for a node of weight 0.
-///
-/// Shares are rounded up first for nodes that already hold more than their rounded-down share, since that saves a move,
-/// and then by largest remainder. [`place`] may round up other nodes if zones or moves require it, but uses the same
-/// floors and ceilings.
-///
-/// # Errors
-/// The nodes or the previous placement are invalid; see [`PlaceError`].
-pub fn shares(
-    previous: Option<&Placement>,
-    nodes: &[NodeSpec],
-    partitions: PartitionCount,
-    replicas: u16,
-) -> Result<BTreeMap<NodeId, usize>, PlaceError> {
-    let input = Input::check(previous, nodes, partitions, replicas)?;
-    let mut shares: BTreeMap<_, _> = nodes.iter().map(|node| (node.id.clone(), 0)).collect();
-    for (node, share) in input.nodes.iter().zip(input.rounded_shares()) {
-        shares.insert(node.id.clone(), share);
-    }
-    Ok(shares)
 }
 
 /// Returns a lower bound on the replicas that any balanced placement must move: the number that nodes must receive to
@@ -287,6 +243,8 @@ impl<'a> Input<'a> {
         held
     }
 
+    /// Returns the number of replicas that each node should hold. Shares are rounded up first for nodes that already
+    /// hold more than their rounded-down share, since that saves a move, and then by largest remainder.
     fn rounded_shares(&self) -> Vec<usize> {
         let shares = self.replica_shares();
         let total = usize::from(self.partitions.get()) * self.replicas;

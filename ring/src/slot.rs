@@ -159,13 +159,6 @@ pub const fn unsharded_slot(database: u8) -> Option<Slot> {
     Some(Slot(1024 * i + 341 * (i % 4)))
 }
 
-/// The slot of a key in a database. Hash tags mean nothing in an unsharded database.
-#[inline]
-#[expect(clippy::disallowed_methods, reason = "both follow the rule of Redis")]
-pub fn slot_in(database: u8, key: &[u8]) -> Slot {
-    unsharded_slot(database).unwrap_or_else(|| slot_of(key))
-}
-
 /// Most bytes that are searched eight at a time instead of with `memchr`, which takes longer to start up.
 const SHORT_KEY_BYTES: usize = 64;
 
@@ -217,6 +210,7 @@ pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 #[expect(clippy::disallowed_methods, reason = "tests the rule of Redis")]
 mod tests {
     use super::*;
+    use crate::ImpliedTags;
     use proptest::prelude::*;
 
     /// CRC16/XMODEM computed bit by bit, as an independent reference for the sliced tables.
@@ -297,17 +291,24 @@ mod tests {
 
     #[test]
     fn an_unsharded_database_has_one_slot_for_all_keys() {
-        assert_eq!(slot_in(15, b"a"), slot_of(b"a"));
-        assert_eq!([slot_in(16, b"a"), slot_in(16, b"{t}b")], [Slot(0); 2]);
-        assert_eq!([slot_in(17, b"a"), slot_in(31, b"a")], [Slot(1365), Slot(16383)]);
+        assert_eq!(ImpliedTags::NONE.slot_in(15, b"a"), slot_of(b"a"));
+        assert_eq!(
+            [ImpliedTags::NONE.slot_in(16, b"a"), ImpliedTags::NONE.slot_in(16, b"{t}b")],
+            [Slot(0); 2]
+        );
+        assert_eq!(
+            [ImpliedTags::NONE.slot_in(17, b"a"), ImpliedTags::NONE.slot_in(31, b"a")],
+            [Slot(1365), Slot(16383)]
+        );
     }
 
     #[test]
     fn unsharded_databases_spread_over_partitions_and_workers() {
         for count in [16, 32, 64, 128, 256, 512, 1024] {
             let partitions = PartitionCount::new(count).expect("a power of two from 16 to 1024");
-            let used: Vec<u16> =
-                UNSHARDED_DATABASES.map(|database| partitions.of(slot_in(database, b"")).0).collect();
+            let used: Vec<u16> = UNSHARDED_DATABASES
+                .map(|database| partitions.of(ImpliedTags::NONE.slot_in(database, b"")).0)
+                .collect();
             assert!(used.is_sorted_by(|a, b| a < b), "{count}: {used:?}");
             for worker in 0..4 {
                 assert_eq!(used.iter().filter(|partition| *partition % 4 == worker).count(), 4, "{count}");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, minimum_moves, place, plan, shares};
+use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, minimum_moves, place, plan};
 use ringfort_testing::Rng;
 
 fn partitions(count: u16) -> PartitionCount {
@@ -59,16 +59,34 @@ fn live(nodes: &[NodeSpec]) -> usize {
     nodes.iter().filter(|node| node.weight > 0).count()
 }
 
+/// Counts the replicas on each node. Nodes without any are omitted.
+fn replicas_per_node(placement: &Placement) -> BTreeMap<&NodeId, usize> {
+    count(placement.partitions.iter().flat_map(|seats| &seats.replicas))
+}
+
+/// Counts the partitions whose preferred leader each node is. Nodes without any are omitted.
+fn leaders_per_node(placement: &Placement) -> BTreeMap<&NodeId, usize> {
+    count(placement.partitions.iter().map(|seats| &seats.leader))
+}
+
+fn count<'a>(ids: impl Iterator<Item = &'a NodeId>) -> BTreeMap<&'a NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    for id in ids {
+        *counts.entry(id).or_default() += 1;
+    }
+    counts
+}
+
 /// Checks the rules that must hold after every change.
 fn check(placement: &Placement, nodes: &[NodeSpec], partitions: PartitionCount, replicas: u16) {
     let count = usize::from(partitions.get());
     let replicas = usize::from(replicas).min(live(nodes));
     check_seats(placement, nodes, partitions, replicas);
     let exact = exact_shares(nodes, count * replicas, count);
-    check_shares(&placement.replicas_per_node(), &exact);
+    check_shares(&replicas_per_node(placement), &exact);
     let is_capped = exact.values().any(|share| *share == (count, 1));
     if !is_capped {
-        check_shares(&placement.leaders_per_node(), &exact_shares(nodes, count, count));
+        check_shares(&leaders_per_node(placement), &exact_shares(nodes, count, count));
     }
 }
 
@@ -288,7 +306,7 @@ fn equal_weights_differ_by_one_leader_at_most() {
     for size in 1..=12 {
         let nodes: Vec<NodeSpec> = (0..size).map(|number| node(number, 1, "a")).collect();
         let placement = place(None, &nodes, partitions(64), 3).expect("valid input");
-        let leaders = placement.leaders_per_node();
+        let leaders = leaders_per_node(&placement);
         let (least, most) = (leaders.values().min(), leaders.values().max());
         assert!(most.zip(least).is_some_and(|(most, least)| most - least <= 1), "{size} nodes: {leaders:?}");
         assert_eq!(leaders.len(), size);
@@ -298,8 +316,8 @@ fn equal_weights_differ_by_one_leader_at_most() {
 #[test]
 fn shares_add_up_and_cap_a_heavy_node() {
     let nodes = [node(1, 1, "a"), node(2, 1, "a"), node(3, 2, "a"), node(4, 100, "a"), node(5, 0, "a")];
-    let shares = shares(None, &nodes, partitions(64), 3).expect("valid input");
-    assert_eq!(shares.values().copied().collect::<Vec<_>>(), [32, 32, 64, 64, 0]);
+    let placement = place(None, &nodes, partitions(64), 3).expect("valid input");
+    assert_eq!(replicas_per_node(&placement).into_values().collect::<Vec<_>>(), [32, 32, 64, 64]);
 }
 
 #[test]

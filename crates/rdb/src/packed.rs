@@ -48,6 +48,15 @@ fn int(bytes: &[u8]) -> Text<'static> {
     Text::Int(i64::from_le_bytes(wide) >> (64 - 8 * bytes.len()))
 }
 
+/// Decodes a length of a ziplist or a zipmap. Also returns the bytes after it.
+fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    match bytes.split_first()? {
+        (254, rest) => rest.split_first_chunk().map(|(len, rest)| (u32::from_le_bytes(*len) as usize, rest)),
+        (255, _) => None,
+        (len, rest) => Some((usize::from(*len), rest)),
+    }
+}
+
 /// Checks the element count in a header against the actual count. A stated 0xffff means unknown.
 fn check_len(stated: u16, len: usize, error: ReadError) -> Result<(), ReadError> {
     if stated == u16::MAX || usize::from(stated) == len { Ok(()) } else { Err(error) }

@@ -18,7 +18,7 @@
 //! 1111nnnn                       integer n - 1, of 0 to 12
 //! ```
 
-use super::{Position, check_len, int};
+use super::{Position, check_len, int, length};
 use crate::{ReadError, Texts, texts::Text};
 
 const DAMAGED: ReadError = ReadError::Damaged("a ziplist");
@@ -45,7 +45,7 @@ pub(crate) fn resume_ziplist(
         if at.len == end {
             return Ok(false);
         }
-        let (previous_len, body) = previous_len(rest).ok_or(DAMAGED)?;
+        let (previous_len, body) = length(rest).ok_or(DAMAGED)?;
         if previous_len != at.last_bytes {
             return Err(DAMAGED);
         }
@@ -58,14 +58,6 @@ pub(crate) fn resume_ziplist(
         return Err(DAMAGED);
     }
     check_len(u16::from_le_bytes(stated), at.len, DAMAGED).map(|()| true)
-}
-
-fn previous_len(bytes: &[u8]) -> Option<(usize, &[u8])> {
-    match bytes.split_first()? {
-        (0xfe, rest) => rest.split_first_chunk().map(|(len, rest)| (u32::from_le_bytes(*len) as usize, rest)),
-        (0xff, _) => None,
-        (len, rest) => Some((usize::from(*len), rest)),
-    }
 }
 
 /// Decodes an element whose previous-size prefix has been removed. Also returns the bytes after it.

@@ -4,6 +4,7 @@
 //! length is one byte, or 254 followed by 4 little-endian bytes. Between a value's length and the value is a byte that
 //! gives the number of unused bytes after the value.
 
+use super::length;
 use crate::{ReadError, Texts};
 
 const DAMAGED: ReadError = ReadError::Damaged("a zipmap");
@@ -28,14 +29,6 @@ fn pair<'a>(bytes: &'a [u8], out: &mut Texts) -> Option<&'a [u8]> {
     out.push(field);
     out.push(value);
     Some(rest)
-}
-
-fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
-    match bytes.split_first()? {
-        (254, rest) => rest.split_first_chunk().map(|(len, rest)| (u32::from_le_bytes(*len) as usize, rest)),
-        (255, _) => None,
-        (len, rest) => Some((usize::from(*len), rest)),
-    }
 }
 
 #[cfg(test)]
