@@ -119,7 +119,7 @@ pub(super) fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
     use ringfort_testing::slot_of;
     use ringfort_wire::leads::{LeaderTerm, Leads};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -4,8 +4,8 @@
 //! own, in which a change is an epoch that reaches each node by chance.
 
 use crate::laws::answered_change_holds;
-use ringfort_cluster::samples::{five_nodes, sample_map};
 use ringfort_ring::NodeId;
+use ringfort_samples::{five_nodes, sample_map};
 use ringfort_session::access_lease::{
     AccessLease, AccessReport, Grant, Grants, LEASE_US, LeaseRequest, RENEW_US, holds_everywhere,
 };

@@ -4,4 +4,10 @@ pub mod config;
 pub mod folders;
 pub mod memory;
 pub mod meta;
+
+// The unit tests cannot depend on `ringfort-samples`, whose types are those of another build of this crate.
+#[cfg(test)]
+extern crate self as ringfort_cluster;
+#[cfg(test)]
+#[path = "../../../tests/samples/lib.rs"]
 pub mod samples;

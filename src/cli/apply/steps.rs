@@ -68,7 +68,7 @@ impl<'a> PlanSteps<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
 
     #[test]
     fn an_error_does_not_deny_the_earlier_requests() {

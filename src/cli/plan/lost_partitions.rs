@@ -42,7 +42,7 @@ pub(super) fn add_to(plan: &mut Plan, map: &ClusterMap, is_wanted: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
 
     #[test]
     fn the_key_is_refused_until_the_other_copies_are_gone() {

@@ -127,7 +127,7 @@ fn excess(plan: &Plan, map: &ClusterMap, is_evicting: bool) -> Option<String> {
 mod tests {
     use super::*;
     use ringfort_cluster::meta::plan::{Wanted, plan_change};
-    use ringfort_cluster::samples::{observe, sample_map};
+    use ringfort_samples::{observe, sample_map};
 
     #[test]
     fn a_plan_warns_before_keys_are_evicted() {

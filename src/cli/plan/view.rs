@@ -227,7 +227,7 @@ fn duration(seconds: u64) -> String {
 mod tests {
     use super::*;
     use ringfort_cluster::meta::plan::{Wanted, plan_change};
-    use ringfort_cluster::samples::{add, observe, sample_map};
+    use ringfort_samples::{add, observe, sample_map};
 
     fn text(change: impl FnOnce(&mut Wanted), style: Style, width: usize) -> String {
         let map = sample_map();

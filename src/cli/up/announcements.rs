@@ -60,7 +60,7 @@ fn folders(map: &ClusterMap) -> BTreeMap<NodeId, u128> {
 mod tests {
     use super::*;
     use ringfort_cluster::meta::recover::{quarantine_report, record_quarantined};
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
     use ringfort_wire::QuarantineReport;
 
     #[test]

@@ -223,7 +223,7 @@ pub(super) fn todo(file: &Config, running: &Config, map: &ClusterMap) -> Todo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::{sample_map, spread_toml};
+    use ringfort_samples::{sample_map, spread_toml};
 
     fn local() -> Config {
         Config::parse(&spread_toml(), "local.toml").unwrap()

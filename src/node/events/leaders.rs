@@ -104,7 +104,7 @@ fn listed(names: BTreeSet<String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::{node, sample_map};
+    use ringfort_samples::{node, sample_map};
 
     #[test]
     fn a_failover_is_one_event_even_if_the_leaders_return_at_once() {

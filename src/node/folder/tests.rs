@@ -84,7 +84,7 @@ fn a_folder_is_set_aside_once_and_another_store_id_begins() {
         assert!(path.join(&names[0]).join("logs-1").join(SEGMENT).exists());
     }
     let folder = open(&path, &n1, 1, 9).unwrap();
-    let map = ringfort_cluster::samples::sample_map();
+    let map = ringfort_samples::sample_map();
     let mut alone = map.clone();
     alone.groups[3].seats.truncate(1);
     let node = alone.groups[3].seats[0].node.clone();

@@ -97,7 +97,7 @@ pub(super) fn next_write(map: &ClusterMap, own: &NodeId, config: &Config) -> Opt
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
 
     pub(in crate::node::sentinel) fn id(n: usize) -> NodeId {
         NodeId(format!("n{n}"))

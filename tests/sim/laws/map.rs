@@ -51,7 +51,7 @@ mod tests {
     use super::super::tests::refuses;
     use super::*;
     use ringfort_cluster::meta::successor::first_map;
-    use ringfort_cluster::samples::{five_nodes, node, sample_map};
+    use ringfort_samples::{five_nodes, node, sample_map};
 
     #[test]
     fn the_successor_of_any_survivors_gives_no_id_twice() {

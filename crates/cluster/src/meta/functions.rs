@@ -15,7 +15,7 @@ const RECEIPTS_MAX: usize = 128;
 ///
 /// # Errors
 /// The feature level is too low, or the change is so old that its outcome may already have been dropped.
-pub(crate) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
+pub fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
     if map.feature_level < level::SCRIPTS {
         return Err(super::MALFORMED);
     }

@@ -11,7 +11,7 @@ pub mod addresses;
 pub mod down;
 pub mod drain;
 pub mod form;
-pub(crate) mod functions;
+pub mod functions;
 pub mod leaders;
 mod lost;
 pub mod moves;

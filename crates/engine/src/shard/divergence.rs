@@ -265,7 +265,7 @@ fn digest_of_map(map: &ClusterMap) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
     use ringfort_wire::acl::Request;
     use ringfort_wire::functions::Library;
 

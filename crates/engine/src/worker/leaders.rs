@@ -231,7 +231,7 @@ impl Leaders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
 
     const P: PartitionId = PartitionId(1);
 

@@ -186,7 +186,7 @@ impl LeaseRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
     use ringfort_wire::map::NodeLeases;
 
     const REQUEST: LeaseRequest = LeaseRequest { run: 7, sent_us: 100, epoch_min: 1 };

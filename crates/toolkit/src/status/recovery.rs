@@ -148,7 +148,7 @@ pub(super) fn ago(ms: u64) -> String {
 mod tests {
     use super::*;
     use ringfort_cluster::meta::recover::{quarantine_report, record_quarantined};
-    use ringfort_cluster::samples::sample_map;
+    use ringfort_samples::sample_map;
     use ringfort_wire::QuarantineReport;
 
     #[test]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::shard::functions::Allowance;
 use crate::shard::machine::script::libraries::encode_after;
-use ringfort_cluster::samples::{library, make, sample_map};
+use ringfort_samples::{library, make, sample_map};
 use ringfort_wire::functions::{Action, Functions};
 
 /// A group and two versions of the libraries. The second replaces `a` and keeps `b`.

@@ -31,7 +31,7 @@ struct Fixture {
 }
 
 fn map() -> ClusterMap {
-    let mut map = ringfort_cluster::samples::sample_map();
+    let mut map = ringfort_samples::sample_map();
     map.partitions = PartitionCount::new(PARTITIONS).unwrap();
     map.groups.truncate(PARTITIONS.into());
     map

@@ -367,8 +367,8 @@ impl HubClients for PortTable {
 mod tests {
     use crate::clock::Clock as _;
     use crate::worker::core::tests::{Still, start};
-    use ringfort_cluster::samples::sample_map;
     use ringfort_ring::PartitionId;
+    use ringfort_samples::sample_map;
     use ringfort_testing::MemDisk;
     use ringfort_wire::distributed::{AttemptId, Step};
 

@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_decision_needs_this_attempts_report_from_every_members_folder() {
-        let mut map = ringfort_cluster::samples::sample_map();
+        let mut map = ringfort_samples::sample_map();
         map.split_state_mut().number = 2;
         map.split_state_mut().announced = ringfort_ring::PartitionCount::new(128);
         let node = |at: usize| map.nodes[at].id.clone();

@@ -1,12 +1,10 @@
-//! Configs, maps and changes for the unit tests of this crate and of those above it.
-//!
-//! They are always compiled: behind a feature, `cargo run` and `cargo test` would each compile the engine.
-#![expect(clippy::unwrap_used, reason = "only tests call these")]
+//! Configs, maps and changes for the tests of `ringfort-cluster` and of the crates above it.
+#![cfg_attr(not(test), expect(clippy::unwrap_used, reason = "only tests call these"))]
 
-use crate::config::{Config, LOCAL_TOML};
-use crate::meta::form::first_map;
-use crate::meta::functions::change;
-use crate::meta::plan::{Member, ObservedCluster, ObservedGroup, ObservedNode, Wanted};
+use ringfort_cluster::config::{Config, LOCAL_TOML};
+use ringfort_cluster::meta::form::first_map;
+use ringfort_cluster::meta::functions::change;
+use ringfort_cluster::meta::plan::{Member, ObservedCluster, ObservedGroup, ObservedNode, Wanted};
 use ringfort_ring::NodeId;
 use ringfort_session::functions::{examine, named};
 use ringfort_wire::ClusterMap;
