@@ -22,6 +22,8 @@ use std::sync::Arc;
 
 /// Time between two looks at the raise, µs. The raise is in the log for little longer than a sync.
 const LOOK_US: u64 = 1_000;
+/// The most deaths in one raise, of which half are kept for its second step. More would put it off until the faults end.
+const DEATHS_MAX: u64 = 6;
 /// The time of the old entries, in ms since 1970: shortly before the run.
 const OLD_TIME_MS: u64 = 1_699_999_000_000;
 
@@ -116,7 +118,9 @@ impl World {
         let is_logged =
             self.is_gated(node) && raft.is_own_term_applied() && raft.applied_index() < raft.last_index();
         let is_unstored = !self.is_gated(node) && has_old_map(&self.nodes[node]);
-        if is_logged && self.rng.one_in(2) || is_unstored && self.rng.one_in(200) {
+        let deaths = self.report.deaths_in_raise;
+        if is_logged && deaths < DEATHS_MAX / 2 || is_unstored && deaths < DEATHS_MAX && self.rng.one_in(100)
+        {
             self.report.deaths_in_raise += 1;
             // Without fsync, the crash of a second machine could lose acknowledged writes.
             let death = if self.options.fsync && self.rng.one_in(2) { Death::Crash } else { Death::Kill };
