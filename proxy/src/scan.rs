@@ -100,7 +100,7 @@ impl Scan {
     fn new(args: &ScanArgs<'_>, map: &ClusterMap, is_served: impl Fn(PartitionId) -> bool) -> Self {
         // In an unsharded cluster a cursor must be the same as in MULTI and scripts, which get it from the partition.
         let is_sharded = map.implied_tags().is_sharded();
-        let format = if is_sharded { CursorFormat::at_level(map.feature_level) } else { CursorFormat::FULL };
+        let format = if is_sharded { CursorFormat::SHORT } else { CursorFormat::FULL };
         let partitions = map.partitions;
         let cursor = args.cursor.and_then(|sent| format.decode(sent));
         let first = cursor.map_or_else(|| partitions.get(), |cursor| partitions.of(Slot(cursor.slot())).0);

@@ -1,10 +1,9 @@
 //! Runs a file as `lua5.1` does, for `scripts/lua-check`: `lua FILE [UNITS PER SLICE]`. Prints the units and bytes used
 //! to stderr.
 
-use std::{
-    io::{self, Write},
-    process::ExitCode,
-};
+use ringfort_resp::Rules;
+use std::io::{self, Write};
+use std::process::ExitCode;
 
 use ringfort_lua::Engine;
 
@@ -12,7 +11,7 @@ fn main() -> io::Result<ExitCode> {
     let mut arguments = std::env::args().skip(1);
     let path = arguments.next().unwrap_or_default();
     let slice = arguments.next().and_then(|units| units.parse().ok()).unwrap_or(u32::MAX);
-    let mut engine = Engine::open(ringfort_resp::level::NEWEST);
+    let mut engine = Engine::open(Rules::NEWEST);
     let (printed, done) = engine.run_open(&std::fs::read(&path)?, &path, slice);
     io::stdout().write_all(&printed)?;
     writeln!(io::stderr(), "{} units, {} bytes", engine.units_used(), engine.bytes_used())?;

@@ -8,7 +8,7 @@ mod step;
 
 use std::sync::Arc;
 
-use ringfort_resp::{Protocol, ReplyWriter, level};
+use ringfort_resp::{Protocol, ReplyWriter, Rules};
 
 use crate::{
     code::Proto,
@@ -215,9 +215,9 @@ impl Engine {
         self.exceeded
     }
 
-    /// Returns the feature level whose rules the engine follows.
-    pub(crate) fn level(&self) -> u16 {
-        self.machine.core.heap.level
+    /// Returns the rules that the engine follows.
+    pub(crate) fn rules(&self) -> Rules {
+        self.machine.core.heap.rules
     }
 
     /// Returns the units that remain of the run's budget.
@@ -266,7 +266,7 @@ impl Engine {
         *self = Self {
             budget: self.budget,
             exceeded: Some(Exceeded::Panic),
-            ..Self::build(self.is_standalone, self.level())
+            ..Self::build(self.is_standalone, self.rules())
         };
         self.end(panic_guard::INTERNAL_ERROR.as_bytes());
     }
@@ -284,7 +284,7 @@ impl Engine {
         heap.strings.load(&script.strings);
         self.machine.core.start_collector();
         let libm_protos =
-            script.libm_protos.as_ref().filter(|_| Rounding::at(self.level()) == Rounding::Libm);
+            script.libm_protos.as_ref().filter(|_| Rounding::of(self.rules()) == Rounding::Libm);
         self.machine.protos.clone_from(libm_protos.unwrap_or(&script.protos));
         self.machine.start(script.main(), &[]);
         (self.phase, self.name) = (Phase::Running, Some(script.name.clone()));
@@ -301,7 +301,7 @@ impl Engine {
     /// Creates a Lua list of strings. From feature level 7 on, it gets the id `reserved`.
     fn string_list(&mut self, strings: &[&[u8]], reserved: TableId) -> Result<Value, Failure> {
         let heap = &mut self.machine.core.heap;
-        let table = if heap.level >= level::LUA_COLLECTOR {
+        let table = if heap.rules.collects_garbage() {
             heap.reserve_input(reserved, strings.len())?;
             reserved
         } else {
@@ -340,7 +340,9 @@ impl Engine {
         let core = &self.machine.core;
         self.exceeded = match failure {
             _ if core.heap.strings.is_overrun() => Some(Exceeded::Operation),
-            Failure::Limit(Exceeded::String) if core.heap.level < level::UNDO => Some(Exceeded::Memory),
+            Failure::Limit(Exceeded::String) if !core.heap.rules.ends_runs_at_length_limits() => {
+                Some(Exceeded::Memory)
+            }
             Failure::Limit(limit) => Some(*limit),
             Failure::LibraryWrite(written) => {
                 self.exceeded = Some(Exceeded::LibraryWrite);
@@ -373,7 +375,7 @@ impl Engine {
     /// Ends the run with an error, followed by the script's name and current line.
     fn end_with_location(&mut self, error: &[u8]) {
         let name = self.name.as_deref().unwrap_or_default().as_bytes();
-        let error = reply::error_line(error, self.level());
+        let error = reply::error_line(error, self.rules());
         self.end(&[&error[..], b" script: ", name, &self.machine.source_location()].concat());
     }
 

@@ -4,7 +4,7 @@
 use core::cell::RefCell;
 use std::collections::BTreeMap;
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 
 use crate::{Engine, Script, Sha};
 
@@ -50,18 +50,18 @@ impl Pool {
     /// Takes an engine of a feature level out of the pool, or builds one. A run keeps its engine for as long as it is
     /// suspended.
     #[inline]
-    pub fn take(&mut self, level: u16) -> Box<Engine> {
-        self.idle.pop_if(|engine| engine.level() == level).unwrap_or_else(|| self.find_or_build(level))
+    pub fn take(&mut self, rules: Rules) -> Box<Engine> {
+        self.idle.pop_if(|engine| engine.rules() == rules).unwrap_or_else(|| self.find_or_build(rules))
     }
 
     #[cold]
-    fn find_or_build(&mut self, level: u16) -> Box<Engine> {
-        if let Some(at) = self.idle.iter().position(|engine| engine.level() == level) {
+    fn find_or_build(&mut self, rules: Rules) -> Box<Engine> {
+        if let Some(at) = self.idle.iter().position(|engine| engine.rules() == rules) {
             return self.idle.swap_remove(at);
         }
         // Make room for the new engine, or those of another level could fill the pool for good.
         self.idle.truncate(IDLE_MAX - 1);
-        Box::new(Engine::at_level(level))
+        Box::new(Engine::new(rules))
     }
 
     /// Returns an engine to the pool and discards its run, finished or not.
@@ -104,7 +104,7 @@ impl Pool {
         let script = match self.old.remove(&key) {
             Some(script) => script,
             None => {
-                let engine = self.idle.pop().unwrap_or_else(|| Box::new(Engine::at_level(level::SCRIPTS)));
+                let engine = self.idle.pop().unwrap_or_else(|| Box::new(Engine::new(Rules::NEWEST)));
                 let compiled = compile(&engine);
                 self.give_back(engine);
                 compiled?

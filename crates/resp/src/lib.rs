@@ -10,7 +10,7 @@
 //! - [`timeout`] parses the timeout of blocking commands.
 //! - [`lock`] parses the arguments of the commands on locks.
 //! - [`commands`] has the name, arity, flags and key positions of every command.
-//! - [`level`] defines the feature levels of a cluster.
+//! - [`level`] defines the feature levels of a cluster, and [`Rules`] what each of them has changed in replicated code.
 
 pub mod commands;
 mod decimal;
@@ -24,6 +24,7 @@ pub mod lock;
 mod platform;
 mod read_only;
 pub mod reply;
+mod rules;
 pub mod scan;
 mod sort;
 pub mod timeout;
@@ -40,5 +41,6 @@ pub use glob::{Glob, GlobProgress};
 pub use platform::is_portable;
 pub use read_only::{DATABASE_LOADING, loading_error, read_only_error};
 pub use reply::{FrameScanner, ReplyError, Value};
+pub use rules::Rules;
 pub use scan::{Cursor, ScanArgs, ScanError};
 pub use sort::{SORT_IN_SCRIPT, SortOption, SortPattern, sort_leaves_slot, sort_options};

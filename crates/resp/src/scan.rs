@@ -7,8 +7,8 @@
 //! Such a cursor has 53 bits, but Lua prints only 14 digits of a number. So clients get it in a shorter
 //! [`CursorFormat`].
 
+use crate::Rules;
 use crate::decimal::parse_i64;
-use crate::level;
 use core::ops::Range;
 
 /// Maximum number of keys or elements that one call examines, whatever its COUNT.
@@ -86,7 +86,7 @@ impl Cursor {
 
 /// How clients see the cursors of collections and of sharded databases.
 ///
-/// Below [`level::BOUNDS`] a client gets a [`Cursor`]'s own number. From that level on, a batch ends only at a multiple
+/// Below level 7 a client gets a [`Cursor`]'s own number. From that level on, a batch ends only at a multiple
 /// of 2^15, and the client gets a number of at most 12 digits:
 ///
 /// | number | meaning |
@@ -108,9 +108,12 @@ impl CursorFormat {
     /// The format in which every cursor is its own number.
     pub const FULL: Self = Self { dropped: 0 };
 
-    /// Returns the format of a feature level.
-    pub fn at_level(level: u16) -> Self {
-        if level < level::SCAN_BOUNDS { Self::FULL } else { Self { dropped: (1 << DROPPED_BITS) - 1 } }
+    /// The format of at most 12 digits.
+    pub const SHORT: Self = Self { dropped: (1 << DROPPED_BITS) - 1 };
+
+    /// Returns the format that a logged command uses.
+    pub fn of(rules: Rules) -> Self {
+        if rules.bounds_scans() { Self::SHORT } else { Self::FULL }
     }
 
     /// Returns the positions that this format cannot tell from `position`. A batch must not end inside that range.
@@ -228,7 +231,7 @@ pub fn parse_pattern(pattern: &[u8]) -> Result<Option<&[u8]>, ScanError> {
 
 /// Refuses the cursors that [`ScanArgs`] and Redis 7.0 accept, but Redis 7.4 does not. `args` starts with the cursor.
 ///
-/// A logged command makes this check only from [`level::BOUNDS`] on.
+/// A logged command makes this check only from level 7 on.
 ///
 /// # Errors
 /// The cursor is empty, or a negative 64-bit integer.
@@ -308,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_short_cursor_has_twelve_digits_and_never_leads_a_lower_level_ahead() {
-        let format = CursorFormat::at_level(level::BOUNDS);
+        let format = CursorFormat::SHORT;
         for cursor in samples().map(|position| format.shared_with(position).start) {
             let sent = format.encode(cursor);
             assert!(sent < 10_u64.pow(12) && sent <= cursor && (sent == 0) == (cursor == 0), "{cursor}");
@@ -319,7 +322,7 @@ mod tests {
 
     #[test]
     fn cursors_of_a_lower_level_keep_their_meaning() {
-        let [old, new] = [level::BOUNDS - 1, level::BOUNDS].map(CursorFormat::at_level);
+        let [old, new] = [6, 7].map(Rules::at).map(CursorFormat::of);
         for cursor in samples() {
             assert_eq!((old.encode(cursor), old.decode(Cursor(cursor))), (cursor, Some(Cursor(cursor))));
             assert_eq!(old.shared_with(cursor), cursor..cursor + 1);

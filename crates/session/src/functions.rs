@@ -2,7 +2,7 @@
 //! group runs no Lua.
 
 use ringfort_lua::{Engine, Limits, Registered, library_name};
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 use ringfort_wire::functions::{FUNCTIONS_MAX, Function, LIBRARIES_BYTES_MAX, Library, TOO_LARGE};
 
 /// Limits for a library's registration code. The engine itself allows it far fewer units.
@@ -30,7 +30,7 @@ pub fn named(code: &[u8]) -> Result<Library, String> {
 /// # Errors
 /// A library fails to compile or run, or the libraries exceed a limit. The text is the client's error reply.
 pub fn examine(libraries: &mut [Library]) -> Result<(), String> {
-    let (mut engine, mut bytes, mut functions) = (Engine::at_level(level::NEWEST), 0, 0);
+    let (mut engine, mut bytes, mut functions) = (Engine::new(Rules::NEWEST), 0, 0);
     for library in libraries {
         let script = engine.compile_library(&library.code).map_err(text)?;
         let registered = engine.functions(&script, LIMITS).map_err(text)?;

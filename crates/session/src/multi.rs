@@ -263,9 +263,8 @@ impl Session {
                     self.end_series(ticket);
                 }
                 if multi.is_mixed && multi.spec().is_write {
-                    multi.publishes = Publishes::of_messages(multi.publications()).filter(|publishes| {
-                        host.map().is_some_and(|map| publishes.is_stamped_at(map.feature_level))
-                    });
+                    multi.publishes = Publishes::of_messages(multi.publications())
+                        .filter(|publishes| host.map().is_some_and(|map| publishes.is_stamped(map.rules())));
                 }
                 if multi.may_script_publish {
                     self.publishers.add(ticket, multi.slots());

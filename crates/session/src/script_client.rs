@@ -10,21 +10,21 @@ pub use permissions::ScriptPermissions;
 
 use ringfort_lua::{Exceeded, Limits, LogLevel};
 use ringfort_resp::{
-    Command, CommandSpec, NOTHING_CHANGED, ReplyWriter, SORT_IN_SCRIPT, SortOption, SortPattern, commands,
-    parse_i64, sort_options,
+    Command, CommandSpec, NOTHING_CHANGED, ReplyWriter, Rules, SORT_IN_SCRIPT, SortOption, SortPattern,
+    commands, parse_i64, sort_options,
 };
 use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
 use ringfort_wire::acl::Rights;
-use ringfort_wire::{WireError, carried, level};
+use ringfort_wire::{WireError, carried};
 
-/// From [`level::BOUNDS`] on, one unit of the `script-units` setting buys this many store steps or engine units. Each
+/// From level 7 on, one unit of the `script-units` setting buys this many store steps or engine units. Each
 /// takes up to about 30 ns, so the default budget ends a loop within 5 s. A loop iteration still costs a whole unit,
 /// because it pays for the arithmetic in it.
 pub const STEPS_PER_UNIT: u64 = 3;
 
 /// The error for a command that no script may call.
 pub const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-/// The error for a script that has published more than it may. From [`level::BOUNDS`] on, it ends the run.
+/// The error for a script that has published more than it may. From level 7 on, it ends the run.
 pub const TOO_MANY_MESSAGES: &str = "ERR a script publishes at most 8 MiB; split it into several";
 /// The error for a script that may write, and was called with EVAL_RO, EVALSHA_RO or FCALL_RO.
 pub const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
@@ -75,7 +75,7 @@ pub struct ScriptClient {
     pub published: Vec<u8>,
     /// What the messages count towards [`PUBLISHED_BYTES_MAX`].
     published_bytes: usize,
-    level: u16,
+    rules: Rules,
     may_write: bool,
     logged_lines: u8,
     reported_flushes: u8,
@@ -88,16 +88,16 @@ pub struct ScriptClient {
 }
 
 impl ScriptClient {
-    /// The state at the start of a run under the rules of a feature `level`.
+    /// The state at the start of a run.
     #[inline]
-    pub fn new(level: u16, database: u8, time_us: u64, may_write: bool) -> Self {
+    pub fn new(rules: Rules, database: u8, time_us: u64, may_write: bool) -> Self {
         Self {
             database,
             time_us,
             has_read_time: false,
             published: Vec::new(),
             published_bytes: 0,
-            level,
+            rules,
             may_write,
             logged_lines: 0,
             reported_flushes: 0,
@@ -118,7 +118,7 @@ impl ScriptClient {
             return None;
         }
         self.scans = (self.scans + 1).min(SCAN_COUNT_MAX);
-        let is_raised = self.level >= level::SCRIPT_SCANS
+        let is_raised = self.rules.batches_script_scans()
             && ringfort_resp::ScanArgs::parse(args).is_ok_and(|scan| scan.count < self.scans.into());
         is_raised.then(|| self.scans.to_string())
     }
@@ -126,7 +126,7 @@ impl ScriptClient {
     /// Returns the arguments of a SORT or SORT_RO with the option [`SORT_IN_SCRIPT`], if that can change its reply.
     #[cold]
     pub fn mark_sort<'a>(&self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
-        let (key, options) = args.split_first().filter(|_| self.level >= level::RESULT_CORRECTIONS)?;
+        let (key, options) = args.split_first().filter(|_| self.rules.sorts_sets_in_scripts())?;
         sort_options(options.iter().copied())
             .any(|option| option == SortOption::By(SortPattern::Nothing))
             .then(|| [&[*key, SORT_IN_SCRIPT], options].concat())
@@ -193,7 +193,7 @@ impl ScriptClient {
             Some(name) if !spec.subcommands.is_empty() => spec.subcommand(name)?,
             _ => spec,
         };
-        (spec.feature_level <= self.level).then_some(spec)
+        self.rules.knows(spec).then_some(spec)
     }
 
     /// Returns the spec of a command that the script calls.
@@ -208,8 +208,7 @@ impl ScriptClient {
         }
         // The table has the flags of Redis 7.0, which lets no script send a blocking pop or WAIT.
         let is_wait = || {
-            self.level >= level::SCRIPT_CORRECTIONS
-                && matches!(spec.command, Command::Wait | Command::WaitAof)
+            self.rules.answers_waits_in_scripts() && matches!(spec.command, Command::Wait | Command::WaitAof)
         };
         if spec.is_noscript && !spec.is_blocking && !is_wait() {
             return Err(NOT_ALLOWED);
@@ -255,7 +254,7 @@ impl ScriptClient {
                 reply.integer(0);
             }
             (Command::Wait | Command::WaitAof, [counts @ .., timeout])
-                if self.level >= level::SCRIPT_CORRECTIONS =>
+                if self.rules.answers_waits_in_scripts() =>
             {
                 answer_wait(counts, timeout, reply)?;
             }
@@ -281,7 +280,7 @@ impl ScriptClient {
     /// Selects the database for the script's further commands.
     fn select(&mut self, number: &[u8]) -> Result<(), &'static str> {
         let number = parse_i64(number).ok_or("ERR value is not an integer or out of range")?;
-        let database = u8::try_from(number).ok().filter(|database| *database < level::databases(self.level));
+        let database = u8::try_from(number).ok().filter(|database| *database < self.rules.databases());
         let database = database.ok_or("ERR DB index is out of range")?;
         // An unsharded database has its keys in a slot of its own, and takes part in no distributed transaction.
         if database != self.database && UNSHARDED_DATABASES.contains(&database.max(self.database)) {
@@ -308,8 +307,8 @@ impl ScriptClient {
 
 /// The limits of a run, in the units of the engine, given the settings `script-units` and `script-bytes`.
 #[inline]
-pub fn limits(level: u16, units: u64, bytes: u64) -> Limits {
-    let units = if level >= level::SCRIPT_CHARGES { units.saturating_mul(STEPS_PER_UNIT) } else { units };
+pub fn limits(rules: Rules, units: u64, bytes: u64) -> Limits {
+    let units = if rules.charges_work() { units.saturating_mul(STEPS_PER_UNIT) } else { units };
     Limits { units, bytes: bytes.clamp(64 << 10, 1 << 30) as usize }
 }
 

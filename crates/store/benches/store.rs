@@ -8,7 +8,7 @@ mod node;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use node::{CONTEXT, Node, VALUE, key, prefetch, scattered};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, Rules};
 use ringfort_ring::SLOTS;
 use ringfort_store::{Evictor, MemoryLimit, Policy, Store};
 
@@ -174,7 +174,7 @@ fn rest(c: &mut Criterion) {
     let parts = snapshot(&mut node);
     group.bench_function("restore", |b| {
         b.iter(|| {
-            let mut restorer = Store::restorer_at(0, SLOTS - 1, 1);
+            let mut restorer = Store::restorer_at(0, SLOTS - 1, Rules::at(1));
             parts.iter().for_each(|part| restorer.push(part).expect("it is a snapshot"));
             restorer.finish().expect("it is a whole snapshot")
         });
@@ -184,7 +184,7 @@ fn rest(c: &mut Criterion) {
 
 fn snapshot(node: &mut Node) -> Vec<Vec<u8>> {
     let store = &mut node.stores[0];
-    store.snapshot_begin(1);
+    store.snapshot_begin(Rules::at(1));
     let mut parts = Vec::new();
     loop {
         let mut part = Vec::new();

@@ -13,7 +13,7 @@
 #![expect(clippy::print_stdout, reason = "the figures are this program's output")]
 #![expect(clippy::expect_used, reason = "a measurement that fails has no caller to tell")]
 
-use ringfort_resp::{Command, Protocol, ReplyWriter, level};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_store::{ApplyContext, Store};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -89,7 +89,7 @@ fn set(count: usize) {
     println!("a set of {count}: {:.1} bytes a member", (rss() - empty) as f64 / count as f64);
     let snapshot = |store: &mut Store| {
         let mut bytes = Vec::with_capacity(2 * SLICE.0);
-        store.snapshot_begin(level::NEWEST);
+        store.snapshot_begin(Rules::NEWEST);
         slices(store, "snapshot", |store| {
             bytes.clear();
             store.snapshot_next(SLICE.0, &mut bytes)

@@ -1,7 +1,7 @@
 //! The entry points for commands: `apply_begin` and its variants for committed log entries, and `read_begin_in` for
 //! reads outside the log. `commands/mod.rs` chooses the function for each command.
 
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use crate::{
     LargeValue, Limit, Name, REPLY_BYTES_MAX, Store, Task, commands,
@@ -80,11 +80,11 @@ impl Store {
         self.database = database;
     }
 
-    /// Sets the feature level for the commands that are applied from now on. Initially it is the newest level.
+    /// Sets the rules for the commands that are applied from now on. A new store has the newest.
     #[inline]
-    pub fn set_level(&mut self, level: u16) {
-        self.level = level;
-        self.changes.has_expiry_versions = ringfort_resp::level::PUT_BACK_EXPIRY <= level;
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.rules = rules;
+        self.changes.has_expiry_versions = rules.puts_back_expiry();
     }
 
     /// Executes a committed command deterministically, and to completion.
@@ -132,7 +132,7 @@ impl Store {
         };
         let mut task = started.unwrap_or_else(|error| {
             self.note_refusal(error.limit());
-            error.write(self.level, reply);
+            error.write(self.rules, reply);
             None
         });
         if let Some(task) = &mut task {
@@ -207,7 +207,7 @@ impl Store {
         expired: &mut Vec<ExpiredKey>,
     ) -> (Option<LargeValue>, Option<Task>) {
         if self.refuses_read(database, command) {
-            self.loading_error().write(self.level, reply);
+            self.loading_error().write(self.rules, reply);
             return (None, None);
         }
         let reader = Reader::new(self, database, ctx.now_ms, Self::is_use(ctx.is_use, command))
@@ -272,7 +272,7 @@ impl Store {
     ) {
         match commands::read(reader, command, args, reply) {
             Ok(()) => expired.append(&mut reader.expired),
-            Err(error) => error.write(reader.store().level, reply),
+            Err(error) => error.write(reader.store().rules, reply),
         }
     }
 

@@ -3,10 +3,9 @@
 use core::fmt;
 
 use ringfort_rdb::{PayloadError, ReadError};
-use ringfort_resp::level::LARGE_INPUTS;
 use ringfort_resp::reply::LINE_BYTES_MAX;
 use ringfort_resp::timeout::TimeoutError;
-use ringfort_resp::{ReplyWriter, ScanError};
+use ringfort_resp::{ReplyWriter, Rules, ScanError};
 
 use crate::{
     commands::{BitError, GeoError, StringError, json::JsonError, stream::StreamError},
@@ -400,7 +399,7 @@ impl CommandError {
     }
 
     /// Writes the error as the command's reply at a feature level.
-    pub(crate) fn write(&self, level: u16, reply: &mut ReplyWriter<'_>) {
+    pub(crate) fn write(&self, rules: Rules, reply: &mut ReplyWriter<'_>) {
         match self {
             // Redis echoes the option's own bytes, which need not be text.
             Self::UnsupportedOption(option) | Self::UnknownArgument(option) => {
@@ -414,7 +413,7 @@ impl CommandError {
                 line.extend_from_slice(b"\r\n");
                 reply.raw(&line);
             }
-            Self::Quoting(text) if level >= LARGE_INPUTS => {
+            Self::Quoting(text) if rules.has_long_keys() => {
                 reply.error_bytes(&text[..text.len().min(QUOTING_BYTES_MAX)]);
             }
             Self::Quoting(text) => reply.error_bytes(text),

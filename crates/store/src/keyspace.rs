@@ -37,7 +37,7 @@ pub(crate) use reader::Reader;
 
 use core::cell::Cell;
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 use ringfort_ring::{ImpliedTags, SLOTS};
 
 use crate::{
@@ -75,8 +75,8 @@ pub struct Store {
     tags: ImpliedTags,
     /// Database of the command that is being applied.
     pub(crate) database: u8,
-    /// The feature level of the entry that is being applied.
-    pub(crate) level: u16,
+    /// The rules of the entry that is being applied.
+    pub(crate) rules: Rules,
     /// Whether the command that is being applied comes from an [import](following).
     is_importing: bool,
     import_places: import_places::ImportPlaces,
@@ -142,7 +142,7 @@ impl Store {
             first,
             tags: ImpliedTags::default(),
             database: 0,
-            level: level::NEWEST,
+            rules: Rules::NEWEST,
             is_importing: false,
             import_places: Default::default(),
             stamp: 0,

@@ -72,7 +72,7 @@ pub(crate) const SPARE_RATIO: usize = 8;
 const HEAD_BYTES_MAX: usize = 1 + 3 + 8;
 
 /// The number of databases at the newest feature level: Redis's default of 16, and the 16 unsharded ones.
-pub const DATABASES: u8 = ringfort_resp::level::databases(ringfort_resp::level::NEWEST);
+pub const DATABASES: u8 = ringfort_resp::Rules::NEWEST.databases();
 
 /// A key together with its database, which identifies a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -40,7 +40,7 @@ pub(crate) mod restore;
 #[cfg(test)]
 mod tests;
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 
 use crate::{
     DATABASES, Name, Store,
@@ -65,7 +65,7 @@ pub(crate) const IN_PARTS: u8 = 0x40;
 /// Flag in a record's first byte: a database number follows.
 pub(crate) const IN_DATABASE: u8 = 0x20;
 /// Flag in a record's first byte: the key's length has a third byte. Such keys exist from
-/// [`level::LARGE_INPUTS`] on.
+/// level 10 on.
 pub(crate) const LONG_KEY: u8 = 0x10;
 /// A large collection with fewer bytes than this is serialised with its block, instead of part by part later.
 const LARGE_BYTES_MIN: u64 = 4096;
@@ -81,11 +81,13 @@ pub(crate) const RECORD_HEAD_BYTES: usize = 7;
 pub(crate) const VERSION_OF_RANGES: u8 = 3;
 
 /// The format version for a feature level. Version 1 has only strings in database 0. All versions encode a record alike.
-pub(crate) fn version(level: u16) -> u8 {
-    match level {
-        ..level::COLLECTIONS => 1,
-        level::COLLECTIONS..level::SNAPSHOT_RANGES => 2,
-        _ => VERSION_OF_RANGES,
+pub(crate) fn version(rules: Rules) -> u8 {
+    if rules.has_snapshot_ranges() {
+        VERSION_OF_RANGES
+    } else if rules.has_collections() {
+        2
+    } else {
+        1
     }
 }
 
@@ -125,15 +127,15 @@ pub(crate) struct Snapshot {
 impl Store {
     /// Starts a snapshot of the current state, in the format of a feature level. A running snapshot is aborted.
     ///
-    /// Below [`level::COLLECTIONS`] the format has only strings in database 0. Entries of those levels create nothing
+    /// Below level 3 the format has only strings in database 0. Entries of those levels create nothing
     /// else.
     ///
     /// # Panics
     /// If the undo log is open.
-    pub fn snapshot_begin(&mut self, level: u16) {
+    pub fn snapshot_begin(&mut self, rules: Rules) {
         assert!(!self.is_undo_open(), "a snapshot has no changes that may still be undone");
         self.snapshot_abort();
-        self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), level, self.databases()));
+        self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), rules, self.databases()));
     }
 
     /// Appends whole blocks, or parts of large collections, to `out` until it has grown by `bytes` (at least 1) or the
@@ -180,15 +182,15 @@ impl Store {
 }
 
 impl Snapshot {
-    fn new(first: u16, last: u16, level: u16, databases: &Databases) -> Self {
-        let mut head = vec![version(level)];
+    fn new(first: u16, last: u16, rules: Rules, databases: &Databases) -> Self {
+        let mut head = vec![version(rules)];
         head.extend_from_slice(&first.to_le_bytes());
         head.extend_from_slice(&last.to_le_bytes());
         let mut ahead = Pending::default();
         ahead.push(Part::Bytes(head));
         Self {
             first,
-            version: version(level),
+            version: version(rules),
             next: 0,
             progress: (first..=last).map(|_| None).collect(),
             ahead,

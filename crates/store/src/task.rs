@@ -116,7 +116,7 @@ impl Task {
             if let Err(error) = body(&store, &mut call).await {
                 refusal = error.limit();
                 call.reply.truncate(0);
-                error.write(store.borrow().level, &mut call.reply);
+                error.write(store.borrow().rules, &mut call.reply);
             }
             // A command that runs at once is charged the same two amounts: its steps, and the bytes of its reply.
             store.borrow().count_task(call.pace.spent() + call.reply.len() / BYTES_PER_STEP);

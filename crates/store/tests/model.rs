@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::LazyLock};
 
 use proptest::prelude::*;
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_store::{ApplyContext, Name, ReadContext, Store};
 use ringfort_testing::slot_of;
 
@@ -330,7 +330,7 @@ impl World {
         let first_len: usize =
             (FIRST..=LAST).map(|slot| self.store.keys_in_slot(slot, usize::MAX).len()).sum();
         let level = if first_len == self.store.len() { LEVEL } else { ringfort_resp::level::NEWEST };
-        self.store.snapshot_begin(level);
+        self.store.snapshot_begin(Rules::at(level));
         self.running = Some(Running {
             models: self.models.clone(),
             level,
@@ -352,7 +352,7 @@ impl World {
             return;
         }
         let running = self.running.take().expect("a snapshot was running");
-        let mut restorer = Store::restorer_at(FIRST, LAST, running.level);
+        let mut restorer = Store::restorer_at(FIRST, LAST, Rules::at(running.level));
         for piece in running.bytes.chunks(bytes.max(1)) {
             restorer.push(piece).expect("what was written can be read");
         }
@@ -450,7 +450,7 @@ proptest! {
         if head {
             bytes.splice(0..0, [1, 0x00, 0x10, 0x3f, 0x10]);
         }
-        let mut restorer = Store::restorer_at(FIRST, LAST, LEVEL);
+        let mut restorer = Store::restorer_at(FIRST, LAST, Rules::at(LEVEL));
         for piece in bytes.chunks(7) {
             let _ = restorer.push(piece);
         }

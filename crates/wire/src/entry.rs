@@ -9,14 +9,15 @@
 //! | 22 | .. | operations |
 //!
 //! Operation: [`OpKind`] and, in the upper four bits, the database (1), session (8), seq (8), acked (8), length of the body (4),
-//! body. Databases other than 0 come with [`crate::level::COLLECTIONS`]. `Expire` and `Evict` have no use for `acked`,
-//! so from [`crate::level::BOUNDS`] on its lowest bit is the fifth bit of their database.
+//! body. Databases other than 0 come with level 3. `Expire` and `Evict` have no use for `acked`,
+//! so from level 7 on its lowest bit is the fifth bit of their database.
 //! The body of `Command` is a [`crate::request::CommandBody`]; of `Expire`: expiry in ms (8), then the key; of `Limit`:
 //! see `MemoryLimit::encode` of the store; of `Evict`: version of the record (8), then the key; of `Track`: empty, or
-//! from [`crate::level::BOUNDS`] on the hash (8) of each watched name.
+//! from level 7 on the hash (8) of each watched name.
 
 use crate::frame::{Reader, WireError};
 use crate::level;
+use ringfort_resp::Rules;
 
 /// What an operation does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,22 +26,22 @@ pub enum OpKind {
     /// Executes a command.
     Command = 1,
     /// Opens a session; its id is the entry's index x 2^16 + the operation's position in the entry. From
-    /// [`crate::level::BOUNDS`] on, the body may name the bytes of unacknowledged replies at which the session is full (4).
+    /// level 7 on, the body may name the bytes of unacknowledged replies at which the session is full (4).
     OpenSession = 2,
     /// Gives up a seq of a session.
     Skip = 3,
     /// Deletes a key if its expiry is exactly the one given.
     Expire = 4,
-    /// Sets the partition's memory limit and eviction policy. From [`crate::level::BOUNDS`] on, the last `seq` bytes of
+    /// Sets the partition's memory limit and eviction policy. From level 7 on, the last `seq` bytes of
     /// the body name the node that the entry's `OOM` replies blame.
     Limit = 5,
     /// Evicts a key, unless its record has changed since it was chosen.
     Evict = 6,
-    /// Turns on the recording of key changes for a while, for WATCH. Needs [`crate::level::TRANSACTIONS`]. From
-    /// [`crate::level::BOUNDS`] on, it does so only for the names in its body.
+    /// Turns on the recording of key changes for a while, for WATCH. Needs level 5. From
+    /// level 7 on, it does so only for the names in its body.
     Track = 7,
     /// Sets the log time back to the entry's time, after clocks that were ahead. Needs
-    /// [`MAJORITY_CLOCK`](level::MAJORITY_CLOCK).
+    /// level 10.
     TimeReturn = 8,
 }
 
@@ -196,6 +197,12 @@ pub struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
+    /// The rules by which the entry is executed.
+    #[inline]
+    pub fn rules(&self) -> Rules {
+        Rules::at(self.feature_level)
+    }
+
     /// The feature level of an encoded entry; 0 for an empty entry, which does nothing.
     pub fn level_of(bytes: &[u8]) -> u16 {
         bytes.first().map_or(0, |&level| level.into())

@@ -3,7 +3,7 @@
 //! The cluster map lists the running imports. Each partition gets the set of their databases through its log, by the
 //! internal command `Follow`, whose arguments are the version (8 bytes), and the set (4) with the
 //! [writers](Following::writers) (8). Two more sets (4 each) follow, as far as needed: the loading
-//! databases, and from [`level::RESTORE_CLAIMS`] on those of restores. A set of databases has bit n for
+//! databases, and from level 10 on those of restores. A set of databases has bit n for
 //! database n.
 //!
 //! A [restore](Import::is_restore) is listed as an import whose databases are loading while it changes them.
@@ -14,7 +14,7 @@ pub use fence::{Fence, FenceStep};
 
 use crate::level;
 use crate::request::CommandBody;
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, Rules};
 use serde::{Deserialize, Serialize};
 
 /// Number of marks by which the log tells imports apart.
@@ -363,24 +363,26 @@ impl Following {
 }
 
 impl Change {
-    /// The feature level from which the meta group knows this change.
-    pub fn level(self) -> u16 {
+    /// Whether a meta group with these rules knows the change.
+    pub fn is_known_by(self, rules: Rules) -> bool {
         match self {
-            Self::Complete(Completed { omissions: Some(_), .. }) => level::CUT_OVER_CHECKS,
+            Self::Complete(Completed { omissions: Some(_), .. }) => rules.records_cut_over_omissions(),
             Self::Begin(..)
             | Self::Request(_)
             | Self::Acknowledge(_)
             | Self::Promote(_)
-            | Self::Forget(_) => level::IMPORTS,
+            | Self::Forget(_) => rules.has_imports(),
             Self::Claim { .. }
             | Self::Probe(..)
             | Self::Answer(..)
             | Self::Abandon(_)
             | Self::Refuse(..)
-            | Self::Complete(_) => level::IMPORT_CLAIMS,
-            Self::Resume { .. } | Self::RequestWithoutSource(_) | Self::Recovered(_) => level::IMPORT_PLACES,
-            Self::Fence(..) => level::FENCES,
-            Self::Load(..) => level::LOADING_DATABASES,
+            | Self::Complete(_) => rules.has_import_claims(),
+            Self::Resume { .. } | Self::RequestWithoutSource(_) | Self::Recovered(_) => {
+                rules.has_import_places()
+            }
+            Self::Fence(..) => rules.has_fences(),
+            Self::Load(..) => rules.has_loading_databases(),
         }
     }
 }

@@ -38,16 +38,16 @@ pub const WAIT_ENTRIES_BYTES_MAX: usize = 256 << 20;
 pub const WAIT_ENTRY_BYTES: usize = 256;
 
 /// A bit in the `letters` of [`HubRequest::Notify`], above those of the letters. It reports that the cluster has reached
-/// [`level::BOUNDS`](crate::level::BOUNDS), so that PUBLISH goes only through the [`publish_partition`].
+/// level 7, so that PUBLISH goes only through the [`publish_partition`].
 pub const ONE_PUBLISH_PARTITION: u16 = 1 << 15;
 /// The `subscribers` of a [`HubEvent::Published`] whose message was not published, because it must go through the
 /// [`publish_partition`].
 pub const REFUSED: u64 = u64::MAX;
 /// The `part` of a [`HubRequest::Count`] that asks for the number which a publication to the channel would answer, so with
-/// the matching patterns. The answer has part 0. Sent from [`level::BOUNDS`](crate::level::BOUNDS) on.
+/// the matching patterns. The answer has part 0. Sent from level 7 on.
 pub const RECEIVERS: u32 = u32::MAX;
 
-/// The partition that publishes the messages of all channels from [`level::BOUNDS`](crate::level::BOUNDS) on, except
+/// The partition that publishes the messages of all channels from level 7 on, except
 /// those of shard channels. It is the last one.
 pub fn publish_partition(partitions: PartitionCount) -> u16 {
     partitions.get() - 1
@@ -116,7 +116,7 @@ impl WaitKind {
 }
 
 /// The `after` of a [`HubRequest::Enter`] that waits for a lock to be free. Such an entry has the kind [`WaitKind::List`], and
-/// its `group` is the owner. Needs [`level::BOUNDS`](crate::level::BOUNDS).
+/// its `group` is the owner. Needs level 7.
 pub const FREE_LOCK: &[u8] = b"lock";
 
 /// A list of encoded 64-bit numbers.

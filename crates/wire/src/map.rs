@@ -24,6 +24,7 @@ pub use worker_ports::WorkerPorts;
 use crate::following::{self, Following};
 use crate::{GroupId, level};
 use cluster_state::ClusterState;
+use ringfort_resp::Rules;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -276,12 +277,18 @@ impl ClusterMap {
         voters.fold(usize::from(self.replicas), usize::min) as u16 / 2
     }
 
+    /// The rules of the cluster's feature level.
+    #[inline]
+    pub fn rules(&self) -> Rules {
+        Rules::at(self.feature_level)
+    }
+
     /// The running imports, and the databases that follow their sources.
     pub fn following(&self) -> &Following {
         self.state().following.as_deref().unwrap_or(Following::NONE)
     }
 
-    /// Changes the running imports, and raises the epoch if that has an effect. From [`level::BOUNDS`] on.
+    /// Changes the running imports, and raises the epoch if that has an effect. From level 7 on.
     pub fn change_following(&mut self, change: following::Change) {
         let mut following = self.following().clone();
         following.apply(change);
@@ -298,7 +305,7 @@ impl ClusterMap {
         if draft != 0 {
             json.splice(1..1, format!(r#""feature_level_draft":{draft},"#).into_bytes());
         }
-        if level::FIRST < self.feature_level {
+        if self.rules().marks_formats() {
             json.splice(..1, GUARD.iter().copied());
         }
         json

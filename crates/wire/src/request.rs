@@ -306,12 +306,12 @@ const IMPORT_MARK: u32 = 63 << 24;
 /// which is followed by its [time](crate::flush).
 const HAS_RIGHTS: u32 = 1 << 23;
 const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE | IMPORT_MARK | HAS_RIGHTS);
-/// Position of the database in the protocol byte, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
+/// Position of the database in the protocol byte, from level 5 on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
 
-/// The number of databases at the newest feature level; see [`level::databases`](crate::level::databases).
-pub const DATABASES: u8 = crate::level::databases(crate::level::NEWEST);
+/// The number of databases at the newest feature level.
+pub const DATABASES: u8 = ringfort_resp::Rules::NEWEST.databases();
 
 impl<'a> CommandBody<'a> {
     /// Appends a command with its arguments (the name not included).
@@ -343,7 +343,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Marks an encoded script, so that [its commands](crate::monitored) follow its reply. Processes that lack
-    /// [`level::BOUNDS`](crate::level::BOUNDS) take such a script for malformed.
+    /// level 7 take such a script for malformed.
     pub fn mark_monitored(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(PROTOCOL_AT) {
             *byte &= !UNMONITORED;
@@ -358,7 +358,7 @@ impl<'a> CommandBody<'a> {
 
     /// Marks an encoded script whose sender can run it as a distributed transaction. If the script needs more than its
     /// slot, it is undone and answers [`ROAMS`](crate::script::ROAMS). Processes that lack
-    /// [`level::BOUNDS`](crate::level::BOUNDS) take such a script for malformed.
+    /// level 7 take such a script for malformed.
     pub fn mark_roaming(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= MAY_ROAM.to_le_bytes()[3];
@@ -373,7 +373,7 @@ impl<'a> CommandBody<'a> {
 
     /// Marks an encoded write whose client is content with `acknowledge leader`, so that its leader may
     /// [accept](crate::working::Working::Accepted) it before the commit. Processes that lack
-    /// [`level::BOUNDS`](crate::level::BOUNDS) take such a write for malformed.
+    /// level 7 take such a write for malformed.
     pub fn mark_acceptable(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= ACCEPTABLE.to_le_bytes()[3];
@@ -418,7 +418,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Gives an encoded write or `Hold` the [mark](crate::following::mark_of) of an import, which alone may change the [following](crate::following)
-    /// databases. Processes that lack [`level::BOUNDS`](crate::level::BOUNDS) take such a command for malformed.
+    /// databases. Processes that lack level 7 take such a command for malformed.
     pub fn mark_import(body: &mut [u8], mark: u8) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= mark & IMPORT_MARK.to_le_bytes()[3];
@@ -438,7 +438,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Appends the encoded [rights](crate::acl::Rights) of a restricted user to the encoded script that starts at `start`
-    /// and ends `out`. Processes that lack [`level::BOUNDS`](crate::level::BOUNDS) take such a script for malformed.
+    /// and ends `out`. Processes that lack level 7 take such a script for malformed.
     pub fn append_rights(out: &mut Vec<u8>, start: usize, rights: &[u8]) {
         if let Some(byte) = out.get_mut(start + ARGC_TOP_AT - 1) {
             *byte |= HAS_RIGHTS.to_le_bytes()[2];

@@ -5,12 +5,12 @@
 //!
 //! | size | body | only to proxies that know |
 //! | --- | --- | --- |
-//! | 2 | partition | [`level::LISTS`](crate::level::LISTS) |
-//! | 3 | partition (2), [`Overdue`] (1) | [`level::BOUNDS`](crate::level::BOUNDS) |
+//! | 2 | partition | level 4 |
+//! | 3 | partition (2), [`Overdue`] (1) | level 7 |
 //! | 3 | partition (2), then 3 (1): [`Working::Unkillable`] | level 8 |
-//! | 8 | id of a request | [`level::BOUNDS`](crate::level::BOUNDS) |
-//! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
-//! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
+//! | 8 | id of a request | level 7 |
+//! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once | level 7 |
+//! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once | level 7 |
 //! | over 16 | a report of held slots; see `distributed/long_holds.rs` | level 8 |
 
 use crate::frame::{self, FrameKind, Reader, WireError};

@@ -10,7 +10,8 @@
 //!   that pauses wherever it can and receives each command's reply asynchronously.
 
 use ringfort_lua::{Answered, Engine, Host, Input, Limits, Pool, Step};
-use ringfort_resp::{level, reply::frame_len};
+use ringfort_resp::reply::frame_len;
+use ringfort_resp::{Rules, level};
 
 const DRIVERS: [&str; 6] = [
     "local p, s, r = unpack(ARGV) for _ in s:gmatch(p) do end return {{s:find(p)}, {s:gsub(p, r)}, {s:gsub(p, type)}}",
@@ -79,7 +80,7 @@ pub(crate) fn agreed<H: Host + Default>(
         }
     };
     let (mut reused, mut late, mut reply) =
-        (Pool::local(|pool| pool.take(level)), DeferredHost::<H>::default(), Vec::new());
+        (Pool::local(|pool| pool.take(Rules::at(level))), DeferredHost::<H>::default(), Vec::new());
     let begun = start(&mut reused).inspect_err(|error| check(error));
     while begun.is_ok() && reply.is_empty() {
         if reused.step(&mut late, 0, &mut reply) == Step::Waiting {
@@ -90,7 +91,7 @@ pub(crate) fn agreed<H: Host + Default>(
     Pool::local(|pool| pool.give_back(reused));
     begun.ok()?;
 
-    let (mut fresh, mut host, mut reply) = (Engine::at_level(level), H::default(), Vec::new());
+    let (mut fresh, mut host, mut reply) = (Engine::new(Rules::at(level)), H::default(), Vec::new());
     assert_eq!(start(&mut fresh), Ok(()));
     while fresh.step(&mut host, u32::MAX, &mut reply) != Step::Done {}
     check(&reply[1..]);

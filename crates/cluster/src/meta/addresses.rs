@@ -22,7 +22,7 @@ pub fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {
 /// Applies [`MetaChange::Addresses`].
 pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'static [u8]> {
     // Below this level, reply exactly like an older version that cannot parse the operation.
-    if map.feature_level < level::TRANSACTIONS {
+    if !map.rules().has_address_reports() {
         return Err(MALFORMED);
     }
     let node = map.nodes.iter_mut().find(|node| is_from_member(&reported, node));

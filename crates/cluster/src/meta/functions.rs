@@ -1,10 +1,10 @@
 //! Applies changes to the function libraries in the cluster map. Each change is atomic, and takes effect once however
 //! often it is resent.
 
+use ringfort_wire::ClusterMap;
 use ringfort_wire::functions::{
     Action, Change, ChangeOutcome, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, TOO_LARGE,
 };
-use ringfort_wire::{ClusterMap, level};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of recent outcomes that the map keeps for detecting resent changes. A change is resent for only a few
@@ -16,7 +16,7 @@ const RECEIPTS_MAX: usize = 128;
 /// # Errors
 /// The feature level is too low, or the change is so old that its outcome may already have been dropped.
 pub fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
-    if map.feature_level < level::SCRIPTS {
+    if !map.rules().has_scripts() {
         return Err(super::MALFORMED);
     }
     if map.functions().outcome(change.id).is_some() {
@@ -94,6 +94,7 @@ mod tests {
     use super::*;
     use crate::meta::MetaMachine;
     use crate::samples::{library, make, sample_map};
+    use ringfort_wire::level;
 
     #[test]
     fn a_change_that_is_sent_again_is_not_made_again() {

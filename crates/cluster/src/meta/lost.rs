@@ -71,9 +71,10 @@ fn set(map: &mut ClusterMap, is_on: bool, at_ms: u64) {
     tokens.reserve(at_ms);
     *map.node_leases_mut() =
         Some(Box::new(NodeLeases { is_on, epoch: map.epoch, unconfirmed, before, tokens }));
+    let rules = map.rules();
     // A replica reports its quarantine only once, and its partition may have waited for a node to confirm.
     for group in map.groups.iter_mut().filter(|_| !is_on) {
-        recover::restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+        recover::restart_if_reported(group, rules, &mut map.next_replica, at_ms);
     }
 }
 
@@ -101,7 +102,7 @@ pub(super) fn skip_tokens(map: &mut ClusterMap) {
 /// incarnation, and an empty founder would then never start.
 pub fn reports_start_by_id(map: &ClusterMap, id: GroupId) -> bool {
     let recovery = map.group(id).and_then(|group| group.recovery.as_ref());
-    map.feature_level >= NodeLeases::LEVEL && recovery.is_some_and(|recovery| recovery.from.is_none())
+    map.rules().has_node_leases() && recovery.is_some_and(|recovery| recovery.from.is_none())
 }
 
 /// Turns the key on in a cluster's first map. No node has an older map, so none needs to confirm.

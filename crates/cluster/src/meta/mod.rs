@@ -23,6 +23,7 @@ pub mod successor;
 
 pub use lost::{FORGOTTEN_EPOCHS, has_several_copies, reports_start_by_id, restart_all};
 
+use ringfort_resp::Rules;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
@@ -85,6 +86,10 @@ impl MetaMachine {
         self.map.as_ref().map_or(level::FIRST, |map| map.feature_level)
     }
 
+    fn rules(&self) -> Rules {
+        Rules::at(self.level())
+    }
+
     fn epoch(&self) -> u64 {
         self.map.as_ref().map_or(0, |m| m.epoch)
     }
@@ -113,7 +118,7 @@ impl MetaMachine {
             // an error would stop all of them for good.
             let outcome = match serde_json::from_slice(op.body) {
                 Ok(Operation::Change(change)) => self.change(*change),
-                Ok(Operation::Edit(change)) => self.edit(change.at_level(self.level()), entry.log_time_ms),
+                Ok(Operation::Edit(change)) => self.edit(change.read_by(self.rules()), entry.log_time_ms),
                 Err(_) => Err(MALFORMED),
             };
             // Any operation may allow the next replica move or require a deputy leader, so derive both from the map
@@ -157,15 +162,15 @@ impl MetaMachine {
             MetaChange::Lead(partition, node) => leaders::transfer(map?, PartitionId(partition), node),
             MetaChange::Leaders { name, planned_epoch } => {
                 // Below this level, reply exactly like an older version that cannot parse the operation.
-                let map = map.ok().filter(|map| map.feature_level >= level::LEADERS);
+                let map = map.ok().filter(|map| map.rules().gathers_leaders());
                 leaders::request(map.ok_or(MALFORMED)?, &name, planned_epoch)
             }
             MetaChange::Split(step) => {
-                let map = map.ok().filter(|map| map.feature_level >= level::SPLITS);
+                let map = map.ok().filter(|map| map.rules().has_splits());
                 split::apply(map.ok_or(MALFORMED)?, &step)
             }
             MetaChange::Lease(step) => {
-                let map = map.ok().filter(|map| map.feature_level >= NodeLeases::LEVEL);
+                let map = map.ok().filter(|map| map.rules().has_node_leases());
                 lost::apply(map.ok_or(MALFORMED)?, &step, log_time_ms)
             }
             MetaChange::Drain(node, is_drained) => drain::drain(map?, &node, is_drained),
@@ -187,7 +192,7 @@ impl MetaMachine {
                 recover::recover(map?, group, incarnation, accept_loss, log_time_ms)
             }
             MetaChange::RecoverAmong { group, incarnation, running } => {
-                let map = map.ok().filter(|map| map.feature_level >= level::RECOVERY_ELSEWHERE);
+                let map = map.ok().filter(|map| map.rules().recovers_elsewhere());
                 recover::recover_among(map.ok_or(MALFORMED)?, group, incarnation, &running, log_time_ms)
             }
             // A replica that takes over would lack the library.
@@ -221,7 +226,7 @@ impl MetaMachine {
                 ACCESS_SETTINGS.iter().any(|name| settings.get(*name) != map.settings.get(*name));
             map.settings = settings;
             map.epoch += 1;
-            if changes_access && map.feature_level >= level::ACCESS_CHANGES {
+            if changes_access && map.rules().records_access_changes() {
                 map.record_access_change(log_time_ms);
             }
         }
@@ -252,7 +257,7 @@ impl MetaMachine {
 
     fn worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) -> Result<(), &'static [u8]> {
         // Below this level, reply exactly like an older version that cannot parse the operation.
-        if self.level() < level::TRANSACTIONS || ports.is_some_and(|ports| ports.workers == 0) {
+        if !self.rules().has_address_reports() || ports.is_some_and(|ports| ports.workers == 0) {
             return Err(MALFORMED);
         }
         let map = self.map.as_mut().ok_or(NO_MAP)?;

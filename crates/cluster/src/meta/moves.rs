@@ -31,7 +31,6 @@
 mod room;
 
 use ringfort_ring::{NodeId, Seats};
-use ringfort_wire::level::CLUSTER_RECOVERY;
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapSeat};
 use ringfort_wire::meta::{Apply, Down, Member};
 use ringfort_wire::{ClusterMap, GroupId};
@@ -212,7 +211,7 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut room = MoveCapacity::of(map);
     let mut is_changed = false;
     let mut exchanges = Vec::new();
-    let may_grow_in_steps = map.feature_level >= CLUSTER_RECOVERY;
+    let may_grow_in_steps = map.rules().recovers_without_lost_nodes();
     // Collect the possible next steps of settled groups, and redirect unsettled ones whose target has changed.
     for (at, group) in groups_mut(map).enumerate() {
         let Some(target) = group.target.clone().filter(|_| !group.is_recovering()) else { continue };

@@ -18,10 +18,11 @@
 //! election, the most up-to-date log (by term, then index) holds every committed entry that has survived.
 
 use super::{moves, successor};
+use ringfort_resp::Rules;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
-use ringfort_wire::{ClusterMap, GroupId, QuarantineReport, level};
+use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
 use std::collections::BTreeSet;
 
 /// How long replicas have to report their logs after an operator accepts data loss. This is twice the time that they
@@ -43,6 +44,7 @@ pub const INCARNATION_SHIFT: u32 = ringfort_wire::map::split::INCARNATION_SHIFT;
 /// have reported.
 pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at_ms: u64) {
     let keeps_data = !map.empties_lost_partitions();
+    let rules = map.rules();
     for QuarantineReport { group: id, incarnation, aside } in reports {
         // The meta group always syncs before it acknowledges, so its replicas are never suspect.
         let Some(partition) = GroupId(*id).partition() else { continue };
@@ -55,21 +57,16 @@ pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at
         group.asides.push(aside.clone());
         map.epoch += 1;
         if keeps_data {
-            restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+            restart_if_reported(group, rules, &mut map.next_replica, at_ms);
         }
     }
 }
 
 /// Restarts a group that cannot go on, if all its replicas have reported where their logs end.
-pub(super) fn restart_if_reported(
-    group: &mut MapGroup,
-    feature_level: u16,
-    next_replica: &mut u64,
-    at_ms: u64,
-) {
+pub(super) fn restart_if_reported(group: &mut MapGroup, rules: Rules, next_replica: &mut u64, at_ms: u64) {
     // Wait for all replicas: one that has not reported may have the most up-to-date log.
     let is_whole = group.counted().all(|seat| group.quarantined(seat.replica).is_some());
-    if is_whole && (is_stopped(group) || lacks_majority(group, feature_level)) {
+    if is_whole && (is_stopped(group) || lacks_majority(group, rules)) {
         start_next_incarnation(group, next_replica, at_ms);
     }
 }
@@ -77,8 +74,8 @@ pub(super) fn restart_if_reported(
 /// Whether so many replicas are suspect or lost that the rest may not be a majority of the voters.
 ///
 /// During a membership change the voters may still be the old ones: two suspects of three stop a group that is to have five.
-pub fn lacks_majority(group: &MapGroup, feature_level: u16) -> bool {
-    group.lacks_majority() || feature_level >= level::FIVE_REPLICAS && old_voters_lack_majority(group)
+pub fn lacks_majority(group: &MapGroup, rules: Rules) -> bool {
+    group.lacks_majority() || rules.counts_old_voters() && old_voters_lack_majority(group)
 }
 
 fn old_voters_lack_majority(group: &MapGroup) -> bool {
@@ -166,7 +163,7 @@ pub fn recover(
         }
         return Ok(());
     }
-    if accept_loss && !group.asides.is_empty() && map.feature_level >= level::CLUSTER_RECOVERY {
+    if accept_loss && !group.asides.is_empty() && map.rules().recovers_without_lost_nodes() {
         restart_on_survivors(map, usize::from(partition.0), at_ms);
     } else {
         start_next_incarnation(group, &mut map.next_replica, at_ms);
@@ -448,18 +445,18 @@ mod tests {
         let mut map = growing_to_five();
         map.groups[2].joining.clear();
         (0..2).for_each(|seat| quarantine(&mut map, seat, true, (3, 9)));
-        assert!(!lacks_majority(group(&map), level::BOUNDS));
+        assert!(!lacks_majority(group(&map), Rules::at(7)));
         quarantine(&mut map, 4, true, (3, 8));
-        assert!(lacks_majority(group(&map), level::BOUNDS) && can_restart_without_the_rest(group(&map)));
+        assert!(lacks_majority(group(&map), Rules::at(7)) && can_restart_without_the_rest(group(&map)));
     }
 
     #[test]
     fn a_growing_group_restarts_when_its_old_voters_have_no_majority() {
         let mut map = growing_to_five();
         quarantine(&mut map, 0, true, (3, 9));
-        assert!(!lacks_majority(group(&map), level::BOUNDS));
+        assert!(!lacks_majority(group(&map), Rules::at(7)));
         quarantine(&mut map, 1, true, (3, 9));
-        assert!(!lacks_majority(group(&map), level::SCRIPTS), "as the released version decides");
+        assert!(!lacks_majority(group(&map), Rules::at(6)), "as the released version decides");
         (2..5).for_each(|seat| quarantine(&mut map, seat, false, (3, 8)));
         assert_eq!(group(&map).incarnation, 2);
     }

@@ -24,7 +24,7 @@ use super::recover;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapSeat};
-use ringfort_wire::{ClusterMap, GroupId, level};
+use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
 
 /// Records that `node` has the data folder `new_store` in place of `old_store`, and gives all its seats to new
@@ -84,7 +84,7 @@ pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
     let concerned = concerned.filter(|(id, g)| *id == GroupId::META || !super::lost::can_restart(map, g));
     let is_exempt = |group: &MapGroup| {
         begins_empty_on(group, node)
-            || map.feature_level >= level::CLUSTER_RECOVERY && restarted_without(group, node)
+            || map.rules().recovers_without_lost_nodes() && restarted_without(group, node)
     };
     concerned.filter(|(_, g)| !is_exempt(g)).all(|(_, g)| {
         let proven = || g.seats.iter().filter(|seat| !g.is_unproven(seat.replica)).map(|seat| &seat.node);
@@ -127,7 +127,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
         // A stopped group keeps all its logs until it restarts.
         let Some(group) = group.filter(|group| !is_stopped(group)) else { continue };
         // A report of arrival carries no epoch, so it may be older than the replica's removal. This report is final.
-        if level::LATE_ARRIVALS <= map.feature_level {
+        if map.rules().ignores_late_arrivals() {
             let is_proven = |id: &u64| replicas.contains(id) && !group.is_unproven(*id);
             let wrongly_proven: Vec<u64> =
                 group.seats.iter().map(|seat| seat.replica).filter(is_proven).collect();

@@ -10,6 +10,7 @@
 //! - Repairs never wait for a split: they cancel an open attempt, and go on while members have parents.
 
 use super::partitions_named;
+use ringfort_resp::Rules;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::split::{Parents, SplitAttempt, SplitStep, is_one_split, parent_of};
@@ -81,7 +82,7 @@ pub(crate) fn obstacle(map: &ClusterMap) -> Option<String> {
         format!("replicas of {} are quarantined or being replaced", partitions_named(&changing))
     } else if map.wants_fsync() != map.fsync {
         "the durability is changing".to_owned()
-    } else if map.following().imports().iter().any(|import| obstructs(import, map.feature_level)) {
+    } else if map.following().imports().iter().any(|import| obstructs(import, map.rules())) {
         "an import is running; `ringfort promote` ends it".to_owned()
     } else if next_incarnation(map) > INCARNATION_MAX {
         format!(
@@ -94,8 +95,8 @@ pub(crate) fn obstacle(map: &ClusterMap) -> Option<String> {
 }
 
 /// Whether a listed import could not go on after a split.
-fn obstructs(import: &ringfort_wire::following::Import, feature_level: u16) -> bool {
-    let is_restore = import.is_restore() && feature_level >= ringfort_wire::level::RESTORE_CLAIMS;
+fn obstructs(import: &ringfort_wire::following::Import, rules: Rules) -> bool {
+    let is_restore = import.is_restore() && rules.has_restore_claims();
     // An import that has died without a database stays listed, and no operator can end it.
     import.state == 0 && import.databases != 0 && !is_restore
 }

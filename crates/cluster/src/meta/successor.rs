@@ -14,6 +14,7 @@
 //! The lost nodes may be a majority of the old cluster, and may return. The new cluster id keeps their links out.
 
 use super::{moves, recover, split};
+use ringfort_resp::Rules;
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::map::{MapGroup, MapRecovery, MapSeat, succession};
 use ringfort_wire::{ClusterMap, level};
@@ -63,7 +64,7 @@ pub fn first_map(
         group.loss_accepted_ms = None;
         // Stop a group that seems to have a majority too: this map may be older than the group's voters.
         succession::stop(group);
-        recover::restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+        recover::restart_if_reported(group, Rules::at(map.feature_level), &mut map.next_replica, at_ms);
     }
     super::lost::skip_tokens(&mut map);
     moves::start_repair(&mut map, &placement, at_ms);

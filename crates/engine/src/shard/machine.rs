@@ -42,7 +42,7 @@ pub use turns::Turns;
 use bytes::Bytes;
 use distributed::{Decisions, LongClaim, OpId, Queues};
 use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_ring::ImpliedTags;
 use ringfort_store::{ApplyContext, KeyLocation, Name, Store, Task};
 use ringfort_wire::distributed::step_of;
@@ -65,7 +65,7 @@ use unconfirmed_runs::UnconfirmedRuns;
 /// Idle time after which a session is dropped. Far longer than any proxy's deadline.
 const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 
-/// Most that one entry adds to the idle time of sessions, from [`level::QUIET_LEAPS`] on. Otherwise a clock that jumps
+/// Most that one entry adds to the idle time of sessions, from level 2 on. Otherwise a clock that jumps
 /// ahead by hours would end every session, and leave the outcome of every pending write unknown.
 const IDLE_CLOCK_STEP_MS: u64 = 60 * 1000;
 
@@ -80,15 +80,15 @@ pub struct PartitionMachine {
     store: Store,
     sessions: Sessions,
     log_time_ms: u64,
-    /// The highest [feature level](level) of any applied entry.
-    level: u16,
-    /// The cluster's feature level, which an idle partition has not applied yet. Not replicated: only reads follow it.
-    cluster_level: u16,
+    /// The rules of the highest feature level of any applied entry.
+    rules: Rules,
+    /// The cluster's rules, which an idle partition has not applied yet. Not replicated: only reads follow them.
+    cluster_rules: Rules,
     /// The part of log time that is due to clock jumps, and does not count as idle time of sessions. A return may wrap it.
     clock_jumps_ms: u64,
     /// The latest log time from which the partition has returned; 0 if it never has.
     returned_from_ms: u64,
-    /// Index of the last non-empty entry. Stored in snapshots from [`level::TRANSACTIONS`] on.
+    /// Index of the last non-empty entry. Stored in snapshots from level 5 on.
     index: u64,
     /// Log time after which the store's watch versions are dropped; 0 if it has none.
     tracked_until_ms: u64,
@@ -115,7 +115,7 @@ pub struct PartitionMachine {
     /// needs to hold this.
     full_node: String,
     /// The size up to which the leader has reserved room for scripts and transactions, in logical bytes. 0 if they may
-    /// use the whole quota and the overdraft, and always below [`level::BUDGETS`].
+    /// use the whole quota and the overdraft, and always below level 7.
     reserved_bytes: u64,
     /// The partition's logical bytes when the store's undo log was last opened.
     bytes_before_run: u64,
@@ -123,7 +123,7 @@ pub struct PartitionMachine {
     following_version: u64,
     /// The [imports that may write](ringfort_wire::following::Following::writers) those databases.
     import_writers: u64,
-    /// Of the entries from [`level::HISTORIES`] on.
+    /// The history of the entries from level 9 on.
     history: History,
     /// Set while a feed wants what this replica applies. Not replicated.
     recorder: Option<Box<units::Recorder>>,
@@ -219,8 +219,8 @@ impl PartitionMachine {
             store: Store::new(first, last),
             sessions: Sessions::default(),
             log_time_ms: 0,
-            level: level::FIRST,
-            cluster_level: level::FIRST,
+            rules: Rules::FIRST,
+            cluster_rules: Rules::FIRST,
             clock_jumps_ms: 0,
             returned_from_ms: 0,
             index: 0,
@@ -290,8 +290,8 @@ impl PartitionMachine {
     /// Makes all later fencing tokens exceed those of the log time `time_ms`.
     pub(crate) fn skip_tokens(&mut self, time_ms: u64) {
         // The snapshot of a lower level has no tokens.
-        self.level = self.level.max(level::BOUNDS);
-        self.store.set_level(self.level);
+        self.rules = self.rules.max(Rules::at(level::LOCKS));
+        self.store.set_rules(self.rules);
         let mut tokens = *self.store.lock_tokens();
         tokens.skip_to(time_ms);
         self.store.set_lock_tokens(tokens);
@@ -299,18 +299,18 @@ impl PartitionMachine {
 
     /// The feature level of the state, which also determines its snapshot format.
     pub fn level(&self) -> u16 {
-        self.level
+        self.rules.level()
     }
 
-    /// Sets the cluster's feature level, by which read-only scripts and transactions run.
-    pub(super) fn set_cluster_level(&mut self, level: u16) {
-        self.cluster_level = level;
+    /// Sets the cluster's rules, by which read-only scripts and transactions run.
+    pub(super) fn set_cluster_rules(&mut self, rules: Rules) {
+        self.cluster_rules = rules;
     }
 
-    /// The feature level of read-only scripts and transactions. They may arrive before the partition has applied an
+    /// The rules of read-only scripts and transactions. They may arrive before the partition has applied an
     /// entry of the cluster's level.
-    fn read_level(&self) -> u16 {
-        self.level.max(self.cluster_level).max(level::SCRIPTS)
+    fn read_rules(&self) -> Rules {
+        self.rules.max(self.cluster_rules).max(Rules::at(level::SCRIPTS))
     }
 
     /// The clock that measures how long sessions are idle: log time without its jumps.
@@ -337,17 +337,17 @@ impl PartitionMachine {
     /// Advances index, feature level and log time to those of an entry. Level and time never go back.
     #[inline(always)]
     fn follow(&mut self, index: u64, entry: &Entry<'_>) {
-        (self.index, self.level) = (index, self.level.max(entry.feature_level));
+        (self.index, self.rules) = (index, self.rules.max(entry.rules()));
         self.full_node.clear();
         self.store.set_index(index);
-        self.store.set_level(self.level);
-        if self.level >= level::HISTORIES {
+        self.store.set_rules(self.rules);
+        if self.rules.keeps_history() {
             self.history.push(index, entry.seed);
         }
         let passed_ms = entry.log_time_ms.saturating_sub(self.log_time_ms);
         self.log_time_ms += passed_ms;
         self.store.set_log_time(self.log_time_ms);
-        if level::QUIET_LEAPS <= self.level {
+        if self.rules.ignores_clock_jumps() {
             self.clock_jumps_ms =
                 self.clock_jumps_ms.wrapping_add(passed_ms.saturating_sub(IDLE_CLOCK_STEP_MS));
         }
@@ -416,10 +416,10 @@ impl PartitionMachine {
         for op in entry.ops() {
             let op = op?;
             last_body = op.body;
-            if op.kind == OpKind::Limit && decode_limit(&op, entry.feature_level).is_none() {
+            if op.kind == OpKind::Limit && decode_limit(&op, entry.rules()).is_none() {
                 return Err(WireError::Malformed("memory limit"));
             }
-            if op.kind == OpKind::TimeReturn && entry.feature_level < level::MAJORITY_CLOCK {
+            if op.kind == OpKind::TimeReturn && !entry.rules().returns_time() {
                 return Err(WireError::Malformed("log operation"));
             }
         }
@@ -471,7 +471,7 @@ impl PartitionMachine {
                     // The position in the log is unique, and the same on every replica.
                     let id = index << 16 | position as u64;
                     // Snapshots of older levels cannot store a session's bound.
-                    let bound = if level::REPLY_BOUNDS <= self.level { op.body } else { &[] };
+                    let bound = if self.rules.bounds_kept_replies() { op.body } else { &[] };
                     self.sessions.open(id, bound, self.idle_clock_ms());
                     answers.answer(position, Status::Opened(id));
                 }
@@ -483,7 +483,7 @@ impl PartitionMachine {
                         let mut at_ms =
                             u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX));
                         // A read may have queued the deletion before the time returned.
-                        if self.level >= level::MAJORITY_CLOCK {
+                        if self.rules.returns_time() {
                             at_ms = at_ms.min(self.log_time_ms);
                         }
                         self.store.expire(name, at_ms);
@@ -493,10 +493,9 @@ impl PartitionMachine {
                 OpKind::TimeReturn => self.return_time(entry.log_time_ms),
                 OpKind::Track => turns.spent += self.apply_track(op.body),
                 OpKind::Limit => {
-                    if let Some((limit, node)) = decode_limit(&op, entry.feature_level) {
+                    if let Some((limit, node)) = decode_limit(&op, entry.rules()) {
                         self.store.set_limit(limit);
-                        self.reserved_bytes =
-                            if level::BUDGETS <= entry.feature_level { op.acked } else { 0 };
+                        self.reserved_bytes = if entry.rules().has_budgets() { op.acked } else { 0 };
                         node.clone_into(&mut self.full_node);
                     }
                 }
@@ -522,7 +521,7 @@ impl PartitionMachine {
                         Outcome::RepliedLarge => {
                             answers.answer(position, Status::Done(&reply));
                             let kept = KeptReply::of_buffer(std::mem::take(&mut reply));
-                            self.sessions.keep(op.session, op.seq, kept, self.level);
+                            self.sessions.keep(op.session, op.seq, kept, self.rules);
                         }
                         Outcome::Refused(status) => answers.answer(position, status),
                         Outcome::Deferred => answers.answer(position, self.defer(&op, turns)),
@@ -549,9 +548,9 @@ impl PartitionMachine {
         Ok(())
     }
 
-    /// The database of an `Expire` or `Evict`. Below [`level::UNSHARDED`] its fifth bit means nothing.
+    /// The database of an `Expire` or `Evict`. Below level 7 its fifth bit means nothing.
     fn database_of(&self, op: &Op<'_>) -> u8 {
-        op.database % level::databases(self.level)
+        op.database % self.rules.databases()
     }
 
     /// Runs one slice of a task that was started on this state. Returns the reply once the task is complete.
@@ -583,7 +582,7 @@ impl PartitionMachine {
             Some(Seq::Gap { last }) => return Outcome::Refused(Status::Gap(last)),
             // The proxy distinguishes this from a real gap by its seq being `last + 1`. A skip adds no bytes, so it
             // always passes.
-            Some(Seq::Full { last }) if level::REPLY_BOUNDS <= self.level && op.kind != OpKind::Skip => {
+            Some(Seq::Full { last }) if self.rules.bounds_kept_replies() && op.kind != OpKind::Skip => {
                 return Outcome::Refused(Status::Gap(last));
             }
             Some(Seq::Repeated(Some(kept))) => {
@@ -592,7 +591,7 @@ impl PartitionMachine {
                 return Outcome::Replied;
             }
             // A proxy may acknowledge the seq of a write that still waits for a slot.
-            Some(Seq::Repeated(None)) if level::LONG_HOLDS <= self.level => {
+            Some(Seq::Repeated(None)) if self.rules.has_long_holds() => {
                 return self.repeat_waiting(op, reply);
             }
             Some(Seq::Repeated(None)) => {
@@ -611,14 +610,14 @@ impl PartitionMachine {
                 Outcome::Replied if MOVED_REPLY_BYTES <= reply.len() => return Outcome::RepliedLarge,
                 Outcome::Replied => KeptReply::of(reply),
                 waiting @ Outcome::Waiting(_) => {
-                    self.sessions.keep(op.session, op.seq, KeptReply::Waiting, self.level);
+                    self.sessions.keep(op.session, op.seq, KeptReply::Waiting, self.rules);
                     return waiting;
                 }
                 // No other outcome uses the seq yet.
                 unanswered => return unanswered,
             }
         };
-        self.sessions.keep(op.session, op.seq, kept, self.level);
+        self.sessions.keep(op.session, op.seq, kept, self.rules);
         Outcome::Replied
     }
 
@@ -667,7 +666,7 @@ impl PartitionMachine {
                 let mut writer = ReplyWriter::new(reply, body.protocol);
                 let known = Command::from_u16(body.command);
                 // Go by the log's feature level, not this binary's, so that old and new replicas give the same reply.
-                match known.filter(|command| command.spec().feature_level <= self.level) {
+                match known.filter(|command| self.rules.knows(command.spec())) {
                     // An import sends `Follow` before it may write, and again when it has ended.
                     Some(command) if self.is_of_ended_import(&body) && command != Command::Follow => {
                         writer.error(following::ENDED_IMPORT);
@@ -695,7 +694,7 @@ impl PartitionMachine {
                                     command,
                                     &args,
                                     &self.store,
-                                    self.level,
+                                    self.rules,
                                     &mut writer,
                                 );
                                 None
@@ -743,7 +742,7 @@ impl PartitionMachine {
                 }
             }
             // A step has fields in place of arguments.
-            _ if level::DISTRIBUTED <= self.level && step_of(op.body).is_some() => {
+            _ if self.rules.has_holds() && step_of(op.body).is_some() => {
                 return self.apply_step(op, op_context, reply);
             }
             _ => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
@@ -784,8 +783,8 @@ impl PartitionMachine {
 
     /// Frees the bytes of all kept replies. The replicated state stays the same.
     pub(super) fn drop_replies(&mut self) {
-        self.sessions.drop_replies(0, 0, self.level);
-        self.split.drop_replies(self.level);
+        self.sessions.drop_replies(0, 0, self.rules);
+        self.split.drop_replies(self.rules);
     }
 
     /// Whether write `seq` of `session` is applied. Also `true` for an unknown session, since that write will never

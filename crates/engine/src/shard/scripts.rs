@@ -5,7 +5,7 @@ use super::machine::parse;
 use super::machine::script::{Budget, Running};
 use super::raft::TICK_MS;
 use super::{Group, Machine, Origin, Ports, Submission};
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_wire::distributed::UNKILLABLE_BUSY;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
@@ -72,7 +72,7 @@ impl Group {
         let ScriptSettings { budget, busy_ms } = settings;
         self.scripts.busy_ms = busy_ms;
         if let Machine::Partition(machine) = &mut self.machine {
-            machine.set_cluster_level(self.seats.level);
+            machine.set_cluster_rules(Rules::at(self.seats.level));
         }
         let Machine::Partition(machine) = &self.machine else { return };
         let may_propose = level::SCRIPTS <= self.seats.level

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ringfort_resp::{Protocol, level};
+use ringfort_resp::{Protocol, Rules};
 
 use super::{Engine, Globals, Phase, Script, inputs, standalone};
 use crate::{
@@ -20,15 +20,15 @@ use crate::{
 };
 
 impl Engine {
-    /// Creates an engine that follows the rules of a [feature level](level). Level 7 has added the garbage collector,
+    /// Creates an engine that follows the rules of a feature level. Level 7 has added the garbage collector,
     /// `os.clock` and Redis's limits. An engine can run the scripts that an engine of any level has compiled.
-    pub fn at_level(level: u16) -> Self {
-        Self::build(false, level)
+    pub fn new(rules: Rules) -> Self {
+        Self::build(false, rules)
     }
 
-    pub(super) fn build(is_standalone: bool, level: u16) -> Self {
+    pub(super) fn build(is_standalone: bool, rules: Rules) -> Self {
         let mut engine = Self {
-            machine: Machine::new(1 << 30, level.max(level::SCRIPTS)),
+            machine: Machine::new(1 << 30, rules),
             baseline: Baseline::default(),
             globals: Globals { scripts: TableId(0), functions: TableId(0), loading: TableId(0) },
             no_code: Arc::default(),
@@ -47,7 +47,7 @@ impl Engine {
         debug_assert!(installed.is_ok(), "the libraries fit");
         let core = &mut engine.machine.core;
         core.heap.strings.reset_limit(0);
-        if level >= level::LUA_COLLECTOR {
+        if rules.collects_garbage() {
             core.heap.strings.enable_collector();
             core.collector.permanent_tables = engine.baseline.tables();
         }
@@ -104,7 +104,7 @@ impl Engine {
         for (name, table) in inputs(self.baseline) {
             heap.set(globals, Value::short(name), Value::Table(table))?;
         }
-        if heap.level >= level::SCRIPT_CORRECTIONS {
+        if heap.rules.has_lua_additions() {
             self.install_level_7(json, mark_arrays, array_field)?;
         }
         self.machine.core.unwraps_errors = !self.is_standalone;
@@ -268,12 +268,12 @@ impl Machine {
     /// Compiles a chunk for `load` or `loadstring`. Leaves the function in `results`, or nil and the syntax error.
     pub(crate) fn load(&mut self, text: &[u8], name: &[u8]) -> Result<(), Failure> {
         let heap = &self.core.heap;
-        if text.len() > parser::SOURCE_BYTES_MAX && heap.level >= level::UNDO {
+        if text.len() > parser::SOURCE_BYTES_MAX && heap.rules.ends_runs_at_length_limits() {
             return Err(Failure::Limit(Exceeded::Source));
         }
         heap.strings.charge_upfront(64 + 2 * text.len() + name.len() / 16)?;
         let known = Known { heap, globals: Some(heap.globals) };
-        let compiled = compiler::compile(text, name, 0, known, Rounding::at(heap.level));
+        let compiled = compiler::compile(text, name, 0, known, Rounding::of(heap.rules));
         self.core.results.clear();
         match compiled {
             Ok(chunk) => {

@@ -1,6 +1,6 @@
 //! Predicts whether Redis or Valkey loads a function library. They offer its top-level code fewer names than Ringfort does.
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 
 use super::{Engine, Limits};
 use crate::{error::Failure, table::Owner, value::Value};
@@ -27,7 +27,7 @@ impl OtherServer {
     pub fn refusal(self, code: &[u8]) -> Option<Vec<u8>> {
         // Valkey 9.1 compiles the code only up to its first zero byte.
         let code = code.split(|byte| *byte == 0 && self == Self::Valkey).next().unwrap_or_default();
-        let mut engine = Engine::at_level(level::NEWEST);
+        let mut engine = Engine::new(Rules::NEWEST);
         let imitated = self.imitate(&mut engine);
         debug_assert!(imitated.is_ok(), "changing existing fields needs no memory");
         engine.compile_library(code).and_then(|library| engine.functions(&library, LIMITS)).err()

@@ -2,10 +2,9 @@
 //! interpreter.
 
 use super::{Engine, Input, Limits, Step};
-use crate::{
-    host::{Answered, Host},
-    library::{Functions, LibraryResult},
-};
+use crate::host::{Answered, Host};
+use crate::library::{Functions, LibraryResult};
+use ringfort_resp::Rules;
 
 /// The functions that only a standalone engine has.
 pub(super) const FUNCTIONS: Functions = &[
@@ -33,8 +32,8 @@ impl Host for NoStore {
 impl Engine {
     /// Creates a standalone engine for tests that follows the rules of a feature level. Writes to globals outlive the run, so
     /// use a new engine after a run that writes any.
-    pub fn open(level: u16) -> Self {
-        Self::build(true, level)
+    pub fn open(rules: Rules) -> Self {
+        Self::build(true, rules)
     }
 
     /// Makes all further runs collect garbage at every chance and free of charge, to test the collector.

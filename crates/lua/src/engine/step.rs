@@ -1,6 +1,6 @@
 //! Executes one slice of a run. The machine runs inside the panic guard, and the host is called outside it.
 
-use ringfort_resp::{ReplyWriter, commands, level};
+use ringfort_resp::{ReplyWriter, commands};
 
 use super::{Engine, Phase, Step};
 use crate::{
@@ -53,7 +53,7 @@ impl Engine {
                 Phase::Running => self.run(),
                 // A command that takes the run over its budget ends the run before the reply has any effect, because
                 // another replica may have stopped inside that command.
-                Phase::Reading if self.balance() < 0 && self.level() >= level::SCRIPT_CHARGES => Ok(()),
+                Phase::Reading if self.balance() < 0 && self.rules().charges_work() => Ok(()),
                 Phase::Reading => self.read(),
                 Phase::Writing => {
                     self.write();
@@ -138,10 +138,8 @@ impl Engine {
         };
         if let Some((_, Request::Permission)) = core.waiting {
             let has_wrong_arity = || match command {
-                [name, arguments @ ..] if core.heap.level >= level::SCRIPT_CORRECTIONS => {
-                    commands::lookup(name)
-                        .is_some_and(|spec| spec.validate(arguments.iter().copied()).is_err())
-                }
+                [name, arguments @ ..] if core.heap.rules.has_lua_errors_of_redis() => commands::lookup(name)
+                    .is_some_and(|spec| spec.validate(arguments.iter().copied()).is_err()),
                 _ => false,
             };
             self.reply.extend_from_slice(match host.may_call(command) {

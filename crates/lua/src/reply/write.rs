@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use ringfort_resp::{ReplyWriter, level, reply};
+use ringfort_resp::{ReplyWriter, Rules, reply};
 
 use crate::{
     error::Exceeded,
@@ -41,9 +41,9 @@ pub(crate) fn until_zero(text: &[u8]) -> &[u8] {
 }
 
 /// Fits an error message into a line. From feature level 7 on, a message that is truncated says so.
-pub(crate) fn error_line(text: &[u8], level: u16) -> Cow<'_, [u8]> {
+pub(crate) fn error_line(text: &[u8], rules: Rules) -> Cow<'_, [u8]> {
     match line(text) {
-        text if text.len() > ERROR_BYTES_MAX && level >= level::SCRIPT_CORRECTIONS => {
+        text if text.len() > ERROR_BYTES_MAX && rules.has_lua_errors_of_redis() => {
             [&text[..ERROR_BYTES_MAX], b" (truncated)"].concat().into()
         }
         text => text.into(),
@@ -123,12 +123,12 @@ fn scalar(table: TableId, heap: &Heap, out: &mut ReplyWriter<'_>) -> Result<bool
     let strings = &heap.strings;
     let text = |table, name| Some(heap.field(table, name)).filter(Value::is_string);
     if let Some(error) = text(table, "err") {
-        let error = error_line(strings.bytes(&error), heap.level);
+        let error = error_line(strings.bytes(&error), heap.rules);
         strings.charge_scan(error.len());
         out.error_bytes(without_line_ends(&error));
     } else if let Some(status) = text(table, "ok") {
         let status = strings.bytes(&status);
-        if heap.level >= level::SCRIPT_CORRECTIONS && status.len() > reply::LINE_BYTES_MAX {
+        if heap.rules.has_lua_errors_of_redis() && status.len() > reply::LINE_BYTES_MAX {
             return Err("ERR status reply of the script is longer than 64 KiB");
         }
         out.simple_bytes(line(status));

@@ -1,7 +1,7 @@
 //! Garbage must not count as memory, and collecting it must change no result.
 
 use ringfort_lua::{Engine, Exceeded, Limits};
-use ringfort_resp::level;
+use ringfort_resp::{Rules, level};
 
 use crate::{INPUT, LIMITS, eval, finish, map::Map, newest, target};
 
@@ -74,7 +74,8 @@ fn no_kind_of_garbage_piles_up() {
         assert!(taken < 4 * BYTES, "{body}: {taken} bytes");
         // Below feature level 7 the same garbage ends the run.
         assert!(
-            eval(&mut Engine::at_level(level::SCRIPTS), &source, with_bytes(BYTES)).contains("its memory"),
+            eval(&mut Engine::new(Rules::at(level::SCRIPTS)), &source, with_bytes(BYTES))
+                .contains("its memory"),
             "{body}"
         );
     }
@@ -164,7 +165,7 @@ fn the_memory_of_one_kind_of_object_serves_the_next() {
 #[test]
 fn small_scripts_never_collect() {
     let source = in_loop("local t = {i, i .. ' is a string that is not inline'}", 5000);
-    let [old, new] = [Engine::at_level(level::SCRIPTS), newest()].map(|mut engine| {
+    let [old, new] = [Engine::new(Rules::at(level::SCRIPTS)), newest()].map(|mut engine| {
         eval(&mut engine, &source, LIMITS);
         (engine.units_used(), engine.bytes_used())
     });

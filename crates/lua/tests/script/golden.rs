@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use ringfort_lua::{Engine, Input, Limits, Sha};
-use ringfort_resp::level;
+use ringfort_resp::{Rules, level};
 
 use crate::{INPUT, LEVELS, LIMITS, finish, map::Map, newest, target};
 
@@ -31,11 +31,13 @@ fn programs_print_what_lua_prints_wherever_they_stop() {
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         // Ignore the sign of NaN. In `lua5.1` it depends on the processor, while ours is fixed.
         let expected = String::from_utf8_lossy(&golden(&format!("lua/{name}.out"))).replace("-nan", "nan");
-        let mut collecting = Engine::open(level::NEWEST);
+        let mut collecting = Engine::open(Rules::NEWEST);
         collecting.collect_always();
-        for (engine, slice) in
-            [(Engine::open(level::SCRIPTS), 0), (Engine::open(level::NEWEST), u32::MAX), (collecting, 17)]
-        {
+        for (engine, slice) in [
+            (Engine::open(Rules::at(level::SCRIPTS)), 0),
+            (Engine::open(Rules::NEWEST), u32::MAX),
+            (collecting, 17),
+        ] {
             let printed = printed(engine, &name, slice).replace("-nan", "nan");
             let differs = printed.lines().zip(expected.lines()).find(|(own, real)| own != real);
             assert_eq!(differs, None, "{name} in slices of {slice}");
@@ -95,7 +97,7 @@ fn scripts_reply_what_redis_replies() {
 fn engines() -> [Engine; 3] {
     let mut collecting = newest();
     collecting.collect_always();
-    [Engine::at_level(level::SCRIPTS), newest(), collecting]
+    [Engine::new(Rules::at(level::SCRIPTS)), newest(), collecting]
 }
 
 /// `level_7.txt` has the replies of Redis 8.8 to scripts that answer differently from feature level 7 on.
@@ -112,7 +114,7 @@ fn scripts_of_level_7_reply_what_redis_replies() {
 /// In `protocols.txt`, each script is followed by the replies of Redis 7.2 in RESP2 and RESP3.
 #[test]
 fn replies_are_those_of_redis_in_both_protocols() {
-    let (mut engine, mut map) = (Engine::at_level(level::SCRIPTS), Map::default());
+    let (mut engine, mut map) = (Engine::new(Rules::at(level::SCRIPTS)), Map::default());
     let text = crate::text(&golden("protocols.txt"));
     for lines in text.lines().collect::<Vec<_>>().chunks(3) {
         let replies = [false, true].map(|is_resp3| reply(&mut engine, &mut map, lines[0], is_resp3));
@@ -141,14 +143,14 @@ fn units_and_bytes_change_only_with_a_feature_level() {
 }
 
 fn hash_of_counts(level: u16) -> String {
-    let (mut engine, mut map, mut counts) = (Engine::at_level(level), Map::default(), String::new());
+    let (mut engine, mut map, mut counts) = (Engine::new(Rules::at(level)), Map::default(), String::new());
     let mut count = |engine: &Engine| counts += &format!("{} {}\n", engine.units_used(), engine.bytes_used());
     for (source, _) in scripts() {
         reply(&mut engine, &mut map, &source, false);
         count(&engine);
     }
     for name in ["basics", "captures", "errors", "order", "random_0", "random_1", "random_2"] {
-        let mut engine = Engine::open(level);
+        let mut engine = Engine::open(Rules::at(level));
         assert_eq!(engine.run_open(&golden(&format!("lua/{name}.lua")), name, 1000).1, Ok(()));
         count(&engine);
     }

@@ -1,6 +1,7 @@
 //! Tests of the API that a host relies on: the pool, killing and charging a run, logging, shebangs and libraries.
 
 use ringfort_lua::{Answered, Engine, Flags, Host, LogLevel, Pool, Script, Sha, Step, library_name};
+use ringfort_resp::Rules;
 
 use crate::{INPUT, LIMITS, eval, finish, map::Map, start, text};
 
@@ -9,7 +10,7 @@ fn suspended_runs_share_a_script_and_nothing_else() {
     let source = b"local n = 0 for i = 1, 100 do n = n + redis.call('incr', 'k') end return n";
     let mut pool = Pool::default();
     let script: Script = pool.script(&Sha::of(source), source).unwrap();
-    let mut runs = [(); 3].map(|()| (pool.take(ringfort_resp::level::SCRIPTS), Map::default()));
+    let mut runs = [(); 3].map(|()| (pool.take(Rules::at(ringfort_resp::level::SCRIPTS)), Map::default()));
     for (engine, map) in &mut runs {
         engine.start(&script, &INPUT, LIMITS);
         assert_eq!(engine.step(map, 500, &mut Vec::new()), Step::Paused);
@@ -40,7 +41,7 @@ fn memory_is_freed_after_a_large_run() {
     loadstring(('a = 1 '):rep(3e4)) string.find('', ('.'):rep(6e4)) return 'x' .. ('x'):rep(2e6)";
     let mut pool = Pool::default();
     let memory = allocation_counter::measure(|| {
-        let mut engine = pool.take(ringfort_resp::level::SCRIPTS);
+        let mut engine = pool.take(Rules::at(ringfort_resp::level::SCRIPTS));
         assert!(eval(&mut engine, source, LIMITS).starts_with("$2000001"));
         pool.give_back(engine);
     });
@@ -50,7 +51,7 @@ fn memory_is_freed_after_a_large_run() {
 
 #[test]
 fn a_run_can_be_killed_or_charged() {
-    let (mut engine, mut out) = (Engine::at_level(ringfort_resp::level::SCRIPTS), Vec::new());
+    let (mut engine, mut out) = (Engine::new(Rules::at(ringfort_resp::level::SCRIPTS)), Vec::new());
     start(&mut engine, "coroutine.wrap(function()\nwhile true do pcall(pcall, type, 1) end end)()", LIMITS);
     assert_eq!(engine.step(&mut Map::default(), 1000, &mut out), Step::Paused);
     engine.kill("ERR killed", &mut out);
@@ -81,7 +82,7 @@ fn the_host_gets_messages_and_decides_on_permissions() {
             self.0.push((level, text(message)));
         }
     }
-    let (mut engine, mut log) = (Engine::at_level(ringfort_resp::level::SCRIPTS), Log(Vec::new()));
+    let (mut engine, mut log) = (Engine::new(Rules::at(ringfort_resp::level::SCRIPTS)), Log(Vec::new()));
     start(&mut engine, "redis.log(redis.LOG_WARNING, 'a', 1) redis.log(0, ('x'):rep(5000), 'y')", LIMITS);
     finish(&mut engine, &mut log);
     assert_eq!(log.0, [(LogLevel::Warning, "a 1".into()), (LogLevel::Debug, "x".repeat(1024))]);
@@ -91,7 +92,7 @@ fn the_host_gets_messages_and_decides_on_permissions() {
 #[test]
 fn shebangs_give_flags_and_names() {
     let flags = |source: &str| {
-        Engine::at_level(ringfort_resp::level::SCRIPTS)
+        Engine::new(Rules::at(ringfort_resp::level::SCRIPTS))
             .compile(source.as_bytes(), "SHA")
             .map(|script| script.flags())
             .map_err(|error| text(&error))
@@ -116,7 +117,7 @@ fn libraries_register_from_any_function_but_only_while_they_load() {
     let source = b"#!lua name=lib\nlocal register = redis.register_function \
     local function add(name, f) redis.register_function(name, f) end \
     add('late', function() register('g', add) end)";
-    let mut engine = Engine::at_level(ringfort_resp::level::SCRIPTS);
+    let mut engine = Engine::new(Rules::at(ringfort_resp::level::SCRIPTS));
     let library = engine.compile_library(source).unwrap();
     engine.start_function(&library, b"LATE", &INPUT, LIMITS).unwrap();
     assert!(text(&finish(&mut engine, &mut Map::default())).contains("only be called on FUNCTION LOAD"));

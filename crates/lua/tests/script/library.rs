@@ -1,6 +1,7 @@
 //! The limits and additions of feature level 7, and that level 6 stays without them.
 
 use ringfort_lua::{Answered, Engine, Exceeded, Host, Limits, Pool, Sha, Step};
+use ringfort_resp::Rules;
 
 use crate::{INPUT, LEVELS, LIMITS, eval, finish, map::Map, newest, start, text};
 
@@ -21,7 +22,7 @@ fn limits_are_at_least_those_of_redis() {
     for (program, most, in_redis) in cases {
         assert!(most[1] >= in_redis);
         for (level, most) in LEVELS.into_iter().zip(most) {
-            let mut engine = Engine::at_level(level);
+            let mut engine = Engine::new(Rules::at(level));
             let works = [most, most + 1]
                 .map(|n| !eval(&mut engine, &format!("local n = {n} {program}"), LIMITS).starts_with('-'));
             assert_eq!((works, engine.exceeded()), ([true, false], None), "{program} at level {level}");
@@ -130,10 +131,10 @@ fn a_script_runs_by_the_level_of_its_engine_whichever_compiled_it() {
     let source = b"return {KEYS[1], ARGV[2], 'a constant that is not inline', (pcall(function() return os.clock, server.call end))}";
     for compiler in LEVELS {
         let mut pool = Pool::default();
-        pool.give_back(Box::new(Engine::at_level(compiler)));
+        pool.give_back(Box::new(Engine::new(Rules::at(compiler))));
         let script = pool.script(&Sha::of(source), source).unwrap();
         for (level, last) in LEVELS.into_iter().zip(["$-1", ":1"]) {
-            let mut engine = pool.take(level);
+            let mut engine = pool.take(Rules::at(level));
             engine.start(&script, &INPUT, LIMITS);
             let expected =
                 format!("*4\r\n$2\r\nk1\r\n$2\r\na2\r\n$29\r\na constant that is not inline\r\n{last}\r\n");
@@ -147,7 +148,7 @@ fn a_script_runs_by_the_level_of_its_engine_whichever_compiled_it() {
 fn code_does_not_depend_on_the_level_of_the_engine_that_compiled_it() {
     for name in ["os", "server", "_G.os", "_G._G.server.call", "cjson.decode_array_with_array_mt"] {
         let source = format!("return type({name})");
-        let [old, new] = LEVELS.map(|level| Engine::at_level(level).compile(source.as_bytes(), "SHA"));
+        let [old, new] = LEVELS.map(|level| Engine::new(Rules::at(level)).compile(source.as_bytes(), "SHA"));
         assert!(format!("{old:?}") == format!("{new:?}"), "{name}");
     }
 }

@@ -1,12 +1,13 @@
 //! Scripts that exceed a limit must end with an error and use little native stack.
 
 use ringfort_lua::{Engine, Input, Limits, Step};
-use ringfort_resp::{level, reply::frame_len};
+use ringfort_resp::reply::frame_len;
+use ringfort_resp::{Rules, level};
 
 use crate::{INPUT, LEVELS, LIMITS, eval, map::Map, newest, start, target};
 
 fn reply(source: &str) -> String {
-    eval(&mut Engine::at_level(level::SCRIPTS), source, Limits { units: 1_000_000, bytes: 8 << 20 })
+    eval(&mut Engine::new(Rules::at(level::SCRIPTS)), source, Limits { units: 1_000_000, bytes: 8 << 20 })
 }
 
 /// Defines `key(i)`: numbers that collide in a table, because the hash is the sum of a number's two 32-bit halves.
@@ -111,16 +112,17 @@ fn work_that_cannot_pause_is_bounded() {
     ];
     for source in sources {
         let reply = eval(
-            &mut Engine::at_level(level::SCRIPTS),
+            &mut Engine::new(Rules::at(level::SCRIPTS)),
             &format!("pcall(function() {source} end) return 1"),
             LIMITS,
         );
         assert!(reply.starts_with("-ERR script exceeded its budget for one operation"), "{source}: {reply}");
     }
-    let error = Engine::at_level(level::SCRIPTS).compile(&vec![b' '; (1 << 20) + 1], "SHA").unwrap_err();
+    let error =
+        Engine::new(Rules::at(level::SCRIPTS)).compile(&vec![b' '; (1 << 20) + 1], "SHA").unwrap_err();
     assert!(error.ends_with(b"longer than 1 MiB"));
     let scopes = format!("local {}a return function() ", "a, ".repeat(190)).repeat(20);
-    let error = Engine::at_level(level::SCRIPTS)
+    let error = Engine::new(Rules::at(level::SCRIPTS))
         .compile((scopes + &"b() ".repeat(9000)).as_bytes(), "SHA")
         .unwrap_err();
     assert!(error.ends_with(b"too many variables in scope"));
@@ -129,7 +131,7 @@ fn work_that_cannot_pause_is_bounded() {
 #[test]
 fn library_functions_that_call_each_other_need_no_stack() {
     let run = || {
-        let eval = |source| eval(&mut Engine::at_level(level::SCRIPTS), source, LIMITS);
+        let eval = |source| eval(&mut Engine::new(Rules::at(level::SCRIPTS)), source, LIMITS);
         assert_eq!(
             eval("local t = {} for i = 1, 3000 do t[i] = pcall end return (pcall(unpack(t)))"),
             ":1\r\n"
@@ -194,7 +196,7 @@ fn endless_programs_end() {
     ];
     for source in budget {
         assert_eq!(
-            eval(&mut Engine::at_level(level::SCRIPTS), source, Limits { units: 50_000, ..LIMITS }),
+            eval(&mut Engine::new(Rules::at(level::SCRIPTS)), source, Limits { units: 50_000, ..LIMITS }),
             "-ERR script exceeded its budget script: SHA, on @user_script:1.\r\n",
             "{source}"
         );
@@ -223,7 +225,8 @@ fn programs_over_the_memory_limit_end() {
         assert!(taken < 4 * (8 << 20), "{source}: {taken} bytes");
         assert_eq!(error, "-ERR script exceeded its memory script: SHA, on @user_script:1.\r\n", "{source}");
 
-        let (mut engine, limits) = (Engine::at_level(level::BOUNDS), Limits { bytes: 4 << 20, ..LIMITS });
+        let (mut engine, limits) =
+            (Engine::new(Rules::at(level::BOUNDS)), Limits { bytes: 4 << 20, ..LIMITS });
         let taken = allocation_counter::measure(|| error = eval(&mut engine, source, limits)).bytes_max;
         assert!(taken < 5 * (4 << 20), "{source}: {taken} bytes");
         // A sort now needs no memory, so that program only overflows the stack.
@@ -236,7 +239,7 @@ fn programs_over_the_memory_limit_end() {
 fn deep_programs_need_little_stack() {
     const STACK_BYTES: usize = 2 << 20;
     let compile = || {
-        let engine = Engine::at_level(level::SCRIPTS);
+        let engine = Engine::new(Rules::at(level::SCRIPTS));
         let nested = [
             ("(", "1", ")"),
             ("{", "", "}"),

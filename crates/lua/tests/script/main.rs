@@ -14,7 +14,7 @@ mod powers;
 mod target;
 
 use ringfort_lua::{Engine, Host, Input, Limits, Step};
-use ringfort_resp::level;
+use ringfort_resp::{Rules, level};
 
 const LIMITS: Limits = Limits { units: 50_000_000, bytes: 256 << 20 };
 const INPUT: Input<'_> = Input { keys: &[b"k1"], arguments: &[b"a1", b"a2"], seed: 0, is_resp3: false };
@@ -23,7 +23,7 @@ const INPUT: Input<'_> = Input { keys: &[b"k1"], arguments: &[b"a1", b"a2"], see
 const LEVELS: [u16; 2] = [level::SCRIPTS, level::BOUNDS];
 
 fn newest() -> Engine {
-    Engine::at_level(level::NEWEST)
+    Engine::new(Rules::NEWEST)
 }
 
 /// Steps a run to its end and returns its reply.

@@ -1,6 +1,8 @@
 //! A panic in the engine becomes an error reply of the script. Any other panic aborts the process.
 
-use std::{os::unix::process::ExitStatusExt, process::Command};
+use ringfort_resp::Rules;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Command;
 
 use ringfort_lua::{Answered, Engine, Host};
 
@@ -16,7 +18,7 @@ impl Host for Broken {
 
 fn survive_the_engine_then_panic(place: &str) {
     ringfort_lua::abort_on_other_panics();
-    let mut engine = Engine::open(ringfort_resp::level::SCRIPTS);
+    let mut engine = Engine::open(Rules::at(ringfort_resp::level::SCRIPTS));
     let reply = eval(&mut engine, "left = 1 pcall(_G['\\0panic']) return 1", LIMITS);
     assert_eq!(reply, "-ERR internal error in the script engine; please report it\r\n");
     assert_eq!((engine.units_used(), engine.bytes_used()), (LIMITS.units, 0));

@@ -1,6 +1,7 @@
 //! Powers and logarithms at the feature levels that round them differently. `ringfort-math` tests the last bits.
 
 use ringfort_lua::{Engine, Pool, Sha};
+use ringfort_resp::Rules;
 use ringfort_resp::level::ROUNDED_POWERS;
 
 use crate::{INPUT, LIMITS, finish, map::Map, text};
@@ -19,10 +20,10 @@ fn each_level_has_its_rounding_whichever_engine_compiled_the_script() {
     let levels = [ROUNDED_POWERS - 1, ROUNDED_POWERS];
     for (condition, compiler) in conditions.into_iter().flat_map(|it| levels.map(|level| (it, level))) {
         let (mut pool, source) = (Pool::default(), format!("return {condition}"));
-        pool.give_back(Box::new(Engine::at_level(compiler)));
+        pool.give_back(Box::new(Engine::new(Rules::at(compiler))));
         let script = pool.script(&Sha::of(source.as_bytes()), source.as_bytes()).unwrap();
         let replies = levels.map(|level| {
-            let mut engine = Engine::at_level(level);
+            let mut engine = Engine::new(Rules::at(level));
             engine.start(&script, &INPUT, LIMITS);
             text(&finish(&mut engine, &mut Map::default()))
         });

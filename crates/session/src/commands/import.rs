@@ -62,12 +62,6 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         (b"writes", Some([_])) => return Dispatch::Connection(spec),
         _ => return Dispatch::error(spec, SYNTAX),
     };
-    if map.feature_level < change.level() {
-        return Dispatch::error(
-            spec,
-            "ERR this action needs a higher feature level: run `ringfort upgrade --finish`",
-        );
-    }
     Dispatch::MetaRequest(spec, MetaChange::Import(change))
 }
 
@@ -88,8 +82,8 @@ pub(crate) fn refusal_before_wait(spec: &CommandSpec, database: u8, host: &dyn H
     let map = host.map()?;
     let restoring = if spec.is_write { map.following().restoring() } else { 0 };
     if (map.following().loading() | restoring) >> database & 1 == 1 {
-        return Some(loading_error(map.feature_level));
+        return Some(loading_error(map.rules()));
     }
     let following = map.following().databases();
-    (spec.is_write && following >> database & 1 == 1).then(|| read_only_error(following, map.feature_level))
+    (spec.is_write && following >> database & 1 == 1).then(|| read_only_error(following, map.rules()))
 }

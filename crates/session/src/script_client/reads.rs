@@ -8,7 +8,6 @@ use ringfort_resp::CommandSpec;
 use ringfort_ring::ImpliedTags;
 use ringfort_wire::carried::reports;
 use ringfort_wire::hub::NAME_BYTES_MAX;
-use ringfort_wire::level;
 use std::collections::BTreeSet;
 
 /// Most bytes that one run lists, with [`ENTRY_BYTES`] more for each key. Beyond that the whole cache is invalidated.
@@ -42,7 +41,7 @@ impl ScriptClient {
     fn list_keys(&mut self, tags: &ImpliedTags, spec: &CommandSpec, words: &[&[u8]]) {
         let Some(reads) = &mut self.reads else { return };
         for key in spec.keys_among(words.len(), |i| words[i]).map(|i| words[i]) {
-            let cannot_exist = key.len() > NAME_BYTES_MAX && self.level < level::LARGE_INPUTS;
+            let cannot_exist = key.len() > NAME_BYTES_MAX && !self.rules.has_long_keys();
             if cannot_exist || !reads.known.insert(key.into()) {
                 continue;
             }

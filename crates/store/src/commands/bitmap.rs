@@ -5,17 +5,17 @@ pub(super) mod bitfield;
 
 use core::ops::Range;
 
-use ringfort_resp::{ReplyWriter, level};
+use ringfort_resp::{ReplyWriter, Rules};
 
-use super::{Done, has_corrections, is_option, list::parse, string::check_value_len};
-use crate::{
-    Store, VALUE_BYTES_MAX,
-    error::CommandError,
-    keyspace::Reader,
-    number::parse_i64,
-    record::{Content, Kind, Record},
-    task::{BYTES_PER_STEP, Call, Inputs, SEARCH, Started},
-};
+use super::list::parse;
+use super::string::check_value_len;
+use super::{Done, is_option};
+use crate::error::CommandError;
+use crate::keyspace::Reader;
+use crate::number::parse_i64;
+use crate::record::{Content, Kind, Record};
+use crate::task::{BYTES_PER_STEP, Call, Inputs, SEARCH, Started};
+use crate::{Store, VALUE_BYTES_MAX};
 
 /// Number of bits in a string of the maximum size.
 const BITS_MAX: u64 = 8 * VALUE_BYTES_MAX as u64;
@@ -50,17 +50,17 @@ pub(crate) enum BitError {
 enum Offsets {
     /// The offsets that Redis accepts. A write beyond the largest value is refused for the length that it would need.
     OfRedis,
-    /// Only offsets within the largest value, as below [`level::COMMAND_CORRECTIONS`].
+    /// Only offsets within the largest value, as below level 7.
     OfLargestValue,
 }
 
 impl Offsets {
     fn of_write(store: &Store) -> Self {
-        if store.level >= level::COMMAND_CORRECTIONS { Self::OfRedis } else { Self::OfLargestValue }
+        if store.rules.has_command_corrections() { Self::OfRedis } else { Self::OfLargestValue }
     }
 
     fn of_read(reader: &Reader<'_>) -> Self {
-        if has_corrections(reader) { Self::OfRedis } else { Self::OfLargestValue }
+        if reader.rules().has_command_corrections() { Self::OfRedis } else { Self::OfLargestValue }
     }
 
     /// Parses an offset that is given in units of `unit` bits, and returns it in bits.
@@ -111,7 +111,7 @@ pub(super) fn getbit(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
 pub(super) fn bitcount(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, range @ ..] = args else { return Err(CommandError::Arity("bitcount")) };
     // Since Redis 7.4 the range is validated first, and so for a missing key too.
-    if has_corrections(reader) {
+    if reader.rules().has_command_corrections() {
         check_counted_range(range)?;
     }
     let bits = match (reader.get(key)?.map(Record::string).transpose()?, range) {
@@ -142,7 +142,7 @@ pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     let wanted = as_bit(parse(bit)?).ok_or(BitError::BitToFind)?;
     let search = parse_searched_range(range);
     // Since Redis 7.4 the range is validated first, and so for a missing key too.
-    if has_corrections(reader) {
+    if reader.rules().has_command_corrections() {
         search.clone()?;
     }
     let (bits, has_zeroes_behind) = match reader.get(key)?.map(Record::string).transpose()? {
@@ -171,7 +171,7 @@ pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
 /// loses its expiry, and is deleted if the result is empty.
 pub(super) fn bitop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [name, target, keys @ ..] = args else { return Err(CommandError::Arity("bitop")) };
-    let operation = Operation::parse(name, keys.len(), store.level)?;
+    let operation = Operation::parse(name, keys.len(), store.rules)?;
     let (place, target) = (store.place_for_write(target)?, target.to_vec());
     store.touch(place, &target, now_ms);
     let join = async move |inputs: Inputs<'_>, call: &mut Call<'_>| operation.join(inputs, call).await;
@@ -201,7 +201,7 @@ enum Operation {
 }
 
 impl Operation {
-    fn parse(name: &[u8], keys_len: usize, level: u16) -> Result<Self, CommandError> {
+    fn parse(name: &[u8], keys_len: usize, rules: Rules) -> Result<Self, CommandError> {
         let of_several = |operation, name: &str| {
             let error = || format!("ERR BITOP {name} must be called with at least two source keys.");
             if keys_len > 1 { Ok(operation) } else { Err(CommandError::Quoting(error().into_bytes().into())) }
@@ -212,7 +212,7 @@ impl Operation {
             name if is_option(name, "xor") => Ok(Self::Xor),
             name if is_option(name, "not") && keys_len == 1 => Ok(Self::Not),
             name if is_option(name, "not") => Err(BitError::SeveralNegated.into()),
-            _ if level < level::REDIS_8_COMMANDS => Err(CommandError::Syntax),
+            _ if !rules.has_redis_8_options() => Err(CommandError::Syntax),
             name if is_option(name, "diff") => of_several(Self::Diff, "DIFF"),
             name if is_option(name, "diff1") => of_several(Self::Diff1, "DIFF1"),
             name if is_option(name, "andor") => of_several(Self::AndOr, "ANDOR"),
@@ -351,7 +351,7 @@ fn find(value: &[u8], bits: &Range<usize>, wanted: bool) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_resp::{Command, level};
+    use ringfort_resp::{Command, Rules, level};
 
     use crate::Store;
     use crate::commands::testing::{Session, apply};
@@ -403,7 +403,7 @@ mod tests {
             ("BITFIELD t SET u8 0 0 SET u2 268435455 1", OFFSET, TOO_LONG),
         ] {
             for (level, expected) in [(level::SCRIPTS, old), (level::BOUNDS, new)] {
-                session.store.set_level(level);
+                session.store.set_rules(Rules::at(level));
                 assert_eq!(session.run(line), expected, "{line} at level {level}");
             }
         }
@@ -421,7 +421,7 @@ mod tests {
             ("BITPOS t 0 0 x WORD", "-ERR syntax error"),
         ] {
             for (level, expected) in [(level::SCRIPTS, ":0"), (level::BOUNDS, error)] {
-                session.store.set_level(level);
+                session.store.set_rules(Rules::at(level));
                 assert_eq!(session.run(line), expected, "{line} at level {level}");
             }
         }
@@ -457,7 +457,7 @@ mod tests {
         let (mut session, mut bytes) = (Session::of_tag(), Vec::new());
         session.run("SETBIT {t} 0 1");
         let (slot, digest) = (session.store.first_slot(), session.store.digest());
-        session.store.snapshot_begin(level::NEWEST);
+        session.store.snapshot_begin(Rules::NEWEST);
         session.run("SETBIT {t} 1 1");
         session.store.snapshot_next(usize::MAX, &mut bytes);
         let mut restorer = Store::restorer(slot, slot);

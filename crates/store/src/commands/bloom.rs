@@ -92,7 +92,7 @@ pub(crate) fn growth(command: Command, old: Option<&[u8]>, args: &[&[u8]], store
                 Some(old) => Filter::new(old).last_layer(),
                 None => BlankFilter::new(addition.parameters?).ok()?.last_layer(),
             };
-            last.layers_for(addition.items.len(), store.level).flatten().last().map(LastLayer::end)
+            last.layers_for(addition.items.len(), store.rules).flatten().last().map(LastLayer::end)
         }
     };
     len_max().map_or(0, |len| len - old.map_or(0, <[u8]>::len)) as u64

@@ -5,7 +5,7 @@
 
 use core::ops::RangeInclusive;
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 use ringfort_ring::{UNSHARDED_DATABASES, unsharded_slot};
 
 use super::Done;
@@ -15,7 +15,7 @@ impl Store {
     /// Whether a database exists at the feature level of the entry that is being applied.
     #[inline]
     pub fn has_database(&self, database: u8) -> bool {
-        database < UNSHARDED_DATABASES.start || database < level::databases(self.level)
+        database < UNSHARDED_DATABASES.start || database < self.rules.databases()
     }
 
     /// The slots of this partition that can hold keys of a database.
@@ -33,16 +33,16 @@ impl Store {
 }
 
 /// Parses a database index, and checks that the database exists at a feature level.
-pub(super) fn parse_database(arg: &[u8], level: u16) -> Result<u8, CommandError> {
-    checked_database(parse_i32(arg)?, level)
+pub(super) fn parse_database(arg: &[u8], rules: Rules) -> Result<u8, CommandError> {
+    checked_database(parse_i32(arg)?, rules)
 }
 
 pub(super) fn parse_i32(arg: &[u8]) -> Result<i32, CommandError> {
     parse_i64(arg).ok_or(CommandError::NotInteger)?.try_into().map_err(|_| CommandError::NotInt32)
 }
 
-pub(super) fn checked_database(number: i32, level: u16) -> Result<u8, CommandError> {
-    u8::try_from(number).ok().filter(|number| *number < level::databases(level)).ok_or(CommandError::Database)
+pub(super) fn checked_database(number: i32, rules: Rules) -> Result<u8, CommandError> {
+    u8::try_from(number).ok().filter(|number| *number < rules.databases()).ok_or(CommandError::Database)
 }
 
 /// Fails if keys cannot pass from one database to the other, because one of them is unsharded.
@@ -55,7 +55,7 @@ pub(super) fn check_exchange(one: u8, other: u8) -> Done {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_resp::{Command, level};
+    use ringfort_resp::{Command, Rules, level};
 
     use crate::Store;
     use crate::commands::testing::{Session, apply};
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn earlier_levels_have_sixteen_databases() {
         let mut session = Session::new();
-        session.store.set_level(level::BOUNDS - 1);
+        session.store.set_rules(Rules::at(level::BOUNDS - 1));
         for line in ["MOVE k 16", "COPY k c DB 16", "SWAPDB 0 16", "SWAPDB 16 16"] {
             assert_eq!(session.run(line), "-ERR DB index is out of range", "{line}");
         }

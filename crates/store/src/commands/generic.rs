@@ -7,7 +7,7 @@ pub(super) mod random_key;
 pub(super) mod scan;
 pub(super) mod sort;
 
-use ringfort_resp::{ReplyWriter, level};
+use ringfort_resp::{ReplyWriter, Rules};
 
 use super::{
     Done,
@@ -86,7 +86,7 @@ pub(super) fn renamenx(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
 /// `COPY source destination [DB database] [REPLACE]`: 1 if the key was copied, otherwise 0.
 pub(super) fn copy(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [source, target, options @ ..] = args else { return Err(CommandError::Arity("copy")) };
-    let CopyOptions { database, is_replace } = CopyOptions::parse(options, store.database, store.level)?;
+    let CopyOptions { database, is_replace } = CopyOptions::parse(options, store.database, store.rules)?;
     if (source, store.database) == (target, database) {
         return Err(CommandError::SameKey);
     }
@@ -103,7 +103,7 @@ pub(super) fn copy(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut R
 /// `MOVE key database`: 1 if the key was moved, otherwise 0.
 pub(super) fn move_key(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, database] = args else { return Err(CommandError::Arity("move")) };
-    let database = parse_database(database, store.level)?;
+    let database = parse_database(database, store.rules)?;
     check_exchange(store.database, database)?;
     if database == store.database {
         return Err(CommandError::SameKey);
@@ -151,15 +151,15 @@ pub(crate) struct CopyOptions {
 
 impl CopyOptions {
     /// Parses the options of a COPY that runs in `database`. Below feature level `TRANSACTIONS`, DB accepts only 0.
-    pub(crate) fn parse(args: &[&[u8]], database: u8, level: u16) -> Result<Self, CommandError> {
+    pub(crate) fn parse(args: &[&[u8]], database: u8, rules: Rules) -> Result<Self, CommandError> {
         let mut options = Self { database, is_replace: false };
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             if is_option(arg, "replace") {
                 options.is_replace = true;
             } else if is_option(arg, "db") {
-                options.database = parse_database(args.next().ok_or(CommandError::Syntax)?, level)?;
-                if options.database != 0 && level < level::TRANSACTIONS {
+                options.database = parse_database(args.next().ok_or(CommandError::Syntax)?, rules)?;
+                if options.database != 0 && !rules.copies_between_databases() {
                     return Err(CommandError::Database);
                 }
             } else {

@@ -200,7 +200,7 @@ fn write_pair((field, value): (Element<'_>, Element<'_>), reply: &mut ReplyWrite
 
 #[cfg(test)]
 mod tests {
-    use ringfort_resp::{Command, Protocol, level};
+    use ringfort_resp::{Command, Protocol, Rules, level};
 
     use crate::REPLY_BYTES_MAX;
     use crate::commands::testing::Session;
@@ -256,7 +256,7 @@ mod tests {
              HSCAN h 0 NOVALUES -> *2|$1|0|*1|$1|f",
         );
         // Below level 7, a logged command replies as the released version does.
-        session.store.set_level(level::SCRIPTS);
+        session.store.set_rules(Rules::at(level::SCRIPTS));
         assert_eq!(session.run("HSCAN h 0 NOVALUES"), "*2|$1|0|*2|$1|f|$1|v");
         assert_eq!(session.read("HSCAN h 0 NOVALUES").0, "*2|$1|0|*1|$1|f");
     }

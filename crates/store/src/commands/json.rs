@@ -12,7 +12,7 @@ mod tests;
 mod update;
 
 use ringfort_json::{self as json, Budget, Difference, Edited, Format, Node, Number, Path, Printer, Syntax};
-use ringfort_resp::{Command, ReplyWriter, level};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{Done, is_option};
 use crate::{
@@ -43,7 +43,7 @@ pub(crate) fn read(
         (Command::JsonMGet | Command::JsonDebug, _) | (_, []) => return Err(arity(command)),
         _ => args.split_at(1),
     };
-    let syntax = syntax_at(reader.store().level);
+    let syntax = path_syntax(reader.store().rules);
     reader.walk(keys, rest, reply, async move |inputs, call| {
         let mut context = Context::new(command, syntax, call);
         match command {
@@ -67,12 +67,12 @@ pub(crate) fn write(
         (Command::JsonMSet, _) => &args.iter().step_by(3).copied().collect::<Vec<_>>(),
         _ => &args[..1],
     };
-    let is_corrected = store.level >= level::RESULT_CORRECTIONS;
+    let is_corrected = store.rules.has_json_corrections();
     // An older Redis ignores further paths, and passes them on to an import.
     if command == Command::JsonClear && args.len() > 2 && is_corrected && !store.is_importing() {
         return Err(arity(command));
     }
-    let syntax = syntax_at(store.level);
+    let syntax = path_syntax(store.rules);
     let body = async move |inputs: Inputs<'_>, call: &mut Call<'_>| {
         let mut context = Context::new(command, syntax, call);
         let outcome = match command {
@@ -208,8 +208,8 @@ impl<'a> Context<'a> {
     }
 }
 
-fn syntax_at(feature_level: u16) -> Syntax {
-    if feature_level >= level::JSON_OPERATORS { Syntax::Extended } else { Syntax::Basic }
+fn path_syntax(rules: Rules) -> Syntax {
+    if rules.has_json_operators() { Syntax::Extended } else { Syntax::Basic }
 }
 
 async fn parse_path(text: &[u8], syntax: Syntax, budget: &mut Budget<'_>) -> Result<Path, json::Error> {

@@ -34,7 +34,7 @@ impl Store {
         match self.check_writer(Command::LockAcquire, args).and_then(|()| self.grant(ctx.log_time_ms, args)) {
             Ok(Some(token)) => reply.integer(token.cast_signed()),
             Ok(None) => reply.null(),
-            Err(error) => error.write(self.level, reply),
+            Err(error) => error.write(self.rules, reply),
         }
     }
 

@@ -27,7 +27,7 @@ pub(crate) mod stream;
 mod string;
 mod zset;
 
-use ringfort_resp::{Command, ReplyWriter, level};
+use ringfort_resp::{Command, ReplyWriter};
 
 pub(crate) use bitmap::bitfield::Accesses as BitAccesses;
 pub(crate) use bitmap::{BitError, parse_bit_offset};
@@ -65,17 +65,6 @@ pub(crate) fn is_use(command: Command) -> bool {
             | Command::Object
             | Command::Memory
     )
-}
-
-/// Whether a read is answered as from [`level::COMMAND_CORRECTIONS`] on. A read outside the log always is: its reply is not replicated,
-/// and a partition learns the cluster's level only with its next entry.
-fn has_corrections(reader: &Reader<'_>) -> bool {
-    !reader.is_logged() || reader.store().level >= level::COMMAND_CORRECTIONS
-}
-
-/// Whether a read accepts the options of Redis 8. A read outside the log always does, as in [`has_corrections`].
-fn has_redis_8_options(reader: &Reader<'_>) -> bool {
-    !reader.is_logged() || reader.store().level >= level::REDIS_8_COMMANDS
 }
 
 /// Executes a command that may change the keyspace.

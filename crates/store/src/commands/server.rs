@@ -93,7 +93,7 @@ pub(super) fn swapdb(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     let [one, other] = args else { return Err(CommandError::Arity("swapdb")) };
     let one = parse_i32(one).map_err(|_| CommandError::SwapIndex("first"))?;
     let other = parse_i32(other).map_err(|_| CommandError::SwapIndex("second"))?;
-    let (one, other) = (checked_database(one, store.level)?, checked_database(other, store.level)?);
+    let (one, other) = (checked_database(one, store.rules)?, checked_database(other, store.rules)?);
     check_exchange(one, other)?;
     store.swap(one, other);
     reply.ok();

@@ -59,7 +59,7 @@ impl Finished<'_> {
     pub(super) fn record_copy(&self, log: &mut EffectLog) {
         if let [_, target, options @ ..] = self.args
             && let Ok(CopyOptions { database, .. }) =
-                CopyOptions::parse(options, self.database, self.store.level)
+                CopyOptions::parse(options, self.database, self.store.rules)
             && self.store.filter_len(database, target).is_some()
         {
             Self { database, ..*self }.record_value(log, target);

@@ -59,7 +59,7 @@ impl<'a> Finished<'a> {
             };
         }
         if let Some((key, stream)) = self.stream_with(Event::XAdd) {
-            let (id, texts) = (decimal(stream.last_id), added_texts(self.args, self.store.level));
+            let (id, texts) = (decimal(stream.last_id), added_texts(self.args, self.store.rules));
             log.writer(self.database).put(Command::XAdd, [key, &id].into_iter().chain(texts.iter().copied()));
         }
         for (key, journal) in core::mem::take(&mut log.journals) {

@@ -2,7 +2,7 @@
 //! command.
 
 use ringfort_rdb::{FieldReader, Value};
-use ringfort_resp::{Command, level};
+use ringfort_resp::{Command, Rules};
 
 use crate::{
     MADE_BYTES_MAX, Name, Store, VALUE_BYTES_MAX,
@@ -133,7 +133,7 @@ impl Estimator<'_> {
                 pairs.map(|[key, value]| pair(key, &|_| len(value))).sum()
             }
             (Command::Copy, [source, key, options @ ..]) => {
-                let Ok(options) = CopyOptions::parse(options, self.database, level::NEWEST) else { return 0 };
+                let Ok(options) = CopyOptions::parse(options, self.database, Rules::NEWEST) else { return 0 };
                 self.sources_growth_max(&[source], Name { key, database: options.database })
             }
             // Only a guess. If a script adds more than its arguments, eviction catches up with the next entry.
@@ -250,10 +250,10 @@ impl Estimator<'_> {
             }
             (Command::Restore, [key, _, payload, ..]) => {
                 let stream =
-                    open_stream(payload, self.store.level).map(|(_, pieces)| stream::restored_bytes(pieces));
+                    open_stream(payload, self.store.rules).map(|(_, pieces)| stream::restored_bytes(pieces));
                 self.replacing_growth_max(
                     key,
-                    stream.unwrap_or_else(|| restored_bytes(payload, self.store.level)),
+                    stream.unwrap_or_else(|| restored_bytes(payload, self.store.rules)),
                 )
             }
             (Command::Put, [key, change]) => {
@@ -403,9 +403,9 @@ fn share(bytes: u64, count: usize, len: usize) -> u64 {
 
 /// An upper bound on the bytes of a RESTORE payload's entries and expiry. For a long payload it is extrapolated from
 /// the first entries.
-fn restored_bytes(payload: &[u8], level: u16) -> u64 {
-    let Ok(mut parts) = open_payload(payload, level) else { return 0 };
-    if let Some(fields) = FieldReader::of(&parts).filter(|_| level >= level::JSON_AND_BLOOM) {
+fn restored_bytes(payload: &[u8], rules: Rules) -> u64 {
+    let Ok(mut parts) = open_payload(payload, rules) else { return 0 };
+    if let Some(fields) = FieldReader::of(&parts).filter(|_| rules.restores_json_and_bloom()) {
         return LOGICAL_EXPIRY_BYTES + crate::commands::estimated_len(fields) as u64;
     }
     let cost = |text: &[u8]| Element::new(text).encoded_len();

@@ -2,8 +2,6 @@
 
 use core::cell::Cell;
 
-use ringfort_resp::level;
-
 use super::ghosts::Ghosts;
 use crate::{BloomDefaults, Thresholds};
 
@@ -138,7 +136,7 @@ impl Default for MemoryLimit {
 
 impl MemoryLimit {
     /// The quota of a partition whose node has no room for it at all. From
-    /// [`level::BOUNDS`] on, even an empty partition exceeds it.
+    /// level 7 on, even an empty partition exceeds it.
     pub const NO_ROOM: u64 = 1;
 
     /// Encodes the limit, little endian: quota (8 bytes), policy (1), samples (4), LFU log factor (4), LFU decay time
@@ -358,7 +356,7 @@ impl crate::Store {
     /// all of them.
     pub fn is_full(&self) -> bool {
         let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
-        let has_no_room = || quota_bytes == MemoryLimit::NO_ROOM && level::BUDGETS <= self.level;
+        let has_no_room = || quota_bytes == MemoryLimit::NO_ROOM && self.rules.has_budgets();
         let is_over = quota_bytes != 0 && (quota_bytes < self.logical_bytes() || has_no_room());
         is_over && (!policy.evicts() || policy.is_volatile() && self.expires_len() == 0 || has_no_room())
     }

@@ -204,7 +204,7 @@ pub(super) fn names_of<'a>(command: Command, args: &[&'a [u8]], store: &Store) -
     let keys = command.spec().keys_among(1 + args.len(), |i| args[i - 1]);
     let mut names: Vec<_> = keys.map(|i| Name { key: args[i - 1], database: store.database }).collect();
     if let (Command::Copy, [_, target]) = (command, &mut names[..]) {
-        match CopyOptions::parse(&args[2..], store.database, store.level) {
+        match CopyOptions::parse(&args[2..], store.database, store.rules) {
             Ok(options) => target.database = options.database,
             // The command fails before it looks at a key, and the caller cannot know in which database that would be.
             Err(_) => names.clear(),

@@ -28,7 +28,7 @@ impl Store {
             let mut part = Self {
                 databases,
                 tags: self.tags.clone(),
-                level: self.level,
+                rules: self.rules,
                 tokens: self.tokens,
                 garbage: core::mem::take(&mut self.garbage),
                 ..Self::new(first, first)
@@ -52,7 +52,7 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_resp::Command;
+    use ringfort_resp::{Command, Rules};
 
     use crate::commands::testing::apply;
     use crate::{Evictor, MemoryLimit, Policy, Store};
@@ -79,7 +79,7 @@ mod tests {
 
     fn snapshot(store: &mut Store) -> Vec<u8> {
         let mut bytes = Vec::new();
-        store.snapshot_begin(ringfort_resp::level::NEWEST);
+        store.snapshot_begin(Rules::NEWEST);
         assert!(store.snapshot_next(usize::MAX, &mut bytes));
         bytes
     }
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn the_parts_have_the_keys_of_their_slots_despite_a_snapshot_and_a_flush() {
         let mut store = parent();
-        store.snapshot_begin(ringfort_resp::level::NEWEST);
+        store.snapshot_begin(Rules::NEWEST);
         store.snapshot_next(100, &mut Vec::new());
         store.flush(3);
         let digests: Vec<_> = (0..1024).map(|slot| store.digest_slot(slot)).collect();

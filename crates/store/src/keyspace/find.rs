@@ -1,7 +1,5 @@
 //! Computes the place of a key, and looks up its record.
 
-use ringfort_resp::level;
-
 use super::{KeyLocation, KeyPlace, Store, slots::RecordPosition};
 use crate::{
     KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX,
@@ -68,7 +66,7 @@ impl Store {
 
     /// The length of the longest key that a write may create at the store's feature level.
     pub(crate) fn key_bytes_max(&self) -> usize {
-        if self.level >= level::LARGE_INPUTS { KEY_BYTES_MAX } else { SHORT_KEY_BYTES_MAX }
+        if self.rules.has_long_keys() { KEY_BYTES_MAX } else { SHORT_KEY_BYTES_MAX }
     }
 
     /// Looks up the record of a key, even if it has expired.

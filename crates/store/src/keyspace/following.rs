@@ -61,16 +61,16 @@ impl Store {
     /// The error of a client's read of a loading database.
     #[cold]
     pub(crate) fn loading_error(&self) -> CommandError {
-        CommandError::Following(loading_error(self.level))
+        CommandError::Following(loading_error(self.rules))
     }
 
     /// The error of a client's write to a set of databases; `None` if none of them is following.
     #[cold]
     pub fn refusal_of_write(&self, databases: u32) -> Option<&'static str> {
         if databases & self.restoring() != 0 {
-            return Some(loading_error(self.level));
+            return Some(loading_error(self.rules));
         }
-        (databases & self.following() != 0).then(|| read_only_error(self.following(), self.level))
+        (databases & self.following() != 0).then(|| read_only_error(self.following(), self.rules))
     }
 
     /// Like [`Store::read_begin_in`], for an import's read of a following database, which may be loading.
@@ -124,7 +124,7 @@ impl Store {
             (Command::Move, [_, target]) => selected | named(target),
             // COPY counts as a write of its source too, because it would remove a source that is due.
             (Command::Copy, [_, _, options @ ..]) => {
-                let options = CopyOptions::parse(options, self.database, self.level);
+                let options = CopyOptions::parse(options, self.database, self.rules);
                 selected | options.map_or(0, |options| 1 << options.database)
             }
             _ => selected,

@@ -138,7 +138,7 @@ pub fn named_keys<'a>(
     args: &'a [&'a [u8]],
 ) -> impl Iterator<Item = Name<'a>> + use<'a> {
     let target = match (command, args) {
-        (Command::Copy, [_, key, options @ ..]) => CopyOptions::parse(options, database, store.level)
+        (Command::Copy, [_, key, options @ ..]) => CopyOptions::parse(options, database, store.rules)
             .ok()
             .map(|options| Name { key, database: options.database }),
         (Command::Move, [key, number]) => parse_i64(number)

@@ -1,6 +1,9 @@
 //! The view of the keyspace that read-only commands get: one database at one point in time.
 
-use crate::{ExpiredKey, LargeValue, Name, Store, Task, error::CommandError, record::Record};
+use crate::error::CommandError;
+use crate::record::Record;
+use crate::{ExpiredKey, LargeValue, Name, Store, Task};
+use ringfort_resp::Rules;
 
 /// The context of one read: its database, time and options, and its results other than the reply.
 pub(crate) struct Reader<'a> {
@@ -64,6 +67,12 @@ impl<'a> Reader<'a> {
     /// Whether every replica executes the read.
     pub(crate) fn is_logged(&self) -> bool {
         self.seed.is_some()
+    }
+
+    /// The rules by which the read is answered. A read outside the log follows the newest, because its reply is not
+    /// replicated, and a partition learns the cluster's level only with its next entry.
+    pub(crate) fn rules(&self) -> Rules {
+        if self.is_logged() { self.store().rules } else { Rules::NEWEST }
     }
 
     /// A random number, which for a logged read is its seed.

@@ -22,7 +22,7 @@ impl Store {
     /// Creates an empty scratch store with this store's database, feature level and thresholds.
     pub(crate) fn new_scratch(&self) -> Self {
         let host = Some(Box::new(Self::new(0, 0)));
-        let mut scratch = Self { database: self.database, level: self.level, host, ..Self::new(0, 0) };
+        let mut scratch = Self { database: self.database, rules: self.rules, host, ..Self::new(0, 0) };
         scratch.set_implied_tags(&self.tags);
         // Only the changes that leave the scratch store are checked against the following databases.
         scratch.set_importing(self.is_importing);

@@ -1,7 +1,5 @@
 //! Counts and lists the keys of one slot.
 
-use ringfort_resp::level;
-
 use super::{Store, slots::HashRanges};
 use crate::{
     error::CommandError,
@@ -29,7 +27,7 @@ impl Store {
         keys.into_iter().map(<[u8]>::to_vec).collect()
     }
 
-    /// Like [`Store::keys_in_slot`], in any database. From [`level::SCAN_BOUNDS`] on, a large slot costs only O(max log max): its
+    /// Like [`Store::keys_in_slot`], in any database. From level 7 on, a large slot costs only O(max log max): its
     /// keys are then chosen by their hashes, alike on every replica.
     ///
     /// # Errors
@@ -42,7 +40,7 @@ impl Store {
     ) -> Result<Vec<&[u8]>, CommandError> {
         let Some((tables, table)) = self.table(database, slot) else { return Ok(Vec::new()) };
         let len = tables.len_of(table);
-        let is_small = self.level < level::SCAN_BOUNDS || len <= SORTED_SLOT_KEYS_MAX;
+        let is_small = !self.rules.bounds_scans() || len <= SORTED_SLOT_KEYS_MAX;
         if !is_small && max > SORTED_SLOT_KEYS_MAX {
             return Err(CommandError::TooManySlotKeys);
         }

@@ -1,6 +1,6 @@
 //! Tests of how the keyspace stores, counts and finds records.
 
-use ringfort_resp::Command;
+use ringfort_resp::{Command, Rules, level};
 use ringfort_testing::slot_of;
 
 use super::slot_keys::SORTED_SLOT_KEYS_MAX;
@@ -109,7 +109,7 @@ fn a_few_keys_of_a_large_slot_cost_little_and_are_the_same_on_every_replica() {
     assert!(one.work() - work_before < 500);
     assert_eq!((keys.len(), &keys), (20, &two.slot_keys_in(0, slot, 20).unwrap()));
     assert!(one.slot_keys_in(0, slot, 1000).unwrap().is_sorted_by(|a, b| a < b));
-    one.set_level(level::SCRIPTS);
+    one.set_rules(Rules::at(level::SCRIPTS));
     assert_eq!(one.slot_keys_in(0, slot, 20).unwrap(), one.keys_in_slot(slot, 20));
 }
 
@@ -123,7 +123,7 @@ fn too_many_keys_of_a_large_slot_are_refused_unread() {
     assert!(session.store.slot_keys_in(0, slot, usize::MAX).is_err());
     assert_eq!(session.store.work(), work_before);
     assert_eq!(session.store.slot_keys_in(0, slot, 1024).unwrap().len(), 1024);
-    session.store.set_level(level::SCRIPTS);
+    session.store.set_rules(Rules::at(level::SCRIPTS));
     assert_eq!(session.store.slot_keys_in(0, slot, usize::MAX).unwrap().len(), 1025);
 }
 

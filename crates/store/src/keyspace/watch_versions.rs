@@ -149,7 +149,7 @@ impl Store {
         let name = name.into();
         let Some(WatchVersions { exact, shared }) = self.changes.watch_versions() else { return true };
         // An EXEC from before a split may watch a key that has gone to another child.
-        if self.level >= ringfort_resp::level::SPLITS && self.locate(name).is_err() {
+        if self.rules.has_splits() && self.locate(name).is_err() {
             return true;
         }
         let record = self.record_of(name);

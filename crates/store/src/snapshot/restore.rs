@@ -1,14 +1,12 @@
 //! Builds a store from the bytes of a snapshot, and validates them. The format is described in `snapshot.rs`.
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 use ringfort_ring::ImpliedTags;
 
-use crate::{
-    MemoryLimit, Name, Store,
-    keyspace::KeyPlace,
-    record::{Content, Kind},
-    snapshot::{END, EXPIRES, PART_HEAD_BYTES, ParsedRecord, PartsReader, VERSION_OF_RANGES, version},
-};
+use crate::keyspace::KeyPlace;
+use crate::record::{Content, Kind};
+use crate::snapshot::{END, EXPIRES, PART_HEAD_BYTES, ParsedRecord, PartsReader, VERSION_OF_RANGES, version};
+use crate::{DATABASES, MemoryLimit, Name, Store};
 
 const HEAD_BYTES: usize = 5;
 const SLOT_BYTES: usize = 2;
@@ -98,18 +96,18 @@ impl Store {
     /// # Panics
     /// If `first..=last` is not a valid range of slots.
     pub fn restorer(first: u16, last: u16) -> Restorer {
-        Restorer { version_min: version(level::FIRST), ..Self::restorer_at(first, last, level::NEWEST) }
+        Restorer { version_min: version(Rules::FIRST), ..Self::restorer_at(first, last, Rules::NEWEST) }
     }
 
     /// Creates a restorer that accepts only the format of this feature level.
     ///
     /// # Panics
     /// If `first..=last` is not a valid range of slots.
-    pub fn restorer_at(first: u16, last: u16, level: u16) -> Restorer {
+    pub fn restorer_at(first: u16, last: u16, rules: Rules) -> Restorer {
         Restorer {
             store: Self::new(first, last),
-            version: version(level),
-            version_min: version(level),
+            version: version(rules),
+            version_min: version(rules),
             state: State::Head,
             is_first: false,
             parts: None,
@@ -242,9 +240,9 @@ impl Restorer {
         else {
             return Ok(None);
         };
-        let level = if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::SNAPSHOT_RANGES };
-        let is_invalid_lock = kind == Kind::Lock && (level < level::LOCKS || expires_at_ms.is_none());
-        if name.database >= level::databases(level) || is_invalid_lock {
+        let is_invalid_lock = kind == Kind::Lock && expires_at_ms.is_none();
+        let is_too_new = self.version < VERSION_OF_RANGES && (kind == Kind::Lock || name.database >= 16);
+        if name.database >= DATABASES || is_invalid_lock || is_too_new {
             return Err(invalid);
         }
         let place = self.place_of_new(slot, name)?;
@@ -345,7 +343,7 @@ mod tests {
         }
         add_lists(&mut session.store, [&b"l"[..], b"{t}l"], &[b"first", b"10", b"first"]);
         let mut bytes = Vec::new();
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin(Rules::at(3));
         assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
         (bytes, session.store.digest())
     }
@@ -399,7 +397,7 @@ mod tests {
     }
 
     fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
-        let mut restorer = Store::restorer_at(0, LAST, 3);
+        let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
         restorer.push(bytes)?;
         restorer.finish()
     }
@@ -408,7 +406,7 @@ mod tests {
     fn restores_from_pieces_of_any_size() {
         let (bytes, digest) = sample();
         for size in 1..=ringfort_testing::repetitions(bytes.len() as u64) as usize {
-            let mut restorer = Store::restorer_at(0, LAST, 3);
+            let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
             for piece in bytes.chunks(size) {
                 restorer.push(piece).unwrap();
             }
@@ -508,23 +506,23 @@ mod tests {
         session.script("SET a 1 -> +OK");
         let [old, new] = [2, 3].map(|level| {
             let mut bytes = Vec::new();
-            session.store.snapshot_begin(level);
+            session.store.snapshot_begin(Rules::at(level));
             assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
             bytes
         });
         assert_eq!((old[0], new[0], &old[1..]), (1, 2, &new[1..]));
         for (bytes, level, version) in [(&old, 3, 1), (&new, 2, 2)] {
-            let mut restorer = Store::restorer_at(0, LAST, level);
+            let mut restorer = Store::restorer_at(0, LAST, Rules::at(level));
             assert_eq!(restorer.push(bytes), Err(RestoreError::Version(version)));
         }
-        let mut restorer = Store::restorer_at(0, LAST, 1);
+        let mut restorer = Store::restorer_at(0, LAST, Rules::at(1));
         restorer.push(&old).unwrap();
         assert_eq!(restorer.finish().unwrap().digest(), session.store.digest());
     }
 
     #[test]
     fn a_failed_restorer_stays_failed() {
-        let mut restorer = Store::restorer_at(0, LAST, 3);
+        let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
         assert_eq!(restorer.push(&[9]), Err(RestoreError::Version(9)));
         assert_eq!(restorer.push(&sample().0), Err(RestoreError::Failed));
         assert_eq!(restorer.finish().err(), Some(RestoreError::Failed));
@@ -532,7 +530,7 @@ mod tests {
 
     #[test]
     fn claimed_lengths_allocate_almost_nothing() {
-        let mut restorer = Store::restorer_at(0, LAST, 3);
+        let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
         let claims = [2, 0, 0, 0xff, 0x3f, 7, 0, 0xff, 0xff, 0xff, 0xff, 0, 0xff, 0xff, 0, 0, 0, 2];
         restorer.push(&claims).unwrap();
         for _ in 0..100 {

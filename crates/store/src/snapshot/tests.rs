@@ -1,6 +1,6 @@
 //! Tests of snapshots that are written while commands change the store.
 
-use ringfort_resp::{Command, level};
+use ringfort_resp::{Command, Rules, level};
 use ringfort_ring::{SLOTS, unsharded_slot};
 use ringfort_testing::slot_of;
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 fn restore(bytes: &[u8]) -> Store {
-    let mut restorer = Store::restorer_at(0, 16383, 3);
+    let mut restorer = Store::restorer_at(0, 16383, Rules::at(3));
     restorer.push(bytes).unwrap();
     let store = restorer.finish().unwrap();
     store.check_invariants();
@@ -27,7 +27,7 @@ fn the_longest_keys_are_restored() {
         session.run_args(Command::XAdd, &[&vec![b'x'; len], b"1-1", b"field", b"v"]);
     }
     let mut bytes = Vec::new();
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
     assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
     let store = restore(&bytes);
     assert_eq!((store.len(), store.digest()), (6, session.store.digest()));
@@ -40,7 +40,7 @@ fn flushall_freezes_tables_and_serialises_nothing() {
         session.fill(&format!("SET {i} v"));
     }
     let digest = session.store.digest();
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
     session.run("SET 1 w");
     session.run("FLUSHALL");
     let snapshot = session.store.snapshot.as_ref().unwrap();
@@ -64,7 +64,7 @@ fn parts_are_whole_slots_of_about_the_size_asked_for() {
     for i in 0..500 {
         session.fill(&format!("SET {i} 0123456789"));
     }
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
     let mut bytes = vec![];
     let mut parts = 0;
     loop {
@@ -92,7 +92,7 @@ fn equal_content_gives_equal_bytes() {
     }
     let bytes = [&mut one, &mut two].map(|session| {
         let mut bytes = Vec::new();
-        session.store.snapshot_begin(3);
+        session.store.snapshot_begin(Rules::at(3));
         assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
         bytes
     });
@@ -108,7 +108,7 @@ fn snapshot_bytes_predicts_the_size() {
         session.fill(&format!("SET {{t}}long{i} v"));
     }
     let mut bytes = Vec::new();
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
     assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
     let (keys, logical_bytes) = (session.store.len() as u64, session.store.logical_bytes());
     assert_eq!(bytes.len() as u64, 5 + 6 + crate::snapshot_bytes(keys, logical_bytes) + 18);
@@ -118,15 +118,15 @@ fn snapshot_bytes_predicts_the_size() {
 fn abort_and_begin_again() {
     let mut session = Session::new();
     session.script("MSET a 1 b 2 -> +OK");
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
     let mut bytes = Vec::new();
     assert!(!session.store.snapshot_next(1, &mut bytes));
     session.run("FLUSHALL");
     session.store.snapshot_abort();
     assert!(!session.store.is_snapshot_running());
     session.script("SET c 3 -> +OK");
-    session.store.snapshot_begin(3);
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
+    session.store.snapshot_begin(Rules::at(3));
     bytes.clear();
     assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
     assert_eq!(restore(&bytes).keys_in_slot(7365, 9), [b"c"]);
@@ -153,7 +153,7 @@ fn finish(store: &mut Store) -> Vec<u8> {
 }
 
 fn restore_like(store: &Store, level: u16, bytes: &[u8]) -> Result<Store, RestoreError> {
-    let mut restorer = Store::restorer_at(store.first_slot(), store.last_slot(), level);
+    let mut restorer = Store::restorer_at(store.first_slot(), store.last_slot(), Rules::at(level));
     bytes.chunks(1000).try_for_each(|piece| restorer.push(piece))?;
     restorer.finish().inspect(Store::check_invariants)
 }
@@ -205,7 +205,7 @@ fn snapshot_is_of_its_start() {
         let (mut store, mut writer) = (unsharded(0), Writer { random: seed, tag: tag.clone(), databases });
         (0..80).for_each(|_| writer.write(&mut store));
         let (digest, mut bytes) = (store.digest(), Vec::new());
-        store.snapshot_begin(level);
+        store.snapshot_begin(Rules::at(level));
         loop {
             (0..writer.below(40)).for_each(|_| writer.write(&mut store));
             if store.snapshot_next(writer.below(4000), &mut bytes) {
@@ -222,7 +222,7 @@ fn snapshot_is_of_its_start() {
 fn a_write_copies_little_of_a_large_slot_and_is_charged_for_it() {
     let (mut store, mut idle) = (unsharded(20_000), unsharded(100));
     let digest = store.digest();
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     for key in ["10", "11", "12", "new"] {
         let bytes_before = store.snapshot_ahead_bytes();
         let [(work, spent), (idle_work, idle_spent)] = [&mut store, &mut idle].map(|store| {
@@ -253,7 +253,7 @@ fn a_write_copies_no_long_string_of_its_range() {
         run(&mut store, 16, Command::Set, &[key, &key.repeat(100_000)]);
     }
     let digest = store.digest();
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     store.take_spent();
     run(&mut store, 16, Command::Del, &["c"]);
     assert!(store.take_spent() < 100);
@@ -276,7 +276,7 @@ fn copying_a_shared_string_is_charged_to_the_turn_only() {
         for store in [&mut store, &mut idle] {
             run(store, 16, Command::Set, &["a", &"a".repeat(640_000)]);
         }
-        store.snapshot_begin(level::NEWEST);
+        store.snapshot_begin(Rules::NEWEST);
         for copy_steps in [10_000, 0] {
             let [(work, spent), (idle_work, idle_spent)] = [&mut store, &mut idle].map(|store| {
                 let (work_before, _) = (store.work(), store.take_spent());
@@ -296,7 +296,7 @@ fn replaced_values_that_a_snapshot_keeps_alive_count_as_ahead() {
         for (replace, new) in [(Command::Set, &["a", "v"][..]), (Command::Del, &["a"])] {
             let mut store = unsharded(0);
             run(&mut store, 16, create, args);
-            store.snapshot_begin(level::NEWEST);
+            store.snapshot_begin(Rules::NEWEST);
             run(&mut store, 16, replace, new);
             assert!((100_000..101_000).contains(&store.snapshot_ahead_bytes()), "{create:?} {replace:?}");
             while store.snapshot.as_ref().is_some_and(|snapshot| !snapshot.ahead.is_empty()) {
@@ -315,7 +315,7 @@ fn keys_with_a_common_hash_prefix_share_a_range() {
     let keys: Vec<_> = keys.take(300).collect();
     keys.iter().for_each(|key| run(&mut store, 16, Command::Set, &[key, "v"]));
     let digest = store.digest();
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     keys.iter().for_each(|key| run(&mut store, 16, Command::Del, &[key]));
     let bytes = finish(&mut store);
     assert_eq!(restore_like(&store, level::NEWEST, &bytes).unwrap().digest(), digest);
@@ -324,7 +324,7 @@ fn keys_with_a_common_hash_prefix_share_a_range() {
 #[test]
 fn an_aborted_snapshot_is_freed_in_steps() {
     let mut store = unsharded(5000);
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     (0..5000).for_each(|n| run(&mut store, 16, Command::Set, &[&n.to_string(), "9876543210"]));
     store.snapshot_abort();
     let steps = (1..).find(|_| !store.garbage.step(1));
@@ -337,7 +337,7 @@ fn every_unsharded_database_is_restored_into_its_slot() {
     for database in 15..32 {
         (0..40).for_each(|n| run(&mut store, database, Command::Set, &[&format!("{{{n}}}"), "v"]));
     }
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     let bytes = finish(&mut store);
     let restored = restore_like(&store, level::NEWEST, &bytes).unwrap();
     assert_eq!(restored.digest(), store.digest());
@@ -350,7 +350,7 @@ fn every_unsharded_database_is_restored_into_its_slot() {
 fn repeated_missing_and_misplaced_blocks_are_refused() {
     let mut store = Store::new(0, SLOTS - 1);
     (0..100).for_each(|n| run(&mut store, 0, Command::Set, &[&format!("{{t}}{n}"), "v"]));
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     // The slices are the head, one block each, and the end.
     let mut slices = Vec::new();
     while store.is_snapshot_running() {
@@ -377,7 +377,7 @@ fn repeated_missing_and_misplaced_blocks_are_refused() {
 #[test]
 fn an_older_format_has_no_unsharded_database() {
     let mut store = unsharded(1);
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     let mut bytes = finish(&mut store);
     bytes[0] = 2;
     let error = restore_like(&store, level::SCRIPTS, &bytes).err();

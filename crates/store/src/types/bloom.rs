@@ -16,7 +16,7 @@ mod layout;
 
 use core::{iter, ops::Range};
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 
 use crate::{VALUE_BYTES_MAX, types::hyperloglog::murmur};
 
@@ -147,21 +147,21 @@ impl LastLayer {
     ///
     /// # Errors
     /// The filter is full and does not scale, or has reached a limit.
-    pub(crate) fn with_room(self, level: u16) -> Result<Self, BloomError> {
-        if self.layer.items < self.layer.capacity { Ok(self) } else { self.successor(level) }
+    pub(crate) fn with_room(self, rules: Rules) -> Result<Self, BloomError> {
+        if self.layer.items < self.layer.capacity { Ok(self) } else { self.successor(rules) }
     }
 
     /// This layer, and those that so many new items would append. Ends with an error if the items do not all fit.
     pub(crate) fn layers_for(
         self,
         items: usize,
-        level: u16,
+        rules: Rules,
     ) -> impl Iterator<Item = Result<Self, BloomError>> {
         let mut left = items as u64;
         iter::successors(Some(Ok(self)), move |last| {
             let last = last.as_ref().ok()?;
             left = left.saturating_sub(last.layer.capacity.saturating_sub(last.layer.items));
-            (left > 0).then(|| last.successor(level))
+            (left > 0).then(|| last.successor(rules))
         })
     }
 
@@ -193,7 +193,7 @@ impl LastLayer {
     }
 
     #[cold]
-    fn successor(self, level: u16) -> Result<Self, BloomError> {
+    fn successor(self, rules: Rules) -> Result<Self, BloomError> {
         if !self.header.is_scaling() {
             return Err(BloomError::Full);
         }
@@ -202,7 +202,7 @@ impl LastLayer {
         }
         let capacity = self.layer.capacity.saturating_mul(self.header.expansion);
         let error = self.layer.error / 2.0;
-        let layer = match level >= level::LARGE_INPUTS {
+        let layer = match rules.fits_bloom_layers() {
             true => Layer::fitting(capacity, error, self.end()),
             false => Layer::new(capacity, error),
         };

@@ -25,7 +25,7 @@ mod watch;
 
 use std::collections::BTreeMap;
 
-use ringfort_resp::{Command, Protocol, ReplyWriter, Value, reply};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, Value, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, ReadContext, Store};
 use ringfort_testing::client::Client;
@@ -98,7 +98,7 @@ impl Ours {
 
     fn restore_replica(&mut self) {
         let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(0, SLOTS - 1));
-        self.store.snapshot_begin(ringfort_resp::level::NEWEST);
+        self.store.snapshot_begin(Rules::NEWEST);
         self.store.snapshot_next(usize::MAX, &mut bytes);
         restorer.push(&bytes).expect("what was written can be read");
         self.replica = restorer.finish().expect("the snapshot is whole");

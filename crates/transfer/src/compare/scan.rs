@@ -3,7 +3,6 @@
 use ringfort_resp::reply::Value;
 use ringfort_resp::scan::{Cursor, CursorFormat};
 use ringfort_ring::{SLOTS, Slot};
-use ringfort_wire::level;
 
 use super::location::servers_with;
 use super::side::{Request, Side, is_sharded};
@@ -75,7 +74,7 @@ impl Scan {
 
     /// The slot at which the scan continues, if the side's cursors name one.
     fn slot(&self, side: &Side<'_>) -> Option<Slot> {
-        let format = if side.is_nodes() { CursorFormat::FULL } else { CursorFormat::at_level(level::NEWEST) };
+        let format = if side.is_nodes() { CursorFormat::FULL } else { CursorFormat::SHORT };
         let cursor = format.decode(Cursor::from_number(self.cursor)?)?;
         (side.is_ringfort() && !side.is_unsharded() && is_sharded(self.database)).then(|| Slot(cursor.slot()))
     }

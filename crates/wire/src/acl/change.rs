@@ -87,7 +87,7 @@ impl Request {
                 let is_reset = rules.first().is_some_and(|rule| rule.eq_ignore_ascii_case("reset"));
                 let user = User::from_line(&map.user_line(name).filter(|_| !is_reset).unwrap_or_default())
                     .and_then(|user| user.with_rules(rules.iter().map(String::as_str)))
-                    .and_then(|user| user.check_level(map.feature_level));
+                    .and_then(|user| user.check_names(map.rules()));
                 [edit(name, Some(user.map_err(|error| error.to_string())?.to_string()))].into()
             }
         };

@@ -5,7 +5,7 @@ use super::selector::SYNTAX;
 use crate::frame::{Reader, WireError, put_bytes};
 use core::ops::Range;
 use ringfort_resp::commands::{self, acl_categories};
-use ringfort_resp::{Command, CommandSpec, level};
+use ringfort_resp::{Command, CommandSpec, Rules, level};
 use std::sync::LazyLock;
 
 const UNKNOWN: &str = "Unknown command or category name in ACL";
@@ -74,16 +74,17 @@ impl<'a> CommandRule<'a> {
         }
     }
 
-    /// Whether every process of a cluster at this feature level knows the name in `rule`, the text of this rule.
-    pub(super) fn is_known_at(&self, rule: &str, level: u16) -> bool {
-        let needed = match self {
-            _ if rule.get(1..).is_some_and(newer::contains) => level::NEWER_ACL_NAMES,
-            Self::Category(_) | Self::Unsupported => level::FIRST,
-            Self::Row(spec) => spec.feature_level,
-            Self::FirstArgument(command, _) => command.spec().feature_level,
-            Self::Newer => level::NEWER_ACL_NAMES,
-        };
-        needed <= level.max(level::USERS)
+    /// Whether every process that follows `rules` knows the name in `rule`, the text of this rule.
+    pub(super) fn is_known_by(&self, rule: &str, rules: Rules) -> bool {
+        // Version 0.3.0, the first with users, knows all its commands whatever the cluster's level.
+        let rules = rules.max(Rules::at(level::USERS));
+        match self {
+            _ if rule.get(1..).is_some_and(newer::contains) => rules.knows_newer_acl_names(),
+            Self::Category(_) | Self::Unsupported => true,
+            Self::Row(spec) => rules.knows(spec),
+            Self::FirstArgument(command, _) => rules.knows(command.spec()),
+            Self::Newer => rules.knows_newer_acl_names(),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The expected lines, errors and verdicts are those of Redis 8.8, except where a comment says otherwise.
 
 use super::*;
-use ringfort_resp::commands;
+use ringfort_resp::{Rules, commands};
 
 const X: &str = "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881";
 
@@ -225,11 +225,11 @@ fn rules_that_level_8_has_stored_bind_documents_and_filters() {
         ("%R~k +@all", "JSON.GET k", "JSON.CLEAR k"),
         ("%W~k +@all", "BF.ADD k x", "JSON.ARRPOP k"),
     ] {
-        assert!(User::from_line(line).unwrap().check_level(8).is_ok(), "{line}");
+        assert!(User::from_line(line).unwrap().check_names(Rules::at(8)).is_ok(), "{line}");
         assert_eq!(verdict(&rights(line), allowed), "OK", "{line}");
         assert_ne!(verdict(&rights(line), denied), "OK", "{line}");
     }
     for rule in ["+@json", "-bf.add", "-bf.debug"] {
-        assert!(User::from_line(rule).unwrap().check_level(7).is_err(), "{rule}");
+        assert!(User::from_line(rule).unwrap().check_names(Rules::at(7)).is_err(), "{rule}");
     }
 }

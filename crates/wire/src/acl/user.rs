@@ -4,6 +4,7 @@ use super::commands::CommandRule;
 use super::selector::{SYNTAX, Selector};
 use super::{LINE_BYTES_MAX, NAME_BYTES_MAX, PasswordHash, Rights, is_separator};
 use core::fmt;
+use ringfort_resp::Rules;
 
 const BAD_HASH: &str =
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
@@ -138,10 +139,10 @@ impl User {
         (!selectors().any(Selector::allows_everything)).then(|| Rights::new(name, selectors()))
     }
 
-    /// Refuses a user whose line some processes of a cluster at this feature level could not read. They would lock it out.
-    pub(super) fn check_level(self, level: u16) -> Result<Self, RuleError> {
+    /// Refuses a user whose line some processes with the rules `known` could not read. They would lock it out.
+    pub(super) fn check_names(self, known: Rules) -> Result<Self, RuleError> {
         let mut rules = core::iter::once(&self.root).chain(&self.selectors).flat_map(|it| &it.commands);
-        match rules.find(|rule| CommandRule::parse(rule).is_ok_and(|parsed| !parsed.is_known_at(rule, level)))
+        match rules.find(|rule| CommandRule::parse(rule).is_ok_and(|parsed| !parsed.is_known_by(rule, known)))
         {
             Some(rule) => Err(RuleError::Rule { rule: rule.clone(), why: LEVEL_TOO_LOW }),
             None => Ok(self),

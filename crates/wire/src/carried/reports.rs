@@ -11,8 +11,7 @@ use super::{entries, publications, split, wrap};
 use crate::frame::put_bytes;
 use crate::hub::channel_class;
 use crate::stamps::Sequence;
-use ringfort_resp::Command;
-use ringfort_resp::level::{MESSAGE_GAPS, MESSAGE_ORDER};
+use ringfort_resp::{Command, Rules};
 use ringfort_ring::Slot;
 
 const SEQUENCE: u8 = 5;
@@ -46,9 +45,9 @@ impl Publishes {
         if self == other { self } else { Self::Ordered }
     }
 
-    /// Whether such a run gets stamps at a feature level.
-    pub fn is_stamped_at(self, feature_level: u16) -> bool {
-        feature_level >= if self == Self::Ordered { MESSAGE_ORDER } else { MESSAGE_GAPS }
+    /// Whether such a run gets stamps.
+    pub fn is_stamped(self, rules: Rules) -> bool {
+        if self == Self::Ordered { rules.orders_messages() } else { rules.keeps_unconfirmed_runs() }
     }
 
     /// The sequence for such a run in the slot of `ordered`.

@@ -37,7 +37,7 @@ pub struct StateId {
 }
 
 impl History {
-    /// The history of which only the last index is known, as below [`crate::level::HISTORIES`].
+    /// The history of which only the last index is known, as below level 9.
     pub fn unknown(through: u64) -> Self {
         Self { from: u64::MAX, through, spans: Vec::new() }
     }

@@ -10,7 +10,7 @@
 //! | 8 | | the time of the majority, or 0 if the node does not know it |
 //! | rest | the sending node; empty from a proxy | the answering node |
 //!
-//! Both need [`MAJORITY_CLOCK`](crate::level::MAJORITY_CLOCK).
+//! Both need level 10.
 
 use super::kind::FrameKind;
 use super::{Reader, WireError};

@@ -114,7 +114,7 @@ frame_kinds! {
     /// The answer to a probe ([`crate::hello::ProbeAck`]).
     ProbeAck = 41,
     /// Asks a node where the logs of the groups that it leads end; no body. The answer is of the same kind: a JSON object
-    /// of group numbers and indexes. Only to nodes that know [`crate::level::TRANSACTIONS`].
+    /// of group numbers and indexes. Only to nodes that know level 5.
     LogEnds = 45,
     /// Whether a node's proxy is ready, as one byte that is 1 or 0, or the request for that. If the request is not empty, a
     /// node that is ready but slow answers 2.

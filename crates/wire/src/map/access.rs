@@ -22,7 +22,7 @@ pub(super) struct AccessChange {
 }
 
 impl ClusterMap {
-    /// Records that this epoch changes who is admitted. From [`level::BOUNDS`](crate::level::BOUNDS) on.
+    /// Records that this epoch changes who is admitted. From level 7 on.
     pub fn record_access_change(&mut self, at_ms: u64) {
         let epoch = self.epoch;
         let changes = &mut self.state_mut().access_changes;

@@ -20,7 +20,7 @@ pub struct DurabilityChange {
     awaited: BTreeSet<NodeId>,
 }
 
-/// A step of a change of the durability. Each is idempotent, and needs [`level::BOUNDS`](crate::level::BOUNDS).
+/// A step of a change of the durability. Each is idempotent, and needs level 7.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DurabilityStep {

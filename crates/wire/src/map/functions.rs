@@ -14,7 +14,7 @@ impl ClusterMap {
         self.state().functions.as_deref().unwrap_or(&NONE)
     }
 
-    /// The cluster's libraries, for the meta group to change. Needs [`level::SCRIPTS`](crate::level::SCRIPTS).
+    /// The cluster's libraries, for the meta group to change. Needs level 6.
     pub fn functions_mut(&mut self) -> &mut Functions {
         self.state_mut().functions.get_or_insert_default()
     }

@@ -1,6 +1,6 @@
 //! What the map records of the config key `leaders` (`docs/internals/leaders.md`).
 //!
-//! All of this needs [`LEADERS`](crate::level::LEADERS).
+//! All of this needs level 8.
 
 use super::ClusterMap;
 use serde::{Deserialize, Serialize};

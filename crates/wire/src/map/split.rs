@@ -7,7 +7,7 @@
 //! Settled  --> no parents        once every member has deleted their files
 //! ```
 //!
-//! All of this needs [`SPLITS`](crate::level::SPLITS).
+//! All of this needs level 8.
 
 use super::{ClusterMap, MapGroup};
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};

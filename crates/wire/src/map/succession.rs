@@ -1,7 +1,7 @@
 //! What the map records of a cluster that was recovered after its meta group had lost its majority.
 //!
 //! Such a cluster has a new id, and is the *successor* of the cluster that the lost nodes still belong to. All of this
-//! needs [`CLUSTER_RECOVERY`](crate::level::CLUSTER_RECOVERY).
+//! needs level 8.
 
 use super::{ClusterMap, MapGroup};
 use serde::{Deserialize, Serialize};

@@ -88,7 +88,7 @@ impl ClusterMap {
     }
 
     /// Applies a change at the log time `at_ms`, and raises the epoch if that has an effect. From
-    /// [`level::BOUNDS`](crate::level::BOUNDS) on.
+    /// level 7 on.
     ///
     /// # Errors
     /// The whole error reply. Nothing has changed.
@@ -141,7 +141,7 @@ impl ClusterMap {
         }
     }
 
-    /// Gives `default` a password in the first map of a cluster. From [`level::BOUNDS`](crate::level::BOUNDS) on.
+    /// Gives `default` a password in the first map of a cluster. From level 7 on.
     pub fn set_first_password(&mut self, password: &[u8]) {
         self.store_default_user(with_password(OPEN_LINE, password));
     }

@@ -22,13 +22,13 @@ pub enum MetaChange {
     /// Sets a node's address for TLS clients; `None` if it has none.
     TlsClient(NodeId, Option<SocketAddr>),
     /// Sets the ports of a node's workers; `None` if they have none of their own. Needs
-    /// [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
+    /// level 5.
     WorkerPorts(NodeId, Option<WorkerPorts>),
-    /// Sets a node's addresses. Needs [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
+    /// Sets a node's addresses. Needs level 5.
     Addresses(Addresses),
     /// Makes a node the preferred leader of a partition. The node must hold one of its replicas.
     Lead(u16, NodeId),
-    /// Sets the key `leaders`. Needs [`LEADERS`](crate::level::LEADERS).
+    /// Sets the key `leaders`. Needs level 8.
     Leaders {
         /// `auto`, a node or a zone. Empty to spread the leaders.
         name: String,
@@ -78,7 +78,7 @@ pub enum MetaChange {
         accept_loss: bool,
     },
     /// Like [`Self::Recover`] with an accepted loss, but a group that has no replica left restarts on a running node. Needs
-    /// [`RECOVERY_ELSEWHERE`](crate::level::RECOVERY_ELSEWHERE).
+    /// level 9.
     RecoverAmong {
         /// The group.
         group: u16,
@@ -88,9 +88,9 @@ pub enum MetaChange {
         running: BTreeSet<NodeId>,
     },
     /// Changes the function libraries. The outcome is recorded in the map. Needs
-    /// [`level::SCRIPTS`](crate::level::SCRIPTS).
+    /// level 6.
     Functions(Box<crate::functions::Change>),
-    /// Takes a step in a split. Needs [`SPLITS`](crate::level::SPLITS).
+    /// Takes a step in a split. Needs level 8.
     Split(SplitStep),
     /// Concerns the key `lost_partitions`. Needs [`NodeLeases::LEVEL`](crate::map::NodeLeases::LEVEL).
     Lease(LeaseStep),

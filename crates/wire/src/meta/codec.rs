@@ -6,7 +6,8 @@
 
 use super::change::MetaChange;
 use crate::map::DurabilityStep;
-use crate::{acl, following, level};
+use crate::{acl, following};
+use ringfort_resp::Rules;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -28,23 +29,23 @@ impl MetaChange {
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         let change: Self =
             serde_json::from_slice(bytes).map_err(|e| format!("change of the cluster map: {e}"))?;
-        Ok(change.at_level(level::NEWEST))
+        Ok(change.read_by(Rules::NEWEST))
     }
 
-    /// What a change that serde has read means at a feature level.
+    /// What a change that serde has read means by `rules`.
     #[must_use]
-    pub fn at_level(self, feature_level: u16) -> Self {
+    pub fn read_by(self, rules: Rules) -> Self {
         let Self::Set(pairs) = &self else { return self };
-        let (needed, operation) = if let Some(step) = DurabilityStep::decode(pairs) {
-            (level::DURABILITY_CHANGES, Self::Durability(step))
+        let operation = if let Some(step) = DurabilityStep::decode(pairs) {
+            rules.changes_durability().then_some(Self::Durability(step))
         } else if let Some(change) = following::Change::decode(pairs) {
-            (change.level(), Self::Import(change))
+            change.is_known_by(rules).then_some(Self::Import(change))
         } else if let Some(change) = acl::Change::decode(pairs) {
-            (level::USERS, Self::Users(change))
+            rules.has_users().then_some(Self::Users(change))
         } else {
-            return self;
+            None
         };
-        if feature_level >= needed { operation } else { self }
+        operation.unwrap_or(self)
     }
 
     /// The settings as which the change is encoded; `None` if it has an encoding of its own.
@@ -97,6 +98,7 @@ impl AsSetting for acl::Request {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::level;
 
     const DURABILITY: (&str, &str) = ("ringfort durability", r#"{"synced":{"node":"n1","epoch":2}}"#);
     const IMPORT: (&str, &str) = ("ringfort import", r#"{"forget":7}"#);
@@ -122,9 +124,9 @@ mod tests {
             assert_eq!(operation.to_json(), setting.to_json());
             for level in level::FIRST..=level::NEWEST {
                 let expected = if level >= first_level { &operation } else { &setting };
-                assert_eq!(setting.clone().at_level(level), *expected, "level {level}");
+                assert_eq!(setting.clone().read_by(Rules::at(level)), *expected, "level {level}");
                 let malformed = set(&[(pair.0, "{}")]);
-                assert_eq!(malformed.clone().at_level(level), malformed);
+                assert_eq!(malformed.clone().read_by(Rules::at(level)), malformed);
             }
         }
     }
@@ -132,8 +134,8 @@ mod tests {
     #[test]
     fn only_an_import_is_recognised_among_other_settings() {
         let import = MetaChange::Import(following::Change::Forget(7));
-        assert_eq!(set(&[DURABILITY, IMPORT, USERS]).at_level(level::NEWEST), import);
-        assert_eq!(set(&[DURABILITY, USERS]).at_level(level::NEWEST), set(&[DURABILITY, USERS]));
+        assert_eq!(set(&[DURABILITY, IMPORT, USERS]).read_by(Rules::NEWEST), import);
+        assert_eq!(set(&[DURABILITY, USERS]).read_by(Rules::NEWEST), set(&[DURABILITY, USERS]));
     }
 
     #[test]

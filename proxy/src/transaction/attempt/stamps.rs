@@ -6,7 +6,7 @@
 use super::{Attempt, End, Phase, State};
 use crate::transaction::plan::Plan;
 use crate::transaction::{Environment, Output, StepOrigin};
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, Rules};
 use ringfort_ring::Slot;
 use ringfort_wire::carried;
 use ringfort_wire::carried::reports::{self, Publishes};
@@ -50,8 +50,8 @@ impl Attempt {
         if let Some(publishes) = plan.exec_publishes().into_iter().chain(of_scripts).reduce(Publishes::and) {
             publishers.insert(0, Publisher { publishes, slots: None });
         }
-        let feature_level = environment.map.as_ref().map_or(0, |map| map.feature_level);
-        publishers.retain(|_, publisher| publisher.publishes.is_stamped_at(feature_level));
+        let rules = environment.map.as_ref().map_or(Rules::FIRST, |map| map.rules());
+        publishers.retain(|_, publisher| publisher.publishes.is_stamped(rules));
         if !publishers.is_empty() {
             self.ask_for_stamps(publishers, plan, out);
         }

@@ -150,7 +150,7 @@ impl Context {
             strategy,
             mode: CallMode { protocol: command.command().protocol, is_admitted: false },
             published: Vec::new(),
-            limits: script_client::limits(map.feature_level, units, bytes),
+            limits: script_client::limits(map.rules(), units, bytes),
             work: 0,
             script_bytes: 0,
             reply_bytes: 0,

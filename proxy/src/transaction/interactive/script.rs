@@ -11,9 +11,7 @@ use crate::transaction::plan::{is_about_all_keys, key_slots};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_lua::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
 use ringfort_resp::reply::bulk_content;
-use ringfort_resp::{
-    Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, Scope, discard_cause, error_reply, lock,
-};
+use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, Rules, Scope, discard_cause, error_reply, lock, Rules};
 use ringfort_ring::{ImpliedTags, PartitionId, Slot};
 use ringfort_session::script_client::{self, ScriptClient, ScriptPermissions};
 use ringfort_session::{ClientCommand, Slots, Ticket, encode_command};
@@ -90,7 +88,7 @@ pub(super) async fn start(
     context: &mut Context,
     command: &ClientCommand<'_>,
 ) -> Result<Result<Run, Vec<u8>>, Stop> {
-    let (name, level) = (command.spec.command, context.map.feature_level);
+    let (name, rules) = (command.spec.command, context.map.rules());
     let mut args: Vec<_> = command.args.rest().collect();
     // The last argument of a function call is the version of the libraries that this proxy knew.
     args.truncate(args.len().saturating_sub(name.is_function_call().into()));
@@ -104,7 +102,7 @@ pub(super) async fn start(
         _ if name.is_function_call() => start_function(context, script, &input, limits)?,
         Command::Eval | Command::EvalRo => {
             let sha = Sha::of(script);
-            let started = start_script(level, &sha, script, &input, limits);
+            let started = start_script(rules, &sha, script, &input, limits);
             if started.is_ok() {
                 context.shared.bodies().keep(sha, script, context.started_us);
                 context.write_in_home(&context.encode(Command::ScriptKeep, 0, &[EVALUATED, script]))?;
@@ -112,7 +110,7 @@ pub(super) async fn start(
             started
         }
         _ => match find_body(context, script).await? {
-            Some((sha, body)) => start_script(level, &sha, &body, &input, limits),
+            Some((sha, body)) => start_script(rules, &sha, &body, &input, limits),
             None => Err(NO_SCRIPT.into()),
         },
     };
@@ -144,9 +142,9 @@ async fn refusal_of_writes(context: &mut Context) -> Result<Option<Vec<u8>>, Sto
 /// An engine that is ready to run and the declared flags, or the error that the client gets.
 type Started = Result<(Box<Engine>, Option<Flags>), Vec<u8>>;
 
-fn start_script(level: u16, sha: &Sha, body: &[u8], input: &Input<'_>, limits: Limits) -> Started {
+fn start_script(rules: Rules, sha: &Sha, body: &[u8], input: &Input<'_>, limits: Limits) -> Started {
     let script = Pool::local(|pool| pool.script(sha, body))?;
-    let mut engine = Pool::local(|pool| pool.take(level));
+    let mut engine = Pool::local(|pool| pool.take(rules));
     engine.start(&script, input, limits);
     Ok((engine, script.flags()))
 }
@@ -165,7 +163,7 @@ fn start_function(
         Ok(compiled) => compiled,
         Err(error) => return Ok(Err(error)),
     };
-    let mut engine = Pool::local(|pool| pool.take(context.map.feature_level));
+    let mut engine = Pool::local(|pool| pool.take(context.map.rules()));
     Ok(match engine.start_function(&compiled, name, input, limits) {
         Ok(()) => Ok((engine, Some(Flags::from_bits(function.flags)))),
         Err(error) => check_limits(&engine, &error).map(|()| Err(error))?,
@@ -222,7 +220,7 @@ impl Run {
         context.shared.time_us.store(time_us, Relaxed);
         context.script_time_us = time_us;
         let may_write = permissions.may_write();
-        let mut client = ScriptClient::new(context.map.feature_level, command.database(), time_us, may_write);
+        let mut client = ScriptClient::new(context.map.rules(), command.database(), time_us, may_write);
         if let Some(rights) = command.args.rights() {
             client.restrict(rights).map_err(|error| format!("ERR {error}"))?;
         }

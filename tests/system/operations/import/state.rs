@@ -94,7 +94,7 @@ fn a_transaction_with_a_place_changes_nothing_if_one_of_its_writes_fails() {
 fn the_nodes_lift_a_fence_unless_it_is_final() {
     let Some(mut pair) = Pair::start() else { return };
     let mut client = pair.cluster.client();
-    let refused = format!("-{}\r\n", ringfort_resp::read_only_error(u32::MAX, u16::MAX));
+    let refused = format!("-{}\r\n", ringfort_resp::read_only_error(u32::MAX, ringfort_resp::Rules::NEWEST));
     client.call("RINGFORT IMPORT FENCE 7 0 600000");
     wait_for(&mut client, "SET k v", &refused);
     for reply in [client.call("BLPOP k 0"), client.exec("INCR a;INCR b"), client.exec("INCR a")] {

@@ -7,7 +7,6 @@
 
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::level::CLUSTER_RECOVERY;
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -93,7 +92,7 @@ pub(super) struct MoveCapacity {
 impl MoveCapacity {
     pub(super) fn of(map: &ClusterMap) -> Self {
         // A transfer to a node that is down would use up the sender's capacity until that node returns.
-        let is_away = |node: &MapNode| node.is_down && map.feature_level >= CLUSTER_RECOVERY;
+        let is_away = |node: &MapNode| node.is_down && map.rules().recovers_without_lost_nodes();
         let joined = map
             .nodes
             .iter()

@@ -17,11 +17,10 @@
 use crate::shard::backpressure::may_return_data;
 use crate::shard::machine::out_of_memory::{decode_limit, may_amplify};
 use crate::shard::machine::{PartitionMachine, parse};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, Rules};
 use ringfort_store::{MemoryLimit, Name, SHORT_KEY_BYTES_MAX, Store, VALUE_BYTES_MAX};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Op, OpKind};
-use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -101,7 +100,7 @@ impl EntryForecast<'_> {
         match op.kind {
             OpKind::Command | OpKind::Skip => return self.follow_write(op),
             OpKind::OpenSession => self.forecast.unsure_until = self.index,
-            OpKind::Limit => self.forecast.limit = decode_limit(op, level::BUDGETS).map(|(limit, _)| limit),
+            OpKind::Limit => self.forecast.limit = decode_limit(op, Rules::NEWEST).map(|(limit, _)| limit),
             OpKind::Expire | OpKind::Evict | OpKind::Track | OpKind::TimeReturn => {}
         }
         false

@@ -47,7 +47,6 @@ use ringfort_wire::distributed::{
     ALL_HOLDS, AttemptId, Decision, HELD_KEYS_MAX, HoldName, Step, StepAnswer, UNSHARDED_SLOT, Writes,
 };
 use ringfort_wire::entry::Op;
-use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use run::Grants;
 
@@ -91,7 +90,7 @@ impl PartitionMachine {
                 self.release(id, number);
                 StepAnswer::Done
             }
-            Ok(Step::Renew { ids }) if level::LONG_HOLDS <= self.level => {
+            Ok(Step::Renew { ids }) if self.rules.has_long_holds() => {
                 self.store.count_spent(NAME_STEPS * ids.len());
                 ids.into_iter().for_each(|id| self.queues.renew(id, self.log_time_ms));
                 StepAnswer::Done
@@ -121,13 +120,13 @@ impl PartitionMachine {
             _ => return None,
         };
         // Only a hold of all slots may have the unsharded databases too.
-        let has_unsharded = self.level >= level::FLUSHES_IN_TRANSACTIONS
+        let has_unsharded = self.rules.flushes_in_transactions()
             && matches!(step, Step::Hold { slots, .. } if slots.last() == Some(&UNSHARDED_SLOT))
             && names.len() > (self.slots.0..=self.slots.1).len();
         let sharded = &names[..names.len() - usize::from(has_unsharded)];
         let is_own = sharded.first()?.slot() >= self.slots.0 && sharded.last()?.slot() <= self.slots.1;
         // A proxy may learn of a new level before this partition, whose snapshots cannot store keys until then.
-        let has_key_holds = self.level >= level::KEY_HOLDS;
+        let has_key_holds = self.rules.holds_keys();
         (is_own && HoldName::are_normalized(&names))
             .then(|| if has_key_holds { names } else { slots::whole_slots(&names) })
     }

@@ -5,9 +5,9 @@
 
 use super::{MALFORMED, PartitionMachine};
 use ringfort_resp::ReplyWriter;
+use ringfort_wire::WireError;
 use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{WireError, level};
 
 pub(super) const ENDED_IMPORT: &str = "ERR the database is not following an import with this id";
 
@@ -33,10 +33,10 @@ impl PartitionMachine {
         if self.is_of_ended_import(&body) { Some(ENDED_IMPORT) } else { is_early() }
     }
 
-    /// From [`level::IMPORT_PLACES`] on, appends the number of places (1 byte), and for each its database (1), its
+    /// From level 8 on, appends the number of places (1 byte), and for each its database (1), its
     /// length (4) and its bytes.
     pub(super) fn encode_import_places(&self, out: &mut Vec<u8>) {
-        if self.level >= level::IMPORT_PLACES {
+        if self.rules.has_import_places() {
             out.push(self.store.import_places().len() as u8);
             for (database, place) in self.store.import_places() {
                 out.push(*database);
@@ -46,7 +46,7 @@ impl PartitionMachine {
     }
 
     pub(super) fn decode_import_places(&mut self, r: &mut Reader<'_>) -> Result<(), WireError> {
-        if self.level >= level::IMPORT_PLACES {
+        if self.rules.has_import_places() {
             let places = (0..r.u8()?).map(|_| Ok((r.u8()?, Box::<[u8]>::from(r.bytes()?))));
             self.store.set_import_places(places.collect::<Result<_, WireError>>()?);
         }
@@ -61,9 +61,9 @@ impl PartitionMachine {
             return reply.error(MALFORMED);
         };
         let loading = state.u32().unwrap_or(0);
-        let restoring = state.u32().ok().filter(|_| self.level >= level::RESTORE_CLAIMS);
+        let restoring = state.u32().ok().filter(|_| self.rules.has_restore_claims());
         // The leader's map may be older than the sender's, and a snapshot of a lower level would forget the set.
-        if loading != 0 && self.level < level::LOADING_DATABASES {
+        if loading != 0 && !self.rules.has_loading_databases() {
             return reply.error("TRYAGAIN The feature level is changing");
         }
         // The sender's map may be older than that of an earlier leader or proxy.

@@ -1,10 +1,9 @@
 //! Which commands a partition refuses with `OOM`, and the text of that refusal. Both follow from the log alone.
 
 use super::PartitionMachine;
-use ringfort_resp::Command;
+use ringfort_resp::{Command, Rules};
 use ringfort_store::{MemoryLimit, VALUE_BYTES_MAX};
 use ringfort_wire::entry::Op;
-use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 
 /// The answer to a command that may need memory when there is none left; the text is Redis's.
@@ -21,7 +20,7 @@ pub(in crate::shard) const OVERDRAFT_BYTES: u64 = VALUE_BYTES_MAX as u64;
 pub(super) const SMALL_OVERDRAFT_BYTES: u64 = 8 << 20;
 /// What a run may add when its partition is past even that overdraft, so that the consumers of a queue can still drain it.
 pub(super) const FULL_GROWTH_BYTES: u64 = 64 << 10;
-/// The overdraft below [`level::UNDO`], where a run cannot be undone.
+/// The overdraft below level 7, where a run cannot be undone.
 const OLD_OVERDRAFT_BYTES: u64 = 256 << 20;
 /// Logical bytes above the quota at which eviction counts as too far behind.
 pub(super) const EVICTION_LAG_BYTES: u64 = 256 << 20;
@@ -132,11 +131,11 @@ pub(super) fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool 
         || command == Command::XGroup && subcommand().is_some_and(|spec| spec.may_need_memory())
 }
 
-/// Decodes a `Limit` operation of an entry at `level`: the limit, and the name of the node that has the least room.
-/// From [`level::BUDGETS`] on, that name is the last `seq` bytes of the body, and `acked` is the size that is
+/// Decodes a `Limit` operation of an entry: the limit, and the name of the node that has the least room.
+/// From level 7 on, that name is the last `seq` bytes of the body, and `acked` is the size that is
 /// reserved for scripts and transactions. Returns `None` if the body is malformed.
-pub(in crate::shard) fn decode_limit<'a>(op: &Op<'a>, level: u16) -> Option<(MemoryLimit, &'a str)> {
-    let name_len = if level < level::BUDGETS { 0 } else { usize::try_from(op.seq).ok()? };
+pub(in crate::shard) fn decode_limit<'a>(op: &Op<'a>, rules: Rules) -> Option<(MemoryLimit, &'a str)> {
+    let name_len = if !rules.has_budgets() { 0 } else { usize::try_from(op.seq).ok()? };
     let (limit, node) = op.body.split_at(op.body.len().checked_sub(name_len)?);
     let node = str::from_utf8(node).ok().filter(|node| !node.contains(['\r', '\n']))?;
     Some((MemoryLimit::decode(limit)?, node))
@@ -146,8 +145,10 @@ impl PartitionMachine {
     /// Whether a command must be refused with `OOM`.
     #[inline]
     pub(super) fn is_out_of_memory(&self, command: Command, body: &CommandBody<'_>) -> bool {
-        let stores_copy = || level::COLLECTIONS <= self.level && COPYING_COMMANDS.contains(&command);
-        let pads = || level::SCRIPTS <= self.level && PADDING.contains(&command) && self.is_overdrawn();
+        let stores_copy = || self.rules.refuses_copies_when_overfull() && COPYING_COMMANDS.contains(&command);
+        let pads = || {
+            self.rules.refuses_padding_when_overdrawn() && PADDING.contains(&command) && self.is_overdrawn()
+        };
         self.store.is_full() && may_need_memory(command, body)
             || self.store.is_overfull() && (stores_copy() || pads())
     }
@@ -164,7 +165,7 @@ impl PartitionMachine {
         let (quota, bytes) = (self.store.limit().quota_bytes, self.store.logical_bytes());
         let (bytes_max, is_reservation) = match self.reserved_bytes {
             _ if quota == 0 => return GrowthLimit::NONE,
-            _ if self.level < level::UNDO => (quota.max(bytes).saturating_add(OLD_OVERDRAFT_BYTES), false),
+            _ if !self.rules.undoes_runs() => (quota.max(bytes).saturating_add(OLD_OVERDRAFT_BYTES), false),
             _ if self.store.is_full() => {
                 (quota.saturating_add(SMALL_OVERDRAFT_BYTES).max(bytes + FULL_GROWTH_BYTES), false)
             }

@@ -2,13 +2,14 @@
 //! Unlike the push that it wraps, it is not refused when memory is full.
 
 use super::{MALFORMED, PartitionMachine};
-use ringfort_resp::{Command, Protocol, ReplyWriter, level, lock};
+use ringfort_resp::{Command, Protocol, ReplyWriter, lock};
 use ringfort_store::{ApplyContext, Name, Store, Task, has_expiry_changed, track_expiry};
 use ringfort_wire::{EXPIRING, KeyExpiry, put_key_expiry};
 
 /// Whether a hub may undo the command by a `PutBack` of elements.
 pub(super) fn is_blocking_pop(command: Command) -> bool {
     use Command::{BLMPop, BLPop, BRPop, BZMPop, BZPopMax, BZPopMin};
+    use ringfort_resp::level;
     matches!(command, BLPop | BRPop | BLMPop | BZPopMin | BZPopMax | BZMPop)
 }
 
@@ -36,7 +37,7 @@ impl PartitionMachine {
         let key_at = if matches!(command, Command::BLMPop | Command::BZMPop) { 2 } else { 0 };
         let expiry = args
             .get(key_at)
-            .filter(|_| level::PUT_BACK_EXPIRY <= self.level)
+            .filter(|_| self.rules.puts_back_expiry())
             .and_then(|key| track_expiry(&mut self.store, Name { database, key }, context.log_time_ms))
             .map(|at_ms| KeyExpiry { at_ms, index: self.index });
         let task = self.store.apply_begin(&context, command, args, steps, reply);
@@ -74,9 +75,9 @@ impl PartitionMachine {
     ) -> Option<Task> {
         let command = match *args {
             [name, _, ref rest @ ..] if let Some(push) = push_command(name, rest.len()) => push,
-            [b"lock.release", _, _, lock::UNDELIVERED] if self.level >= level::LOCKS => Command::LockRelease,
+            [b"lock.release", _, _, lock::UNDELIVERED] if self.rules.has_locks() => Command::LockRelease,
             [EXPIRING, key, expiry, index, name, ref rest @ ..]
-                if level::PUT_BACK_EXPIRY <= self.level
+                if self.rules.puts_back_expiry()
                     && let Ok(Ok(index)) = str::from_utf8(index).map(str::parse)
                     && let Some(push) = push_command(name, rest.len()) =>
             {

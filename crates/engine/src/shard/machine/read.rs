@@ -99,7 +99,7 @@ impl PartitionMachine {
                 return self.read_script(Invocation::new(&body, command, &args), context, reply);
             }
             _ if command.is_about_scripts() => {
-                self.scripts.execute_admin(command, &args, &self.store, self.level, reply);
+                self.scripts.execute_admin(command, &args, &self.store, self.rules, reply);
                 (None, None)
             }
             _ if body.is_import() && self.store.loading() >> body.database() & 1 == 1 => {

@@ -29,7 +29,7 @@ use exhausted::{BUDGET_DIVISOR, Exhausted, ScriptId};
 use libraries::Libraries;
 use parking_lot::Mutex;
 use ringfort_lua::{Engine, Flags, Input, Limits, Pool, Script};
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_ring::unsharded_slot;
 use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient, ScriptPermissions};
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
@@ -68,8 +68,8 @@ impl Default for Budget {
 
 impl Budget {
     /// The limits of a run at a feature level, in the units of the engine.
-    pub(super) fn limits(self, level: u16) -> Limits {
-        script_client::limits(level, self.units, self.bytes)
+    pub(super) fn limits(self, rules: Rules) -> Limits {
+        script_client::limits(rules, self.units, self.bytes)
     }
 }
 
@@ -85,9 +85,9 @@ struct State {
     /// Running hash of the units and bytes of all logged runs. It exposes replicas that executed differently even if
     /// their keys agree.
     trace: u64,
-    /// Logged scripts that have a reduced budget; empty below [`level::SCRIPT_CHARGES`].
+    /// Logged scripts that have a reduced budget; empty below level 7.
     exhausted: Exhausted,
-    /// The last answer of TIME to a logged script, in microseconds since 1970; 0 below [`level::SCRIPT_TIME`].
+    /// The last answer of TIME to a logged script, in microseconds since 1970; 0 below level 7.
     time_us: u64,
     /// Not replicated: read-only scripts that have a reduced budget on this replica.
     exhausted_reads: Exhausted,
@@ -110,7 +110,7 @@ struct ScriptContext {
     seed: u64,
     /// Steps per slice.
     steps: usize,
-    level: u16,
+    rules: Rules,
     /// The slot to which the script is confined, at first that of its transaction. `None` while it is not known.
     slot: Option<u16>,
     /// Whether memory was full when the script, or its transaction, started.
@@ -153,7 +153,7 @@ impl ScriptContext {
             return Ok(());
         };
         // A read may arrive before the partition has applied an entry of the level that brought its database.
-        (self.slot, self.level) = (Some(slot.0), self.level.max(level::UNSHARDED));
+        (self.slot, self.rules) = (Some(slot.0), self.rules.max(Rules::at(level::UNSHARDED)));
         (store.first_slot()..=store.last_slot()).contains(&slot.0).then_some(()).ok_or(MISPLACED)
     }
 }
@@ -191,7 +191,7 @@ pub(super) enum Begun {
 pub(super) struct Ended {
     /// What the run costs its transaction, in the units of the engine.
     pub(super) units: u64,
-    /// Set if a limit has ended the run, whose writes must then be undone. Never set below [`level::UNDO`].
+    /// Set if a limit has ended the run, whose writes must then be undone. Never set below level 7.
     pub(super) abort: Option<Box<Abort>>,
     /// What the script has done, if it has started in a dry run.
     pub(super) effects: Option<Box<Effects>>,
@@ -255,7 +255,7 @@ impl PartitionMachine {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
         let script_context =
-            ScriptContext { seed, ..self.script_context(self.log_time_ms, self.level, growth, steps) };
+            ScriptContext { seed, ..self.script_context(self.log_time_ms, self.rules, growth, steps) };
         self.begin_run();
         match self.scripts.begin(&mut Keyspace::Logged(&mut self.store), script_context, invocation, reply) {
             Begun::Ended(Ended { abort: None, .. }) => {
@@ -278,7 +278,7 @@ impl PartitionMachine {
         let (start, mut expired) = (reply.len(), Vec::new());
         let keyspace = &mut Keyspace::Read(&self.store, context, &mut expired);
         let script_context =
-            self.script_context(context.now_ms, self.read_level(), GrowthLimit::NONE, context.steps);
+            self.script_context(context.now_ms, self.read_rules(), GrowthLimit::NONE, context.steps);
         let task = match self.scripts.begin(keyspace, script_context, invocation, reply) {
             Begun::Ended(ended) => {
                 if let Some(abort) = ended.abort {
@@ -310,7 +310,7 @@ impl PartitionMachine {
         &self,
         commands: &[u8],
         now_ms: u64,
-        level: u16,
+        rules: Rules,
         growth: GrowthLimit,
         steps: usize,
     ) -> Option<InTransaction> {
@@ -321,7 +321,7 @@ impl PartitionMachine {
         let script_context = ScriptContext {
             slot: Some(self.first_slot_among(commands).map_or(NO_SLOT, |slot| slot.0)),
             monitored_bytes_max: LIST_BYTES_MAX / Commands(commands).filter(is_monitored).count().max(1),
-            ..self.script_context(now_ms, level, growth, steps)
+            ..self.script_context(now_ms, rules, growth, steps)
         };
         Some(InTransaction { scripts: self.scripts.clone(), script_context })
     }
@@ -337,13 +337,13 @@ impl PartitionMachine {
         needed.is_some_and(|needed| self.functions_version() < needed)
     }
 
-    fn script_context(&self, now_ms: u64, level: u16, growth: GrowthLimit, steps: usize) -> ScriptContext {
+    fn script_context(&self, now_ms: u64, rules: Rules, growth: GrowthLimit, steps: usize) -> ScriptContext {
         ScriptContext {
             now_ms,
             log_time_ms: self.log_time_ms,
             seed: 0,
             steps,
-            level,
+            rules,
             slot: None,
             is_full: self.store.is_full() || self.is_overdrawn(),
             growth,
@@ -493,14 +493,14 @@ impl Scripts {
         command: Command,
         args: &[&[u8]],
         store: &Store,
-        level: u16,
+        rules: Rules,
         reply: &mut ReplyWriter<'_>,
     ) {
         let state = &mut *self.0.lock();
         match (command, args) {
             (Command::ScriptKeep, [origin, text]) => {
                 let kept = compile(text, store).and_then(|(body, _)| match *origin == LOADED {
-                    true => state.bodies.load(body, level).map_err(Vec::from),
+                    true => state.bodies.load(body, rules).map_err(Vec::from),
                     false => {
                         state.bodies.record_evaluated(body);
                         Ok(())
@@ -554,7 +554,7 @@ impl Scripts {
     ) -> Begun {
         let mut run = match self.start(keyspace, script_context, invocation, reply.protocol()) {
             Ok(run) => run,
-            Err(StartError { error, limit: Some(limit), units }) if script_context.level >= level::UNDO => {
+            Err(StartError { error, limit: Some(limit), units }) if script_context.rules.undoes_runs() => {
                 return Begun::Ended(Ended { units, abort: Some(Abort::new(limit, &error)), effects: None });
             }
             Err(StartError { error, units, .. }) => {
@@ -580,7 +580,7 @@ impl Scripts {
         script_context.confine(invocation.database, keys, keyspace.store())?;
         // Below this level a run cannot be undone. In an unsharded database only FLUSHALL and SWAPDB need more.
         script_context.may_roam = invocation.may_roam
-            && script_context.level >= level::UNDO
+            && script_context.rules.undoes_runs()
             && unsharded_slot(invocation.database).is_none();
         if let FirstSlot::Named(slot) = &mut script_context.first_slot {
             *slot = named_slot(invocation.args[1]).map(|slot| slot.0);
@@ -597,7 +597,7 @@ impl Scripts {
             Input { keys, arguments, seed: script_context.seed, is_resp3: protocol == Protocol::Resp3 };
         let Started { mut engine, flags, grant } =
             state.start(invocation, script, &input, keyspace, &script_context)?;
-        if script_context.level >= level::SCRIPT_CHARGES {
+        if script_context.rules.charges_work() {
             engine.set_turn_units(STEPS_PER_UNIT as u8);
         }
         let permissions = ScriptPermissions::new(invocation.command, flags);
@@ -611,14 +611,14 @@ impl Scripts {
         }
         let may_write = !is_read && permissions.may_write();
         // Scripts of one millisecond get distinct times, because rate limiters name their requests by them.
-        let has_returned = script_context.level >= level::MAJORITY_CLOCK
+        let has_returned = script_context.rules.returns_time()
             && (state.time_us / 1000).saturating_sub(script_context.log_time_ms) > AHEAD_MS_MAX;
         let last_us =
             if has_returned { 0 } else { state.time_us }.max(script_context.dry_time_us.unwrap_or(0));
         let earliest_us =
-            if script_context.level >= level::SCRIPT_TIME { last_us.saturating_add(1) } else { 0 };
+            if script_context.rules.has_distinct_script_times() { last_us.saturating_add(1) } else { 0 };
         let time_us = script_context.now_ms.saturating_mul(1000).max(earliest_us);
-        let mut client = ScriptClient::new(script_context.level, invocation.database, time_us, may_write);
+        let mut client = ScriptClient::new(script_context.rules, invocation.database, time_us, may_write);
         if let Some(rights) = invocation.rights {
             client.restrict(rights).map_err(|_| MALFORMED)?;
         }
@@ -639,16 +639,18 @@ impl Scripts {
     }
 
     /// Appends what is replicated: the budget's units and bytes and the trace (8 each), then the bodies and the libraries.
-    /// From [`level::BOUNDS`] on, the scripts with a reduced budget and the last answer of TIME (8) follow.
-    pub(super) fn encode(&self, level: u16, out: &mut Vec<u8>) {
+    /// From level 7 on, the scripts with a reduced budget and the last answer of TIME (8) follow.
+    pub(super) fn encode(&self, rules: Rules, out: &mut Vec<u8>) {
         let state = self.0.lock();
         for number in [state.budget.units, state.budget.bytes, state.trace] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        state.bodies.encode(level, out);
+        state.bodies.encode(rules, out);
         state.libraries.encode(out);
-        if level >= level::BOUNDS {
+        if rules.charges_work() {
             state.exhausted.encode(out);
+        }
+        if rules.has_distinct_script_times() {
             out.extend_from_slice(&state.time_us.to_le_bytes());
         }
     }
@@ -667,15 +669,15 @@ impl Scripts {
         })))
     }
 
-    pub(super) fn decode(level: u16, r: &mut Reader<'_>) -> Result<Self, WireError> {
+    pub(super) fn decode(rules: Rules, r: &mut Reader<'_>) -> Result<Self, WireError> {
         let budget = Budget { units: r.u64()?, bytes: r.u64()? };
         let state = State {
             budget,
             trace: r.u64()?,
-            bodies: Bodies::decode(level, r)?,
+            bodies: Bodies::decode(rules, r)?,
             libraries: Libraries::default().decode_next(r)?,
-            exhausted: if level >= level::BOUNDS { Exhausted::decode(r)? } else { Exhausted::default() },
-            time_us: if level >= level::BOUNDS { r.u64()? } else { 0 },
+            exhausted: if rules.charges_work() { Exhausted::decode(r)? } else { Exhausted::default() },
+            time_us: if rules.has_distinct_script_times() { r.u64()? } else { 0 },
             ..State::default()
         };
         Ok(Self(Arc::new(Mutex::new(state))))
@@ -701,7 +703,7 @@ impl State {
     ) -> (Grant, Limits) {
         let exhausted =
             if script_context.is_logged(keyspace) { &self.exhausted } else { &self.exhausted_reads };
-        let full = self.budget.limits(script_context.level);
+        let full = self.budget.limits(script_context.rules);
         let is_reduced = exhausted.contains(script, script_context.now_ms);
         let (kind, units) = match script_context.units_max {
             rest if is_reduced && rest >= full.units / BUDGET_DIVISOR => {
@@ -750,7 +752,7 @@ impl State {
             }
             _ => return self.start_function(invocation, script, input, keyspace, script_context),
         };
-        let mut engine = Pool::local(|pool| pool.take(script_context.level));
+        let mut engine = Pool::local(|pool| pool.take(script_context.rules));
         let (grant, limits) = self.grant(ScriptId(hash), start_steps, keyspace, script_context);
         engine.start(&script, input, limits);
         Ok(Started { engine, flags: script.flags(), grant })
@@ -771,7 +773,7 @@ impl State {
         }
         let function = self.libraries.find(name)?;
         let (grant, limits) = self.grant(function.id(), function.start_steps(), keyspace, script_context);
-        let (engine, flags) = function.start(name, input, limits, script_context.level, keyspace.store())?;
+        let (engine, flags) = function.start(name, input, limits, script_context.rules, keyspace.store())?;
         // The call was routed as a read, but the function has since lost its `no-writes` flag.
         if invocation.command == Command::FCall
             && keyspace.read_context().is_some()

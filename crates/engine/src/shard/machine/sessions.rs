@@ -1,7 +1,7 @@
 //! The sessions of a partition, and the replies that it keeps for them (RIFL, Lee et al. 2015).
 //!
 //! A reply is kept until its proxy acknowledges it, so that a resent write is answered without being executed again.
-//! Every replica keeps these replies, and a single one may be 48 MiB. From [`level::REPLY_BOUNDS`] on they are bounded in
+//! Every replica keeps these replies, and a single one may be 48 MiB. From level 7 on they are bounded in
 //! bytes:
 //!
 //! - A session whose unacknowledged replies reach its bound is *full*. Its next write is not executed until the proxy
@@ -13,8 +13,8 @@
 mod detached;
 
 use detached::DetachedReplies;
+use ringfort_resp::Rules;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
-use ringfort_wire::level;
 use ringfort_wire::request::{SESSION_WINDOW, SESSIONS_MAX};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -135,7 +135,7 @@ impl KeptReply {
     }
 
     /// Encodes a tag and its payload: 0 is OK; 1 is skipped; 2 has a length (4) and the bytes; 3, from
-    /// [`level::REPLY_BOUNDS`] on, has a length (4) and a hash (8); 4, from that level on, is waiting.
+    /// level 7 on, has a length (4) and a hash (8); 4, from that level on, is waiting.
     fn encode(&self, is_hashed: bool, out: &mut Vec<u8>) {
         match self {
             Self::Ok => out.push(0),
@@ -153,13 +153,13 @@ impl KeptReply {
         }
     }
 
-    fn decode(r: &mut Reader<'_>, level: u16) -> Result<Self, WireError> {
+    fn decode(r: &mut Reader<'_>, rules: Rules) -> Result<Self, WireError> {
         match r.u8()? {
             0 => Ok(Self::Ok),
             1 => Ok(Self::Skipped),
             2 => Ok(Self::Bytes(r.bytes()?.into())),
-            3 if level::REPLY_BOUNDS <= level => Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? }),
-            4 if level::DISTRIBUTED <= level => Ok(Self::Waiting),
+            3 if rules.bounds_kept_replies() => Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? }),
+            4 if rules.has_holds() => Ok(Self::Waiting),
             _ => Err(r.malformed()),
         }
     }
@@ -248,19 +248,19 @@ impl Sessions {
 
     /// Records `seq` as executed and keeps its reply. Does nothing for an unknown session id, such as 0.
     #[inline(always)]
-    pub(super) fn keep(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
+    pub(super) fn keep(&mut self, id: u64, seq: u64, reply: KeptReply, rules: Rules) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         let (bytes, _) = reply.sizes();
         session.last = seq;
         session.replies.push_back(reply);
         session.bytes += bytes;
-        self.count_held(id, bytes, level);
+        self.count_held(id, bytes, rules);
     }
 
     /// Keeps the reply of a write that has waited for a slot. Later seqs may have been executed meanwhile.
-    pub(super) fn keep_late(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
+    pub(super) fn keep_late(&mut self, id: u64, seq: u64, reply: KeptReply, rules: Rules) {
         // Even if the seq is unacknowledged here, the proxy may have detached the write already.
-        if level::LONG_HOLDS <= level
+        if rules.has_long_holds()
             && let Some(session) = self.by_id.get(&id)
             && let Some(bytes) = reply.bytes()
         {
@@ -273,7 +273,7 @@ impl Sessions {
             let (bytes, _) = reply.sizes();
             *kept = reply;
             (session.bytes, session.late_until) = (session.bytes + bytes, session.last);
-            self.count_held(id, bytes, level);
+            self.count_held(id, bytes, rules);
         }
     }
 
@@ -286,19 +286,19 @@ impl Sessions {
 
     /// Counts a new reply of session `id`, and drops those of other sessions if there are too many.
     #[inline]
-    fn count_held(&mut self, id: u64, bytes: usize, level: u16) {
+    fn count_held(&mut self, id: u64, bytes: usize, rules: Rules) {
         self.held_bytes += bytes;
         if self.held_bytes > PARTITION_REPLY_BYTES_MAX {
             // Drop well below the bound, so that the next replies do not trigger another scan of all sessions.
-            self.drop_replies(PARTITION_REPLY_BYTES_MAX / 4 * 3, id, level);
+            self.drop_replies(PARTITION_REPLY_BYTES_MAX / 4 * 3, id, rules);
         }
     }
 
     /// Drops the replies of the least recently used sessions, except session `spared`, until at most `bytes_max` are held.
     #[cold]
-    pub(super) fn drop_replies(&mut self, bytes_max: usize, spared: u64, level: u16) {
+    pub(super) fn drop_replies(&mut self, bytes_max: usize, spared: u64, rules: Rules) {
         // Snapshots and digests of older levels cannot represent a dropped reply.
-        if level < level::REPLY_BOUNDS {
+        if !rules.bounds_kept_replies() {
             return;
         }
         let mut sessions: Vec<_> =
@@ -375,42 +375,42 @@ impl Sessions {
         })
     }
 
-    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::REPLY_BOUNDS`] on its bound (4) and
+    /// Appends the count (4) and each session: id, last, used (8 each), from level 7 on its bound (4) and
     /// `late_until` (8), the count of
     /// its replies (4), and [each reply](KeptReply::encode). From level 8 on the [detached] replies follow.
-    pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, rules: Rules, purpose: Purpose, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.by_id.len() as u32).to_le_bytes());
         for (id, session) in &self.by_id {
             for n in [*id, session.last, session.used_ms] {
                 out.extend_from_slice(&n.to_le_bytes());
             }
-            if level::REPLY_BOUNDS <= level {
+            if rules.bounds_kept_replies() {
                 out.extend_from_slice(&session.bytes_max.to_le_bytes());
                 out.extend_from_slice(&session.late_until.to_le_bytes());
             }
             out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
-            let is_hashed = level::REPLY_BOUNDS <= level && purpose == Purpose::Digest;
+            let is_hashed = rules.bounds_kept_replies() && purpose == Purpose::Digest;
             session.replies.iter().for_each(|reply| reply.encode(is_hashed, out));
         }
-        if level::LONG_HOLDS <= level {
+        if rules.has_long_holds() {
             self.detached.encode(out);
         }
     }
 
-    pub(super) fn decode(r: &mut Reader<'_>, level: u16) -> Result<Self, WireError> {
+    pub(super) fn decode(r: &mut Reader<'_>, rules: Rules) -> Result<Self, WireError> {
         let mut by_id = BTreeMap::new();
         for _ in 0..r.u32()? {
             let (id, last, used_ms) = (r.u64()?, r.u64()?, r.u64()?);
             let (bytes_max, late_until) =
-                if level::REPLY_BOUNDS <= level { (r.u32()?, r.u64()?) } else { (SESSION_BYTES, 0) };
+                if rules.bounds_kept_replies() { (r.u32()?, r.u64()?) } else { (SESSION_BYTES, 0) };
             let mut replies = VecDeque::new();
             for _ in 0..r.u32()? {
-                replies.push_back(KeptReply::decode(r, level)?);
+                replies.push_back(KeptReply::decode(r, rules)?);
             }
             let bytes = replies.iter().map(|reply| reply.sizes().0).sum();
             by_id.insert(id, Session { last, used_ms, replies, bytes, bytes_max, late_until });
         }
-        let has_detached = level::LONG_HOLDS <= level;
+        let has_detached = rules.has_long_holds();
         let detached = if has_detached { DetachedReplies::decode(r)? } else { DetachedReplies::default() };
         Ok(Self { held_bytes: by_id.values().map(Session::held_bytes).sum(), by_id, detached })
     }

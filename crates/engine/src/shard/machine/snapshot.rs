@@ -4,6 +4,7 @@ use super::unconfirmed_runs::UnconfirmedRuns;
 use super::{Decisions, LastNumbers, PartitionMachine, Purpose, Queues, Scripts, Sessions, SplitState};
 use bytes::Bytes;
 use core::ops::Range;
+use ringfort_resp::Rules;
 use ringfort_ring::ImpliedTags;
 use ringfort_store::{LockTokens, MemoryLimit, PartialDigest, Restorer, Store};
 use ringfort_wire::feed::History;
@@ -21,13 +22,13 @@ impl PartitionMachine {
     pub fn snapshot_begin(&mut self) {
         let head = self.encode_head(Purpose::Snapshot);
         let mut framing = Vec::new();
-        if level::FIRST < self.level {
+        if self.rules.marks_formats() {
             framing.extend_from_slice(&[0; 4]);
-            framing.extend_from_slice(&self.level.to_le_bytes());
+            framing.extend_from_slice(&self.rules.level().to_le_bytes());
         }
         framing.extend_from_slice(&(head.iter().map(Bytes::len).sum::<usize>() as u32).to_le_bytes());
         self.snapshot_head = std::iter::once(framing.into()).chain(head).collect();
-        self.store.snapshot_begin(self.level);
+        self.store.snapshot_begin(self.rules);
     }
 
     /// Appends roughly `bytes` bytes of the snapshot to `out`. Returns `true` when it is complete.
@@ -63,44 +64,44 @@ impl PartitionMachine {
 
     /// Encodes the head in pieces, so that the commands of transactions are not copied. They hold, in this order:
     ///
-    /// - from [`level::BOUNDS`] on, the length (4) and the bytes of the waiting writes and of the decisions;
+    /// - from level 7 on, the length (4) and the bytes of the waiting writes and of the decisions;
     /// - log time (8 bytes);
-    /// - from [`level::QUIET_LEAPS`] on, the part of it that is due to clock jumps (8);
-    /// - from [`level::MAJORITY_CLOCK`] on, the latest log time from which the partition has returned (8);
+    /// - from level 2 on, the part of it that is due to clock jumps (8);
+    /// - from level 10 on, the latest log time from which the partition has returned (8);
     /// - the sessions ([`Sessions::encode`]);
-    /// - from [`level::TRANSACTIONS`] on, the last index (8), the time until which watch versions are kept (8),
+    /// - from level 5 on, the last index (8), the time until which watch versions are kept (8),
     ///   their length (4) and the watch versions;
-    /// - from [`level::SCRIPTS`] on, the scripts ([`Scripts::encode`]);
-    /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
+    /// - from level 6 on, the scripts ([`Scripts::encode`]);
+    /// - from level 7 on, the size that is reserved for scripts and transactions (8), the
     ///   version (8), the set (4) and the writers (8) of the following databases, the [places of imports](Self::encode_import_places), the
     ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
-    /// - from [`level::SPLITS`] on, the seal and the remains ([`SplitState::encode`]);
-    /// - from [`level::HISTORIES`] on, the history ([`History::encode`]) and the set of loading databases (4);
-    /// - from [`level::MESSAGE_ORDER`] on, the numbers of the runs that have published ([`LastNumbers::encode`]);
-    /// - from [`level::MESSAGE_GAPS`] on, those that are not confirmed ([`UnconfirmedRuns::encode`]);
+    /// - from level 8 on, the seal and the remains ([`SplitState::encode`]);
+    /// - from level 9 on, the history ([`History::encode`]) and the set of loading databases (4);
+    /// - from level 9 on, the numbers of the runs that have published ([`LastNumbers::encode`]);
+    /// - from level 10 on, those that are not confirmed ([`UnconfirmedRuns::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
         let (mut pieces, mut fields) = (Vec::new(), Vec::new());
         let out = &mut fields;
         out.extend_from_slice(&self.log_time_ms.to_le_bytes());
-        if level::QUIET_LEAPS <= self.level {
+        if self.rules.ignores_clock_jumps() {
             out.extend_from_slice(&self.clock_jumps_ms.to_le_bytes());
         }
-        if self.level >= level::MAJORITY_CLOCK {
+        if self.rules.returns_time() {
             out.extend_from_slice(&self.returned_from_ms.to_le_bytes());
         }
-        self.sessions.encode(self.level, purpose, out);
-        if level::TRANSACTIONS <= self.level {
+        self.sessions.encode(self.rules, purpose, out);
+        if self.rules.has_watch() {
             out.extend_from_slice(&self.index.to_le_bytes());
             out.extend_from_slice(&self.tracked_until_ms.to_le_bytes());
             let mut watch_versions = Vec::new();
             self.store.encode_watch_versions(&mut watch_versions);
             put_bytes(out, &watch_versions);
         }
-        if level::SCRIPTS <= self.level {
-            self.scripts.encode(self.level, out);
+        if self.rules.has_scripts() {
+            self.scripts.encode(self.rules, out);
         }
-        if level::BOUNDS <= self.level {
+        if self.rules.stores_coordination() {
             out.extend_from_slice(&self.reserved_bytes.to_le_bytes());
             out.extend_from_slice(&self.following_version.to_le_bytes());
             out.extend_from_slice(&self.store.following().to_le_bytes());
@@ -112,20 +113,20 @@ impl PartitionMachine {
             let bodies_len = pieces.iter().map(Bytes::len).sum::<usize>() as u32;
             pieces.insert(0, Bytes::copy_from_slice(&bodies_len.to_le_bytes()));
         }
-        if level::SPLITS <= self.level {
-            self.split.encode(self.level, purpose, out);
+        if self.rules.has_splits() {
+            self.split.encode(self.rules, purpose, out);
         }
-        if self.level >= level::HISTORIES {
+        if self.rules.keeps_history() {
             self.history.encode(out);
             out.extend_from_slice(&self.store.loading().to_le_bytes());
         }
-        if self.level >= level::MESSAGE_ORDER {
+        if self.rules.orders_messages() {
             self.last_numbers.encode(out);
         }
-        if self.level >= level::MESSAGE_GAPS {
+        if self.rules.keeps_unconfirmed_runs() {
             self.unconfirmed_runs.encode(out);
         }
-        if self.level >= level::RESTORE_CLAIMS {
+        if self.rules.has_restore_claims() {
             out.extend_from_slice(&self.store.restoring().to_le_bytes());
         }
         if *self.store.limit() != MemoryLimit::default() {
@@ -138,28 +139,28 @@ impl PartitionMachine {
     /// Decodes the head. Returns the encoded watch versions, which must wait until the store is restored.
     fn decode_head<'a>(&mut self, head: &'a [u8]) -> Result<&'a [u8], WireError> {
         let mut r = Reader::new(head, "snapshot head");
-        let bodies = &mut if level::BOUNDS <= self.level { r.bytes()? } else { &[] };
+        let bodies = &mut if self.rules.stores_coordination() { r.bytes()? } else { &[] };
         self.log_time_ms = r.u64()?;
-        if level::QUIET_LEAPS <= self.level {
+        if self.rules.ignores_clock_jumps() {
             self.clock_jumps_ms = r.u64()?;
         }
-        if self.level >= level::MAJORITY_CLOCK {
+        if self.rules.returns_time() {
             self.returned_from_ms = r.u64()?;
         }
         // The idle clock of sessions is ahead of the log time only after a return.
         if self.returned_from_ms == 0 && self.idle_clock_ms() > self.log_time_ms {
             return Err(r.malformed());
         }
-        self.sessions = Sessions::decode(&mut r, self.level)?;
+        self.sessions = Sessions::decode(&mut r, self.rules)?;
         let mut watch_versions = &[][..];
-        if level::TRANSACTIONS <= self.level {
+        if self.rules.has_watch() {
             (self.index, self.tracked_until_ms, watch_versions) = (r.u64()?, r.u64()?, r.bytes()?);
             self.run_index = self.index;
         }
-        if level::SCRIPTS <= self.level {
-            self.scripts = Scripts::decode(self.level, &mut r)?;
+        if self.rules.has_scripts() {
+            self.scripts = Scripts::decode(self.rules, &mut r)?;
         }
-        if level::BOUNDS <= self.level {
+        if self.rules.stores_coordination() {
             (self.reserved_bytes, self.following_version) = (r.u64()?, r.u64()?);
             self.store.set_following(r.u32()?);
             self.import_writers = r.u64()?;
@@ -169,20 +170,20 @@ impl PartitionMachine {
             (self.queues, self.decisions) =
                 (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, bodies)?);
         }
-        if level::SPLITS <= self.level {
-            self.split = SplitState::decode(&mut r, self.level)?;
+        if self.rules.has_splits() {
+            self.split = SplitState::decode(&mut r, self.rules)?;
         }
-        if self.level >= level::HISTORIES {
+        if self.rules.keeps_history() {
             self.history = History::decode(&mut r)?;
             self.store.set_loading(r.u32()?);
         }
-        if self.level >= level::MESSAGE_ORDER {
+        if self.rules.orders_messages() {
             self.last_numbers = LastNumbers::decode(&mut r)?;
         }
-        if self.level >= level::MESSAGE_GAPS {
+        if self.rules.keeps_unconfirmed_runs() {
             self.unconfirmed_runs = UnconfirmedRuns::decode(&mut r)?;
         }
-        if self.level >= level::RESTORE_CLAIMS {
+        if self.rules.has_restore_claims() {
             self.store.set_restoring(r.u32()?);
         }
         if !r.is_empty() {
@@ -227,10 +228,11 @@ impl MachineRestorer {
         if level::NEWEST < level {
             return Err(level::too_old("this process", level::NEWEST, level));
         }
-        let mut machine = PartitionMachine { level, ..PartitionMachine::new(self.slots.0, self.slots.1) };
+        let rules = Rules::at(level);
+        let mut machine = PartitionMachine { rules, ..PartitionMachine::new(self.slots.0, self.slots.1) };
         self.watch_versions =
             machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?.to_vec();
-        let mut store = Store::restorer_at(self.slots.0, self.slots.1, level);
+        let mut store = Store::restorer_at(self.slots.0, self.slots.1, rules);
         store.set_implied_tags(&self.tags);
         store.set_limit(*machine.store.limit(), machine.log_time_ms);
         store.push(&self.head[head.end..]).map_err(|e| e.to_string())?;
@@ -254,7 +256,7 @@ impl MachineRestorer {
         machine.store.set_lock_tokens(tokens);
         machine.store.set_following(following);
         machine.store.set_index(machine.index);
-        machine.store.set_level(machine.level);
+        machine.store.set_rules(machine.rules);
         machine.store.set_loading(loading);
         machine.store.set_restoring(restoring);
         match machine.store.decode_watch_versions(&self.watch_versions) {

@@ -13,11 +13,10 @@ use super::{Answers, PartitionMachine, Purpose, SESSION_IDLE_MS, parse};
 use crate::shard::split::{Division, Seal};
 use remains::Remains;
 use ringfort_cluster::meta::recover::{INCARNATION_SHIFT, first_index};
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, Rules};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::level;
 use ringfort_wire::request::{CommandBody, Status};
 
 /// A logged change of the seal.
@@ -65,7 +64,7 @@ impl SealStep {
         let (_, command, args) = parse(op.body)?;
         let mut r = Reader::new(args.first()?, "seal");
         match command {
-            _ if ops.next().is_some() || entry.feature_level < level::SPLITS => None,
+            _ if ops.next().is_some() || !entry.rules().has_splits() => None,
             Command::Seal => decode_seal(&mut r).ok().map(Self::Seal),
             Command::Unseal => r.u64().ok().map(Self::Unseal),
             _ => None,
@@ -105,8 +104,8 @@ impl PartitionMachine {
                 unconfirmed_runs: self.unconfirmed_runs.within(store.first_slot()..=store.last_slot()),
                 store,
                 log_time_ms: self.log_time_ms,
-                level: self.level,
-                cluster_level: self.cluster_level,
+                rules: self.rules,
+                cluster_rules: self.cluster_rules,
                 clock_jumps_ms: self.clock_jumps_ms,
                 returned_from_ms: self.returned_from_ms,
                 index,
@@ -177,22 +176,22 @@ impl PartitionMachine {
 impl SplitState {
     /// Appends the last number (8 bytes) and three lists, each behind its length (1): the [seal](encode_seal) if there is
     /// one, the indexes of the ancestors (8 each), and the [remains](Remains::encode).
-    pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, rules: Rules, purpose: Purpose, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.last_number.to_le_bytes());
         out.push(self.seal.is_some().into());
         out.extend(self.seal.into_iter().flat_map(encode_seal));
         out.push(self.ancestors.len() as u8);
         out.extend(self.ancestors.iter().flat_map(|index| index.to_le_bytes()));
         out.push(self.remains.len() as u8);
-        self.remains.iter().for_each(|remains| remains.encode(level, purpose, out));
+        self.remains.iter().for_each(|remains| remains.encode(rules, purpose, out));
     }
 
-    pub(super) fn decode(r: &mut Reader<'_>, level: u16) -> Result<Self, WireError> {
+    pub(super) fn decode(r: &mut Reader<'_>, rules: Rules) -> Result<Self, WireError> {
         Ok(Self {
             last_number: r.u64()?,
             seal: if r.u8()? == 0 { None } else { Some(decode_seal(r)?) },
             ancestors: (0..r.u8()?).map(|_| r.u64()).collect::<Result<_, _>>()?,
-            remains: (0..r.u8()?).map(|_| Remains::decode(r, level)).collect::<Result<_, _>>()?,
+            remains: (0..r.u8()?).map(|_| Remains::decode(r, rules)).collect::<Result<_, _>>()?,
         })
     }
 }

@@ -12,7 +12,7 @@ use ringfort_resp::{Command, ReplyWriter};
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::distributed::{WriteSource, Writes};
 use ringfort_wire::frame::{Reader, WireError};
-use ringfort_wire::{NEXT_STAMPS, Sequence, Stamp, level};
+use ringfort_wire::{NEXT_STAMPS, Sequence, Stamp};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -32,7 +32,7 @@ pub(super) fn time_us(number: u64) -> u64 {
     number & TIME_MAX
 }
 
-/// The last number of each sequence that has one. Empty below [`level::MESSAGE_ORDER`].
+/// The last number of each sequence that has one. Empty below level 9.
 #[derive(Debug, Default)]
 pub(super) struct LastNumbers(BTreeMap<Sequence, u64>);
 
@@ -80,7 +80,7 @@ impl PartitionMachine {
     /// Records a run that has published to these classes of channels.
     fn take_stamp(&mut self, stamp: Stamp, classes: u64) {
         self.last_numbers.0.insert(stamp.sequence, stamp.number);
-        if self.level >= level::MESSAGE_GAPS {
+        if self.rules.keeps_unconfirmed_runs() {
             self.unconfirmed_runs.add(stamp, classes, self.index);
         }
     }
@@ -117,7 +117,7 @@ impl PartitionMachine {
         let mut rest = writes;
         if let Some(WriteSource::Command(command)) = rest.next().map(|write| write.source)
             && command.starts_with(&(Command::UseStamps as u16).to_le_bytes())
-            && self.level >= level::MESSAGE_ORDER
+            && self.rules.orders_messages()
             && let Some((.., args)) = parse(command)
         {
             // Only the proxy knows the channels.
@@ -136,8 +136,8 @@ impl PartitionMachine {
         let incarnation = (self.index >> INCARNATION_SHIFT).min(INCARNATION_MAX);
         // The hub of a confirmed run may have ended, and a new leader of the last partition would wait for that run in vain.
         let is_awaited = now_us < time_us(last) + AWAITED_US
-            && (self.level < level::MESSAGE_GAPS || self.unconfirmed_runs.has(sequence, last));
-        (self.level >= level::MESSAGE_ORDER).then(|| Stamp {
+            && (!self.rules.keeps_unconfirmed_runs() || self.unconfirmed_runs.has(sequence, last));
+        self.rules.orders_messages().then(|| Stamp {
             sequence,
             previous: if is_awaited { last } else { 0 },
             number: last.saturating_add(1).max(incarnation << TIME_BITS | now_us),

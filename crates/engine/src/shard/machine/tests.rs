@@ -1,7 +1,7 @@
 use super::out_of_memory::may_need_memory;
 use super::*;
-use ringfort_store::MemoryLimit;
-use ringfort_store::Policy;
+use ringfort_resp::Rules;
+use ringfort_store::{MemoryLimit, Policy};
 use ringfort_wire::entry::EntryBuilder;
 
 fn incr(session: u64, seq: u64, acked: u64) -> Vec<u8> {
@@ -159,7 +159,7 @@ fn a_level_never_falls_and_a_later_one_is_not_read() {
         apply(&mut machine, 2, &EntryBuilder::default().finish(level, 5, 0));
         assert_eq!(machine.level(), 2);
     }
-    machine.level = level::NEWEST + 1;
+    machine.rules = Rules::at(level::NEWEST + 1);
     let mut bytes = Vec::new();
     machine.snapshot_begin();
     while !machine.snapshot_next(1, &mut bytes) {}

@@ -20,12 +20,12 @@ use ringfort_ring::Slot;
 use ringfort_store::{
     ApplyContext, ExpiredKey, KeyLocation, Name, ReadContext, Store, Task, VALUE_BYTES_MAX,
 };
+use ringfort_wire::Sequence;
 use ringfort_wire::carried::reports::Publishes;
 use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::NO_SCRIPT;
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{Sequence, level};
 pub(super) use run::COMMAND_STEPS;
 use run::Run;
 
@@ -49,13 +49,13 @@ impl PartitionMachine {
         let start = self.begin_exec(args, context.log_time_ms, true, reply)?;
         // Scramble the seed, or these commands would draw the same sequence as the entry's next operations.
         let context = ApplyContext { seed: context.seed.swap_bytes(), ..context };
-        let mut run = Run::new(self, args[1], context, self.level, growth, start, steps);
+        let mut run = Run::new(self, args[1], context, self.rules, growth, start, steps);
         run.locations = fetch(&self.store, args[1]).into_iter();
-        if let Some(publishes) = publishes
-            .filter(|publishes| *publishes == Publishes::Ordered || publishes.is_stamped_at(self.level))
+        if let Some(publishes) =
+            publishes.filter(|publishes| *publishes == Publishes::Ordered || publishes.is_stamped(self.rules))
             && let Some(sequence) = self.sequence_of(args[1])
         {
-            run.ask_for_stamp(publishes.sequence(sequence), self.level);
+            run.ask_for_stamp(publishes.sequence(sequence), self.rules);
         }
         self.begin_run();
         match run.run_first_slices(&mut Keyspace::Logged(&mut self.store), args[1], reply) {
@@ -118,7 +118,7 @@ impl PartitionMachine {
         };
         let unlogged = ApplyContext { log_time_ms: context.now_ms, seed: 0 };
         let mut run =
-            Run::new(self, args[1], unlogged, self.read_level(), GrowthLimit::NONE, start, context.steps);
+            Run::new(self, args[1], unlogged, self.read_rules(), GrowthLimit::NONE, start, context.steps);
         let keyspace = &mut hiding_expired(&self.store, context, &mut expired);
         let task = match run.run_first_slices(keyspace, args[1], reply) {
             Ok(is_done) => (!is_done).then(|| run.into_task(args[1], Some(context), reply)),
@@ -172,7 +172,7 @@ impl PartitionMachine {
             }
             let command = Command::from_u16(body.command).ok_or(LEVEL_TOO_LOW)?;
             match is_logged {
-                true if self.level < command.spec().feature_level => return Err(LEVEL_TOO_LOW),
+                true if !self.rules.knows(command.spec()) => return Err(LEVEL_TOO_LOW),
                 true if self.is_out_of_memory(command, &body) => return Err(OUT_OF_MEMORY),
                 true if self.store.is_following(body.database())
                     && !self.store.is_importing()
@@ -183,7 +183,7 @@ impl PartitionMachine {
                     return Err(error);
                 }
                 true if command.is_function_call()
-                    && self.level >= level::FUNCTIONS_IN_EXEC
+                    && self.rules.checks_functions_in_exec()
                     && self.lacks_functions(&body) =>
                 {
                     return Err(OUTDATED);
@@ -212,7 +212,7 @@ impl PartitionMachine {
     /// Whether the log's feature level has a database. Older replicas take any other for a malformed command, and all
     /// replicas must give the same reply.
     fn has_database(&self, database: u8) -> bool {
-        database < level::databases(self.level)
+        database < self.rules.databases()
     }
 
     /// Appends to `expired` those `keys` that must be deleted through the log before a leader may report them as
@@ -257,7 +257,7 @@ pub(super) fn apply_one(
     steps: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Option<Task> {
-    // From `level::UNDO` on this is never true, because the command that passes the limit aborts the transaction.
+    // From level 7 on this is never true, because the command that passes the limit aborts the transaction.
     let is_overdrawn = bytes_max < store.logical_bytes();
     if !is_overdrawn && !store.is_importing() && apply_fast_set(store, location, context, command) {
         reply.ok();

@@ -199,7 +199,7 @@ impl PartitionMachine {
             }
             Some((_, Runner::Op { session, seq })) => {
                 answers.answer(position, Status::Done(&reply));
-                self.sessions.keep(session, seq, KeptReply::of_buffer(reply), self.level);
+                self.sessions.keep(session, seq, KeptReply::of_buffer(reply), self.rules);
             }
             Some((_, Runner::Waiting(write))) => self.finish_waiting(&write, &reply, turns, answers),
             None => {}

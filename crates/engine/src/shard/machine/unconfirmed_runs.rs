@@ -50,7 +50,7 @@ struct Run {
     classes: u64,
 }
 
-/// Empty below [`MESSAGE_GAPS`](ringfort_wire::level::MESSAGE_GAPS).
+/// Empty below level 10.
 #[derive(Debug, Default)]
 pub(super) struct UnconfirmedRuns {
     /// By number first, so that the oldest run is at the front.

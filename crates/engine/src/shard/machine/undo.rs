@@ -1,6 +1,6 @@
 //! Ends a script or an EXEC, here called a *run*, at a limit that Redis does not have, and undoes its writes.
 //!
-//! From [`level::UNDO`] on, the store keeps an undo log during every logged run. The limits are checked after each
+//! From level 7 on, the store keeps an undo log during every logged run. The limits are checked after each
 //! command, and the budget of work also between the slices of a long command.
 //!
 //! # Invariants
@@ -14,7 +14,6 @@ use ringfort_lua::Exceeded;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_session::script_client;
 use ringfort_store::{Store, Task};
-use ringfort_wire::level;
 use ringfort_wire::script::ROAMS;
 
 /// Most bytes of an abort's error that precede its explanation. The error can quote a function's name of any length.
@@ -149,7 +148,7 @@ impl PartitionMachine {
     /// Opens the undo log for a logged run, if the feature level has one.
     #[inline]
     pub(super) fn begin_run(&mut self) {
-        if self.level >= level::UNDO {
+        if self.rules.undoes_runs() {
             self.bytes_before_run = self.store.logical_bytes();
             self.store.undo_begin();
         }
@@ -158,7 +157,7 @@ impl PartitionMachine {
     /// Keeps the writes of a logged run that has ended within its first slices.
     #[inline]
     pub(super) fn commit_run(&mut self) {
-        if self.level >= level::UNDO {
+        if self.rules.undoes_runs() {
             self.store.undo_commit();
         }
     }

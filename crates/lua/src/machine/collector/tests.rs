@@ -1,6 +1,6 @@
 //! The steps on which the collector's determinism and safety rest. `tests/script/collector.rs` has the broad tests.
 
-use ringfort_resp::level;
+use ringfort_resp::{Rules, level};
 
 use crate::{Answered, Engine, Host, Input, Limits, Step};
 
@@ -23,7 +23,7 @@ fn run(engine: &mut Engine, source: &str, slice: u32) -> (String, u64, usize) {
 }
 
 fn fresh() -> Engine {
-    Engine::at_level(level::BOUNDS)
+    Engine::new(Rules::at(level::BOUNDS))
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn garbage_counts_below_level_7() {
     let source = "for i = 1, 999 do local t = {} end return 1";
     assert_eq!(run(&mut fresh(), source, u32::MAX).0, ":1\r\n");
     assert!(
-        run(&mut Engine::at_level(level::SCRIPTS), source, u32::MAX)
+        run(&mut Engine::new(Rules::at(level::SCRIPTS)), source, u32::MAX)
             .0
             .starts_with("-ERR script exceeded its memory")
     );

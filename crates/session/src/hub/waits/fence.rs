@@ -24,7 +24,7 @@ impl Waits {
         let earlier = self.fence;
         self.fence = map.following().fence().map(|fence| Fence {
             databases: fence.databases,
-            write_error: read_only_error(map.following().databases(), map.feature_level),
+            write_error: read_only_error(map.following().databases(), map.rules()),
             last_waiter: earlier.map_or(self.last_waiter, |earlier| earlier.last_waiter),
         });
         if self.fence.is_some() {

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{args::Addition, hash_steps, spend};
 use crate::{
@@ -28,16 +28,16 @@ pub(super) fn add(
     reply: &mut ReplyWriter<'_>,
 ) -> Started {
     let Addition { command, parameters, items } = addition;
-    let level = store.level;
+    let rules = store.rules;
     let (mut found, stored) = store.touch_flat(key, Kind::Bloom)?;
     let exists = stored.is_some();
-    let Some(mut stored) = stored.filter(|stored| can_add_in_place(key, stored, items, level)) else {
+    let Some(mut stored) = stored.filter(|stored| can_add_in_place(key, stored, items, rules)) else {
         let (place, owned_key) = (store.place(key)?, key.to_vec());
         return store.compute(
             exists.then_some(key).as_slice(),
             items,
             reply,
-            async move |inputs, call| add_to_copy(command, parameters, level, inputs, call).await,
+            async move |inputs, call| add_to_copy(command, parameters, rules, inputs, call).await,
             move |store, copy| {
                 copy.iter().for_each(|copy| store.replace_flat(place, &owned_key, Kind::Bloom, copy))
             },
@@ -46,7 +46,7 @@ pub(super) fn add(
     let mut replies = Replies::new(command, reply);
     let mut items = items.iter();
     while let Some(item) = items.next() {
-        let (hash, steps, layer) = locate(stored, item, level);
+        let (hash, steps, layer) = locate(stored, item, rules);
         store.count_work(steps);
         if let Some(layer) = replies.push(layer, reply)? {
             store.edit_flat_parts(found, layer.end(), layer.written(hash), |stored| {
@@ -67,14 +67,14 @@ pub(super) fn add(
 
 /// Whether the items cannot meet a limit halfway, and take little time, or less than a copy of the filter would.
 #[inline]
-fn can_add_in_place(key: &[u8], stored: &[u8], items: &[&[u8]], level: u16) -> bool {
+fn can_add_in_place(key: &[u8], stored: &[u8], items: &[&[u8]], rules: Rules) -> bool {
     if items.len() == 1 {
         return true;
     }
     let filter = Filter::new(stored);
     let mut steps_per_item = LOOKUP + hash_steps(key);
     steps_per_item += filter.layers().map(|(layer, _)| layer.probes as usize).sum::<usize>();
-    for layer in filter.last_layer().layers_for(items.len(), level) {
+    for layer in filter.last_layer().layers_for(items.len(), rules) {
         match layer {
             Ok(layer) => steps_per_item += layer.probes(),
             Err(BloomError::Full) => {}
@@ -89,7 +89,7 @@ fn can_add_in_place(key: &[u8], stored: &[u8], items: &[&[u8]], level: u16) -> b
 async fn add_to_copy(
     command: Command,
     parameters: Option<Parameters>,
-    level: u16,
+    rules: Rules,
     inputs: Inputs<'_>,
     call: &mut Call<'_>,
 ) -> Result<Option<Vec<u8>>, CommandError> {
@@ -103,7 +103,7 @@ async fn add_to_copy(
     };
     let mut replies = Replies::new(command, &call.reply);
     for item in call.args {
-        let (hash, steps, layer) = locate(&stored, item, level);
+        let (hash, steps, layer) = locate(&stored, item, rules);
         spend(&mut call.pace, steps)?.await;
         if let Some(layer) = replies.push(layer, &mut call.reply)? {
             let copied_len = if let Cow::Owned(copy) = &stored { copy.len() } else { 0 };
@@ -123,13 +123,13 @@ type Target = Result<Option<LastLayer>, BloomError>;
 
 /// Returns an item's hash, the steps to look it up and add it, and where it belongs.
 #[inline]
-fn locate(stored: &[u8], item: &[u8], level: u16) -> (ItemHash, usize, Target) {
+fn locate(stored: &[u8], item: &[u8], rules: Rules) -> (ItemHash, usize, Target) {
     let (filter, hash) = (Filter::new(stored), ItemHash::of(item));
     let mut steps = hash_steps(item) + filter.header().layers as usize;
     if filter.contains(hash, &mut steps) {
         return (hash, steps, Ok(None));
     }
-    let layer = filter.last_layer().with_room(level);
+    let layer = filter.last_layer().with_room(rules);
     (hash, steps + layer.map_or(0, LastLayer::probes), layer.map(Some))
 }
 

@@ -1,4 +1,5 @@
-use ringfort_resp::{Command, Protocol, ReplyWriter, commands::lookup, level, reply};
+use ringfort_resp::commands::lookup;
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, level, reply};
 
 use super::{STEPS_MAX, growth, spend};
 use crate::{
@@ -104,7 +105,7 @@ fn a_limit_refuses_all_items() {
     for (options, limit) in [("1 EXPANSION 1", Limit::Layers), ("1000 EXPANSION 32768", Limit::Value)] {
         let mut session = Session::of_tag();
         // From the next level on, a layer that is too large gets less capacity instead.
-        session.store.set_level(level::LARGE_INPUTS - 1);
+        session.store.set_rules(Rules::at(level::LARGE_INPUTS - 1));
         session.run(&format!("BF.RESERVE {{t}} 0.001 {options}"));
         let digest = session.store.digest();
         assert!(
@@ -125,7 +126,7 @@ fn a_filter_grows_until_it_has_its_full_size() {
     {
         let filter =
             BlankFilter::new(Parameters { error, capacity, expansion, is_nonscaling: false }).unwrap();
-        let layers: Vec<_> = filter.last_layer().layers_for(1 << 40, level::NEWEST).collect();
+        let layers: Vec<_> = filter.last_layer().layers_for(1 << 40, Rules::NEWEST).collect();
         let [.., Ok(last), Err(BloomError::TooLarge)] = layers[..] else { panic!("{error}") };
         assert!((VALUE_BYTES_MAX - 5000..VALUE_BYTES_MAX).contains(&last.end()), "{error}: {}", last.end());
     }

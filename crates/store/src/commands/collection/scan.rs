@@ -6,7 +6,7 @@
 //! in Redis.
 
 use ringfort_resp::scan::{BATCH_BYTES_MAX, COUNT_MAX, CursorFormat, check_cursor};
-use ringfort_resp::{Command, DoubleText, Glob, GlobProgress, ReplyWriter, ScanArgs, ScanError, level};
+use ringfort_resp::{Command, DoubleText, Glob, GlobProgress, ReplyWriter, ScanArgs, ScanError};
 
 use super::write_element;
 use crate::{
@@ -54,27 +54,26 @@ pub(crate) fn scan(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-    // A logged command must reply as older replicas do. Below level `SCRIPTS`, NOVALUES is a syntax error; below
-    // `COMMAND_CORRECTIONS`, it is ignored for a hash with expiring fields.
-    let is_at_level = |level| !reader.is_logged() || level <= reader.store().level;
-    let (knows_flag, has_timed_flag) =
-        (command == Command::HScan && is_at_level(level::SCRIPTS), is_at_level(level::COMMAND_CORRECTIONS));
+    let rules = reader.rules();
+    let knows_flag = command == Command::HScan && rules.has_novalues();
+    // Without the corrections, NOVALUES is ignored for a hash with expiring fields.
+    let has_timed_flag = rules.has_command_corrections();
     let without_flag = knows_flag.then(|| without_novalues(args)).flatten();
     let (args, has_values) = (without_flag.as_deref().unwrap_or(args), without_flag.is_none());
     // As in Redis, only a bad cursor is reported before the key is looked up.
-    if is_at_level(level::SCAN_BOUNDS) {
+    if rules.bounds_scans() {
         check_cursor(args)?;
     }
     let has_noscores = || args.iter().skip(1).step_by(2).any(|word| word.eq_ignore_ascii_case(b"noscores"));
     match ScanArgs::parse_of_elements(args) {
         Err(error @ ScanError::Cursor) => return Err(error.into()),
-        Err(_) if command == Command::ZScan && is_at_level(level::NEWER_OPTIONS) && has_noscores() => {
+        Err(_) if command == Command::ZScan && rules.names_newer_options() && has_noscores() => {
             return Err(CommandError::newer_option(b"noscores"));
         }
         _ => {}
     }
     // Reads outside the log go by the log's level too, because a client may pass their cursors to a script.
-    let format = CursorFormat::at_level(reader.store().level);
+    let format = CursorFormat::of(reader.store().rules);
     reader.walk(&[key], args, reply, async move |inputs, call| {
         let args = ScanArgs::parse_of_elements(call.args)
             .map(|args| ScanArgs { cursor: args.cursor.and_then(|sent| format.decode(sent)), ..args });
@@ -206,7 +205,7 @@ async fn write(next: u64, found: &[Entry<'_>], call: &mut Call<'_>) -> Done {
 mod tests {
     use std::collections::BTreeSet;
 
-    use ringfort_resp::{Command, level};
+    use ringfort_resp::{Command, Rules, level};
 
     use super::*;
     use crate::commands::testing::{Session, apply};
@@ -260,7 +259,7 @@ mod tests {
     fn walk(session: &mut Session, scan: &str, level_of: impl Fn(usize) -> u16) -> (Vec<String>, u64) {
         let (mut cursor, mut largest, mut members) = (0, 0, Vec::new());
         for number in 0.. {
-            session.store.set_level(level_of(number));
+            session.store.set_rules(Rules::at(level_of(number)));
             let (next, found) = call(session, &format!("{scan} {cursor} COUNT 3"));
             members.extend(found.into_iter().filter(|word| word.starts_with('m')));
             (cursor, largest) = (next, largest.max(next));
@@ -294,7 +293,7 @@ mod tests {
     fn a_negative_or_empty_cursor_is_refused_unless_an_older_level_logs_it() {
         let mut session = Session::new();
         for (level, is_refused) in [(level::BOUNDS - 1, false), (level::BOUNDS, true)] {
-            session.store.set_level(level);
+            session.store.set_rules(Rules::at(level));
             for line in ["SCAN -1", "HSCAN k -1", "SSCAN k -1", "ZSCAN k -1", "SSCAN k \0"] {
                 assert_eq!(session.run(line) == "-ERR invalid cursor", is_refused, "{line} at level {level}");
             }
@@ -304,7 +303,7 @@ mod tests {
 
     #[test]
     fn members_that_share_a_cursor_come_in_one_batch() {
-        let format = CursorFormat::at_level(level::BOUNDS);
+        let format = CursorFormat::SHORT;
         let shared =
             |member: &str| format.shared_with(Element::new(member.as_bytes()).hash() >> POSITION_SHIFT);
         assert_eq!(shared(TWINS[0]), shared(TWINS[1]));

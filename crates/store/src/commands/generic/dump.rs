@@ -6,7 +6,7 @@ use ringfort_rdb::payload::{Checksum, Foreign, Parts, StreamPieces};
 use ringfort_rdb::write::file::Format;
 use ringfort_rdb::write::{self, code};
 use ringfort_rdb::{self as rdb, Backlen, FieldReader, PayloadError, ReadError};
-use ringfort_resp::{ReplyWriter, level};
+use ringfort_resp::{ReplyWriter, Rules};
 
 use crate::{
     MADE_BYTES_MAX, REPLY_BYTES_MAX, Store, Thresholds, VALUE_BYTES_MAX,
@@ -285,19 +285,19 @@ pub(crate) fn restore(
 }
 
 /// Opens a payload, to estimate its size. Rejects a stream, which must be read in pieces.
-pub(crate) fn open_payload(payload: &[u8], level: u16) -> Result<Parts<'_>, CommandError> {
-    divisible(for_level(Parts::extended(payload, PART_BYTES_MAX)?, level))
+pub(crate) fn open_payload(payload: &[u8], rules: Rules) -> Result<Parts<'_>, CommandError> {
+    divisible(with_rules(Parts::extended(payload, PART_BYTES_MAX)?, rules))
 }
 
 /// Opens a stream's payload, to estimate its size. Returns `None` if it is malformed or has another type.
-pub(crate) fn open_stream(payload: &[u8], level: u16) -> Option<(Parts<'_>, StreamPieces<'_>)> {
-    let parts = for_level(Parts::extended(payload, PART_BYTES_MAX).ok()?, level);
+pub(crate) fn open_stream(payload: &[u8], rules: Rules) -> Option<(Parts<'_>, StreamPieces<'_>)> {
+    let parts = with_rules(Parts::extended(payload, PART_BYTES_MAX).ok()?, rules);
     parts.stream().map(|pieces| (parts, pieces))
 }
 
-/// Makes a payload reject the backlens that older replicas of a partition at `level` reject.
-fn for_level(mut parts: Parts<'_>, level: u16) -> Parts<'_> {
-    parts.take_short_backlens(level >= level::LISTPACK_WIDTHS);
+/// Makes a payload reject the backlens that `rules` do not know.
+fn with_rules(mut parts: Parts<'_>, rules: Rules) -> Parts<'_> {
+    parts.take_short_backlens(rules.restores_short_backlens());
     parts
 }
 
@@ -310,16 +310,16 @@ fn divisible(parts: Parts<'_>) -> Result<Parts<'_>, CommandError> {
 async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
-    let feature_level = inputs.look(|reader| reader.store().level);
-    if feature_level < level::RDB_LOADING {
+    let rules = inputs.look(|reader| reader.store().rules);
+    if !rules.restores_all_encodings() {
         return decode(Parts::new(payload, PART_BYTES_MAX)?, inputs, call).await;
     }
-    if feature_level >= level::JSON_AND_BLOOM
+    if rules.restores_json_and_bloom()
         && let Ok(parts) = Parts::extended(payload, PART_BYTES_MAX)
         && let Some(fields) = FieldReader::of(&parts)
     {
         parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
-        let (kind, stored) = Box::pin(modules::deserialize(fields, feature_level, &mut call.pace)).await?;
+        let (kind, stored) = Box::pin(modules::deserialize(fields, rules, &mut call.pace)).await?;
         call.reply.ok();
         return Ok(Restored::Flat(kind, stored));
     }
@@ -347,12 +347,12 @@ fn unsupported(foreign: &Foreign) -> CommandError {
 
 /// Verifies the checksum of an opened payload, builds its value, and replies OK.
 async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
-    let parts = for_level(parts, inputs.look(|reader| reader.store().level));
-    // Streams and expiring fields need feature level `SCRIPTS`. Below it they must be rejected, as older replicas do.
-    let has_timed = level::SCRIPTS <= inputs.look(|reader| reader.store().level);
+    let rules = inputs.look(|reader| reader.store().rules);
+    let parts = with_rules(parts, rules);
+    let has_timed = rules.restores_streams();
     if let Some(pieces) = parts.stream().filter(|_| has_timed) {
         parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
-        let stream = stream::deserialize(pieces, inputs.look(|reader| reader.store().level), call).await?;
+        let stream = stream::deserialize(pieces, rules, call).await?;
         call.reply.ok();
         return Ok(Restored::Stream(stream));
     }

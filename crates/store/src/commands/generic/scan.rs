@@ -7,7 +7,7 @@
 use ringfort_resp::scan::{
     BATCH_BYTES_MAX, COUNT_MAX, Cursor, CursorFormat, ScanArgs, check_cursor, parse_pattern,
 };
-use ringfort_resp::{Glob, GlobProgress, ReplyWriter, level};
+use ringfort_resp::{Glob, GlobProgress, ReplyWriter};
 use ringfort_ring::SLOTS;
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     task::{BYTES_PER_STEP, PARSED_BYTES_PER_STEP},
 };
 
-/// Maximum number of calls in which a logged SCAN below [`level::SCAN_BOUNDS`] covers one slot, whatever its COUNT.
+/// Maximum number of calls in which a logged SCAN below level 7 covers one slot, whatever its COUNT.
 const SLOT_CALLS_MAX: usize = 256;
 
 /// Steps of work, a few milliseconds, after which a SCAN ends early. Only long keys or a heavily backtracking pattern
@@ -45,7 +45,7 @@ pub(super) const SEGMENT_STEPS: usize = 32 * KEY_STEPS;
 /// converts them from and to their [`CursorFormat`]. In an unsharded database the cursor is a position without a slot,
 /// which is short enough as it is.
 pub(crate) fn scan(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    if !reader.is_logged() || level::SCAN_BOUNDS <= reader.store().level {
+    if reader.rules().bounds_scans() {
         check_cursor(args)?;
     }
     let args = ScanArgs::parse(args)?;
@@ -86,13 +86,14 @@ fn batch<'a>(
     let mut left = count.min(COUNT_MAX) as usize;
     let (mut keys, mut bytes) = (Vec::new(), 0);
     let mut start = cursor.position();
-    // Below feature level `SCAN_BOUNDS`, a logged SCAN must reply as older replicas do: without a limit on its steps, and with
-    // more than `count` keys of a large slot.
-    let is_before_bounds = reader.is_logged() && store.level < level::SCAN_BOUNDS;
-    let (steps_max, calls_max) =
-        if is_before_bounds { (usize::MAX, SLOT_CALLS_MAX) } else { (SCAN_STEPS_MAX, usize::MAX) };
+    // Without the bounds, a SCAN has no limit on its steps, and returns more than `count` keys of a large slot.
+    let (steps_max, calls_max) = if reader.rules().bounds_scans() {
+        (SCAN_STEPS_MAX, usize::MAX)
+    } else {
+        (usize::MAX, SLOT_CALLS_MAX)
+    };
     let is_sharded = store.implied_tags().only_slot(reader.database).is_none();
-    let format = if is_sharded { CursorFormat::at_level(store.level) } else { CursorFormat::FULL };
+    let format = if is_sharded { CursorFormat::of(store.rules) } else { CursorFormat::FULL };
     for slot in cursor.slot()..=*slots.end() {
         if left == 0 || *steps > steps_max {
             return Ok((Cursor::slot_start(slot), keys));
@@ -228,7 +229,7 @@ pub(crate) fn slot_count(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
 }
 
 /// `CLUSTER GETKEYSINSLOT slot count`: up to `count` keys of the slot, sorted. They are the first ones in byte order,
-/// except that from [`level::SCAN_BOUNDS`] on those of a slot with more than 65,536 keys are chosen by their hashes.
+/// except that from level 7 on those of a slot with more than 65,536 keys are chosen by their hashes.
 pub(crate) fn slot_keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [_, slot, count] = args else { return Err(CommandError::Arity("cluster|getkeysinslot")) };
     let slot = parse_i64(slot).ok_or(CommandError::NotInteger)?;
@@ -298,7 +299,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use ringfort_resp::reply::{Value, parse};
-    use ringfort_resp::{Command, Protocol};
+    use ringfort_resp::{Command, Protocol, Rules, level};
 
     use super::*;
     use crate::Store;
@@ -366,7 +367,7 @@ mod tests {
 
     #[test]
     fn keys_that_share_a_short_cursor_come_in_one_batch() {
-        let format = CursorFormat::at_level(level::BOUNDS);
+        let format = CursorFormat::SHORT;
         let start_of = |key: &str| format.shared_with(Cursor::position_of(hash_key(key.as_bytes()))).start;
         let mut all: Vec<_> =
             (0..20_000).map(|i| format!("{{t}}{i}")).map(|key| (start_of(&key), key)).collect();
@@ -381,7 +382,7 @@ mod tests {
             sent = format.encode(next);
             assert!(keys.len() == 2 && sent < 10_u64.pow(12), "{sent} after {keys:?}");
         }
-        session.store.set_level(level::BOUNDS - 1);
+        session.store.set_rules(Rules::at(level::BOUNDS - 1));
         assert_eq!(scan_all(&session, &["COUNT", "1"]).1, 2 * pairs.len() + 1);
     }
 
@@ -392,7 +393,7 @@ mod tests {
             .for_each(|i| apply(&mut session.store, Command::Set, &[format!("{{t}}{i}").as_bytes(), b"v"]));
         let line = format!("SCAN {} COUNT 1", Cursor::slot_start(session.store.first_slot()).number());
         assert!(session.run(&line).contains("|*1|"));
-        session.store.set_level(level::BOUNDS - 1);
+        session.store.set_rules(Rules::at(level::BOUNDS - 1));
         assert!(session.run(&line).contains("|*4|"));
     }
 
@@ -432,10 +433,10 @@ mod tests {
                 apply(&mut session.store, Command::Del, &[format!("{{t}}new{old}").as_bytes()]);
             }
             if step % 20 == 0 {
-                session.store.snapshot_begin(3);
+                session.store.snapshot_begin(Rules::at(3));
                 let mut bytes = Vec::new();
                 while !session.store.snapshot_next(1 << 16, &mut bytes) {}
-                let mut restorer = Store::restorer_at(0, SLOTS - 1, 3);
+                let mut restorer = Store::restorer_at(0, SLOTS - 1, Rules::at(3));
                 restorer.push(&bytes).unwrap();
                 session.store = restorer.finish().unwrap();
             }

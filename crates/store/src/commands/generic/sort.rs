@@ -7,10 +7,10 @@
 use core::{cmp::Ordering, ops::Range};
 
 use ringfort_rdb::Texts;
-use ringfort_resp::SORT_IN_SCRIPT;
 pub(crate) use ringfort_resp::SortPattern as Pattern;
 use ringfort_resp::reply::{self, Item, Scalar};
-use ringfort_resp::{Command, ReplyWriter, level};
+use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Rules, SORT_IN_SCRIPT};
 use ringfort_ring::{ImpliedTags, Slot};
 
 use crate::{
@@ -146,12 +146,12 @@ impl<'a> Query<'a> {
         let tags = store.implied_tags();
         let key = args.first().filter(|_| tags.only_slot(database).is_none());
         let slots = key.map_or(PatternSlots::Any, |key| PatternSlots::Only(tags.slot_of(key)));
-        Self::parse(command, args, slots)?.known_at(store.level)
+        Self::parse(command, args, slots)?.known_by(store.rules)
     }
 
     /// Refuses an option that the replicas of an older feature level do not know.
-    fn known_at(self, level: u16) -> Result<Self, CommandError> {
-        let is_unknown = self.is_in_script && level < level::RESULT_CORRECTIONS;
+    fn known_by(self, rules: Rules) -> Result<Self, CommandError> {
+        let is_unknown = self.is_in_script && !rules.sorts_sets_in_scripts();
         if is_unknown { Err(CommandError::Syntax) } else { Ok(self) }
     }
 
@@ -315,7 +315,7 @@ pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
 
 /// `SortElements key [options] name strings`: the elements that SORT selects, given the strings of its BY pattern.
 pub(crate) fn sort_elements(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let key = parse_with_fetched(args)?.known_at(reader.store().level)?.key;
+    let key = parse_with_fetched(args)?.known_by(reader.store().rules)?.key;
     reader.walk(&[key], args, reply, async |inputs, call| {
         let query = Query { gets: vec![Pattern::Own], ..parse_with_fetched(call.args)? };
         write_query(&query, inputs, call).await
@@ -386,6 +386,7 @@ async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListM
 #[cfg(test)]
 mod tests {
     use crate::commands::testing::Session;
+    use ringfort_resp::Rules;
 
     #[test]
     fn numbers_and_texts_are_sorted() {
@@ -416,7 +417,7 @@ mod tests {
              RPUSH l b a -> :2
              SORT l in-script BY _ -> *2|$1|b|$1|a",
         );
-        session.store.set_level(ringfort_resp::level::RESULT_CORRECTIONS - 1);
+        session.store.set_rules(Rules::at(ringfort_resp::level::RESULT_CORRECTIONS - 1));
         session.script("SORT s in-script BY _ -> -ERR syntax error");
     }
 

@@ -3,7 +3,7 @@
 //! Members at equal distances stay in the order in which they were found. That order depends only on the set's content,
 //! so replicas agree.
 
-use ringfort_resp::{Command, ReplyWriter, level};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{
     TEXT_STEPS,
@@ -43,7 +43,7 @@ pub(crate) fn search(
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
-    refuse_polygon(args, reader.store().level)?;
+    refuse_polygon(args, reader.store().rules)?;
     reader.walk(&[Query::source(command, args)?], args, reply, async move |inputs, call| {
         let (query, _) = Query::parse(command, call.args, inputs.first().sorted_set()?)?;
         query.write(inputs, call).await
@@ -59,7 +59,7 @@ pub(crate) fn search_and_store(
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) -> Started {
-    refuse_polygon(args, store.level)?;
+    refuse_polygon(args, store.rules)?;
     let key = Query::source(command, args)?;
     let set = store.touch(store.place(key)?, key, now_ms).map(Record::sorted_set).transpose()?;
     match Query::parse(command, args, set.unwrap_or_default())? {
@@ -78,9 +78,9 @@ pub(crate) fn search_and_store(
 
 /// Names Valkey's BYPOLYGON in the error of a search without another shape. Every other shape has a unit, which tells the
 /// option from a key or a member.
-fn refuse_polygon(args: &[&[u8]], level: u16) -> Done {
+fn refuse_polygon(args: &[&[u8]], rules: Rules) -> Done {
     let has = |word: &str| args.iter().any(|arg| ringfort_resp::commands::is_option(arg, word));
-    if level >= level::NEWER_OPTIONS && has("bypolygon") && !["m", "km", "ft", "mi"].into_iter().any(has) {
+    if rules.names_newer_options() && has("bypolygon") && !["m", "km", "ft", "mi"].into_iter().any(has) {
         return Err(CommandError::newer_option(b"bypolygon"));
     }
     Ok(())

@@ -5,7 +5,7 @@ mod model;
 
 use ringfort_json::{Meaning, PathOptions};
 use ringfort_resp::level::RESULT_CORRECTIONS;
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, Rules};
 
 use crate::commands::testing::Session;
 
@@ -144,7 +144,7 @@ fn arithmetic_and_clear_are_those_of_redis_from_their_level_on() {
     for (document, command, old, new) in cases {
         let replies = [RESULT_CORRECTIONS - 1, RESULT_CORRECTIONS].map(|level| {
             let mut session = Session::of_tag();
-            session.store.set_level(level);
+            session.store.set_rules(Rules::at(level));
             run(&mut session, &format!("SET $ {document}"));
             run(&mut session, command)
         });

@@ -91,7 +91,7 @@ async fn change_and_count(
 }
 
 /// Executes an [`Update`]: one answer for each match, or for a legacy path that of the last match of the right type.
-/// `is_corrected` says whether the feature level has [`RESULT_CORRECTIONS`](ringfort_resp::level::RESULT_CORRECTIONS).
+/// `is_corrected` is [`Rules::has_json_corrections`](ringfort_resp::Rules::has_json_corrections).
 pub(super) async fn update(
     context: &mut Context<'_>,
     root: Option<Node<'_>>,

@@ -1,6 +1,6 @@
 //! XADD, XTRIM, XDEL and XSETID, which change a stream's entries or its ID counters.
 
-use ringfort_resp::{Command, ReplyWriter, level};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{
     StreamError,
@@ -43,7 +43,7 @@ struct Options {
 
 impl Options {
     /// Parses the options and removes them from `args`. For XADD, this ends with the entry's ID.
-    fn take(command: Command, args: &mut &[&[u8]], level: u16) -> Result<Self, CommandError> {
+    fn take(command: Command, args: &mut &[&[u8]], rules: Rules) -> Result<Self, CommandError> {
         let (mut options, is_add) = (Self::default(), command == Command::XAdd);
         while options.id.is_none()
             && let Some(&word) = args.split_off_first()
@@ -57,7 +57,7 @@ impl Options {
                     options.limit = Some(parse(limit)?.try_into().map_err(|_| StreamError::NegativeLimit)?);
                     *args = rest;
                 }
-                _ if level >= level::REDIS_8_COMMANDS
+                _ if rules.has_redis_8_options()
                     && options.policy.is_none()
                     && let Some(policy) = Policy::parse(word) =>
                 {
@@ -65,7 +65,7 @@ impl Options {
                 }
                 _ if !is_add => return Err(CommandError::Syntax),
                 _ if is_option(word, "nomkstream") => options.needs_stream = true,
-                _ if level >= level::NEWER_OPTIONS
+                _ if rules.names_newer_options()
                     && (word.eq_ignore_ascii_case(b"idmp") || word.eq_ignore_ascii_case(b"idmpauto")) =>
                 {
                     return Err(CommandError::newer_option(word));
@@ -173,7 +173,7 @@ fn trim_steps(trimmed: u64) -> usize {
 /// id field value [field value ...]`: the new entry's ID.
 pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let Some(key) = args.split_off_first() else { return Err(CommandError::Arity("xadd")) };
-    let options = Options::take(Command::XAdd, &mut args, store.level)?;
+    let options = Options::take(Command::XAdd, &mut args, store.rules)?;
     let wanted = match options.id.filter(|_| !args.is_empty() && args.len().is_multiple_of(2)) {
         None => return Err(CommandError::Arity("xadd")),
         Some(Wanted::Exactly(StreamId::MIN)) => return Err(StreamError::IdZero.into()),
@@ -219,9 +219,9 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
 }
 
 /// The fields and values among the arguments of an XADD that has succeeded.
-pub(crate) fn added_texts<'a>(args: &'a [&'a [u8]], level: u16) -> &'a [&'a [u8]] {
+pub(crate) fn added_texts<'a>(args: &'a [&'a [u8]], rules: Rules) -> &'a [&'a [u8]] {
     let mut rest = args.get(1..).unwrap_or_default();
-    if Options::take(Command::XAdd, &mut rest, level).is_ok() { rest } else { &[] }
+    if Options::take(Command::XAdd, &mut rest, rules).is_ok() { rest } else { &[] }
 }
 
 /// Executes an XADD whose trimming may take several turns. The entry appears only once that is done.
@@ -251,7 +251,7 @@ fn add_and_trim_each(
 /// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`: the number of entries removed.
 pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let key = args.split_off_first().ok_or(CommandError::Arity("xtrim"))?;
-    let options = Options::take(Command::XTrim, &mut args, store.level)?;
+    let options = Options::take(Command::XTrim, &mut args, store.rules)?;
     let (mut trimmed, mut garbage) = (0, None);
     if let Some(stream) = store.touch_stream(key)? {
         if let Some(cost) = options.trim_each_steps(stream) {

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use ringfort_resp::{ReplyWriter, level};
+use ringfort_resp::{ReplyWriter, Rules};
 
 use super::{
     StreamError,
@@ -35,8 +35,8 @@ const EXAMINED_PER_COUNT: usize = 10;
 /// The options of a claim: which entries qualify, and their new delivery time and count.
 #[derive(Debug, Clone, Copy, Default)]
 struct Terms {
-    /// The feature level of the command.
-    level: u16,
+    /// The rules of the command.
+    rules: Rules,
     idle_ms_min: u64,
     is_forced: bool,
     is_id_only: bool,
@@ -58,9 +58,9 @@ enum Outcome {
 }
 
 impl Terms {
-    fn new(idle: &[u8], command: &str, level: u16) -> Result<Self, CommandError> {
+    fn new(idle: &[u8], command: &str, rules: Rules) -> Result<Self, CommandError> {
         let idle_ms_min = number(idle, "min-idle-time", command)?.try_into().unwrap_or(0);
-        Ok(Self { level, idle_ms_min, ..Self::default() })
+        Ok(Self { rules, idle_ms_min, ..Self::default() })
     }
 
     /// Parses the options of XCLAIM.
@@ -99,7 +99,7 @@ impl Terms {
         pace: &mut Pace,
     ) -> Done {
         // Below this level, the entries that do not fit are left out of the reply and stay with their consumers.
-        if self.level < level::COMMAND_CORRECTIONS {
+        if !self.rules.has_command_corrections() {
             return Ok(());
         }
         let mut bytes = 0;
@@ -151,7 +151,7 @@ impl Terms {
             None if self.is_forced => 1,
             _ => return Outcome::Passed,
         };
-        let counted = if self.is_id_only { before } else { count_delivery(before, self.level) };
+        let counted = if self.is_id_only { before } else { count_delivery(before, self.rules) };
         let deliveries = self.deliveries.unwrap_or(counted);
         visit.take(&mut stream.groups, id, self.delivered_ms.unwrap_or(now_ms), deliveries);
         if self.is_id_only {
@@ -178,9 +178,9 @@ fn find<'a>(store: &'a mut Store, key: &[u8], name: &[u8]) -> Result<(&'a Stream
 /// `XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME ms] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`.
 pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [key, group, consumer, idle, rest @ ..] = args else { return Err(CommandError::Arity("xclaim")) };
-    let (now_ms, level) = (store.usage.log_time_ms, store.level);
+    let (now_ms, rules) = (store.usage.log_time_ms, store.rules);
     let (stream, found) = find(store, key, group)?;
-    let mut terms = Terms::new(idle, "XCLAIM", level)?;
+    let mut terms = Terms::new(idle, "XCLAIM", rules)?;
     // The first argument that is not an ID starts the options.
     let ids: Rc<[_]> = rest.iter().map_while(|text| ids::exact(text).ok()).collect();
     terms.parse(&rest[ids.len()..], now_ms)?;
@@ -197,7 +197,7 @@ pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
         check,
         async move |stream, call| {
             let (mut visit, mut len) =
-                (Visit::begin(stream, *call.args.first_chunk()?, now_ms, terms.level)?, 0);
+                (Visit::begin(stream, *call.args.first_chunk()?, now_ms, terms.rules)?, 0);
             visit.group.last_id = visit.group.last_id.max(terms.last_id);
             for &id in &*ids {
                 len += usize::from(terms.claim(stream, &mut visit, id, 0, call).await == Outcome::Claimed);
@@ -214,7 +214,7 @@ pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     let [key, name, consumer, idle, start, options @ ..] = args else {
         return Err(CommandError::Arity("xautoclaim"));
     };
-    let (mut terms, start) = (Terms::new(idle, "XAUTOCLAIM", store.level)?, ids::start(start)?);
+    let (mut terms, start) = (Terms::new(idle, "XAUTOCLAIM", store.rules)?, ids::start(start)?);
     let (mut options, mut count) = (options.iter(), DEFAULT_COUNT);
     while let Some(option) = options.next() {
         if is_option(option, "justid") {
@@ -230,7 +230,7 @@ pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     let looks = stream.groups.pending_from(&group, None, start).0.min(count * EXAMINED_PER_COUNT);
     let cost = looks * CLAIM + looks.min(count) * entry_steps(stream);
     store.edit_streams_in_turns(&[key], &[name, consumer], reply, cost, async move |stream, call| {
-        let mut visit = Visit::begin(stream, *call.args.first_chunk()?, now_ms, terms.level)?;
+        let mut visit = Visit::begin(stream, *call.args.first_chunk()?, now_ms, terms.rules)?;
         let first =
             |stream: &Stream, from| stream.groups.pending_from(&group, None, from).1.next().map(|it| it.id);
         let (mut next, mut len, mut deleted) = (first(stream, start), 0, Vec::new());

@@ -1,6 +1,6 @@
 //! XGROUP, and the group and consumer bookkeeping that XREADGROUP, XCLAIM and XAUTOCLAIM share.
 
-use ringfort_resp::{Command, ReplyWriter, level};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{
     StreamError,
@@ -23,18 +23,23 @@ pub(super) struct Visit<'a> {
     names: [&'a [u8]; 2],
     pub(super) group: Group,
     pub(super) consumer: Consumer,
-    /// The feature level of the command.
-    pub(super) level: u16,
+    /// The rules of the command.
+    pub(super) rules: Rules,
 }
 
 impl<'a> Visit<'a> {
     /// Looks up the group and the consumer by name, and creates the consumer if needed. Returns `None` if the group is
     /// missing.
-    pub(super) fn begin(stream: &mut Stream, names: [&'a [u8]; 2], now_ms: u64, level: u16) -> Option<Self> {
+    pub(super) fn begin(
+        stream: &mut Stream,
+        names: [&'a [u8]; 2],
+        now_ms: u64,
+        rules: Rules,
+    ) -> Option<Self> {
         let groups = &mut stream.groups;
         let group = groups.group(names[0])?;
         let consumer = groups.consumer(&group, names[1]).unwrap_or_else(|| groups.new_consumer(now_ms));
-        Some(Self { names, group, consumer: Consumer { seen_ms: now_ms, ..consumer }, level })
+        Some(Self { names, group, consumer: Consumer { seen_ms: now_ms, ..consumer }, rules })
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -55,7 +60,7 @@ impl<'a> Visit<'a> {
         delivered_ms: u64,
         deliveries: u64,
     ) {
-        let serial = groups.next_serial(self.level);
+        let serial = groups.next_serial(self.rules);
         groups.put_pending(
             &self.group,
             &Pending::new(id, self.consumer.number, delivered_ms, deliveries, serial),
@@ -95,10 +100,10 @@ pub(super) fn xgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     }
 }
 
-/// Returns a pending entry's delivery count after one more delivery. From [`level::COMMAND_CORRECTIONS`] on it stops at the highest
+/// Returns a pending entry's delivery count after one more delivery. From level 7 on it stops at the highest
 /// integer of a reply, as in Redis 8.8, whose XNACK FATAL marks an entry with that count.
-pub(super) fn count_delivery(deliveries: u64, level: u16) -> u64 {
-    let is_highest = deliveries >= i64::MAX as u64 && level >= level::COMMAND_CORRECTIONS;
+pub(super) fn count_delivery(deliveries: u64, rules: Rules) -> u64 {
+    let is_highest = deliveries >= i64::MAX as u64 && rules.has_command_corrections();
     deliveries.wrapping_add(u64::from(!is_highest))
 }
 
@@ -116,8 +121,8 @@ struct Position<'a> {
 impl<'a> Position<'a> {
     /// The group's count of entries read. As in Redis 8, it is at most the number of entries ever added, because the
     /// group's lag would otherwise be negative.
-    fn entries_read_of(&self, stream: &Stream, level: u16) -> Option<u64> {
-        let max = if level < level::COMMAND_CORRECTIONS { u64::MAX } else { stream.entries_added };
+    fn entries_read_of(&self, stream: &Stream, rules: Rules) -> Option<u64> {
+        let max = if !rules.has_command_corrections() { u64::MAX } else { stream.entries_added };
         self.entries_read.map(|read| read.min(max))
     }
 
@@ -156,7 +161,7 @@ fn find<'a>(store: &'a mut Store, key: &[u8], name: &[u8]) -> Result<(&'a Groups
 }
 
 fn create(store: &mut Store, position: &Position<'_>, reply: &mut ReplyWriter<'_>) -> Done {
-    let (&Position { key, name, .. }, level) = (position, store.level);
+    let (&Position { key, name, .. }, rules) = (position, store.rules);
     let stream = store.touch_stream(key)?;
     if stream.is_none() && !position.makes_stream {
         return Err(StreamError::NoStream.into());
@@ -168,13 +173,13 @@ fn create(store: &mut Store, position: &Position<'_>, reply: &mut ReplyWriter<'_
             stream.groups.add_group(
                 name,
                 id.unwrap_or(stream.last_id),
-                position.entries_read_of(stream, level),
+                position.entries_read_of(stream, rules),
             );
             Some(Event::XGroupCreate)
         })?,
         None => {
             let mut stream = Stream::default();
-            stream.groups.add_group(name, id.unwrap_or_default(), position.entries_read_of(&stream, level));
+            stream.groups.add_group(name, id.unwrap_or_default(), position.entries_read_of(&stream, rules));
             store.put_stream(store.place_for_write(key)?, key, stream, Event::XGroupCreate);
         }
     }
@@ -184,10 +189,10 @@ fn create(store: &mut Store, position: &Position<'_>, reply: &mut ReplyWriter<'_
 
 fn set_id(store: &mut Store, position: &Position<'_>, reply: &mut ReplyWriter<'_>) -> Done {
     let (_, mut group) = find(store, position.key, position.name)?;
-    let (id, level) = (position.id.clone()?, store.level);
+    let (id, rules) = (position.id.clone()?, store.rules);
     store.edit_stream(position.key, |stream| {
         (group.last_id, group.entries_read) =
-            (id.unwrap_or(stream.last_id), position.entries_read_of(stream, level));
+            (id.unwrap_or(stream.last_id), position.entries_read_of(stream, rules));
         stream.groups.put_group(position.name, &group);
         Some(Event::XGroupSetId)
     })?;
@@ -215,11 +220,11 @@ fn destroy(store: &mut Store, key: &[u8], name: &[u8], reply: &mut ReplyWriter<'
 }
 
 fn create_consumer(store: &mut Store, key: &[u8], names: [&[u8]; 2], reply: &mut ReplyWriter<'_>) -> Done {
-    let (now_ms, level) = (store.usage.log_time_ms, store.level);
+    let (now_ms, rules) = (store.usage.log_time_ms, store.rules);
     let (groups, group) = find(store, key, names[0])?;
     let is_new = groups.consumer(&group, names[1]).is_none();
     if is_new {
-        store.edit_stream(key, |stream| Visit::begin(stream, names, now_ms, level)?.end(stream))?;
+        store.edit_stream(key, |stream| Visit::begin(stream, names, now_ms, rules)?.end(stream))?;
     }
     reply.integer(is_new.into());
     Ok(())

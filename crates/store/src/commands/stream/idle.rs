@@ -44,7 +44,7 @@ pub(super) async fn claim(
         if !call.has_room_for(entry.reply_bytes_max()) {
             break;
         }
-        visit.take(&mut stream.groups, pending.id, now_ms, count_delivery(pending.deliveries, visit.level));
+        visit.take(&mut stream.groups, pending.id, now_ms, count_delivery(pending.deliveries, visit.rules));
         call.write_entry_with_history(&entry, pending.idle_ms(now_ms).min(now_ms), pending.deliveries).await;
         len += 1;
     }

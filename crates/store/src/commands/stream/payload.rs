@@ -5,7 +5,7 @@ use ringfort_rdb::stream::Piece;
 use ringfort_rdb::write::file::Format;
 use ringfort_rdb::write::{self, stream as form};
 use ringfort_rdb::{PayloadError, ReadError, StreamEntries, StreamPending, Texts};
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 
 use super::StreamError;
 use crate::{
@@ -183,10 +183,10 @@ fn spend(encoding: Encoding, out: &[u8], steps: usize, pace: &mut Pace) -> Resul
 /// The payload is damaged or too large, or breaks an invariant of streams.
 pub(in crate::commands) async fn deserialize(
     pieces: StreamPieces<'_>,
-    level: u16,
+    rules: Rules,
     call: &mut Call<'_>,
 ) -> Result<Stream, CommandError> {
-    let mut builder = Builder { level, ..Builder::default() };
+    let mut builder = Builder { rules, ..Builder::default() };
     if let Err(error) = builder.add_all(pieces, &mut call.pace).await {
         // The partial stream may be large, so free it incrementally instead of dropping it here.
         call.garbage.push(builder.stream.into_body());
@@ -199,8 +199,8 @@ pub(in crate::commands) async fn deserialize(
 #[derive(Default)]
 struct Builder {
     stream: Stream,
-    /// The feature level of the command.
-    level: u16,
+    /// The rules of the command.
+    rules: Rules,
     /// The group to which the next pieces belong.
     group: Option<Group>,
     /// Number of the consumer to which the next owned IDs belong.
@@ -211,7 +211,7 @@ struct Builder {
 
 impl Builder {
     async fn add_all(&mut self, mut pieces: StreamPieces<'_>, pace: &mut Pace) -> Done {
-        pieces.derive_entries_read(self.level >= level::OLD_STREAM_LAG);
+        pieces.derive_entries_read(self.rules.derives_stream_lag());
         let (mut memory, mut left) = (Vec::new(), pieces.bytes_left());
         while let Some(piece) = pieces.next() {
             match piece? {
@@ -223,7 +223,7 @@ impl Builder {
                     }
                 }
                 Piece::Owned(id) if pieces.is_at_released() => {
-                    let serial = self.stream.groups.next_serial(self.level);
+                    let serial = self.stream.groups.next_serial(self.rules);
                     self.assign(id, Consumer::NOBODY.number, serial).ok_or(INCONSISTENT)?;
                 }
                 other => self.add(other).ok_or(INCONSISTENT)?,

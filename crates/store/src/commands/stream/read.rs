@@ -2,24 +2,19 @@
 //!
 //! A reply that would be too large is shortened, as if COUNT were smaller. The client gets the rest with its next read.
 
-use ringfort_resp::{Command, Protocol, ReplyWriter, level};
+use ringfort_resp::{Command, Protocol, ReplyWriter};
 
-use super::{
-    StreamError,
-    error::quoting,
-    group::{Visit, count_delivery},
-    idle, ids, or_all, parse_clamped,
-    replies::{entry_steps, write_id},
-};
-use crate::{
-    Store, VALUE_BYTES_MAX,
-    commands::{Done, c_str, has_corrections, has_redis_8_options, is_option},
-    error::CommandError,
-    keyspace::Reader,
-    number::parse_i64,
-    task::{BYTES_PER_STEP, CHANGE, Call, SEARCH, Started},
-    types::stream::{Stream, StreamId},
-};
+use super::error::quoting;
+use super::group::{Visit, count_delivery};
+use super::replies::{entry_steps, write_id};
+use super::{StreamError, idle, ids, or_all, parse_clamped};
+use crate::commands::{Done, c_str, is_option};
+use crate::error::CommandError;
+use crate::keyspace::Reader;
+use crate::number::parse_i64;
+use crate::task::{BYTES_PER_STEP, CHANGE, Call, SEARCH, Started};
+use crate::types::stream::{Stream, StreamId};
+use crate::{Store, VALUE_BYTES_MAX};
 
 /// Steps to add an entry to the pending entries list.
 const DELIVERY: usize = 2 * CHANGE;
@@ -106,8 +101,8 @@ fn check_timeout(text: &[u8], now_ms: u64) -> Result<(), StreamError> {
 
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`. The ID `+` asks for the last entry.
 pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let query = Query::parse(Command::XRead, args, reader.now_ms(), has_redis_8_options(reader))?;
-    let (count, knows_last_entry) = (query.count, has_corrections(reader));
+    let query = Query::parse(Command::XRead, args, reader.now_ms(), reader.rules().has_redis_8_options())?;
+    let (count, knows_last_entry) = (query.count, reader.rules().has_command_corrections());
     reader.walk(query.keys_and_ids().0, query.streams, reply, async move |inputs, call| {
         let ((keys, ids), mut served) = (call.args.split_at(inputs.values.len()), 0);
         for ((key, id), value) in keys.iter().zip(ids).zip(inputs.values) {
@@ -145,8 +140,8 @@ pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWr
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK]
 /// STREAMS key [key ...] id [id ...]`.
 pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
-    let (now_ms, level) = (store.usage.log_time_ms, store.level);
-    let query = Query::parse(Command::XReadGroup, args, now_ms, level >= level::REDIS_8_COMMANDS)?;
+    let (now_ms, rules) = (store.usage.log_time_ms, store.rules);
+    let query = Query::parse(Command::XReadGroup, args, now_ms, rules.has_redis_8_options())?;
     let Query { count, is_noack, claim_idle_ms, .. } = query;
     let (names, (keys, ids)) = (query.names.ok_or(StreamError::MissingGroup)?, query.keys_and_ids());
     // Validate every stream and estimate the cost before delivering anything, because the edit below cannot fail.
@@ -163,7 +158,7 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     let (mut next, mut served) = (0, 0);
     store.edit_streams_in_turns(keys, &[&names, keys].concat(), reply, cost, async move |stream, call| {
         let (&names, keys) = call.args.split_first_chunk()?;
-        let (mut visit, start) = (Visit::begin(stream, names, now_ms, level)?, call.reply.len());
+        let (mut visit, start) = (Visit::begin(stream, names, now_ms, rules)?, call.reply.len());
         let len = match histories[next] {
             None => {
                 let claimed = match claim_idle_ms {
@@ -200,7 +195,7 @@ fn check(
     &Query { count, claim_idle_ms, .. }: &Query<'_>,
 ) -> Result<(Option<StreamId>, usize), CommandError> {
     let now_ms = store.usage.log_time_ms;
-    let knows_last_entry = store.level >= level::COMMAND_CORRECTIONS;
+    let knows_last_entry = store.rules.has_command_corrections();
     let Some((stream, group)) = store.touch_stream(key)?.and_then(|it| Some((it, it.groups.group(name)?)))
     else {
         let text = "NOGROUP No such key '{}' or consumer group '{}' in XREADGROUP with GROUP option";
@@ -270,7 +265,7 @@ async fn deliver_again(
         }
         let Some(pending) = next else { break };
         if let Some(entry) = entry {
-            let deliveries = count_delivery(pending.deliveries, visit.level);
+            let deliveries = count_delivery(pending.deliveries, visit.rules);
             visit.record_delivery(&mut stream.groups, pending.id, visit.now_ms(), deliveries);
             call.write_entry(&entry).await;
         } else {
@@ -305,7 +300,7 @@ fn write_stream_head(key: &[u8], len: usize, reply: &mut ReplyWriter<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_resp::level;
+    use ringfort_resp::{Rules, level};
 
     use crate::commands::testing::Session;
 
@@ -324,7 +319,7 @@ mod tests {
         );
         assert!(session.run("XREADGROUP GROUP g c STREAMS t +").starts_with("-ERR The + ID is meaningless"));
 
-        session.store.set_level(level::SCRIPTS);
+        session.store.set_rules(Rules::at(level::SCRIPTS));
         for line in ["XREAD STREAMS t +", "XREADGROUP GROUP g c STREAMS t +"] {
             assert_eq!(session.run(line), "-ERR Invalid stream ID specified as stream command argument");
         }

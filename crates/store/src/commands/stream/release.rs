@@ -39,7 +39,7 @@ pub(super) fn xnack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
     let group = store.touch_stream(key)?.and_then(|stream| stream.groups.group(name));
     let group = group.ok_or_else(|| no_key_or_group(key, name))?;
     let Options { ids, deliveries, is_forced } = Options::parse(mode, options)?;
-    let level = store.level;
+    let rules = store.rules;
     store.edit_streams_in_turns(&[key], &[], reply, ids.len() * RELEASE, async move |stream, call| {
         let mut released = 0;
         for &id in &ids {
@@ -54,7 +54,7 @@ pub(super) fn xnack(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'
                 Deliveries::Keep => before,
                 Deliveries::Set(count) => count,
             };
-            let serial = stream.groups.next_serial(level);
+            let serial = stream.groups.next_serial(rules);
             stream
                 .groups
                 .put_pending(&group, &Pending::new(id, Consumer::NOBODY.number, 0, deliveries, serial));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ringfort_rdb::{self as rdb, Dialect, StreamConsumer, StreamGroup, StreamPending};
-use ringfort_resp::{Command, Protocol, ReplyWriter, level};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, level};
 
 use crate::{
     ApplyContext, GroupState, StreamId,
@@ -211,7 +211,7 @@ fn xclaim_claims_all_that_it_is_asked_for_or_nothing() {
     assert_eq!((session.store.digest(), session.store.take_refusal()), (digest, Some(crate::Limit::Reply)));
     // Entries that are not claimed take no room.
     session.script("XCLAIM t g b 1000 1 2 -> *0\nXCLAIM t g b 0 1 2 JUSTID -> *2|$3|1-0|$3|2-0");
-    session.store.set_level(level::SCRIPTS);
+    session.store.set_rules(Rules::at(level::SCRIPTS));
     assert!(session.run_args(Command::XClaim, &claim).starts_with(b"*1\r\n"));
 }
 
@@ -247,7 +247,7 @@ fn a_delivery_count_stops_at_the_highest_integer() {
     for (level, expected) in [(level::BOUNDS, i64::MAX), (level::SCRIPTS, i64::MIN)] {
         for line in ["XCLAIM t g c 0 1", "XAUTOCLAIM t g c 0 -", "XREADGROUP GROUP g c STREAMS t 0"] {
             let mut session = filled(1, b"v");
-            session.store.set_level(level);
+            session.store.set_rules(Rules::at(level));
             session.run(&format!("XCLAIM t g c 0 1 FORCE RETRYCOUNT {}", i64::MAX));
             session.run(line);
             let pending = session.run("XPENDING t g - + 1");
@@ -261,7 +261,7 @@ fn a_group_has_read_no_more_entries_than_were_added() {
     for (level, expected) in [(level::BOUNDS, "entries-read|:2|"), (level::SCRIPTS, "entries-read|:9|")] {
         for line in ["XGROUP SETID t g 1 ENTRIESREAD 9", "XGROUP CREATE t h 1 ENTRIESREAD 9"] {
             let mut session = filled(2, b"v");
-            session.store.set_level(level);
+            session.store.set_rules(Rules::at(level));
             session.run(line);
             assert!(session.run("XINFO GROUPS t").contains(expected), "{line} at level {level}");
         }
@@ -291,7 +291,7 @@ fn restore_takes_consistent_streams_from_their_level_on() {
         spoil(&mut stream);
         let (mut session, payload) =
             (Session::of_tag(), rdb::dump(&rdb::Value::Stream(stream.into()), Dialect::Redis));
-        session.store.set_level(level);
+        session.store.set_rules(Rules::at(level));
         let growth = session.store.growth_max(0, Command::Restore, &[b"t", b"0", &payload]);
         let reply = String::from_utf8(session.run_args(Command::Restore, &[b"t", b"0", &payload])).unwrap();
         assert!(session.store.logical_bytes() <= growth);
@@ -450,7 +450,7 @@ fn claim_takes_released_then_idle_then_new_entries() {
 #[test]
 fn the_level_before_knows_no_option_of_redis_8() {
     let mut session = filled(1, b"v");
-    session.store.set_level(level::REDIS_8_COMMANDS - 1);
+    session.store.set_rules(Rules::at(level::REDIS_8_COMMANDS - 1));
     session.script(
         "XTRIM t MAXLEN 0 ACKED -> -ERR syntax error
          XADD t KEEPREF * f v -> -ERR Invalid stream ID specified as stream command argument

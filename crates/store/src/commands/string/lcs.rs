@@ -2,15 +2,13 @@
 
 use ringfort_resp::ReplyWriter;
 
-use crate::{
-    VALUE_BYTES_MAX,
-    commands::{Done, has_corrections, is_option},
-    error::CommandError,
-    keyspace::Reader,
-    number::parse_i64,
-    record::Record,
-    task::{BYTES_PER_STEP, Pace},
-};
+use crate::VALUE_BYTES_MAX;
+use crate::commands::{Done, is_option};
+use crate::error::CommandError;
+use crate::keyspace::Reader;
+use crate::number::parse_i64;
+use crate::record::Record;
+use crate::task::{BYTES_PER_STEP, Pace};
 
 /// Table cells that are filled in one step of work.
 const CELLS_PER_STEP: usize = 8;
@@ -18,7 +16,7 @@ const CELLS_PER_STEP: usize = 8;
 const PIECE_CELLS: usize = 4096;
 /// Most cells of the table: as many as fit in Redis's 512 MiB. At one bit each they take 16 MiB here.
 const CELLS_MAX: usize = 1 << 27;
-/// Most cells of the table below [`BOUNDS`](ringfort_resp::level::BOUNDS).
+/// Most cells of the table below level 7.
 const OLD_CELLS_MAX: usize = VALUE_BYTES_MAX / 4;
 /// Most bytes of both strings together, because the walk back through the table does not pause.
 const STRINGS_BYTES_MAX: usize = 8 << 20;
@@ -39,7 +37,7 @@ pub(crate) fn lcs(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWrit
         return Ok(());
     }
     let cells = (a.len() + 1).saturating_mul(b.len() + 1);
-    let cells_max = if has_corrections(reader) { CELLS_MAX } else { OLD_CELLS_MAX };
+    let cells_max = if reader.rules().has_command_corrections() { CELLS_MAX } else { OLD_CELLS_MAX };
     if cells > cells_max || a.len() + b.len() > STRINGS_BYTES_MAX {
         return Err(CommandError::LcsTooLarge);
     }
@@ -197,7 +195,7 @@ impl<'a> Table<'a> {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_resp::{Command, level};
+    use ringfort_resp::{Command, Rules, level};
 
     use crate::commands::testing::Session;
 
@@ -221,7 +219,7 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let mut session = Session::new();
-        session.store.set_level(level::SCRIPTS);
+        session.store.set_rules(Rules::at(level::SCRIPTS));
         // The table then has 2 * 4194304 cells, exactly the limit of that level.
         session.run_args(Command::Set, &[b"a", b"x"]);
         session.run_args(Command::Set, &[b"b", &vec![b'x'; (1 << 22) - 1]]);
@@ -230,7 +228,7 @@ mod tests {
         let error = "-ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
         assert_eq!(session.run("LCS a b LEN"), error);
 
-        session.store.set_level(level::BOUNDS);
+        session.store.set_rules(Rules::at(level::BOUNDS));
         assert_eq!(session.run("LCS a b LEN"), ":1");
         session.run_args(Command::Set, &[b"b", &vec![b'x'; 8 << 20]]);
         assert_eq!(session.run("LCS a b LEN"), error);

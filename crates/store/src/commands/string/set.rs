@@ -1,6 +1,6 @@
 //! SET and its variants: SETNX, SETEX, PSETEX, GETSET, GETDEL, GETEX, DELIFEQ, MSETEX.
 
-use ringfort_resp::{ReplyWriter, level};
+use ringfort_resp::{ReplyWriter, Rules};
 
 use super::{
     StringError, check_value_len,
@@ -21,7 +21,7 @@ use crate::{
 #[inline]
 pub(crate) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, value, options @ ..] = args else { return Err(CommandError::Arity("set")) };
-    let options = SetOptions::parse(options, store.level)?;
+    let options = SetOptions::parse(options, store.rules)?;
     let expiry =
         options.expiry.map(|(unit, number)| unit.expires_at_ms(number, now_ms, "set")).transpose()?;
     check_value_len(value.len())?;
@@ -149,7 +149,7 @@ pub(crate) fn msetex(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut
     let count = parse_i64(count).filter(|count| (1..=i32::MAX.into()).contains(count));
     let count = count.ok_or(StringError::KeyCount)? as usize;
     let (pairs, options) = rest.split_at_checked(2 * count).ok_or(StringError::MissingPairs)?;
-    let options = SetOptions::parse(options, store.level)?;
+    let options = SetOptions::parse(options, store.rules)?;
     if options.is_get || options.comparison.is_some() {
         return Err(CommandError::Syntax);
     }
@@ -246,9 +246,9 @@ impl<'a> SetOptions<'a> {
     /// four comparisons exclude each other, and so do the five expiry forms. A comparison may precede NX or XX, but not
     /// follow it.
     ///
-    /// Below [`level::STRING_CONDITIONS`] the only comparison is IFEQ. As in Valkey, it may appear once, and not with NX or XX.
+    /// Below level 7 the only comparison is IFEQ. As in Valkey, it may appear once, and not with NX or XX.
     #[inline(always)]
-    fn parse(args: &[&'a [u8]], level: u16) -> Result<Self, CommandError> {
+    fn parse(args: &[&'a [u8]], rules: Rules) -> Result<Self, CommandError> {
         let mut options = Self {
             condition: Condition::None,
             comparison: None,
@@ -258,7 +258,7 @@ impl<'a> SetOptions<'a> {
         };
         let mut args = args.iter();
         while let Some(arg) = args.next() {
-            let can_add_condition = options.comparison.is_none() || level >= level::STRING_CONDITIONS;
+            let can_add_condition = options.comparison.is_none() || rules.has_string_conditions();
             if is_option(arg, "nx") && options.condition != Condition::Xx && can_add_condition {
                 options.condition = Condition::Nx;
             } else if is_option(arg, "xx") && options.condition != Condition::Nx && can_add_condition {
@@ -276,7 +276,7 @@ impl<'a> SetOptions<'a> {
                 options.expiry = Some((unit, number));
             } else {
                 let operator = Operator::parse(arg).ok_or(CommandError::Syntax)?;
-                let is_known = operator == Operator::Equal || level >= level::STRING_CONDITIONS;
+                let is_known = operator == Operator::Equal || rules.has_string_conditions();
                 let is_first_form = options.comparison.is_none_or(|other| other.operator == operator);
                 if !(is_known && is_first_form && can_add_condition && options.condition == Condition::None) {
                     return Err(CommandError::Syntax);
@@ -340,7 +340,7 @@ impl Unit {
 
 #[cfg(test)]
 mod tests {
-    use ringfort_resp::level;
+    use ringfort_resp::{Rules, level};
 
     use crate::commands::testing::Session;
 
@@ -469,7 +469,7 @@ mod tests {
     #[test]
     fn older_levels_know_only_a_single_ifeq() {
         let mut session = Session::new();
-        session.store.set_level(level::SCRIPTS);
+        session.store.set_rules(Rules::at(level::SCRIPTS));
         session.script("SET k v -> +OK\nSET k v IFEQ v -> +OK");
         for options in ["IFNE x", "IFDEQ x", "IFDNE x", "IFEQ v NX", "IFEQ v XX", "IFEQ v IFEQ v"] {
             assert_eq!(session.run(&format!("SET k w {options}")), "-ERR syntax error", "{options}");

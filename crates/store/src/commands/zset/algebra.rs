@@ -3,23 +3,20 @@
 //!
 //! Members are collected in hash order, which large collections of both types provide, and then sorted by score.
 
-use ringfort_resp::{Command, ReplyWriter, level};
+use ringfort_resp::{Command, ReplyWriter};
 
 use super::write_ranked;
-use crate::{
-    Store,
-    commands::{
-        Done,
-        collection::{REPLY_ELEMENT_BYTES_MIN, Shape, check_reply_len},
-        has_redis_8_options, is_option,
-    },
-    error::CommandError,
-    keyspace::Reader,
-    number::parse_i64,
-    record::WrongType,
-    task::{Inputs, Pace, Started},
-    types::{Entry, Set, SortedSet, SortedSetMut, element::Element, score, value::Value},
-};
+use crate::Store;
+use crate::commands::collection::{REPLY_ELEMENT_BYTES_MIN, Shape, check_reply_len};
+use crate::commands::{Done, is_option};
+use crate::error::CommandError;
+use crate::keyspace::Reader;
+use crate::number::parse_i64;
+use crate::record::WrongType;
+use crate::task::{Inputs, Pace, Started};
+use crate::types::element::Element;
+use crate::types::value::Value;
+use crate::types::{Entry, Set, SortedSet, SortedSetMut, score};
 
 /// How the inputs are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -303,7 +300,7 @@ pub(crate) fn read(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let (keys, options) = split(command, args)?;
-    let knows_count = has_redis_8_options(reader);
+    let knows_count = reader.rules().has_redis_8_options();
     reader.walk(keys, options, reply, async move |inputs, call| {
         let join = Join::new(command, inputs, call.args, knows_count)?;
         if command == Command::ZInterCard {
@@ -331,7 +328,7 @@ pub(crate) fn write(
 ) -> Started {
     let [target, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let (keys, options) = split(command, args)?;
-    let knows_count = store.level >= level::REDIS_8_COMMANDS;
+    let knows_count = store.rules.has_redis_8_options();
     store.compute_into(target, keys, options, reply, async move |inputs, call| {
         let (entries, bytes) =
             Join::new(command, inputs, call.args, knows_count)?.entries(&mut call.pace).await;

@@ -1,4 +1,4 @@
-use ringfort_resp::{Command, level};
+use ringfort_resp::{Command, Rules, level};
 use ringfort_testing::slot_of;
 
 use crate::{
@@ -43,7 +43,7 @@ fn a_flush_and_a_swap_serialise_nothing_for_a_running_snapshot() {
     fill(&mut session.store, 0, 300);
     fill(&mut session.store, 1, 200);
     let (digest, slot) = (session.store.digest(), session.store.first_slot());
-    session.store.snapshot_begin(level::NEWEST);
+    session.store.snapshot_begin(Rules::NEWEST);
     let head_bytes = session.store.snapshot_ahead_bytes();
     session.script("SWAPDB 0 1 -> +OK\nFLUSHDB -> +OK\nSET {t}k v -> +OK\nSWAPDB 0 9 -> +OK");
     assert_eq!((session.store.snapshot_ahead_bytes(), session.store.len()), (head_bytes, 201));
@@ -94,9 +94,9 @@ fn keys_in_use_outlast_the_unused_ones_of_another_database() {
 #[test]
 fn an_entry_of_an_older_level_copies_to_no_other_database() {
     let mut session = Session::of_tag();
-    session.store.set_level(level::LISTS);
+    session.store.set_rules(Rules::at(level::LISTS));
     session.script("SET {t}a 1 -> +OK\nCOPY {t}a {t}b DB 1 -> -ERR DB index is out of range");
-    session.store.set_level(level::TRANSACTIONS);
+    session.store.set_rules(Rules::at(level::TRANSACTIONS));
     session.script("COPY {t}a {t}b DB 1 -> :1");
 }
 

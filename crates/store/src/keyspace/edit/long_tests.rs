@@ -1,6 +1,8 @@
 //! Changes of compact collections whose records are too long for the arena.
 
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use ringfort_resp::Rules;
 
 use crate::{Store, Thresholds, commands::testing::Session, record::Name};
 
@@ -106,10 +108,10 @@ fn a_record_stays_in_place_while_it_keeps_its_length() {
 fn a_running_snapshot_keeps_the_old_value() {
     let mut session = with_boxed_list();
     let (slot, digest, mut bytes) = (session.store.first_slot(), session.store.digest(), Vec::new());
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
     session.script("LSET {t} 0 x -> +OK");
     while !session.store.snapshot_next(usize::MAX, &mut bytes) {}
-    let mut restorer = Store::restorer_at(slot, slot, 3);
+    let mut restorer = Store::restorer_at(slot, slot, Rules::at(3));
     restorer.push(&bytes).unwrap();
     assert_eq!(restorer.finish().unwrap().digest(), digest);
 }

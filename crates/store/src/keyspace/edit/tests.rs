@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use proptest::prelude::*;
-use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_resp::{Protocol, ReplyWriter, Rules};
 
 use crate::{
     ApplyContext, Name, Store, Thresholds,
@@ -500,14 +500,14 @@ impl Replica {
     fn snapshot_next(&mut self, bytes: usize) -> Option<Store> {
         if self.snapshot.is_none() {
             self.snapshot = Some((Vec::new(), self.store.digest()));
-            self.store.snapshot_begin(3);
+            self.store.snapshot_begin(Rules::at(3));
         }
         let (written, _) = self.snapshot.as_mut().unwrap();
         if !core::mem::take(&mut self.is_written) && !self.store.snapshot_next(bytes, written) {
             return None;
         }
         let (written, digest) = self.snapshot.take().unwrap();
-        let mut restorer = Store::restorer_at(SLOTS[0], SLOTS[1], 3);
+        let mut restorer = Store::restorer_at(SLOTS[0], SLOTS[1], Rules::at(3));
         written.chunks(bytes.clamp(100, 5000)).for_each(|piece| restorer.push(piece).unwrap());
         let mut restored = restorer.finish().unwrap();
         restored.set_thresholds(*self.store.thresholds());
@@ -583,7 +583,7 @@ fn spop_picks_the_same_members_while_a_snapshot_is_written() {
     let [mut plain, mut writing] = [Session::new(), Session::new()];
     plain.run(&format!("SADD s{members}"));
     writing.run(&format!("SADD s{members}"));
-    writing.store.snapshot_begin(3);
+    writing.store.snapshot_begin(Rules::at(3));
     for command in ["SPOP s", "SPOP s 10", "SPOP s"] {
         assert_eq!(writing.run(command), plain.run(command));
     }
@@ -598,7 +598,7 @@ fn a_large_collection_is_written_and_freed_in_bounded_steps() {
     assert_eq!(session.store.edit(place, b"s", add), Ok(100_000));
     session.script("OBJECT ENCODING s -> $9|hashtable\nCOPY s t -> :1\nMSET a 1 {s}b 2 -> +OK");
     let digest = session.store.digest();
-    session.store.snapshot_begin(3);
+    session.store.snapshot_begin(Rules::at(3));
     // A write to the collection's slot must not serialise the collection.
     session.run("DEL {s}b");
     session.store.edit(place, b"s", |set: &mut SetMut| Ok(set.remove(Element::Integer(77)))).unwrap();
@@ -615,7 +615,7 @@ fn a_large_collection_is_written_and_freed_in_bounded_steps() {
         }
     }
     assert!(10 < calls, "{calls} slices");
-    let mut restorer = Store::restorer_at(0, 16383, 3);
+    let mut restorer = Store::restorer_at(0, 16383, Rules::at(3));
     restorer.push(&bytes).unwrap();
     assert_eq!(restorer.finish().unwrap().digest(), digest);
     let mut steps = 0;

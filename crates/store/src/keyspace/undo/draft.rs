@@ -12,7 +12,7 @@
 use core::ops::Bound;
 use std::collections::{BTreeMap, btree_map};
 
-use ringfort_resp::{Cursor, level};
+use ringfort_resp::Cursor;
 
 use super::log::{Old, Position};
 use super::marks::Marks;
@@ -127,7 +127,7 @@ impl Store {
 
     /// Whether a SCAN of `database` from `cursor` needs no key installed, because it has passed all drafted ones.
     pub fn draft_is_behind(&self, draft: &Draft, database: u8, cursor: Cursor) -> bool {
-        self.level >= level::SCRIPT_SCANS
+        self.rules.batches_script_scans()
             && draft.databases.get(&database).is_none_or(|drafted| drafted.last_cursor < Some(cursor))
     }
 

@@ -3,7 +3,8 @@
 mod draft;
 mod random;
 
-use ringfort_resp::{Command, Protocol, ReplyWriter, commands::lookup};
+use ringfort_resp::commands::lookup;
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 
 use super::save::ENTRY_BYTES;
 use crate::{
@@ -348,7 +349,7 @@ fn a_flush_is_undone_whether_a_running_snapshot_goes_on_or_is_aborted() {
         let mut store = Session::of_tag().store;
         apply(&mut store, "SET {t}key v");
         let digest = store.digest();
-        store.snapshot_begin(ringfort_resp::level::NEWEST);
+        store.snapshot_begin(Rules::NEWEST);
         store.undo_begin();
         apply(&mut store, "FLUSHDB");
         if is_aborted {

@@ -1,7 +1,8 @@
 use std::collections::BTreeMap;
 
 use ringfort_rdb::{self as rdb, Dialect};
-use ringfort_resp::{Command, Protocol, ReplyWriter, commands::lookup, level};
+use ringfort_resp::commands::lookup;
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, level};
 
 use super::{HashBuilder, sweep::SWEPT_MAX};
 use crate::{
@@ -15,7 +16,7 @@ type Model = BTreeMap<String, (u64, Option<u64>)>;
 
 fn restored(store: &mut Store) -> Store {
     let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(store.first_slot(), store.last_slot()));
-    store.snapshot_begin(level::NEWEST);
+    store.snapshot_begin(Rules::NEWEST);
     store.snapshot_next(usize::MAX, &mut bytes);
     restorer.push(&bytes).unwrap();
     restorer.finish().unwrap()
@@ -245,9 +246,9 @@ fn payloads_of_redis_and_valkey_are_restored_from_their_level_on() {
     for dialect in [Dialect::Redis, Dialect::Valkey] {
         let (mut session, payload) = (Session::of_tag(), rdb::dump(&rdb::Value::Hash(hash.clone()), dialect));
         let args: [&[u8]; 3] = [b"{t}", b"0", &payload];
-        session.store.set_level(level::SCRIPTS - 1);
+        session.store.set_rules(Rules::at(level::SCRIPTS - 1));
         assert!(session.run_args(Command::Restore, &args).ends_with(b"no fields that expire yet\r\n"));
-        session.store.set_level(level::SCRIPTS);
+        session.store.set_rules(Rules::at(level::SCRIPTS));
         let bytes_max = session.store.growth_max(0, Command::Restore, &args);
         assert_eq!(session.run_args(Command::Restore, &args), b"+OK\r\n");
         assert!(session.store.logical_bytes() <= bytes_max);

@@ -21,7 +21,7 @@ mod by_time;
 use core::ops::Range;
 use std::collections::BTreeMap;
 
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 
 use super::StreamId;
 use crate::{
@@ -235,9 +235,9 @@ impl Groups {
         self.under(&[PENDING], &[]).0
     }
 
-    /// Returns the [serial number](Pending::serial) for a delivery or a release by a command of feature level `level`.
-    pub(crate) fn next_serial(&mut self, level: u16) -> u64 {
-        if level < level::REDIS_8_COMMANDS {
+    /// Returns the [serial number](Pending::serial) for a delivery or a release; 0 if `rules` keep no order of deliveries.
+    pub(crate) fn next_serial(&mut self, rules: Rules) -> u64 {
+        if !rules.has_redis_8_options() {
             return 0;
         }
         self.last_number += 1;

@@ -1,17 +1,17 @@
 //! What a command's result depends on, besides its keys and its seed.
 
 use crate::shard::machine::PartitionMachine;
+use ringfort_resp::Rules;
 use ringfort_store::{BloomDefaults, MemoryLimit, Store, Thresholds};
 use ringfort_wire::distributed::{StepAnswer, put_grant_time};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
-use ringfort_wire::level;
 
 /// The conditions under which a hold was granted. Its `Try` and its `Run` both execute under them, and so do the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Conditions {
     /// Log time, ms since 1970.
     pub(in crate::shard::machine) time_ms: u64,
-    pub(in crate::shard::machine) level: u16,
+    pub(in crate::shard::machine) rules: Rules,
     thresholds: Thresholds,
     bloom: BloomDefaults,
     /// Whether the hold is that of an import.
@@ -23,7 +23,7 @@ impl PartitionMachine {
     pub(in crate::shard::machine) fn conditions(&self) -> Conditions {
         Conditions {
             time_ms: self.log_time_ms,
-            level: self.level,
+            rules: self.rules,
             thresholds: *self.store.thresholds(),
             bloom: self.store.limit().bloom,
             is_import: false,
@@ -33,7 +33,7 @@ impl PartitionMachine {
     /// Appends the answer to a hold that is granted now.
     pub(super) fn answer_grant(&self, reply: &mut Vec<u8>) {
         StepAnswer::Granted(self.index).encode(reply);
-        if self.level >= level::ONE_MOMENT {
+        if self.rules.judges_expiry_at_grant() {
             put_grant_time(reply, self.log_time_ms);
         }
     }
@@ -55,7 +55,7 @@ impl Conditions {
 
     pub(super) fn set(self, store: &mut Store) {
         store.set_log_time(self.time_ms);
-        store.set_level(self.level);
+        store.set_rules(self.rules);
         store.set_importing(self.is_import);
         store.set_limit(self.applied_to(*store.limit()));
     }
@@ -67,13 +67,13 @@ impl Conditions {
     /// Appends the time (8), the level (2), and the length (4) and the bytes of a default limit with these sizes.
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.time_ms.to_le_bytes());
-        out.extend_from_slice(&self.level.to_le_bytes());
+        out.extend_from_slice(&self.rules.level().to_le_bytes());
         put_bytes(out, &self.applied_to(MemoryLimit::default()).encode());
     }
 
     pub(super) fn decode(r: &mut Reader<'_>, is_import: bool) -> Result<Self, WireError> {
-        let (time_ms, level) = (r.u64()?, r.u16()?);
+        let (time_ms, rules) = (r.u64()?, Rules::at(r.u16()?));
         let limit = MemoryLimit::decode(r.bytes()?).ok_or_else(|| r.malformed())?;
-        Ok(Self { time_ms, level, thresholds: limit.thresholds, bloom: limit.bloom, is_import })
+        Ok(Self { time_ms, rules, thresholds: limit.thresholds, bloom: limit.bloom, is_import })
     }
 }

@@ -144,7 +144,7 @@ impl Progress {
         if Command::from_u16(body.command)?.is_about_scripts() {
             let (_, command, args) = parse(command)?;
             let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
-            self.scripts.execute_admin(command, &args, store, granted.level, reply);
+            self.scripts.execute_admin(command, &args, store, granted.rules, reply);
             return None;
         }
         let context = ApplyContext { log_time_ms: granted.time_ms, seed: write.seed };

@@ -268,7 +268,7 @@ impl PartitionMachine {
     }
 
     fn answer_late(&mut self, id: OpId, sender: Sender, reply: &[u8], answers: &mut dyn Answers) {
-        self.sessions.keep_late(sender.session, sender.seq, KeptReply::of(reply), self.level);
+        self.sessions.keep_late(sender.session, sender.seq, KeptReply::of(reply), self.rules);
         answers.answer_late(id, reply);
     }
 

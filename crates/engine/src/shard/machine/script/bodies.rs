@@ -1,15 +1,14 @@
 //! The scripts that a partition stores. They are replicated state, so the limits here change only with a feature level.
 //!
-//! From [`level::SCRIPT_EVICTION`] on, a load that finds no room evicts the scripts that were least recently loaded or run from
+//! From level 7 on, a load that finds no room evicts the scripts that were least recently loaded or run from
 //! the log. Reads cannot count as a use, because only one replica sees them. Instead, [`Bodies::count`] reports a script
 //! as not loaded long before it is evicted, and the session that asked loads it again.
 
 use crate::shard::machine::parse;
 use ringfort_lua::{Pool, Script, Sha};
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_session::script_cache::{Reach, Traits};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
-use ringfort_wire::level;
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG};
 use ringfort_wire::transaction::Commands;
 use std::cell::RefCell;
@@ -127,7 +126,7 @@ pub(super) struct Bodies {
     loaded: BTreeMap<Name, Loaded>,
     loaded_bytes: usize,
     /// Bytes of all scripts that were added to `loaded`, which is the clock of their uses. It stays 0 below
-    /// [`level::SCRIPT_EVICTION`], whose snapshots hold no uses.
+    /// level 7, whose snapshots hold no uses.
     added_bytes: u64,
     /// Whether a loaded script was evicted since the last SCRIPT FLUSH.
     has_evicted: bool,
@@ -200,19 +199,19 @@ impl Bodies {
     /// Stores a script until it is evicted or flushed.
     ///
     /// # Errors
-    /// There is no room, and `level` has no eviction. The script is then cached as if it came from EVAL.
-    pub(super) fn load(&mut self, body: Arc<Body>, level: u16) -> Result<(), &'static str> {
+    /// There is no room, and `rules` have no eviction. The script is then cached as if it came from EVAL.
+    pub(super) fn load(&mut self, body: Arc<Body>, rules: Rules) -> Result<(), &'static str> {
         if self.record_use(&body.name) {
             return Ok(());
         }
         if self.loaded_bytes + body.bytes() > LOADED_BYTES_MAX {
-            if level < level::SCRIPT_EVICTION {
+            if !rules.evicts_scripts() {
                 self.record_evaluated(body);
                 return Err(TOO_MANY);
             }
             self.evict(LOADED_BYTES_KEPT - body.bytes());
         }
-        if level >= level::SCRIPT_EVICTION {
+        if rules.evicts_scripts() {
             self.added_bytes += body.bytes() as u64;
         }
         self.forget_evaluated(&body.name);
@@ -288,31 +287,31 @@ impl Bodies {
     /// Appends the loaded scripts, then those from EVAL, oldest first. Each list is a count (4 bytes), then each
     /// script's length (4) and text.
     ///
-    /// From [`level::SCRIPT_EVICTION`] on, these follow: `has_evicted` (1), `added_bytes` (8), and `used_at` (8) of each loaded
+    /// From level 7 on, these follow: `has_evicted` (1), `added_bytes` (8), and `used_at` (8) of each loaded
     /// script.
-    pub(super) fn encode(&self, level: u16, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, rules: Rules, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.loaded.len() as u32).to_le_bytes());
         self.loaded.values().for_each(|loaded| put_bytes(out, &loaded.body.text));
         out.extend_from_slice(&(self.evaluated.len() as u32).to_le_bytes());
         self.evaluated.iter().rev().for_each(|body| put_bytes(out, &body.text));
-        if level >= level::SCRIPT_EVICTION {
+        if rules.evicts_scripts() {
             out.push(self.has_evicted.into());
             out.extend_from_slice(&self.added_bytes.to_le_bytes());
             self.loaded.values().for_each(|loaded| out.extend_from_slice(&loaded.used_at.to_le_bytes()));
         }
     }
 
-    pub(super) fn decode(level: u16, r: &mut Reader<'_>) -> Result<Self, WireError> {
+    pub(super) fn decode(rules: Rules, r: &mut Reader<'_>) -> Result<Self, WireError> {
         let mut bodies = Self::default();
         for _ in 0..r.u32()? {
             // Load without eviction: a snapshot with too many scripts is malformed.
             let body = Body::of(r.bytes()?);
-            body.and_then(|body| bodies.load(body, level::SCRIPTS)).map_err(|_| r.malformed())?;
+            body.and_then(|body| bodies.load(body, Rules::FIRST)).map_err(|_| r.malformed())?;
         }
         for _ in 0..r.u32()? {
             bodies.record_evaluated(Body::of(r.bytes()?).map_err(|_| r.malformed())?);
         }
-        if level >= level::SCRIPT_EVICTION {
+        if rules.evicts_scripts() {
             (bodies.has_evicted, bodies.added_bytes) = (r.u8()? != 0, r.u64()?);
             for loaded in bodies.loaded.values_mut() {
                 loaded.used_at = r.u64()?.min(bodies.added_bytes);

@@ -14,9 +14,9 @@ use ringfort_resp::{
 use ringfort_ring::{ImpliedTags, SLOTS, Slot, UNSHARDED_DATABASES};
 use ringfort_session::script_client::{NOT_ALLOWED, STEPS_PER_UNIT, ScriptClient, TOO_MANY_MESSAGES};
 use ringfort_store::{ApplyContext, ExpiredKey, Moment, Name, ReadContext, Store, Task};
+use ringfort_wire::Sequence;
 use ringfort_wire::carried::reports;
 use ringfort_wire::monitored::ListBuilder;
-use ringfort_wire::{Sequence, level};
 
 /// Logical bytes of growth for which a script is charged a unit. That bounds what a run adds without `maxmemory`: COPY of a large
 /// collection is next to no work, but every snapshot has to write the copy.
@@ -34,7 +34,7 @@ const REPLY_BYTES_PER_STEP: usize = 64;
 
 const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same slot; give them one hash tag, and pass one in KEYS";
 const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
-/// Appended to both CROSSSLOT errors from [`level::UNSHARDED`] on.
+/// Appended to both CROSSSLOT errors from level 7 on.
 const CROSSSLOT_CURE: &str = "; or use database 16 through a proxy, which keeps all its keys in one slot";
 const NO_FLUSHALL: &str =
     "ERR FLUSHALL concerns other partitions, and is not allowed from script; use FLUSHDB";
@@ -153,9 +153,7 @@ impl Calls {
             self.check_command(store, &reply).map_or_else(Wait::Abort, |()| Wait::Turn(reply))
         } else {
             let work = self.work + task.unfinished_work();
-            if self.script_context.level < level::SCRIPT_CHARGES
-                || (work as u64).min(CHARGE_MAX) <= units_left
-            {
+            if !self.script_context.rules.charges_work() || (work as u64).min(CHARGE_MAX) <= units_left {
                 return None;
             }
             // The engine writes the error, as it does on a replica that finishes the command.
@@ -183,7 +181,7 @@ impl Calls {
     #[inline]
     fn take_charge(&mut self) -> u64 {
         let work = std::mem::take(&mut self.work) as u64;
-        if self.script_context.level >= level::SCRIPT_CHARGES { work.min(CHARGE_MAX) } else { 0 }
+        if self.script_context.rules.charges_work() { work.min(CHARGE_MAX) } else { 0 }
     }
 
     pub(super) fn slice<'a, 'k>(&'a mut self, keyspace: &'a mut Keyspace<'k>, steps: usize) -> Slice<'a, 'k> {
@@ -195,7 +193,7 @@ impl Calls {
     pub(super) fn ask_for_stamp(&mut self) {
         if self.effects.is_none()
             && let Some(publishes) = reports::Publishes::of(&self.client.published)
-            && publishes.is_stamped_at(self.script_context.level)
+            && publishes.is_stamped(self.script_context.rules)
             && let Some(sequence) = Sequence::of(self.client.database, self.script_context.slot.map(Slot))
         {
             reports::put_sequence(&mut self.client.published, publishes.sequence(sequence), false);
@@ -204,12 +202,12 @@ impl Calls {
 
     /// Checks whether there is memory for a write command.
     fn admit(&self, spec: &CommandSpec, store: &Store) -> Result<(), &'static str> {
-        // From `level::UNDO` on the growth limit bounds a copy. Refusing one would tear a transaction whose own earlier
+        // From level 7 on the growth limit bounds a copy. Refusing one would tear a transaction whose own earlier
         // commands have made the store overfull.
-        let refuses_copies = || self.script_context.level < level::UNDO && store.is_overfull();
+        let refuses_copies = || !self.script_context.rules.undoes_runs() && store.is_overfull();
         let was_full =
             || self.script_context.is_full || refuses_copies() && COPYING_COMMANDS.contains(&spec.command);
-        // From `level::UNDO` on, the command that passes the growth limit has already aborted the run.
+        // From level 7 on, the command that passes the growth limit has already aborted the run.
         let is_full = || {
             !self.has_written && was_full() || self.script_context.growth.bytes_max < store.logical_bytes()
         };
@@ -248,15 +246,15 @@ impl Calls {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> CallStart {
-        let (ScriptContext { level, may_roam, .. }, start) = (self.script_context, reply.len());
+        let (ScriptContext { rules, may_roam, .. }, start) = (self.script_context, reply.len());
         match (command, self.client.execute(tags, command, args, reply)) {
             (Command::Info | Command::PubSub, _) if may_roam => Ok(Some(roam())),
             // No replica knows the subscribers, so the count is true only if the script discards it.
-            (Command::Publish | Command::SPublish, Ok(())) if may_roam || level >= level::MESSAGE_GAPS => {
+            (Command::Publish | Command::SPublish, Ok(())) if may_roam || rules.checks_publish_counts() => {
                 reply.truncate(start);
                 Ok(Some(Wait::Count))
             }
-            (_, Err(TOO_MANY_MESSAGES)) if level >= level::UNDO => {
+            (_, Err(TOO_MANY_MESSAGES)) if rules.undoes_runs() => {
                 Ok(Some(Wait::Abort(Abort::new(Limit::Messages, TOO_MANY_MESSAGES.as_bytes()))))
             }
             (_, executed) => executed.map(|()| None),
@@ -283,7 +281,7 @@ impl Host for Slice<'_, '_> {
                 return Answered::Later;
             }
             Err(error @ (OTHER_SLOT | NO_PARTITION))
-                if self.calls.script_context.level >= level::UNSHARDED =>
+                if self.calls.script_context.rules.has_unsharded_databases() =>
             {
                 writer.error(&[error, CROSSSLOT_CURE].concat());
             }
@@ -330,14 +328,14 @@ impl Slice<'_, '_> {
             (Scope::Connection, _) => {
                 return calls.execute_connection_command(store.implied_tags(), command, args, reply);
             }
-            // From `level::SCRIPT_CORRECTIONS` on they answer at once, as in Redis 7.4.
+            // From level 7 on they answer at once, as in Redis 7.4.
             (_, Command::XRead)
-                if calls.script_context.level < level::SCRIPT_CORRECTIONS && has_block(args) =>
+                if !calls.script_context.rules.answers_waits_in_scripts() && has_block(args) =>
             {
                 return Err("ERR xread command is not allowed with BLOCK option from scripts");
             }
             (_, Command::XReadGroup)
-                if calls.script_context.level < level::SCRIPT_CORRECTIONS && has_block(args) =>
+                if !calls.script_context.rules.answers_waits_in_scripts() && has_block(args) =>
             {
                 return Err("ERR xreadgroup command is not allowed with BLOCK option from scripts");
             }
@@ -346,7 +344,7 @@ impl Slice<'_, '_> {
             }
             (_, Command::Sort | Command::SortRo)
                 if calls.script_context.may_roam
-                    && calls.script_context.level >= level::SORT_PATTERNS
+                    && calls.script_context.rules.sorts_across_slots()
                     && store.implied_tags().is_sharded()
                     && sort_leaves_slot(command, args.iter().copied(), |key| {
                         store.implied_tags().slot_in(calls.client.database, key)
@@ -369,7 +367,7 @@ impl Slice<'_, '_> {
             // A script of an unsharded database is not marked, but always comes from a proxy.
             (_, Command::FlushDb | Command::FlushAll | Command::SwapDb)
                 if (calls.script_context.may_roam || calls.is_unsharded())
-                    && calls.script_context.level >= level::FLUSHES_IN_TRANSACTIONS =>
+                    && calls.script_context.rules.flushes_in_transactions() =>
             {
                 return Ok(Some(roam()));
             }
@@ -396,14 +394,12 @@ impl Slice<'_, '_> {
         let grown =
             store.logical_bytes().saturating_sub(std::mem::replace(&mut calls.bytes, store.logical_bytes()));
         self.units = match grown / GROWN_BYTES_PER_UNIT {
-            units if calls.script_context.level >= level::SCRIPT_CHARGES => {
-                (units * STEPS_PER_UNIT).min(CHARGE_MAX)
-            }
+            units if calls.script_context.rules.charges_work() => (units * STEPS_PER_UNIT).min(CHARGE_MAX),
             units => units + store.estimated_work(calls.client.database, command, words),
         };
         calls.client.record_reads(store.implied_tags(), spec, words);
         calls.has_written |= spec.is_write;
-        if spec.scope == Scope::AllPartitions && calls.script_context.level >= level::EVENTS {
+        if spec.scope == Scope::AllPartitions && calls.script_context.rules.reports_flushes() {
             calls.client.report_flush(command);
         }
         calls.script_context.seed = next_seed(calls.script_context.seed);
@@ -478,12 +474,11 @@ impl Slice<'_, '_> {
     /// SCAN of a sharded database within the partition: cursor 0 stands for both its start and its end. The store takes and
     /// returns full cursors, and the script sees them in the format of its level.
     fn scan_sharded(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
-        let (store, format) =
-            (self.keyspace.store(), CursorFormat::at_level(self.calls.script_context.level));
+        let (store, format) = (self.keyspace.store(), CursorFormat::of(self.calls.script_context.rules));
         let [first, end] =
             [store.first_slot(), store.last_slot() + 1].map(|slot| Cursor::slot_start(slot).number());
         // A cursor that is invalid stays as it is, so that the store refuses it.
-        let is_valid = self.calls.script_context.level < level::SCAN_BOUNDS || check_cursor(args).is_ok();
+        let is_valid = !self.calls.script_context.rules.bounds_scans() || check_cursor(args).is_ok();
         let cursor = ScanArgs::parse(args).ok().filter(|_| is_valid).and_then(|scan| scan.cursor).map(
             |sent| match sent.number() {
                 0 => first.to_string(),

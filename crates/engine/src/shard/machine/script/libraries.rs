@@ -9,6 +9,7 @@ use super::bodies::Body;
 use super::exhausted::ScriptId;
 use super::{Limit, StartError};
 use ringfort_lua::{Engine, Flags, Input, Limits, Pool};
+use ringfort_resp::Rules;
 use ringfort_store::Store;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::functions::{Function, Functions, NOT_FOUND, Text};
@@ -114,11 +115,11 @@ impl FoundFunction<'_> {
         name: &[u8],
         input: &Input<'_>,
         limits: Limits,
-        level: u16,
+        rules: Rules,
         store: &Store,
     ) -> Result<(Box<Engine>, Flags), StartError> {
         let Self { body, function } = self;
-        let (library, mut engine) = (body.compiled_library()?, Pool::local(|pool| pool.take(level)));
+        let (library, mut engine) = (body.compiled_library()?, Pool::local(|pool| pool.take(rules)));
         let started = engine.start_function(&library, name, input, limits);
         // Charge for the library's top-level code, which has just run without pausing.
         store.count_spent(body.start_steps() + engine.units_used() as usize);

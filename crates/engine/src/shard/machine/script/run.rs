@@ -8,10 +8,11 @@ use super::{Ended, GrantKind, Invocation, Scripts, hiding_expired, next_seed};
 use ringfort_lua::{Engine, Pool, Step};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ReadContext, Store};
+use ringfort_wire::carried;
 use ringfort_wire::script::{ELSEWHERE, elsewhere};
-use ringfort_wire::{carried, level};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 /// Number of slices that a script runs before it is first suspended.
 const SLICES_AT_ONCE: usize = 16;
@@ -138,7 +139,7 @@ impl Run {
 
     #[inline]
     fn is_aborted(&self) -> bool {
-        self.calls.script_context().level >= level::UNDO
+        self.calls.script_context().rules.undoes_runs()
             && (self.abort.is_some() || self.engine.exceeded().is_some())
     }
 
@@ -179,12 +180,12 @@ impl Run {
             };
             state.work = state.work.wrapping_add(units);
             // An aborted run uses up its time too. All replicas stop it in the same command, so they agree on that.
-            if self.calls.client.has_read_time && script_context.level >= level::SCRIPT_TIME {
+            if self.calls.client.has_read_time && script_context.rules.has_distinct_script_times() {
                 state.time_us = self.calls.client.time_us;
             }
         }
         if self.engine.has_exhausted_budget()
-            && script_context.level >= level::SCRIPT_CHARGES
+            && script_context.rules.charges_work()
             && grant.kind == GrantKind::Full
         {
             let exhausted = if is_logged { &mut state.exhausted } else { &mut state.exhausted_reads };

@@ -74,14 +74,14 @@ impl DetachedReplies {
 mod tests {
     use super::super::{KeptReply, Seq, Sessions};
     use super::*;
-    use ringfort_wire::level::LONG_HOLDS;
+    use ringfort_resp::Rules;
 
     #[test]
     fn a_reply_outlives_an_acknowledgement_that_was_sent_while_its_write_waited() {
         let mut sessions = Sessions::default();
         sessions.open(7, &[], 0);
-        sessions.keep(7, 1, KeptReply::Waiting, LONG_HOLDS);
-        sessions.keep_late(7, 1, KeptReply::of(b":5\r\n"), LONG_HOLDS);
+        sessions.keep(7, 1, KeptReply::Waiting, Rules::NEWEST);
+        sessions.keep_late(7, 1, KeptReply::of(b":5\r\n"), Rules::NEWEST);
         assert!(matches!(sessions.check(7, 1, 1, 0), Some(Seq::Repeated(Some(b":5\r\n")))));
     }
 

@@ -7,6 +7,7 @@ use super::SplitState;
 use crate::shard::Submission;
 use crate::shard::machine::{Decisions, PartitionMachine, Purpose, REPLY_GONE, Sessions};
 use crate::shard::split::LateRequest;
+use ringfort_resp::Rules;
 use ringfort_wire::distributed::{Step, StepAnswer};
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::{Reader, WireError};
@@ -30,18 +31,18 @@ impl Remains {
     }
 
     /// Appends the splits (1 byte), the time (8), the [sessions](Sessions::encode) and the [decisions](Decisions::encode).
-    pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, rules: Rules, purpose: Purpose, out: &mut Vec<u8>) {
         out.push(self.splits);
         out.extend_from_slice(&self.until_ms.to_le_bytes());
-        self.sessions.encode(level, purpose, out);
+        self.sessions.encode(rules, purpose, out);
         self.decisions.encode(out, &mut Vec::new());
     }
 
-    pub(super) fn decode(r: &mut Reader<'_>, level: u16) -> Result<Self, WireError> {
+    pub(super) fn decode(r: &mut Reader<'_>, rules: Rules) -> Result<Self, WireError> {
         Ok(Self {
             splits: r.u8()?,
             until_ms: r.u64()?,
-            sessions: Sessions::decode(r, level)?,
+            sessions: Sessions::decode(r, rules)?,
             decisions: Decisions::decode(r, &mut &[][..])?,
         })
     }
@@ -63,8 +64,8 @@ impl SplitState {
     }
 
     /// Frees those bytes. The replicated state stays the same.
-    pub(in crate::shard::machine) fn drop_replies(&mut self, level: u16) {
-        self.remains.iter_mut().for_each(|remains| remains.sessions.drop_replies(0, 0, level));
+    pub(in crate::shard::machine) fn drop_replies(&mut self, rules: Rules) {
+        self.remains.iter_mut().for_each(|remains| remains.sessions.drop_replies(0, 0, rules));
     }
 }
 

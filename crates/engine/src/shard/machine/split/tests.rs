@@ -4,6 +4,7 @@ use super::*;
 use crate::shard::machine::distributed::testing::{command, commit, exec, hold, release, shown};
 use crate::shard::split::LateRequest;
 use crate::shard::{Origin, Submission};
+use ringfort_resp::Rules;
 use ringfort_wire::distributed::ALL_HOLDS;
 use ringfort_wire::entry::{EntryBuilder, Op};
 use ringfort_wire::map::split::NOT_EXECUTED;
@@ -98,7 +99,7 @@ fn children_inherit_scripts_tokens_and_watches() {
     let mut machine = parent();
     write(&mut machine, &command("EVAL return~7 0"));
     write(&mut machine, &command("LOCK.ACQUIRE lock owner 100000"));
-    let names = machine.track_body(level::NEWEST, &command("WATCH a"));
+    let names = machine.track_body(Rules::NEWEST, &command("WATCH a"));
     log(&mut machine, OpKind::Track, 0, &names);
     let (tokens, mut watched) = (*machine.store.lock_tokens(), Vec::new());
     let seen = WatchedVersion { index: machine.index, exists: false };

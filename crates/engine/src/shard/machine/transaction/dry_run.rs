@@ -197,7 +197,7 @@ impl PartitionMachine {
         let run = self.under_limit(deciding, |machine| {
             machine.begin_exec(&args, granted.time_ms, true, &mut ReplyWriter::new(&mut out, protocol))?;
             let context = ApplyContext { log_time_ms: granted.time_ms, seed };
-            Some(Run::new(machine, args[1], context, granted.level, limit.run, 0, steps))
+            Some(Run::new(machine, args[1], context, granted.rules, limit.run, 0, steps))
         });
         let Some(mut run) = run else {
             name_node(&mut out, claim.full_node.as_deref().unwrap_or_default());

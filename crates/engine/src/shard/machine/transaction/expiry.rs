@@ -9,7 +9,6 @@ use ringfort_resp::Command;
 use ringfort_store::{ExpiredKey, Moment, Name, Store, named_keys, remove_due};
 use ringfort_wire::distributed::{TryOptions, moment_of, put_removal};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::level;
 use ringfort_wire::transaction::{Commands, WatchedKey};
 use std::collections::BTreeSet;
 
@@ -29,7 +28,7 @@ pub(super) struct TryExpiry {
 impl TryExpiry {
     pub(super) fn new(store: &Store, options: TryOptions, granted: Conditions) -> Self {
         // Nothing expires for an import. A draft may have expiries although the store has none.
-        let is_judged = granted.level >= level::ONE_MOMENT
+        let is_judged = granted.rules.judges_expiry_at_grant()
             && !granted.is_import
             && (store.has_expiries() || options.draft != 0);
         let moment =

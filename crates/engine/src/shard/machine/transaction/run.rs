@@ -7,12 +7,12 @@ use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
 use super::tried_writes::TriedWrites;
 use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
 use ringfort_lua::{Exceeded, Limits};
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_store::{ApplyContext, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
+use ringfort_wire::Sequence;
 use ringfort_wire::carried::{self, reports};
 use ringfort_wire::distributed::REPLIES_TOO_LARGE;
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{Sequence, level};
 
 /// Steps charged to the turn for each command, in addition to those that the command counts itself.
 pub(in crate::shard::machine) const COMMAND_STEPS: usize = 16;
@@ -22,7 +22,7 @@ const REPLY_BYTES_PER_STEP: usize = 64;
 const TRIED_FRAMING_BYTES: usize = 13;
 
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
-/// The reply below [`level::UNDO`], where the transaction cannot be undone.
+/// The reply below level 7, where the transaction cannot be undone.
 const REPLIES_LOST: &str =
     "ERR the transaction was executed, but its replies are too large; ask for less at once";
 
@@ -34,7 +34,7 @@ pub(super) struct Run {
     pub(super) locations: std::array::IntoIter<Option<KeyLocation>, FETCHED_COMMANDS>,
     scripts: Option<InTransaction>,
     growth: GrowthLimit,
-    /// The budget, which the transaction's scripts share. `None` below [`level::UNDO`], where no limit aborts it.
+    /// The budget, which the transaction's scripts share. `None` below level 7, where no limit aborts it.
     limits: Option<Limits>,
     /// The work that counts towards the budget so far, in steps.
     pub(super) work: u64,
@@ -70,7 +70,7 @@ impl Run {
         machine: &PartitionMachine,
         commands: &[u8],
         context: ApplyContext,
-        level: u16,
+        rules: Rules,
         growth: GrowthLimit,
         start: usize,
         steps: usize,
@@ -78,9 +78,9 @@ impl Run {
         Self {
             context,
             locations: [None; FETCHED_COMMANDS].into_iter(),
-            scripts: machine.scripts_among(commands, context.log_time_ms, level, growth, steps),
+            scripts: machine.scripts_among(commands, context.log_time_ms, rules, growth, steps),
             growth,
-            limits: (level >= level::UNDO).then(|| machine.script_budget().limits(level)),
+            limits: rules.undoes_runs().then(|| machine.script_budget().limits(rules)),
             work: 0,
             start,
             start_bytes: 0,
@@ -101,8 +101,8 @@ impl Run {
     }
 
     /// Lets the reply get a stamp even if no script publishes.
-    pub(super) fn ask_for_stamp(&mut self, sequence: Sequence, feature_level: u16) {
-        reports::put_sequence(&mut self.published, sequence, feature_level >= level::MESSAGE_GAPS);
+    pub(super) fn ask_for_stamp(&mut self, sequence: Sequence, rules: Rules) {
+        reports::put_sequence(&mut self.published, sequence, rules.keeps_unconfirmed_runs());
     }
 
     /// Replaces the limit on growth, before the first command starts.

@@ -5,7 +5,7 @@ use super::super::out_of_memory::EVICTION_LAG_BYTES;
 use super::watch::WATCH_MS;
 use super::*;
 use ringfort_cluster::meta::recover::INCARNATION_SHIFT;
-use ringfort_resp::reply;
+use ringfort_resp::{Rules, reply};
 use ringfort_store::{MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
@@ -60,11 +60,11 @@ impl Partition {
 
     fn read(&mut self, body: &[u8]) -> String {
         let mut out = Vec::new();
-        let prepared = self.machine.prepare_watch(self.machine.level(), self.now_ms, false, body);
+        let prepared = self.machine.prepare_watch(Rules::at(self.machine.level()), self.now_ms, false, body);
         let begin = || self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out);
         match prepared.map_or_else(begin, |outcome| (outcome, None)) {
             (ReadOutcome::Untracked, _) => {
-                self.log(OpKind::Track, &self.machine.track_body(level::NEWEST, body));
+                self.log(OpKind::Track, &self.machine.track_body(Rules::NEWEST, body));
             }
             (ReadOutcome::Expired(keys), _) => {
                 let body = [&keys[0].expires_at_ms.to_le_bytes(), &keys[0].key[..]].concat();

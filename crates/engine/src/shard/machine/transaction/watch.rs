@@ -5,14 +5,13 @@
 //! add a cost to every write, so they are kept only for a while after a `Track` operation, which the leader logs when a
 //! WATCH needs one.
 //!
-//! From [`level::EXACT_WATCH`] on, a `Track` names the watched keys, and each of them gets a version of its own. Below that
+//! From level 7 on, a `Track` names the watched keys, and each of them gets a version of its own. Below that
 //! level it turns on versions that all keys share.
 
 use crate::shard::machine::{MALFORMED, PartitionMachine, ReadOutcome, parse};
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_store::{Name, Store};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::level;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 
 /// Minimum log time for which a WATCH stays valid. Watch versions are kept up to twice as long, so that few `Track`
@@ -33,13 +32,13 @@ const FIELD_DELETIONS_MAX: usize = 256;
 impl PartitionMachine {
     /// Applies a `Track` with its body. Returns the steps that it spent.
     pub(in crate::shard::machine) fn apply_track(&mut self, body: &[u8]) -> usize {
-        if self.level >= level::EXACT_WATCH {
+        if self.rules.has_exact_watch() {
             // Age the names first. Otherwise the end of this entry could make the new ones old, and their WATCH would
             // need another `Track`.
             self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
             return NAME_STEPS * self.store.track_names(body, self.log_time_ms);
         }
-        if self.level >= level::TRANSACTIONS {
+        if self.rules.has_watch() {
             self.tracked_until_ms = self.log_time_ms.saturating_add(2 * WATCH_MS);
             self.store.track();
         }
@@ -61,7 +60,7 @@ impl PartitionMachine {
     #[inline]
     pub(in crate::shard) fn prepare_watch(
         &self,
-        cluster_level: u16,
+        cluster_rules: Rules,
         now_ms: u64,
         is_retry: bool,
         command: &[u8],
@@ -70,8 +69,8 @@ impl PartitionMachine {
             return None;
         }
         // The state learns of a new level only from an entry. Without one, this WATCH would get shared versions.
-        if self.level < level::EXACT_WATCH {
-            return (cluster_level >= level::EXACT_WATCH).then_some(ReadOutcome::Untracked);
+        if !self.rules.has_exact_watch() {
+            return cluster_rules.has_exact_watch().then_some(ReadOutcome::Untracked);
         }
         // Remove expired fields only once, or a hash whose fields expire one after another could starve the WATCH. A
         // field that expires later has changed the hash after the client sent the command.
@@ -89,8 +88,8 @@ impl PartitionMachine {
     }
 
     /// The body of the `Track` that the WATCH `command` needs in a cluster at `cluster_level`.
-    pub(in crate::shard) fn track_body(&self, cluster_level: u16, command: &[u8]) -> Vec<u8> {
-        let has_names = self.level.max(cluster_level) >= level::EXACT_WATCH;
+    pub(in crate::shard) fn track_body(&self, cluster_rules: Rules, command: &[u8]) -> Vec<u8> {
+        let has_names = self.rules.max(cluster_rules).has_exact_watch();
         let Some((body, _, keys)) = parse(command).filter(|_| has_names) else { return Vec::new() };
         let names = keys.iter().map(|key| Name { key, database: body.database() });
         Store::encode_tracked_names(names.take(WATCH_KEYS_MAX))
@@ -105,7 +104,7 @@ impl PartitionMachine {
         reply: &mut ReplyWriter<'_>,
     ) -> ReadOutcome {
         // The watch versions must outlive this WATCH; otherwise the log needs a new `Track` first.
-        let is_tracked = if self.level < level::EXACT_WATCH {
+        let is_tracked = if !self.rules.has_exact_watch() {
             self.tracked_until_ms >= now_ms.saturating_add(WATCH_MS)
         } else if keys.len() <= WATCH_KEYS_MAX {
             keys.iter().all(|key| self.store.is_name_tracked(Name { key, database }))

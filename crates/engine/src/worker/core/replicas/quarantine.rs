@@ -184,8 +184,7 @@ impl Core {
             if group.raft().is_leader() && group.raft().is_own_term_applied() {
                 reseats.extend(spec.asides.iter().map(|aside| (id, aside.replica)));
             }
-            let is_given_up =
-                spec.loss_accepted_ms.is_some() || recover::lacks_majority(spec, map.feature_level);
+            let is_given_up = spec.loss_accepted_ms.is_some() || recover::lacks_majority(spec, map.rules());
             if !is_given_up || !group.raft().is_leaderless() {
                 self.replicas.quarantine.leaderless.remove(&id);
             } else if ticks

@@ -153,7 +153,7 @@ fn a_scan_and_a_count_leave_out_the_children_that_another_node_leads() {
     t.start();
     t.run(20, &[]);
     let cursor = ringfort_resp::Cursor::slot_start((t.group - 1) * 1024).number();
-    let scan = format!("SCAN {}", ringfort_resp::scan::CursorFormat::at_level(FEATURE_LEVEL).encode(cursor));
+    let scan = format!("SCAN {}", ringfort_resp::scan::CursorFormat::SHORT.encode(cursor));
     // The reads of the node that leads in place of the preferred one are under way at the seal.
     let step = SplitStep::Announce { number: 1, partitions: PartitionCount::new(32).unwrap() };
     let announcement = MetaChange::Split(step).to_json();

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use ringfort_json::{self as json, Budget, Builder, Document};
 use ringfort_rdb::payload::Parts;
 use ringfort_rdb::{FieldReader, FieldWriter, ModuleType, PayloadError, ReadError};
-use ringfort_resp::level;
+use ringfort_resp::Rules;
 
 use super::PART_BYTES_MAX;
 use crate::{
@@ -46,7 +46,7 @@ impl From<ReadError> for CommandError {
 pub fn restored_len(payload: &[u8]) -> Result<usize, String> {
     let restored = at_once(async {
         let fields = FieldReader::of(&Parts::extended(payload, PART_BYTES_MAX)?).ok_or(MALFORMED)?;
-        deserialize(fields, level::NEWEST, &mut { Pace::UNLIMITED }).await
+        deserialize(fields, Rules::NEWEST, &mut { Pace::UNLIMITED }).await
     });
     restored.map(|(_, stored)| stored.len()).map_err(|error| error.to_string())
 }
@@ -91,11 +91,11 @@ pub(super) async fn serialize_filter(stored: &[u8], pace: &mut Pace) -> Vec<u8> 
 /// Builds the value to store.
 pub(super) async fn deserialize(
     mut fields: FieldReader<'_>,
-    feature_level: u16,
+    rules: Rules,
     pace: &mut Pace,
 ) -> Result<(Kind, Vec<u8>), CommandError> {
     let read = match fields.module {
-        ModuleType::Json => read_document(&mut fields, feature_level, &mut Budget::new(pace))
+        ModuleType::Json => read_document(&mut fields, rules, &mut Budget::new(pace))
             .await
             .map(|it| (Kind::Json, it.into_bytes())),
         ModuleType::Bloom => read_filter(&mut fields, pace).await.map(|stored| (Kind::Bloom, stored)),
@@ -120,7 +120,7 @@ async fn read_string<'a>(
 
 async fn read_document(
     fields: &mut FieldReader<'_>,
-    feature_level: u16,
+    rules: Rules,
     budget: &mut Budget<'_>,
 ) -> Result<Document, CommandError> {
     if fields.version == 0 {
@@ -135,7 +135,7 @@ async fn read_document(
         return Ok(json::parse_cbor(&encoded, budget).await?);
     }
     // Redis has rounded its numbers already, but Valkey saves them as its clients have written them.
-    if feature_level >= level::JSON_OPERATORS {
+    if rules.refuses_long_json_numbers() {
         json::for_long_numbers(&encoded, budget, |_| Err(json::Error::LongNumber)).await?;
     }
     Ok(json::parse(&encoded, budget).await?)

@@ -3,7 +3,7 @@
 use ringfort_rdb::{
     self as rdb, Dialect, FileError, FileLimits, FileReader, Hash, Record, Value, dump, write,
 };
-use ringfort_resp::{Command, level};
+use ringfort_resp::{Command, Rules, level};
 
 use crate::{
     commands::testing::{START_MS, Session},
@@ -29,7 +29,7 @@ fn sealed(version: u16, value: &[u8]) -> Vec<u8> {
 fn at_level(level: u16) -> Session {
     let slot = ringfort_testing::slot_of(b"k").0;
     let mut session = Session { store: crate::Store::new(slot, slot), ..Session::new() };
-    session.store.set_level(level);
+    session.store.set_rules(Rules::at(level));
     session
 }
 
@@ -85,7 +85,7 @@ fn a_payload_that_is_refused_replaces_nothing() {
     let mut packed = vec![20];
     write::text(&vec![1; 3 << 20], &mut packed);
     write::seal(11, &mut packed);
-    session.store.set_level(level::SCRIPTS);
+    session.store.set_rules(Rules::at(level::SCRIPTS));
     assert!(restore(&mut session, "0", &packed, "REPLACE").contains("copy the value in parts"));
     session.script("GET k -> $3|old");
 }

@@ -1,7 +1,7 @@
 //! Runs random transactions on two replicas, which slice them differently and stop the undone ones at different points.
 //! Both must always equal a model: a store without an undo log that applies only the committed transactions.
 
-use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_resp::{Protocol, ReplyWriter, Rules};
 
 use super::{numbers, roll_back, split};
 use crate::{
@@ -144,7 +144,7 @@ impl History {
         for number in 0..transactions {
             self.now_ms += self.below(8);
             if self.snapshot.is_none() && self.below(2) == 0 {
-                self.replicas[1].snapshot_begin(ringfort_resp::level::NEWEST);
+                self.replicas[1].snapshot_begin(Rules::NEWEST);
                 self.snapshot = Some(RunningSnapshot { bytes: Vec::new(), digest: self.model.digest() });
             }
             // Several transactions share a log entry, and with it the numbering of their changes.

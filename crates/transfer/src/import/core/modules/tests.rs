@@ -1,6 +1,6 @@
 //! Translated writes, and their results in a store.
 
-use ringfort_resp::{Protocol, ReplyWriter, level};
+use ringfort_resp::{Protocol, ReplyWriter, Rules, level};
 use ringfort_store::{ApplyContext, Store};
 
 use super::super::rewrite::tests::actions;
@@ -167,7 +167,7 @@ fn a_cluster_of_an_earlier_level_gets_only_marks_that_it_knows() {
     assert_eq!(refusals[0].cause, Cause::FeatureLevel);
 
     let mut store = Store::new(0, ringfort_ring::SLOTS - 1);
-    store.set_level(earlier);
+    store.set_rules(Rules::at(earlier));
     for (feature_level, reply) in [(level::NEWEST, "-ERR invalid JSON path"), (earlier, "+OK")] {
         let (all, _) = translated(&SourceModules::new(false, "7.4.2"), "JSON.SET k $ 1", feature_level);
         let [Action::Write(write)] = &all[..] else { panic!("{all:?}") };

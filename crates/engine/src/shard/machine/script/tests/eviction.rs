@@ -1,6 +1,7 @@
 //! Loaded scripts make room for new ones.
 
 use super::*;
+use ringfort_resp::Rules;
 
 const STEADY: &str = "return 'steady'";
 
@@ -51,13 +52,13 @@ fn a_transaction_does_not_run_without_an_evicted_script() {
 #[test]
 fn earlier_levels_refuse_a_load_and_store_no_uses() {
     let (mut bodies, mut before, mut after) = (Bodies::default(), Vec::new(), Vec::new());
-    let load = |n| bodies.load(Body::of(large(n).as_bytes()).unwrap(), level::SCRIPTS);
+    let load = |n| bodies.load(Body::of(large(n).as_bytes()).unwrap(), Rules::at(level::SCRIPTS));
     assert_eq!((0..9).map(load).filter(Result::is_ok).count(), 8);
-    bodies.encode(level::SCRIPTS, &mut before);
+    bodies.encode(Rules::at(level::SCRIPTS), &mut before);
     // A replica that starts from a snapshot of that level must later evict what the others evict.
-    let restored = Bodies::decode(level::SCRIPTS, &mut Reader::new(&before, "bodies")).unwrap();
+    let restored = Bodies::decode(Rules::at(level::SCRIPTS), &mut Reader::new(&before, "bodies")).unwrap();
     before.clear();
-    bodies.encode(level::BOUNDS, &mut before);
-    restored.encode(level::BOUNDS, &mut after);
+    bodies.encode(Rules::at(level::BOUNDS), &mut before);
+    restored.encode(Rules::at(level::BOUNDS), &mut after);
     assert!(before == after);
 }

@@ -2,6 +2,7 @@
 
 use super::super::super::Turns;
 use super::*;
+use ringfort_resp::Rules;
 use ringfort_session::random::Random;
 use ringfort_wire::entry::{EntryBuilder, Op};
 use ringfort_wire::frame::put_bytes;
@@ -66,7 +67,7 @@ fn filled(steps: usize) -> Partition {
          redis.call('set', '{k}a', 1) return redis.call('hset', '{k}h', 'f', 1) -> :1",
     );
     let watch = command(Command::Watch, &["{k}a", "{k}s", "{k}l", "{k}new", "{k}h", "{k}u"]);
-    partition.log(OpKind::Track, &partition.machine.track_body(level::NEWEST, &watch));
+    partition.log(OpKind::Track, &partition.machine.track_body(Rules::NEWEST, &watch));
     partition.now_ms += 10;
     partition.machine.record_changes(u16::MAX);
     partition
@@ -385,7 +386,7 @@ fn a_read_follows_the_level_of_the_cluster_before_any_entry_has_it() {
     let mut partition = Partition::new(2048);
     let script = eval("return type(os.clock())");
     assert!(partition.read(&script).starts_with("-ERR"));
-    partition.machine.set_cluster_level(level::BOUNDS);
+    partition.machine.set_cluster_rules(Rules::at(level::BOUNDS));
     assert_eq!(partition.read(&script), "$6|number");
 }
 
