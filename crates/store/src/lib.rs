@@ -31,6 +31,7 @@
 //! | `guests` | commands whose keys lie in several stores |
 //! | `task` | commands that run over several turns, and the counting of work |
 //! | `number` | parsing and formatting of numbers exactly as in Redis |
+//! | `legacy` | what only the entries and snapshots of old feature levels need |
 
 mod apply;
 mod commands;
@@ -40,6 +41,7 @@ mod eviction;
 mod export;
 mod guests;
 mod keyspace;
+mod legacy;
 mod number;
 #[cfg(not(miri))]
 mod platform;

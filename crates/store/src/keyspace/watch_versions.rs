@@ -3,7 +3,7 @@
 //! There are two kinds of watch versions, and both are replicated state, because the outcome of EXEC depends on them:
 //!
 //! - From feature level 7 on, each name that a client has watched has an [`exact`] version of its own.
-//! - Below that level, all keys use a fixed table of [`shared`] versions. After the level has risen, the table stays
+//! - Below that level, all keys use a fixed table of [shared versions](SharedVersions). After the level has risen, the table stays
 //!   until the WATCH commands that relied on it are too old.
 //!
 //! Either kind may report a change that did not happen, but neither misses one. So a key is unchanged if either kind
@@ -13,12 +13,11 @@
 
 mod exact;
 pub(crate) mod expiry;
-mod shared;
 
+use crate::legacy::shared_versions::SharedVersions;
 use crate::types::large_hash::SWEPT_MAX;
 use crate::{ExpiredKey, Name, Store};
 use exact::ExactVersions;
-use shared::SharedVersions;
 use std::collections::BTreeSet;
 
 /// The log indexes at which keys last changed. A store drops this when both kinds are gone, so that writes skip it.
@@ -31,7 +30,7 @@ pub(crate) struct WatchVersions {
 /// The log indexes at which a flush or swap last replaced all keys of a database. These operations update no key's
 /// version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct DatabaseReset {
+pub(crate) struct DatabaseReset {
     /// When the database's keys were last removed.
     removed: u64,
     /// When a swap last brought in keys of another database.
@@ -46,7 +45,7 @@ struct DatabaseReset {
 pub(crate) struct Overwritten(OldVersion);
 
 #[derive(Debug, Clone, Copy)]
-enum OldVersion {
+pub(crate) enum OldVersion {
     Exact { hash: u64, index: u64 },
     Shared { cell: usize, index: u64 },
     ExactReset(u8, DatabaseReset),
@@ -55,7 +54,7 @@ enum OldVersion {
 
 /// Whether a watched key existed at WATCH, and whether it has a record now.
 #[derive(Debug, Clone, Copy)]
-struct Presence {
+pub(crate) struct Presence {
     existed: bool,
     has_record: bool,
 }
@@ -264,7 +263,7 @@ impl WatchVersions {
 impl DatabaseReset {
     /// The log index of the last flush or swap that could have affected a key. As in Redis, flushing does not change a
     /// missing key.
-    fn last_change(self, presence: Presence) -> u64 {
+    pub(crate) fn last_change(self, presence: Presence) -> u64 {
         match presence {
             Presence { existed: true, .. } => self.removed,
             Presence { has_record: true, .. } => self.swapped_in,
@@ -272,19 +271,19 @@ impl DatabaseReset {
         }
     }
 
-    fn encode(self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
         let indexes = [self.removed, self.swapped_in, self.swapped_in_and_removed];
         out.extend_from_slice(indexes.map(u64::to_le_bytes).as_flattened());
     }
 
-    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let mut next = || take_u64(bytes);
         Some(Self { removed: next()?, swapped_in: next()?, swapped_in_and_removed: next()? })
     }
 }
 
 /// Takes a little-endian number from the front of `bytes`.
-fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?))
 }
 

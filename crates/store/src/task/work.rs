@@ -16,8 +16,6 @@
 //! Lookups, writes of records, arguments and replies are counted for every command. A command itself counts whatever else grows
 //! with its data. `crates/measure/src/work.rs` checks that for each row of the command table.
 
-mod estimate;
-
 use core::cell::Cell;
 
 use crate::{

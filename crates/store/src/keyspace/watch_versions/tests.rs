@@ -74,7 +74,7 @@ fn an_index_before_tracking_counts_as_changed() {
 #[test]
 fn the_cells_and_the_hash_of_a_name_are_part_of_the_format() {
     let names = [0, 1].map(|database| Name { key: b"k", database });
-    assert_eq!(names.map(super::shared::cells), [[1851, 1646], [848, 40]]);
+    assert_eq!(names.map(crate::legacy::shared_versions::cells), [[1851, 1646], [848, 40]]);
     let hashes = Store::encode_tracked_names(names);
     let cells = hashes.as_chunks().0.iter().map(|half| u32::from_le_bytes(*half) % 4096);
     assert!(cells.eq([1851, 1646, 848, 40]));

@@ -12,8 +12,8 @@
 //! | 8 | 16 × 24 | the [`DatabaseReset`] of each database |
 //! | 392 | n × 10 | cell number (2) and log index (8) of each cell that is set, ordered by cell |
 
-use super::{DatabaseReset, OldVersion, Presence, take_u64};
 use crate::Name;
+use crate::keyspace::watch_versions::{DatabaseReset, OldVersion, Presence, take_u64};
 
 /// Cells per partition. With 100 other keys changed between WATCH and EXEC, one EXEC in 400 fails needlessly.
 const CELLS_LEN: usize = 4096;
@@ -22,7 +22,7 @@ const DATABASES_LEN: usize = 16;
 
 /// The table of log indexes at which keys last changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SharedVersions {
+pub(crate) struct SharedVersions {
     /// Log index at which tracking started. Changes up to this index are unknown.
     started: u64,
     resets: [DatabaseReset; DATABASES_LEN],
@@ -30,11 +30,11 @@ pub(super) struct SharedVersions {
 }
 
 impl SharedVersions {
-    pub(super) fn new(started: u64) -> Self {
+    pub(crate) fn new(started: u64) -> Self {
         Self { started, resets: Default::default(), indexes: vec![0; CELLS_LEN] }
     }
 
-    pub(super) fn record_change(&mut self, name: Name<'_>, index: u64, mut save: impl FnMut(OldVersion)) {
+    pub(crate) fn record_change(&mut self, name: Name<'_>, index: u64, mut save: impl FnMut(OldVersion)) {
         for cell in cells(name) {
             if self.indexes[cell] != index {
                 save(OldVersion::Shared { cell, index: self.indexes[cell] });
@@ -43,22 +43,22 @@ impl SharedVersions {
         }
     }
 
-    pub(super) fn set_cell(&mut self, cell: usize, index: u64) {
+    pub(crate) fn set_cell(&mut self, cell: usize, index: u64) {
         self.indexes[cell] = index;
     }
 
-    pub(super) fn reset_mut(&mut self, database: u8) -> Option<&mut DatabaseReset> {
+    pub(crate) fn reset_mut(&mut self, database: u8) -> Option<&mut DatabaseReset> {
         self.resets.get_mut(usize::from(database))
     }
 
     /// An upper bound on the log index of a key's last change. `None` for a database that the table does not cover.
-    pub(super) fn last_change(&self, name: Name<'_>, presence: Presence) -> Option<u64> {
+    pub(crate) fn last_change(&self, name: Name<'_>, presence: Presence) -> Option<u64> {
         let reset = self.resets.get(usize::from(name.database))?;
         let [one, other] = cells(name).map(|cell| self.indexes[cell]);
         Some(one.min(other).max(self.started).max(reset.last_change(presence)))
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.started.to_le_bytes());
         for reset in self.resets {
             reset.encode(out);
@@ -69,7 +69,7 @@ impl SharedVersions {
         }
     }
 
-    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut versions = Self::new(take_u64(&mut bytes)?);
         for reset in &mut versions.resets {
             *reset = DatabaseReset::decode(&mut bytes)?;
@@ -84,7 +84,7 @@ impl SharedVersions {
 }
 
 /// The two cells of a key. This mapping is part of the stored format.
-pub(super) fn cells(name: Name<'_>) -> [usize; 2] {
+pub(crate) fn cells(name: Name<'_>) -> [usize; 2] {
     let hash = name.hash();
     [hash, hash >> 32].map(|bits| (bits % CELLS_LEN as u64) as usize)
 }
