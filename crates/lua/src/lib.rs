@@ -27,6 +27,7 @@ mod engine;
 mod error;
 mod heap;
 mod host;
+mod legacy;
 mod lexer;
 mod library;
 mod machine;

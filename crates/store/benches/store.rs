@@ -174,7 +174,7 @@ fn rest(c: &mut Criterion) {
     let parts = snapshot(&mut node);
     group.bench_function("restore", |b| {
         b.iter(|| {
-            let mut restorer = Store::restorer_at(0, SLOTS - 1, Rules::at(1));
+            let mut restorer = Store::restorer(0, SLOTS - 1, Rules::at(1));
             parts.iter().for_each(|part| restorer.push(part).expect("it is a snapshot"));
             restorer.finish().expect("it is a whole snapshot")
         });

@@ -5,8 +5,7 @@
 //! at once. Long strings and large collections are only shared then, because writers copy what they change.
 //!
 //! All integers are little endian. A snapshot is a head, any number of blocks and an end. A block holds the records of
-//! one range. Blocks come in any order, and empty ranges are left out. Before version 3 a slot is a single range, so it
-//! has at most one block.
+//! one range. Blocks come in any order, and empty ranges are left out. [`OldFormat`] has the earlier versions.
 //!
 //! | part | offset | size | field |
 //! | --- | --- | --- | --- |
@@ -48,6 +47,7 @@ use crate::{
         databases::{Database, Databases, NamedRecord},
         slots::{HashRange, HashRanges, SlotTables},
     },
+    legacy::OldFormat,
     record::{LOGICAL_OVERHEAD_BYTES, Record, digest_seed},
     task::{BYTES_PER_STEP, WRITE},
 };
@@ -77,18 +77,12 @@ pub(crate) const END: u16 = u16::MAX;
 /// Size of a serialised record's fixed header.
 pub(crate) const RECORD_HEAD_BYTES: usize = 7;
 
-/// The first format version in which a slot may have several blocks, and which has the unsharded databases.
-pub(crate) const VERSION_OF_RANGES: u8 = 3;
+/// The version of the current format.
+const VERSION: u8 = 3;
 
-/// The format version for a feature level. Version 1 has only strings in database 0. All versions encode a record alike.
-pub(crate) fn version(rules: Rules) -> u8 {
-    if rules.has_snapshot_ranges() {
-        VERSION_OF_RANGES
-    } else if rules.has_collections() {
-        2
-    } else {
-        1
-    }
+/// The first byte of a snapshot in an old format or the current one.
+pub(crate) fn version(old_format: Option<OldFormat>) -> u8 {
+    old_format.map_or(VERSION, |format| format as u8)
 }
 
 /// The size of the records in a snapshot of `keys` keys with `logical_bytes`. It is an upper bound if there are large
@@ -107,7 +101,7 @@ pub fn snapshot_bytes(keys: u64, logical_bytes: u64) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     first: u16,
-    version: u8,
+    old_format: Option<OldFormat>,
     /// Index of the slot at which the walk is.
     next: usize,
     /// By slot. `None` until the walk or a write first reaches the slot, which fixes its ranges.
@@ -126,9 +120,6 @@ pub(crate) struct Snapshot {
 
 impl Store {
     /// Starts a snapshot of the current state, in the format of a feature level. A running snapshot is aborted.
-    ///
-    /// Below level 3 the format has only strings in database 0. Entries of those levels create nothing
-    /// else.
     ///
     /// # Panics
     /// If the undo log is open.
@@ -183,14 +174,15 @@ impl Store {
 
 impl Snapshot {
     fn new(first: u16, last: u16, rules: Rules, databases: &Databases) -> Self {
-        let mut head = vec![version(rules)];
+        let old_format = OldFormat::of(rules);
+        let mut head = vec![version(old_format)];
         head.extend_from_slice(&first.to_le_bytes());
         head.extend_from_slice(&last.to_le_bytes());
         let mut ahead = Pending::default();
         ahead.push(Part::Bytes(head));
         Self {
             first,
-            version: version(rules),
+            old_format,
             next: 0,
             progress: (first..=last).map(|_| None).collect(),
             ahead,
@@ -264,7 +256,7 @@ impl Snapshot {
     /// The written ranges of slot `i`. The first call divides the slot, which is still as it was at the start.
     fn progress_of(&mut self, i: usize, databases: &Databases) -> &mut SlotProgress {
         self.progress[i].get_or_insert_with(|| {
-            if self.version < VERSION_OF_RANGES {
+            if self.old_format.is_some() {
                 return SlotProgress::new(HashRanges::WHOLE);
             }
             let keys = sources(&self.origins, &self.frozen, databases, i)

@@ -352,7 +352,7 @@ impl World {
             return;
         }
         let running = self.running.take().expect("a snapshot was running");
-        let mut restorer = Store::restorer_at(FIRST, LAST, Rules::at(running.level));
+        let mut restorer = Store::restorer(FIRST, LAST, Rules::at(running.level));
         for piece in running.bytes.chunks(bytes.max(1)) {
             restorer.push(piece).expect("what was written can be read");
         }
@@ -450,7 +450,7 @@ proptest! {
         if head {
             bytes.splice(0..0, [1, 0x00, 0x10, 0x3f, 0x10]);
         }
-        let mut restorer = Store::restorer_at(FIRST, LAST, Rules::at(LEVEL));
+        let mut restorer = Store::restorer(FIRST, LAST, Rules::at(LEVEL));
         for piece in bytes.chunks(7) {
             let _ = restorer.push(piece);
         }

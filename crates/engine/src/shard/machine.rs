@@ -11,6 +11,7 @@
 mod deferred;
 pub(crate) mod distributed;
 mod following;
+mod legacy;
 pub(super) mod out_of_memory;
 mod prefetch;
 mod put_back;
@@ -41,7 +42,7 @@ pub use turns::Turns;
 
 use bytes::Bytes;
 use distributed::{Decisions, LongClaim, OpId, Queues};
-use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
+use out_of_memory::{OUT_OF_MEMORY, decode_limit};
 use ringfort_resp::{Command, Protocol, ReplyWriter, Rules};
 use ringfort_ring::ImpliedTags;
 use ringfort_store::{ApplyContext, KeyLocation, Name, Store, Task};

@@ -105,7 +105,7 @@ impl Engine {
             heap.set(globals, Value::short(name), Value::Table(table))?;
         }
         if heap.rules.has_lua_additions() {
-            self.install_level_7(json, mark_arrays, array_field)?;
+            self.install_additions(json, mark_arrays, array_field)?;
         }
         self.machine.core.unwraps_errors = !self.is_standalone;
         let heap = &mut self.machine.core.heap;
@@ -120,7 +120,7 @@ impl Engine {
     }
 
     /// Installs what feature level 7 has added. It comes last, so that everything older has the same id at every level.
-    fn install_level_7(
+    fn install_additions(
         &mut self,
         json: TableId,
         mark_arrays: Value,

@@ -460,7 +460,7 @@ mod tests {
         session.store.snapshot_begin(Rules::NEWEST);
         session.run("SETBIT {t} 1 1");
         session.store.snapshot_next(usize::MAX, &mut bytes);
-        let mut restorer = Store::restorer(slot, slot);
+        let mut restorer = Store::restorer(slot, slot, Rules::NEWEST);
         restorer.push(&bytes).unwrap();
         assert_eq!(restorer.finish().unwrap().digest(), digest);
     }

@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_part_evicts_and_expires_like_its_restored_copy_with_more_stripes() {
         for mut part in parent().divide(4) {
-            let mut restorer = Store::restorer(part.first_slot(), part.last_slot());
+            let mut restorer = Store::restorer(part.first_slot(), part.last_slot(), Rules::NEWEST);
             restorer.push(&snapshot(&mut part)).unwrap();
             let mut copy = restorer.finish().unwrap();
             assert_eq!((copy.stripes(), snapshot(&mut copy)), (4, snapshot(&mut part)));

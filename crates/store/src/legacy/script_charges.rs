@@ -1,6 +1,6 @@
 //! What a script is charged for a command at feature level 6: an estimate from the sizes of its keys.
 //!
-//! Later levels charge [`Store::work`]. Entries of level 6 must replay as they always did, so nothing here may change.
+//! Later levels charge [`Store::work`].
 
 use ringfort_resp::{Command, ScanArgs};
 

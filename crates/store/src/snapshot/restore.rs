@@ -4,8 +4,9 @@ use ringfort_resp::Rules;
 use ringfort_ring::ImpliedTags;
 
 use crate::keyspace::KeyPlace;
+use crate::legacy::OldFormat;
 use crate::record::{Content, Kind};
-use crate::snapshot::{END, EXPIRES, PART_HEAD_BYTES, ParsedRecord, PartsReader, VERSION_OF_RANGES, version};
+use crate::snapshot::{END, PART_HEAD_BYTES, ParsedRecord, PartsReader, version};
 use crate::{DATABASES, MemoryLimit, Name, Store};
 
 const HEAD_BYTES: usize = 5;
@@ -68,9 +69,7 @@ pub enum RestoreError {
 #[derive(Debug)]
 pub struct Restorer {
     store: Store,
-    version: u8,
-    /// The oldest format version that is accepted in place of `version`.
-    version_min: u8,
+    old_format: Option<OldFormat>,
     state: State,
     /// Whether the next record is the first of its block.
     is_first: bool,
@@ -91,23 +90,14 @@ enum State {
 }
 
 impl Store {
-    /// Creates a restorer for a snapshot of the slots `first..=last`, in any format version.
+    /// Creates a restorer for a snapshot of the slots `first..=last` that was written by `rules`.
     ///
     /// # Panics
     /// If `first..=last` is not a valid range of slots.
-    pub fn restorer(first: u16, last: u16) -> Restorer {
-        Restorer { version_min: version(Rules::FIRST), ..Self::restorer_at(first, last, Rules::NEWEST) }
-    }
-
-    /// Creates a restorer that accepts only the format of this feature level.
-    ///
-    /// # Panics
-    /// If `first..=last` is not a valid range of slots.
-    pub fn restorer_at(first: u16, last: u16, rules: Rules) -> Restorer {
+    pub fn restorer(first: u16, last: u16, rules: Rules) -> Restorer {
         Restorer {
             store: Self::new(first, last),
-            version: version(rules),
-            version_min: version(rules),
+            old_format: OldFormat::of(rules),
             state: State::Head,
             is_first: false,
             parts: None,
@@ -195,10 +185,8 @@ impl Restorer {
     }
 
     fn head(&mut self, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
-        match bytes.first() {
-            Some(&version) if (self.version_min..=self.version).contains(&version) => self.version = version,
-            Some(&version) => return Err(RestoreError::Version(version)),
-            None => {}
+        if let Some(&found) = bytes.first().filter(|found| **found != version(self.old_format)) {
+            return Err(RestoreError::Version(found));
         }
         let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
         let first = u16::from_le_bytes([head[1], head[2]]);
@@ -217,7 +205,7 @@ impl Restorer {
         }
         let is_ours = (self.store.first_slot()..=self.store.last_slot()).contains(&slot);
         // Where a slot may have many blocks, a repeated block is refused at its first key, and a missing one at the end.
-        if !is_ours || self.version < VERSION_OF_RANGES && self.store.slot_len(slot) != 0 {
+        if !is_ours || self.old_format.is_some() && self.store.slot_len(slot) != 0 {
             return Err(RestoreError::Slot(slot));
         }
         let Some(head) = bytes.first_chunk::<BLOCK_HEAD_BYTES>() else { return Ok(None) };
@@ -232,7 +220,7 @@ impl Restorer {
 
     fn record(&mut self, slot: u16, left: u32, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
         let invalid = RestoreError::Record(slot);
-        if self.version == 1 && bytes.first().is_some_and(|flags| flags & !EXPIRES != 0) {
+        if self.old_format.zip(bytes.first()).is_some_and(|(format, flags)| !format.allows_flags(*flags)) {
             return Err(invalid);
         }
         let Some(ParsedRecord { name, kind, expires_at_ms, value, stamp, len }) =
@@ -241,7 +229,7 @@ impl Restorer {
             return Ok(None);
         };
         let is_invalid_lock = kind == Kind::Lock && expires_at_ms.is_none();
-        let is_too_new = self.version < VERSION_OF_RANGES && (kind == Kind::Lock || name.database >= 16);
+        let is_too_new = self.old_format.is_some_and(|format| !format.allows_record(kind, name.database));
         if name.database >= DATABASES || is_invalid_lock || is_too_new {
             return Err(invalid);
         }
@@ -397,7 +385,7 @@ mod tests {
     }
 
     fn restore(bytes: &[u8]) -> Result<Store, RestoreError> {
-        let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
+        let mut restorer = Store::restorer(0, LAST, Rules::at(3));
         restorer.push(bytes)?;
         restorer.finish()
     }
@@ -406,7 +394,7 @@ mod tests {
     fn restores_from_pieces_of_any_size() {
         let (bytes, digest) = sample();
         for size in 1..=ringfort_testing::repetitions(bytes.len() as u64) as usize {
-            let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
+            let mut restorer = Store::restorer(0, LAST, Rules::at(3));
             for piece in bytes.chunks(size) {
                 restorer.push(piece).unwrap();
             }
@@ -512,17 +500,17 @@ mod tests {
         });
         assert_eq!((old[0], new[0], &old[1..]), (1, 2, &new[1..]));
         for (bytes, level, version) in [(&old, 3, 1), (&new, 2, 2)] {
-            let mut restorer = Store::restorer_at(0, LAST, Rules::at(level));
+            let mut restorer = Store::restorer(0, LAST, Rules::at(level));
             assert_eq!(restorer.push(bytes), Err(RestoreError::Version(version)));
         }
-        let mut restorer = Store::restorer_at(0, LAST, Rules::at(1));
+        let mut restorer = Store::restorer(0, LAST, Rules::at(1));
         restorer.push(&old).unwrap();
         assert_eq!(restorer.finish().unwrap().digest(), session.store.digest());
     }
 
     #[test]
     fn a_failed_restorer_stays_failed() {
-        let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
+        let mut restorer = Store::restorer(0, LAST, Rules::at(3));
         assert_eq!(restorer.push(&[9]), Err(RestoreError::Version(9)));
         assert_eq!(restorer.push(&sample().0), Err(RestoreError::Failed));
         assert_eq!(restorer.finish().err(), Some(RestoreError::Failed));
@@ -530,7 +518,7 @@ mod tests {
 
     #[test]
     fn claimed_lengths_allocate_almost_nothing() {
-        let mut restorer = Store::restorer_at(0, LAST, Rules::at(3));
+        let mut restorer = Store::restorer(0, LAST, Rules::at(3));
         let claims = [2, 0, 0, 0xff, 0x3f, 7, 0, 0xff, 0xff, 0xff, 0xff, 0, 0xff, 0xff, 0, 0, 0, 2];
         restorer.push(&claims).unwrap();
         for _ in 0..100 {

@@ -12,7 +12,7 @@ use crate::{
 };
 
 fn restore(bytes: &[u8]) -> Store {
-    let mut restorer = Store::restorer_at(0, 16383, Rules::at(3));
+    let mut restorer = Store::restorer(0, 16383, Rules::at(3));
     restorer.push(bytes).unwrap();
     let store = restorer.finish().unwrap();
     store.check_invariants();
@@ -153,7 +153,7 @@ fn finish(store: &mut Store) -> Vec<u8> {
 }
 
 fn restore_like(store: &Store, level: u16, bytes: &[u8]) -> Result<Store, RestoreError> {
-    let mut restorer = Store::restorer_at(store.first_slot(), store.last_slot(), Rules::at(level));
+    let mut restorer = Store::restorer(store.first_slot(), store.last_slot(), Rules::at(level));
     bytes.chunks(1000).try_for_each(|piece| restorer.push(piece))?;
     restorer.finish().inspect(Store::check_invariants)
 }

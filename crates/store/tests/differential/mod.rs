@@ -97,7 +97,7 @@ impl Ours {
     }
 
     fn restore_replica(&mut self) {
-        let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(0, SLOTS - 1));
+        let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(0, SLOTS - 1, Rules::NEWEST));
         self.store.snapshot_begin(Rules::NEWEST);
         self.store.snapshot_next(usize::MAX, &mut bytes);
         restorer.push(&bytes).expect("what was written can be read");

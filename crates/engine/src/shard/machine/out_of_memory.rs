@@ -1,6 +1,6 @@
 //! Which commands a partition refuses with `OOM`, and the text of that refusal. Both follow from the log alone.
 
-use super::PartitionMachine;
+use super::{PartitionMachine, legacy};
 use ringfort_resp::{Command, Rules};
 use ringfort_store::{MemoryLimit, VALUE_BYTES_MAX};
 use ringfort_wire::entry::Op;
@@ -20,8 +20,6 @@ pub(in crate::shard) const OVERDRAFT_BYTES: u64 = VALUE_BYTES_MAX as u64;
 pub(super) const SMALL_OVERDRAFT_BYTES: u64 = 8 << 20;
 /// What a run may add when its partition is past even that overdraft, so that the consumers of a queue can still drain it.
 pub(super) const FULL_GROWTH_BYTES: u64 = 64 << 10;
-/// The overdraft below level 7, where a run cannot be undone.
-const OLD_OVERDRAFT_BYTES: u64 = 256 << 20;
 /// Logical bytes above the quota at which eviction counts as too far behind.
 pub(super) const EVICTION_LAG_BYTES: u64 = 256 << 20;
 
@@ -135,7 +133,7 @@ pub(super) fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool 
 /// From level 7 on, that name is the last `seq` bytes of the body, and `acked` is the size that is
 /// reserved for scripts and transactions. Returns `None` if the body is malformed.
 pub(in crate::shard) fn decode_limit<'a>(op: &Op<'a>, rules: Rules) -> Option<(MemoryLimit, &'a str)> {
-    let name_len = if !rules.has_budgets() { 0 } else { usize::try_from(op.seq).ok()? };
+    let name_len = if rules.has_budgets() { usize::try_from(op.seq).ok()? } else { 0 };
     let (limit, node) = op.body.split_at(op.body.len().checked_sub(name_len)?);
     let node = str::from_utf8(node).ok().filter(|node| !node.contains(['\r', '\n']))?;
     Some((MemoryLimit::decode(limit)?, node))
@@ -165,7 +163,9 @@ impl PartitionMachine {
         let (quota, bytes) = (self.store.limit().quota_bytes, self.store.logical_bytes());
         let (bytes_max, is_reservation) = match self.reserved_bytes {
             _ if quota == 0 => return GrowthLimit::NONE,
-            _ if !self.rules.undoes_runs() => (quota.max(bytes).saturating_add(OLD_OVERDRAFT_BYTES), false),
+            _ if !self.rules.undoes_runs() => {
+                (quota.max(bytes).saturating_add(legacy::OVERDRAFT_BYTES), false)
+            }
             _ if self.store.is_full() => {
                 (quota.saturating_add(SMALL_OVERDRAFT_BYTES).max(bytes + FULL_GROWTH_BYTES), false)
             }

@@ -232,7 +232,7 @@ impl MachineRestorer {
         let mut machine = PartitionMachine { rules, ..PartitionMachine::new(self.slots.0, self.slots.1) };
         self.watch_versions =
             machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?.to_vec();
-        let mut store = Store::restorer_at(self.slots.0, self.slots.1, rules);
+        let mut store = Store::restorer(self.slots.0, self.slots.1, rules);
         store.set_implied_tags(&self.tags);
         store.set_limit(*machine.store.limit(), machine.log_time_ms);
         store.push(&self.head[head.end..]).map_err(|e| e.to_string())?;

@@ -6,7 +6,7 @@ mod expiry;
 mod install;
 mod run;
 mod tried_writes;
-mod watch;
+pub(super) mod watch;
 
 use super::out_of_memory::GrowthLimit;
 use super::script::{Keyspace, OUTDATED, hiding_expired};

@@ -17,6 +17,7 @@ use crate::{
     },
     error::CommandError,
     keyspace::{KeyPlace, Reader},
+    legacy,
     record::{Content, EXPIRY_MS_MAX, Kind},
     task::{BYTES_PER_STEP, CHANGE, Call, Inputs, Pace, Started},
     types::{
@@ -35,7 +36,6 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// Maximum size of one part of a payload after decompression: room for a field and its value.
 const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
-const NO_EXPIRING_FIELDS: CommandError = CommandError::NotRestored("fields that expire");
 const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Duplicate));
 
 /// `DUMP key`: the serialised value, or nil if the key is missing or a lock.
@@ -358,12 +358,12 @@ async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Re
     }
     let mut parts = divisible(parts)?;
     if !has_timed && parts.is_expiring_table() {
-        return Err(NO_EXPIRING_FIELDS);
+        return Err(legacy::NO_EXPIRING_FIELDS);
     }
     parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
     let first = parts.next().unwrap_or_else(|| Err(ReadError::Empty.into()))?;
     if !has_timed && matches!(&first, rdb::Value::Hash(hash) if hash.has_expiries()) {
-        return Err(NO_EXPIRING_FIELDS);
+        return Err(legacy::NO_EXPIRING_FIELDS);
     }
     let (mut value, mut bytes) = (Restored::new(&first, inputs.thresholds())?, 0);
     for part in [Ok(first)].into_iter().chain(parts) {

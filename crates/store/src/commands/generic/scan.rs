@@ -15,13 +15,11 @@ use crate::{
     commands::Done,
     error::CommandError,
     keyspace::Reader,
+    legacy,
     number::parse_i64,
     record::{Record, hash_key},
     task::{BYTES_PER_STEP, PARSED_BYTES_PER_STEP},
 };
-
-/// Maximum number of calls in which a logged SCAN below level 7 covers one slot, whatever its COUNT.
-const SLOT_CALLS_MAX: usize = 256;
 
 /// Steps of work, a few milliseconds, after which a SCAN ends early. Only long keys or a heavily backtracking pattern
 /// reach it.
@@ -90,7 +88,7 @@ fn batch<'a>(
     let (steps_max, calls_max) = if reader.rules().bounds_scans() {
         (SCAN_STEPS_MAX, usize::MAX)
     } else {
-        (usize::MAX, SLOT_CALLS_MAX)
+        (usize::MAX, legacy::SCAN_SLOT_CALLS_MAX)
     };
     let is_sharded = store.implied_tags().only_slot(reader.database).is_none();
     let format = if is_sharded { CursorFormat::of(store.rules) } else { CursorFormat::FULL };
@@ -436,7 +434,7 @@ mod tests {
                 session.store.snapshot_begin(Rules::at(3));
                 let mut bytes = Vec::new();
                 while !session.store.snapshot_next(1 << 16, &mut bytes) {}
-                let mut restorer = Store::restorer_at(0, SLOTS - 1, Rules::at(3));
+                let mut restorer = Store::restorer(0, SLOTS - 1, Rules::at(3));
                 restorer.push(&bytes).unwrap();
                 session.store = restorer.finish().unwrap();
             }

@@ -122,7 +122,7 @@ impl<'a> Position<'a> {
     /// The group's count of entries read. As in Redis 8, it is at most the number of entries ever added, because the
     /// group's lag would otherwise be negative.
     fn entries_read_of(&self, stream: &Stream, rules: Rules) -> Option<u64> {
-        let max = if !rules.has_command_corrections() { u64::MAX } else { stream.entries_added };
+        let max = if rules.has_command_corrections() { stream.entries_added } else { u64::MAX };
         self.entries_read.map(|read| read.min(max))
     }
 

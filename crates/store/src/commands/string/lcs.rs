@@ -2,10 +2,10 @@
 
 use ringfort_resp::ReplyWriter;
 
-use crate::VALUE_BYTES_MAX;
 use crate::commands::{Done, is_option};
 use crate::error::CommandError;
 use crate::keyspace::Reader;
+use crate::legacy;
 use crate::number::parse_i64;
 use crate::record::Record;
 use crate::task::{BYTES_PER_STEP, Pace};
@@ -16,8 +16,6 @@ const CELLS_PER_STEP: usize = 8;
 const PIECE_CELLS: usize = 4096;
 /// Most cells of the table: as many as fit in Redis's 512 MiB. At one bit each they take 16 MiB here.
 const CELLS_MAX: usize = 1 << 27;
-/// Most cells of the table below level 7.
-const OLD_CELLS_MAX: usize = VALUE_BYTES_MAX / 4;
 /// Most bytes of both strings together, because the walk back through the table does not pause.
 const STRINGS_BYTES_MAX: usize = 8 << 20;
 
@@ -37,7 +35,7 @@ pub(crate) fn lcs(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWrit
         return Ok(());
     }
     let cells = (a.len() + 1).saturating_mul(b.len() + 1);
-    let cells_max = if reader.rules().has_command_corrections() { CELLS_MAX } else { OLD_CELLS_MAX };
+    let cells_max = if reader.rules().has_command_corrections() { CELLS_MAX } else { legacy::LCS_CELLS_MAX };
     if cells > cells_max || a.len() + b.len() > STRINGS_BYTES_MAX {
         return Err(CommandError::LcsTooLarge);
     }

@@ -48,7 +48,7 @@ fn a_flush_and_a_swap_serialise_nothing_for_a_running_snapshot() {
     session.script("SWAPDB 0 1 -> +OK\nFLUSHDB -> +OK\nSET {t}k v -> +OK\nSWAPDB 0 9 -> +OK");
     assert_eq!((session.store.snapshot_ahead_bytes(), session.store.len()), (head_bytes, 201));
     session.script("MOVE {t}k 9 -> :1");
-    let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(slot, slot));
+    let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(slot, slot, Rules::NEWEST));
     assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
     restorer.push(&bytes).unwrap();
     assert_eq!(restorer.finish().unwrap().digest(), digest);

@@ -111,7 +111,7 @@ fn a_running_snapshot_keeps_the_old_value() {
     session.store.snapshot_begin(Rules::at(3));
     session.script("LSET {t} 0 x -> +OK");
     while !session.store.snapshot_next(usize::MAX, &mut bytes) {}
-    let mut restorer = Store::restorer_at(slot, slot, Rules::at(3));
+    let mut restorer = Store::restorer(slot, slot, Rules::at(3));
     restorer.push(&bytes).unwrap();
     assert_eq!(restorer.finish().unwrap().digest(), digest);
 }

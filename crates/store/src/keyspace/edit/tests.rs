@@ -507,7 +507,7 @@ impl Replica {
             return None;
         }
         let (written, digest) = self.snapshot.take().unwrap();
-        let mut restorer = Store::restorer_at(SLOTS[0], SLOTS[1], Rules::at(3));
+        let mut restorer = Store::restorer(SLOTS[0], SLOTS[1], Rules::at(3));
         written.chunks(bytes.clamp(100, 5000)).for_each(|piece| restorer.push(piece).unwrap());
         let mut restored = restorer.finish().unwrap();
         restored.set_thresholds(*self.store.thresholds());
@@ -615,7 +615,7 @@ fn a_large_collection_is_written_and_freed_in_bounded_steps() {
         }
     }
     assert!(10 < calls, "{calls} slices");
-    let mut restorer = Store::restorer_at(0, 16383, Rules::at(3));
+    let mut restorer = Store::restorer(0, 16383, Rules::at(3));
     restorer.push(&bytes).unwrap();
     assert_eq!(restorer.finish().unwrap().digest(), digest);
     let mut steps = 0;

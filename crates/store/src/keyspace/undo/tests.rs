@@ -359,7 +359,7 @@ fn a_flush_is_undone_whether_a_running_snapshot_goes_on_or_is_aborted() {
         assert_eq!((store.len(), store.digest()), (1, digest));
         if !is_aborted {
             let (mut bytes, mut restorer) =
-                (Vec::new(), Store::restorer(store.first_slot(), store.last_slot()));
+                (Vec::new(), Store::restorer(store.first_slot(), store.last_slot(), Rules::NEWEST));
             while !store.snapshot_next(usize::MAX, &mut bytes) {}
             restorer.push(&bytes).unwrap();
             assert_eq!(restorer.finish().unwrap().digest(), digest);

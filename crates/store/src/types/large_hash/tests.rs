@@ -15,7 +15,8 @@ use crate::{
 type Model = BTreeMap<String, (u64, Option<u64>)>;
 
 fn restored(store: &mut Store) -> Store {
-    let (mut bytes, mut restorer) = (Vec::new(), Store::restorer(store.first_slot(), store.last_slot()));
+    let (mut bytes, mut restorer) =
+        (Vec::new(), Store::restorer(store.first_slot(), store.last_slot(), Rules::NEWEST));
     store.snapshot_begin(Rules::NEWEST);
     store.snapshot_next(usize::MAX, &mut bytes);
     restorer.push(&bytes).unwrap();

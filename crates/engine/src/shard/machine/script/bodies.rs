@@ -4,7 +4,7 @@
 //! the log. Reads cannot count as a use, because only one replica sees them. Instead, [`Bodies::count`] reports a script
 //! as not loaded long before it is evicted, and the session that asked loads it again.
 
-use crate::shard::machine::parse;
+use crate::shard::machine::{legacy, parse};
 use ringfort_lua::{Pool, Script, Sha};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_session::script_cache::{Reach, Traits};
@@ -31,9 +31,6 @@ const EVALUATED_BYTES_MAX: usize = 2 << 20;
 
 /// Bytes of script text charged as one step at each start, so that a turn compiles little more than 2 MiB.
 const BYTES_PER_STEP: usize = 16;
-
-const TOO_MANY: &str =
-    "ERR the loaded scripts have reached 8 MiB; run SCRIPT FLUSH, and pass values as arguments";
 
 /// The hex digits of a SHA1, in lower case.
 type Name = [u8; 40];
@@ -207,7 +204,7 @@ impl Bodies {
         if self.loaded_bytes + body.bytes() > LOADED_BYTES_MAX {
             if !rules.evicts_scripts() {
                 self.record_evaluated(body);
-                return Err(TOO_MANY);
+                return Err(legacy::TOO_MANY_SCRIPTS);
             }
             self.evict(LOADED_BYTES_KEPT - body.bytes());
         }

@@ -2,10 +2,11 @@
 
 use super::super::transaction::is_usage;
 use super::super::undo::{self, Abort, Limit};
-use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
+use super::super::{OUT_OF_MEMORY, next_seed};
 use super::effects::Effects;
 use super::roaming::{roam, sees_other_slots};
 use super::{FirstSlot, Grant, ScriptContext};
+use crate::shard::machine::legacy;
 use ringfort_lua::{Answered, Exceeded, Host, LogLevel};
 use ringfort_resp::scan::{CursorFormat, check_cursor};
 use ringfort_resp::{
@@ -202,15 +203,11 @@ impl Calls {
 
     /// Checks whether there is memory for a write command.
     fn admit(&self, spec: &CommandSpec, store: &Store) -> Result<(), &'static str> {
-        // From level 7 on the growth limit bounds a copy. Refusing one would tear a transaction whose own earlier
-        // commands have made the store overfull.
-        let refuses_copies = || !self.script_context.rules.undoes_runs() && store.is_overfull();
+        let context = &self.script_context;
         let was_full =
-            || self.script_context.is_full || refuses_copies() && COPYING_COMMANDS.contains(&spec.command);
+            || context.is_full || !context.rules.undoes_runs() && legacy::refuses_copy(store, spec.command);
         // From level 7 on, the command that passes the growth limit has already aborted the run.
-        let is_full = || {
-            !self.has_written && was_full() || self.script_context.growth.bytes_max < store.logical_bytes()
-        };
+        let is_full = || !self.has_written && was_full() || context.growth.bytes_max < store.logical_bytes();
         if spec.may_need_memory() && is_full() { Err(OUT_OF_MEMORY) } else { Ok(()) }
     }
 
@@ -328,16 +325,11 @@ impl Slice<'_, '_> {
             (Scope::Connection, _) => {
                 return calls.execute_connection_command(store.implied_tags(), command, args, reply);
             }
-            // From level 7 on they answer at once, as in Redis 7.4.
-            (_, Command::XRead)
-                if !calls.script_context.rules.answers_waits_in_scripts() && has_block(args) =>
+            (_, Command::XRead | Command::XReadGroup)
+                if !calls.script_context.rules.answers_waits_in_scripts()
+                    && let Some(error) = legacy::refusal_of_block(command, args) =>
             {
-                return Err("ERR xread command is not allowed with BLOCK option from scripts");
-            }
-            (_, Command::XReadGroup)
-                if !calls.script_context.rules.answers_waits_in_scripts() && has_block(args) =>
-            {
-                return Err("ERR xreadgroup command is not allowed with BLOCK option from scripts");
+                return Err(error);
             }
             (_, Command::Object) if self.keyspace.read_context().is_none() && is_usage(args[0]) => {
                 return Err(NO_USAGE);
@@ -502,16 +494,4 @@ impl Slice<'_, '_> {
         reply.bulk(if next == end { 0 } else { format.encode(next) }.to_string().as_bytes());
         reply.raw(keys);
     }
-}
-
-/// Whether XREAD or XREADGROUP has the option BLOCK.
-fn has_block(mut args: &[&[u8]]) -> bool {
-    while let [option, rest @ ..] = args {
-        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-        if is("block") || is("streams") {
-            return is("block");
-        }
-        args = rest.get(2 * usize::from(is("group")) + usize::from(is("count"))..).unwrap_or_default();
-    }
-    false
 }

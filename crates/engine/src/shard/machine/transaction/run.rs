@@ -6,6 +6,7 @@ use super::super::undo::{self, Abort, Limit};
 use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
 use super::tried_writes::TriedWrites;
 use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
+use crate::shard::machine::legacy;
 use ringfort_lua::{Exceeded, Limits};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_store::{ApplyContext, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
@@ -22,9 +23,6 @@ const REPLY_BYTES_PER_STEP: usize = 64;
 const TRIED_FRAMING_BYTES: usize = 13;
 
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
-/// The reply below level 7, where the transaction cannot be undone.
-const REPLIES_LOST: &str =
-    "ERR the transaction was executed, but its replies are too large; ask for less at once";
 
 /// The progress of a transaction through its commands.
 pub(super) struct Run {
@@ -233,7 +231,7 @@ impl Run {
             }
             let Some(command) = left.next() else {
                 if self.is_too_large {
-                    reply.error(REPLIES_LOST);
+                    reply.error(legacy::REPLIES_LOST);
                 }
                 carried::wrap(&self.published, reply.buffer(), self.start);
                 return Ok(true);

@@ -5,8 +5,7 @@
 //! add a cost to every write, so they are kept only for a while after a `Track` operation, which the leader logs when a
 //! WATCH needs one.
 //!
-//! From level 7 on, a `Track` names the watched keys, and each of them gets a version of its own. Below that
-//! level it turns on versions that all keys share.
+//! A `Track` names the watched keys, and each of them gets a version of its own.
 
 use crate::shard::machine::{MALFORMED, PartitionMachine, ReadOutcome, parse};
 use ringfort_resp::{Command, ReplyWriter, Rules};
@@ -16,7 +15,7 @@ use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 
 /// Minimum log time for which a WATCH stays valid. Watch versions are kept up to twice as long, so that few `Track`
 /// operations are needed.
-pub(super) const WATCH_MS: u64 = 300_000;
+pub(in crate::shard::machine) const WATCH_MS: u64 = 300_000;
 
 /// Most keys of one WATCH. If a new generation starts between its `Track` and its answer, the WATCH needs another
 /// `Track`. This limit leaves three quarters of that generation to other clients, so that the second attempt succeeds.
@@ -32,26 +31,20 @@ const FIELD_DELETIONS_MAX: usize = 256;
 impl PartitionMachine {
     /// Applies a `Track` with its body. Returns the steps that it spent.
     pub(in crate::shard::machine) fn apply_track(&mut self, body: &[u8]) -> usize {
-        if self.rules.has_exact_watch() {
-            // Age the names first. Otherwise the end of this entry could make the new ones old, and their WATCH would
-            // need another `Track`.
-            self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
-            return NAME_STEPS * self.store.track_names(body, self.log_time_ms);
+        if !self.rules.has_exact_watch() {
+            self.track_all_keys();
+            return 0;
         }
-        if self.rules.has_watch() {
-            self.tracked_until_ms = self.log_time_ms.saturating_add(2 * WATCH_MS);
-            self.store.track();
-        }
-        0
+        // Age the names first. Otherwise the end of this entry could make the new ones old, and their WATCH would
+        // need another `Track`.
+        self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
+        NAME_STEPS * self.store.track_names(body, self.log_time_ms)
     }
 
     /// Drops the watch versions that no WATCH has needed for a while.
     #[inline(always)]
     pub(in crate::shard::machine) fn forget_idle_watch_versions(&mut self) {
-        if (1..self.log_time_ms).contains(&self.tracked_until_ms) {
-            self.tracked_until_ms = 0;
-            self.store.untrack();
-        }
+        self.forget_shared_versions();
         self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
     }
 

@@ -207,7 +207,7 @@ impl History {
         } else if choice < 6
             && store.snapshot_next(if choice == 1 { usize::MAX } else { 1 }, &mut snapshot.bytes)
         {
-            let mut restorer = Store::restorer(store.first_slot(), store.last_slot());
+            let mut restorer = Store::restorer(store.first_slot(), store.last_slot(), Rules::NEWEST);
             restorer.push(&snapshot.bytes).unwrap();
             assert_eq!(restorer.finish().unwrap().digest(), snapshot.digest, "a snapshot shows its start");
             self.snapshot = None;
