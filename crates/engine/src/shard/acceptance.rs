@@ -18,7 +18,6 @@ use crate::clock::Now;
 use forecast::Forecast;
 use ringfort_ring::SLOTS;
 use ringfort_wire::entry::Entry;
-use ringfort_wire::level;
 use std::collections::BTreeMap;
 
 /// Ticks after the last marked write for which a leader keeps its lease renewed. A write that finds no lease waits for
@@ -122,7 +121,7 @@ impl Group {
         };
         let accepted = AcceptedEntry { index: proposed.index, batch: proposed.batch };
         // A sole copy has two voters while it moves. Under a node's lease, a lost write must not bring an old value back.
-        let may_accept = is_covered && !self.lease.is_limited() && entry.feature_level >= level::ACCEPTANCE;
+        let may_accept = is_covered && !self.lease.is_limited();
         let mut forecast = acceptance.forecast.of_entry(machine, applied, proposed.index, growth);
         for (op, origin) in entry.ops().flatten().zip(&mut proposed.origins) {
             // The forecast must see every operation, also while nothing may be accepted.

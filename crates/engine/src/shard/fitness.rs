@@ -43,7 +43,7 @@ impl Fitness {
         }
     }
 
-    /// Version 0.4.0 sends only `is_fit`, and 0 as the `number`.
+    /// A `number` that this version does not know is judged by `is_fit`.
     pub(super) fn decode(is_fit: bool, number: u64) -> Self {
         let named = [Self::Starting, Self::WrongClock, Self::DiskStalls, Self::Slow, Self::NearlySlow]
             .into_iter()

@@ -127,7 +127,7 @@ impl Group {
         let fitness = match of_node {
             _ if !self.knows_time() || !self.has_level_to_lead() => Fitness::Starting,
             _ if self.is_lagging() => Fitness::CannotWrite,
-            // A drained leader hands over only to a fit replica, also in version 0.4.0. Slowness must not hold up its upgrade.
+            // A drained leader hands over only to a fit replica, and slowness must not hold up a drain.
             Fitness::Slow if follows_drained() && !self.leadership.is_drained(self.raft.replica()) => {
                 Fitness::NearlySlow
             }

@@ -221,7 +221,7 @@ impl PartitionMachine {
             sessions: Sessions::default(),
             log_time_ms: 0,
             rules: Rules::FIRST,
-            cluster_rules: Rules::FIRST,
+            cluster_rules: Rules::at(level::OLDEST_SERVED),
             clock_jumps_ms: 0,
             returned_from_ms: 0,
             index: 0,
@@ -311,7 +311,7 @@ impl PartitionMachine {
     /// The rules of read-only scripts and transactions. They may arrive before the partition has applied an
     /// entry of the cluster's level.
     fn read_rules(&self) -> Rules {
-        self.rules.max(self.cluster_rules).max(Rules::at(level::SCRIPTS))
+        self.rules.max(self.cluster_rules)
     }
 
     /// The clock that measures how long sessions are idle: log time without its jumps.

@@ -4,18 +4,15 @@
 //! log. Only the leader chooses victims, using access statistics that it alone has. Expired keys are deleted before any
 //! other key is evicted; see `expiry.rs`.
 //!
-//! From [`level::BOUNDS`] on, each node has a budget, and any partition may use what is free:
+//! Each node has a budget, and any partition may use what is free:
 //!
 //! - `budget.rs` sums up the replicas of a node, and bounds the growth that a worker has in flight;
 //! - `room.rs` tells a leader the room on its followers' nodes;
 //! - `admission.rs` lets writes pass, wait or be refused;
 //! - `eviction.rs` frees memory in all partitions of a full node.
-//!
-//! Below that level each partition has a fixed share (`equal_share.rs`).
 
 mod admission;
 pub(crate) mod budget;
-mod equal_share;
 mod eviction;
 mod room;
 
@@ -26,12 +23,11 @@ use super::write_queue::Batch;
 use super::{ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
 use admission::Admission;
 use budget::Account;
-use equal_share::{VICTIMS_MAX, VICTIMS_PER_WRITE};
 use eviction::{Hand, Shortage};
 use ringfort_resp::Command;
-use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds, Victim};
+use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds};
 use ringfort_wire::distributed::Step;
-use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::settings::{
     BF_ERROR_RATE, BF_EXPANSION_FACTOR, BF_INITIAL_SIZE, HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE,
     LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY_POLICY, MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES,
@@ -42,8 +38,8 @@ use ringfort_wire::{ClusterMap, GroupId, level};
 use room::Reports;
 use std::collections::BTreeMap;
 
-/// Most writes per entry under an evicting policy, which leaves room in the entry for their victims.
-const WRITES_MAX: usize = (OPS_MAX - VICTIMS_MAX) / (VICTIMS_PER_WRITE + 1);
+/// Most writes per entry under an evicting policy, so that the leader looks at the room again in time.
+const WRITES_MAX: usize = (OPS_MAX - 256) / 3;
 /// Under an evicting policy, an entry's writes are limited to the quota divided by this.
 const ENTRIES_PER_QUOTA: u64 = 16;
 /// Lower bound of that per-entry limit, for tiny quotas.
@@ -118,10 +114,6 @@ pub(super) struct Growth {
 pub fn share(map: &ClusterMap) -> MemoryLimit {
     let number = |name: &str| map.setting_integer(name).cast_unsigned();
     let word = |name: &str| number(name).min(u32::MAX.into()) as u32;
-    // A replica at an earlier level cannot decode a limit with non-default thresholds.
-    let since =
-        |level: u16, name: &str, usual: u32| if map.feature_level < level { usual } else { word(name) };
-    let usual = Thresholds::default();
     MemoryLimit {
         quota_bytes: ringfort_wire::budget::share_bytes(map),
         policy: Policy::parse(map.setting(MAXMEMORY_POLICY)).unwrap_or_default(),
@@ -136,22 +128,14 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
             },
             _ => BloomDefaults::default(),
         },
-        thresholds: if map.feature_level < level::COLLECTIONS {
-            usual
-        } else {
-            Thresholds {
-                hash_entries: word(HASH_MAX_LISTPACK_ENTRIES),
-                hash_value_bytes: word(HASH_MAX_LISTPACK_VALUE),
-                set_integers: word(SET_MAX_INTSET_ENTRIES),
-                set_entries: word(SET_MAX_LISTPACK_ENTRIES),
-                set_value_bytes: word(SET_MAX_LISTPACK_VALUE),
-                sorted_set_entries: since(level::LISTS, ZSET_MAX_LISTPACK_ENTRIES, usual.sorted_set_entries),
-                sorted_set_value_bytes: since(
-                    level::LISTS,
-                    ZSET_MAX_LISTPACK_VALUE,
-                    usual.sorted_set_value_bytes,
-                ),
-            }
+        thresholds: Thresholds {
+            hash_entries: word(HASH_MAX_LISTPACK_ENTRIES),
+            hash_value_bytes: word(HASH_MAX_LISTPACK_VALUE),
+            set_integers: word(SET_MAX_INTSET_ENTRIES),
+            set_entries: word(SET_MAX_LISTPACK_ENTRIES),
+            set_value_bytes: word(SET_MAX_LISTPACK_VALUE),
+            sorted_set_entries: word(ZSET_MAX_LISTPACK_ENTRIES),
+            sorted_set_value_bytes: word(ZSET_MAX_LISTPACK_VALUE),
         },
     }
 }
@@ -248,20 +232,14 @@ impl Group {
         self.budget().map_or(bytes, |settings| settings.small().min(bytes))
     }
 
-    /// Makes room for `batch`, and records its growth in `change`. The entry also holds `deletions` deletions of expired
-    /// keys, which `change` already counts.
+    /// Makes room for `batch`, and records its growth in `change`.
     ///
     /// # Errors
     /// Returns the batch unchanged if it must wait.
-    pub(super) fn make_room(
-        &mut self,
-        batch: Batch,
-        deletions: usize,
-        change: &mut Change,
-    ) -> Result<Batch, Batch> {
+    pub(super) fn make_room(&mut self, batch: Batch, change: &mut Change) -> Result<Batch, Batch> {
         match self.budget() {
             Some(settings) => self.admit(&settings, batch, change),
-            None => self.evict_for(batch, deletions, change),
+            None => Ok(batch),
         }
     }
 
@@ -285,31 +263,6 @@ pub(super) fn evicting(machine: &PartitionMachine) -> Option<u64> {
 /// A guess of the logical bytes that writes of this encoded size add, for when parsing them would cost too much.
 pub(super) fn rough_growth(written_bytes: u64) -> u64 {
     2 * written_bytes
-}
-
-/// Appends the eviction of as many `victims` as fit into an entry, and records them in `change`.
-fn push_evictions(
-    victims: &[Victim],
-    evictor: &mut Evictor,
-    builder: &mut EntryBuilder,
-    change: &mut Change,
-) {
-    for victim in victims {
-        if builder.bytes_len() > ENTRY_BYTES {
-            // A victim that does not fit may be chosen again.
-            evictor.forget(victim.hash);
-            continue;
-        }
-        let op =
-            Op { kind: OpKind::Evict, database: victim.database, session: 0, seq: 0, acked: 0, body: &[] };
-        builder.push_with(&op, size_of::<u64>() + victim.key.len(), |body| {
-            // The digest makes the eviction conditional on the key being unchanged.
-            body.extend_from_slice(&victim.digest.to_le_bytes());
-            body.extend_from_slice(&victim.key);
-        });
-        change.freed += victim.bytes;
-        change.victims.push(victim.hash);
-    }
 }
 
 /// How much some operations grow the keyspace.

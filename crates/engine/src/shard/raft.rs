@@ -369,7 +369,7 @@ impl Raft {
     }
 
     /// Sets the number that this replica's appends and heartbeats carry, and the number that its responses to them
-    /// carry. 0 means none, and is what version 0.2.0 sends.
+    /// carry. 0 means none.
     pub(super) fn set_memory_figures(&mut self, as_leader: u64, as_follower: u64) {
         self.memory_figures = (as_leader, as_follower);
     }

@@ -26,12 +26,11 @@ pub(crate) use many::PartRead;
 
 use super::backup::{Probe, is_backup_request};
 use super::long::LongRead;
-use super::machine::ReadOutcome;
 use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier};
+use super::machine::{PartitionMachine, ReadOutcome};
 use super::{Access, Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections};
-use ringfort_resp::Rules;
 use ringfort_store::Task;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::{Op, OpKind};
@@ -478,12 +477,7 @@ impl Group {
                 (ReadOutcome::Done, None)
             }
             _ if !is_followers
-                && let Some(outcome) = machine.prepare_watch(
-                    Rules::at(self.seats.level),
-                    read_ms,
-                    read.time_ms.is_some(),
-                    read.body,
-                ) =>
+                && let Some(outcome) = machine.prepare_watch(read_ms, read.time_ms.is_some(), read.body) =>
             {
                 (outcome, None)
             }
@@ -514,7 +508,7 @@ impl Group {
                 return Attempt::Expired(self.queue.last_batch(), read_ms);
             }
             ReadOutcome::Untracked => {
-                let body = &machine.track_body(Rules::at(self.seats.level), read.body);
+                let body = &PartitionMachine::track_body(read.body);
                 let track = Op { kind: OpKind::Track, database: 0, session: 0, seq: 0, acked: 0, body };
                 self.push(Origin::None, &track);
                 return Attempt::After(self.queue.last_batch());

@@ -10,7 +10,7 @@ use ringfort_wire::distributed::UNKILLABLE_BUSY;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::working::Overdue;
-use ringfort_wire::{ClusterMap, level, settings};
+use ringfort_wire::{ClusterMap, settings};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -71,14 +71,11 @@ impl Group {
     pub(crate) fn follow_script_settings(&mut self, settings: ScriptSettings) {
         let ScriptSettings { budget, busy_ms } = settings;
         self.scripts.busy_ms = busy_ms;
-        if let Machine::Partition(machine) = &mut self.machine {
-            machine.set_cluster_rules(Rules::at(self.seats.level));
-        }
-        let Machine::Partition(machine) = &self.machine else { return };
-        let may_propose = level::SCRIPTS <= self.seats.level
-            && self.raft.is_leader()
-            && self.is_batch_done(self.scripts.budget_after_batch);
-        if may_propose && machine.script_budget() != budget && self.raft.is_own_term_applied() {
+        let Machine::Partition(machine) = &mut self.machine else { return };
+        machine.set_cluster_rules(Rules::at(self.seats.level));
+        let logged = machine.script_budget();
+        let may_propose = self.raft.is_leader() && self.is_batch_done(self.scripts.budget_after_batch);
+        if may_propose && logged != budget && self.raft.is_own_term_applied() {
             let (mut body, args) = (Vec::new(), [budget.units, budget.bytes].map(u64::to_le_bytes));
             CommandBody::encode(&mut body, Command::ScriptBudget as u16, Protocol::Resp2, args.iter());
             self.push(
@@ -92,9 +89,7 @@ impl Group {
     /// Whether the budget of `settings` is in force, and no entry of this leader is about to replace it.
     pub(crate) fn has_applied_script_settings(&self, settings: ScriptSettings) -> bool {
         let Machine::Partition(machine) = &self.machine else { return true };
-        self.seats.level < level::SCRIPTS
-            || machine.script_budget() == settings.budget
-                && self.is_batch_done(self.scripts.budget_after_batch)
+        machine.script_budget() == settings.budget && self.is_batch_done(self.scripts.budget_after_batch)
     }
 
     pub(crate) fn script_status(&self) -> Option<ScriptStatus> {

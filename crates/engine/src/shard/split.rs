@@ -16,7 +16,7 @@ use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::map::split::FACTOR_MAX;
 use ringfort_wire::request::Status;
-use ringfort_wire::{ClusterMap, GroupId, level};
+use ringfort_wire::{ClusterMap, GroupId};
 
 pub use ringfort_wire::map::split::CHILD_TERM;
 
@@ -241,8 +241,7 @@ impl Group {
         let can_propose = self.raft.is_leader()
             && self.raft.is_own_term_applied()
             && !self.raft.is_transferring()
-            && self.sealing.proposed_index == 0
-            && self.seats.level.max(machine.level()) >= level::SPLITS;
+            && self.sealing.proposed_index == 0;
         (is_next && can_propose && machine.is_effective(step)).then_some(step)
     }
 

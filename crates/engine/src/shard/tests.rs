@@ -29,9 +29,11 @@ use super::raft::tests::{NoDisk, start};
 use super::raft::{ELECTION_TICKS_MAX, FastMessage, HEARTBEAT_TICKS, Message, ProposeError, TICK_MS};
 use super::reads::ExecutedReads;
 use super::*;
+use crate::shard::memory::budget::Budget;
 use ringfort_resp::{Command, Protocol};
 use ringfort_store::{LargeValue, MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, OpKind};
+use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -339,7 +341,7 @@ fn seats(epoch: u64, wanted: &[u64]) -> Seats {
     let wanted = wanted.to_vec();
     Seats {
         epoch,
-        level: 1,
+        level: level::NEWEST,
         joining: wanted.clone(),
         returned: Vec::new(),
         wanted,
@@ -368,19 +370,19 @@ fn body(command: Command, args: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// A group in which replica 1 has proposed a memory limit of 10,000 bytes.
-fn limited(policy: Policy) -> Trio {
-    let mut trio = Trio::new();
-    let limit = MemoryLimit { quota_bytes: 10_000, policy, ..MemoryLimit::default() };
-    trio.groups[0].follow_limit(&limit);
-    trio.settle();
-    trio.tick(10);
-    for group in &mut trio.groups {
-        assert_eq!(group.status().limit.quota_bytes, 10_000, "every replica has it");
-        group.follow_limit(&limit);
-        assert!(!group.has_proposable(), "it is proposed once");
+impl Trio {
+    /// Makes the partition the only one of a cluster with this `maxmemory`, and lets replica 1 log the limit.
+    fn set_maxmemory(&mut self, quota_bytes: u64, policy: Policy) {
+        let limit = MemoryLimit { quota_bytes, policy, ..MemoryLimit::default() };
+        let nodes = [1, 2, 3].map(|n| NodeId(format!("n{n}")));
+        for (group, node) in self.groups.iter_mut().zip(&nodes) {
+            let budget = Budget::new(Default::default());
+            budget.set(limit, nodes.iter().map(|node| (node.clone(), quota_bytes)).collect(), node, 1);
+            group.join_budget(&budget);
+        }
+        self.groups[0].follow_limit(&limit);
+        self.settle();
     }
-    trio
 }
 
 fn bytes(trio: &Trio) -> Vec<u64> {

@@ -293,7 +293,7 @@ impl Group {
         }
         let batch = self.queue.pop_front()?;
         let bytes = batch.builder.bytes_len();
-        match if has_credit { Ok(batch) } else { self.make_room(batch, deletions, change) } {
+        match if has_credit { Ok(batch) } else { self.make_room(batch, change) } {
             Ok(batch) => {
                 change.written_bytes = bytes as u64;
                 Some(batch)

@@ -18,9 +18,7 @@ pub enum ReadOutcome {
     Expired(Vec<ExpiredKey>),
     /// Nothing was appended: an earlier write of the same connection is not applied yet.
     AwaitsWrite,
-    /// Nothing was appended: the read is a WATCH, which needs a `Track` operation in the log first. From feature level
-    /// 7 on, its body must be the watched keys as [`ringfort_store::Store::encode_tracked_names`] encodes them; an empty body tracks
-    /// nothing. Below that level the body is empty.
+    /// Nothing was appended: the read is a WATCH, which needs a `Track` operation in the log first.
     Untracked,
     /// The command is malformed or not a read that this version knows. An error was appended.
     Refused,

@@ -35,7 +35,6 @@ use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, Scrip
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
 use ringfort_wire::frame::clock::AHEAD_MS_MAX;
 use ringfort_wire::frame::{Reader, WireError};
-use ringfort_wire::level;
 use ringfort_wire::monitored::{LIST_BYTES_MAX, ListBuilder};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::{LOADED, NO_SCRIPT, count_keys, named_slot};
@@ -152,8 +151,7 @@ impl ScriptContext {
             self.slot = keys.first().map(|key| store.implied_tags().slot_of(key).0).or(self.slot);
             return Ok(());
         };
-        // A read may arrive before the partition has applied an entry of the level that brought its database.
-        (self.slot, self.rules) = (Some(slot.0), self.rules.max(Rules::at(level::UNSHARDED)));
+        self.slot = Some(slot.0);
         (store.first_slot()..=store.last_slot()).contains(&slot.0).then_some(()).ok_or(MISPLACED)
     }
 }

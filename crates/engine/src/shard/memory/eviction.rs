@@ -5,13 +5,13 @@
 //! partitions then turn together, like the hand of one cache.
 //! So a partition that is written grows at the expense of the others, and a large key that is in use stays.
 
+use super::Change;
 use super::budget::{Account, Settings};
-use super::{Change, push_evictions};
 use crate::shard::raft::TICK_MS;
 use crate::shard::write_queue::Batch;
-use crate::shard::{Group, Machine, Origin};
-use ringfort_store::{HandMove, Policy};
-use ringfort_wire::entry::EntryBuilder;
+use crate::shard::{ENTRY_BYTES, Group, Machine, Origin};
+use ringfort_store::{Evictor, HandMove, Policy, Victim};
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 
 /// The fixed-point unit in which parts of a key are carried from one move of the hand to the next.
 const ONE_KEY: u64 = 1 << 20;
@@ -222,5 +222,30 @@ impl Group {
         memory.hand.entry_index = self.raft.last_index() + 1;
         let origins = vec![Origin::None; builder.len()];
         Some((Batch { number: self.queue.next_batch(), builder, origins }, change))
+    }
+}
+
+/// Appends the eviction of as many `victims` as fit into an entry, and records them in `change`.
+fn push_evictions(
+    victims: &[Victim],
+    evictor: &mut Evictor,
+    builder: &mut EntryBuilder,
+    change: &mut Change,
+) {
+    for victim in victims {
+        if builder.bytes_len() > ENTRY_BYTES {
+            // A victim that does not fit may be chosen again.
+            evictor.forget(victim.hash);
+            continue;
+        }
+        let op =
+            Op { kind: OpKind::Evict, database: victim.database, session: 0, seq: 0, acked: 0, body: &[] };
+        builder.push_with(&op, size_of::<u64>() + victim.key.len(), |body| {
+            // The digest makes the eviction conditional on the key being unchanged.
+            body.extend_from_slice(&victim.digest.to_le_bytes());
+            body.extend_from_slice(&victim.key);
+        });
+        change.freed += victim.bytes;
+        change.victims.push(victim.hash);
     }
 }

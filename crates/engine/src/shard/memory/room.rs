@@ -11,7 +11,6 @@ use super::budget::{Account, Budget, Settings};
 use super::rough_growth;
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Group, Inflight, Machine};
-use ringfort_wire::level;
 use std::rc::Rc;
 
 /// Ticks for which a figure from another replica is trusted (1 s). That is longer than a failover.
@@ -71,12 +70,9 @@ impl Group {
         }
     }
 
-    /// The node's settings if its budget applies; `None` without a limit, or while partitions have equal shares.
+    /// The node's settings; `None` without a limit.
     pub(super) fn budget(&self) -> Option<Settings> {
-        // The log's level counts too: a leader with an old map must not cut a large partition down to one share.
-        let level = self.seats.level.max(self.machine.level());
-        let settings = self.memory.account.as_ref().filter(|_| level::BUDGETS <= level)?.settings();
-        (settings.bytes != 0).then_some(settings)
+        self.memory.account.as_ref().map(Account::settings).filter(|settings| settings.bytes != 0)
     }
 
     /// The partition's logical bytes, without the changes of a script or transaction that may still be undone.

@@ -3,7 +3,6 @@
 use crate::clock::Now;
 use crate::shard::machine::ReadOutcome;
 use crate::shard::{Group, Machine};
-use ringfort_resp::Rules;
 
 /// The result of trying to read one part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +32,7 @@ impl Group {
         }
         let (start, lookups) = (out.len(), self.lookups());
         let now_ms = self.time_ms(now);
-        if machine.prepare_watch(Rules::at(self.seats.level), now_ms, false, body).is_some() {
+        if machine.prepare_watch(now_ms, false, body).is_some() {
             return PartRead::Declined;
         }
         let begun = machine.read_begin(now_ms, false, self.limits.turn_steps, body, out);

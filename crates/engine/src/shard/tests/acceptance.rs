@@ -15,9 +15,8 @@ pub(super) fn marked(text: &str) -> Vec<u8> {
 }
 
 impl Trio {
-    /// Brings the group to the newest level, and gives its leader a lease. Then the followers receive nothing more.
+    /// Gives the leader a lease. Then the followers receive nothing more.
     pub(super) fn with_distant_followers(mut self) -> Self {
-        self.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
         self.tick(1);
         self.propose_in(0, 0, OTHER, &command("DEL none"));
         self.cut = vec![2, 3];
@@ -188,7 +187,12 @@ fn a_write_is_accepted_only_if_its_session_is_sure_to_reach_it() {
 
 #[test]
 fn a_write_that_memory_may_refuse_is_not_accepted() {
-    let mut trio = limited(Policy::default()).with_distant_followers();
+    let mut trio = Trio::new();
+    let limit = MemoryLimit { quota_bytes: 10_000, ..MemoryLimit::default() };
+    trio.groups[0].follow_limit(&limit);
+    trio.settle();
+    trio.tick(10);
+    let mut trio = trio.with_distant_followers();
     let value = "v".repeat(500);
     let accepted: Vec<u64> =
         (1..40).filter(|id| trio.propose_in(0, 0, *id, &marked(&format!("SET k{id} {value}")))).collect();

@@ -7,7 +7,6 @@ use crate::laws::no_false_divergence;
 /// A group in which `leader` and replica 3 have committed an entry for each of `values`, in the given term.
 fn branch(leader: usize, term: u64, values: &[&[u8]]) -> Trio {
     let mut trio = Trio::without_leader();
-    trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
     trio.cut = vec![3 - leader as u64];
     trio.now.wall_ms += 1000 * leader as u64;
     trio.groups[leader - 1].raft.forget_leader(term - 1);

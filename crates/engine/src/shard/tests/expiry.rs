@@ -21,11 +21,9 @@ impl Trio {
     fn with_small_batches(quota_bytes: u64, policy: Policy) -> Self {
         let mut trio = Self::new();
         for group in &mut trio.groups {
-            group.seats.level = ringfort_wire::FEATURE_LEVEL;
             group.limits.turn_steps = BATCH as usize / 2;
         }
-        trio.groups[0].follow_limit(&MemoryLimit { quota_bytes, policy, ..MemoryLimit::default() });
-        trio.settle();
+        trio.set_maxmemory(quota_bytes, policy);
         trio
     }
 
@@ -167,11 +165,16 @@ fn a_full_partition_refuses_or_evicts_once_no_expired_key_is_left() {
         for n in 0..300 {
             trio.write(1, 2, &[n.to_string().as_bytes(), &[b'v'; 1000], b"EX", b"1000"], Command::Set);
         }
-        trio.finish_expiry();
+        for _ in 0..300 {
+            trio.finish_expiry();
+            trio.tick(1);
+        }
         let (answers, evicted) = (trio.answers(2), trio.groups[0].evicted_keys());
         let refused = answers.iter().filter(|answer| answer.starts_with("-OOM")).count() as u64;
         assert_eq!((answers.len(), trio.expired()), (300, 1000), "{policy:?}");
-        assert!((108..=110).contains(&(refused + evicted)), "{policy:?}: {refused} and {evicted}");
+        // Eviction also frees up to twice the headroom of 6 KiB.
+        let most = if policy.evicts() { 122 } else { 110 };
+        assert!((108..=most).contains(&(refused + evicted)), "{policy:?}: {refused} and {evicted}");
         assert_eq!(refused == 0, policy.evicts());
     }
 }

@@ -6,7 +6,6 @@ impl Trio {
     /// Field `n` of the hash `h` expires after n ms, from 1 to 100.
     fn with_expiring_fields() -> Self {
         let mut trio = Self::new();
-        trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
         for n in (1..=100).map(|n| n.to_string()) {
             trio.write(
                 1,

@@ -9,7 +9,6 @@ use ringfort_wire::functions::{Action, Functions};
 /// A group and two versions of the libraries. The second replaces `a` and keeps `b`.
 fn start() -> (Trio, [Functions; 2]) {
     let (mut trio, mut map) = (Trio::new(), sample_map());
-    trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
     let versions = ["return 1", "return 2"].map(|body| {
         make(&mut map, Action::Replace, &[library("a", body), library("b", &format!("{:1000}return 0", ""))]);
         map.functions().clone()

@@ -8,7 +8,6 @@ const LEN: usize = 40_000;
 impl Trio {
     fn with_a_large_set() -> Self {
         let mut trio = Self::new();
-        trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
         let members: Vec<String> = (0..LEN).map(|n| n.to_string()).collect();
         let args: Vec<&[u8]> = [&b"s"[..]].into_iter().chain(members.iter().map(String::as_bytes)).collect();
         trio.write(1, 0, &args, Command::SAdd);

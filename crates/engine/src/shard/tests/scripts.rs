@@ -13,7 +13,6 @@ fn trio() -> Trio {
         busy_ms: BUSY_TICKS as u64 * TICK_MS,
     };
     for group in &mut trio.groups {
-        group.seats.level = ringfort_wire::FEATURE_LEVEL;
         group.follow_script_settings(settings);
     }
     trio.settle();

@@ -10,7 +10,6 @@ impl Trio {
     fn with_agreed_time() -> Self {
         let mut trio = Self::new();
         for group in &mut trio.groups {
-            group.seats.level = ringfort_wire::FEATURE_LEVEL;
             group.set_cluster_time(ClusterTime::own(Trust::Agreed), 0);
         }
         trio

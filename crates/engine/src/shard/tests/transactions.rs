@@ -32,7 +32,6 @@ impl Trio {
     /// A group in which attempt 1 holds the slot of `b`.
     fn with_a_hold() -> Self {
         let mut trio = Self::new();
-        trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
         trio.log(1, STEP, &hold(1, "b"));
         trio
     }

@@ -2,14 +2,9 @@
 
 use super::*;
 use ringfort_resp::reply;
-use ringfort_wire::level;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 
 impl Trio {
-    fn set_level(&mut self, level: u16) {
-        self.groups.iter_mut().for_each(|group| group.set_seats(Seats { level, ..seats(1, &[1, 2, 3]) }));
-    }
-
     /// Settles, and takes the only reply that a replica has sent.
     fn take_reply(&mut self, replica: usize) -> String {
         self.settle();
@@ -51,7 +46,6 @@ impl Trio {
 #[test]
 fn beside_a_busy_writer_only_changed_keys_abort_also_across_a_failover() {
     let mut trio = Trio::new();
-    trio.set_level(level::BOUNDS);
     let watched: Vec<_> = (0..200).map(|n| trio.watch(1, format!("job:{n}").as_bytes())).collect();
     trio.write_others(1);
     trio.run(1, Command::Set, &[b"job:0", b"v"]);
@@ -66,22 +60,8 @@ fn beside_a_busy_writer_only_changed_keys_abort_also_across_a_failover() {
 }
 
 #[test]
-fn the_first_watch_after_the_level_has_risen_is_exact() {
-    let mut trio = Trio::new();
-    trio.set_level(level::SCRIPTS);
-    let shared = trio.watch(1, b"k");
-    // No entry has told the partition of the new level when the second WATCH arrives.
-    trio.set_level(level::BOUNDS);
-    let exact = trio.watch(1, b"k");
-    assert_eq!(trio.run(1, Command::Exec, &[&shared, b""]), "*0");
-    trio.write_others(1);
-    assert_eq!(trio.run(1, Command::Exec, &[&exact, b""]), "*0");
-}
-
-#[test]
 fn fields_that_expired_before_the_watch_are_no_change() {
     let mut trio = Trio::new();
-    trio.set_level(level::BOUNDS);
     trio.run(1, Command::HSet, &[b"h", b"a", b"1", b"b", b"2"]);
     trio.run(1, Command::HPExpire, &[b"h", b"1000", b"FIELDS", b"1", b"a"]);
     trio.now.wall_ms += 2000;

@@ -150,7 +150,6 @@ impl Core {
                 group.expire(now);
                 group.follow_limit(limit);
                 scripts.into_iter().for_each(|scripts| group.follow_script_settings(scripts));
-                group.evict_excess();
                 // A fence must begin and end on slow or nearly full disks too.
                 if !self.storage.is_failing() {
                     self.cx.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map));

@@ -99,7 +99,7 @@ fn children_inherit_scripts_tokens_and_watches() {
     let mut machine = parent();
     write(&mut machine, &command("EVAL return~7 0"));
     write(&mut machine, &command("LOCK.ACQUIRE lock owner 100000"));
-    let names = machine.track_body(Rules::NEWEST, &command("WATCH a"));
+    let names = PartitionMachine::track_body(&command("WATCH a"));
     log(&mut machine, OpKind::Track, 0, &names);
     let (tokens, mut watched) = (*machine.store.lock_tokens(), Vec::new());
     let seen = WatchedVersion { index: machine.index, exists: false };

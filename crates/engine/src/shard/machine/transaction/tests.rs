@@ -60,11 +60,11 @@ impl Partition {
 
     fn read(&mut self, body: &[u8]) -> String {
         let mut out = Vec::new();
-        let prepared = self.machine.prepare_watch(Rules::at(self.machine.level()), self.now_ms, false, body);
+        let prepared = self.machine.prepare_watch(self.now_ms, false, body);
         let begin = || self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out);
         match prepared.map_or_else(begin, |outcome| (outcome, None)) {
             (ReadOutcome::Untracked, _) => {
-                self.log(OpKind::Track, &self.machine.track_body(Rules::NEWEST, body));
+                self.log(OpKind::Track, &PartitionMachine::track_body(body));
             }
             (ReadOutcome::Expired(keys), _) => {
                 let body = [&keys[0].expires_at_ms.to_le_bytes(), &keys[0].key[..]].concat();

@@ -8,7 +8,7 @@
 //! A `Track` names the watched keys, and each of them gets a version of its own.
 
 use crate::shard::machine::{MALFORMED, PartitionMachine, ReadOutcome, parse};
-use ringfort_resp::{Command, ReplyWriter, Rules};
+use ringfort_resp::{Command, ReplyWriter};
 use ringfort_store::{Name, Store};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
@@ -48,22 +48,17 @@ impl PartitionMachine {
         self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
     }
 
-    /// What the leader must log before it executes `command`, if that is a WATCH in a cluster with exact versions.
+    /// What the leader must log before it executes `command`, if that is a WATCH.
     /// `is_retry` says that deletions were logged for this read already.
     #[inline]
     pub(in crate::shard) fn prepare_watch(
         &self,
-        cluster_rules: Rules,
         now_ms: u64,
         is_retry: bool,
         command: &[u8],
     ) -> Option<ReadOutcome> {
         if !command.starts_with(&(Command::Watch as u16).to_le_bytes()) {
             return None;
-        }
-        // The state learns of a new level only from an entry. Without one, this WATCH would get shared versions.
-        if !self.rules.has_exact_watch() {
-            return cluster_rules.has_exact_watch().then_some(ReadOutcome::Untracked);
         }
         // Remove expired fields only once, or a hash whose fields expire one after another could starve the WATCH. A
         // field that expires later has changed the hash after the client sent the command.
@@ -80,10 +75,9 @@ impl PartitionMachine {
         (!deletions.is_empty()).then_some(ReadOutcome::Expired(deletions))
     }
 
-    /// The body of the `Track` that the WATCH `command` needs in a cluster at `cluster_level`.
-    pub(in crate::shard) fn track_body(&self, cluster_rules: Rules, command: &[u8]) -> Vec<u8> {
-        let has_names = self.rules.max(cluster_rules).has_exact_watch();
-        let Some((body, _, keys)) = parse(command).filter(|_| has_names) else { return Vec::new() };
+    /// The body of the `Track` that the WATCH `command` needs.
+    pub(in crate::shard) fn track_body(command: &[u8]) -> Vec<u8> {
+        let Some((body, _, keys)) = parse(command) else { return Vec::new() };
         let names = keys.iter().map(|key| Name { key, database: body.database() });
         Store::encode_tracked_names(names.take(WATCH_KEYS_MAX))
     }
@@ -96,19 +90,15 @@ impl PartitionMachine {
         keys: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> ReadOutcome {
-        // The watch versions must outlive this WATCH; otherwise the log needs a new `Track` first.
-        let is_tracked = if !self.rules.has_exact_watch() {
-            self.tracked_until_ms >= now_ms.saturating_add(WATCH_MS)
-        } else if keys.len() <= WATCH_KEYS_MAX {
-            keys.iter().all(|key| self.store.is_name_tracked(Name { key, database }))
-        } else {
+        if keys.len() > WATCH_KEYS_MAX {
             let max = WATCH_KEYS_MAX;
             reply.error(&format!(
                 "ERR WATCH takes at most {max} keys of one partition; use several WATCH commands"
             ));
             return ReadOutcome::Done;
-        };
-        if !is_tracked {
+        }
+        // The watch versions must outlive this WATCH; otherwise the log needs a new `Track` first.
+        if !keys.iter().all(|key| self.store.is_name_tracked(Name { key, database })) {
             return ReadOutcome::Untracked;
         }
         // Delete expired keys first, or their later deletion would count as a change.

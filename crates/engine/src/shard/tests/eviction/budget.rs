@@ -5,7 +5,6 @@ mod transactions;
 
 use super::*;
 use crate::laws::within_budget;
-use crate::shard::memory::budget::Budget;
 use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::transaction::put_command;
 
@@ -27,7 +26,7 @@ impl Nodes {
         let mut partitions: Vec<Trio> = (0..PARTITIONS).map(|_| Trio::new()).collect();
         for (p, trio) in partitions.iter_mut().enumerate() {
             for (replica, group) in trio.groups.iter_mut().enumerate() {
-                (group.id, group.seats.level) = (GroupId(p as u16 + 1), ringfort_wire::FEATURE_LEVEL);
+                group.id = GroupId(p as u16 + 1);
                 group.memory = Memory::new(1, group.id);
                 group.seats.peers = (0..3).map(|n| (n as u64 + 1, node(p + n))).collect();
                 group.join_budget(&budgets[(p + replica) % 3]);
@@ -448,23 +447,6 @@ fn a_node_that_returns_with_old_sizes_makes_nobody_evict() {
     assert_eq!(refused(&nodes.fill(3..4, 200, 1000)), 0);
     nodes.partitions[3].cut.clear();
     nodes.tick(30);
-    assert_eq!(nodes.evicted_keys(), 0);
-}
-
-#[test]
-fn a_leader_with_an_old_map_leaves_a_large_partition_alone() {
-    let mut nodes = Nodes::new(Policy::AllKeysLru);
-    nodes.fill(0..1, 200, 1000);
-    let leader = &mut nodes.partitions[0].groups[0];
-    leader.seats.level = ringfort_wire::level::SCRIPTS;
-    leader.follow_limit(&MemoryLimit {
-        quota_bytes: 1000,
-        policy: Policy::AllKeysLru,
-        ..MemoryLimit::default()
-    });
-    nodes.fill(0..1, 1, 1000);
-    nodes.partitions[0].groups[0].evict_excess();
-    nodes.tick(10);
     assert_eq!(nodes.evicted_keys(), 0);
 }
 

@@ -67,7 +67,7 @@ fn filled(steps: usize) -> Partition {
          redis.call('set', '{k}a', 1) return redis.call('hset', '{k}h', 'f', 1) -> :1",
     );
     let watch = command(Command::Watch, &["{k}a", "{k}s", "{k}l", "{k}new", "{k}h", "{k}u"]);
-    partition.log(OpKind::Track, &partition.machine.track_body(Rules::NEWEST, &watch));
+    partition.log(OpKind::Track, &PartitionMachine::track_body(&watch));
     partition.now_ms += 10;
     partition.machine.record_changes(u16::MAX);
     partition
@@ -384,10 +384,10 @@ fn the_largest_ordinary_transactions_fit_the_default_budget() {
 #[test]
 fn a_read_follows_the_level_of_the_cluster_before_any_entry_has_it() {
     let mut partition = Partition::new(2048);
-    let script = eval("return type(os.clock())");
-    assert!(partition.read(&script).starts_with("-ERR"));
-    partition.machine.set_cluster_rules(Rules::at(level::BOUNDS));
-    assert_eq!(partition.read(&script), "$6|number");
+    let script = eval("return 10^-5 == 1e-5");
+    assert_eq!(partition.read(&script), "$-1");
+    partition.machine.set_cluster_rules(Rules::at(10));
+    assert_eq!(partition.read(&script), ":1");
 }
 
 #[test]

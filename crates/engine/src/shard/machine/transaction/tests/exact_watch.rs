@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::shard::machine::transaction::watch::WATCH_KEYS_MAX;
-use ringfort_resp::Rules;
 use ringfort_store::Evictor;
 use std::collections::BTreeMap;
 
@@ -60,7 +59,7 @@ fn the_largest_watch_is_answered_while_others_watch_new_keys() {
     let keys: Vec<String> = (0..WATCH_KEYS_MAX).map(|n| n.to_string()).collect();
     let watch = command(&format!("WATCH {}", keys.join(" ")));
     let answers = [(); 2].map(|()| {
-        p.log(OpKind::Track, &p.machine.track_body(Rules::NEWEST, &watch));
+        p.log(OpKind::Track, &PartitionMachine::track_body(&watch));
         p.log(OpKind::Track, &others(10_000));
         let (outcome, _) = p.machine.read_begin(p.now_ms, false, usize::MAX, &watch, &mut Vec::new());
         matches!(outcome, ReadOutcome::Done)
@@ -71,9 +70,12 @@ fn the_largest_watch_is_answered_while_others_watch_new_keys() {
 #[test]
 fn a_watch_from_before_the_level_rose_keeps_its_shared_versions() {
     let mut p = Partition::new(usize::MAX);
-    assert_eq!(p.machine.track_body(Rules::at(level::SCRIPTS), &command("WATCH same")), b"");
     p.log_at(level::SCRIPTS, OpKind::Track, 0, b"");
-    let [same, before, after] = ["same", "before", "after"].map(|key| p.watch(key));
+    let [same, before, after] = ["same", "before", "after"].map(|key| {
+        let (seen, mut watched) = (WatchedVersion { index: p.index, exists: false }, Vec::new());
+        WatchedKey { seen, database: 0, key: key.as_bytes() }.encode(&mut watched);
+        watched
+    });
     assert_eq!(p.machine.level(), level::SCRIPTS);
     let unsharded = [&same[..8], &[16], &same[9..]].concat();
     assert_eq!(p.machine.is_unchanged(&unsharded, true, p.now_ms), Err(MALFORMED));
