@@ -12,7 +12,7 @@ use ringfort_measure::requests::{KEYS, PIPELINE, Pipelines, Spread, VALUE, key};
 use ringfort_measure::{Direct, Proxied, scripts, work};
 use ringfort_resp::{Command, CommandDecoder, Limits, Protocol, ReplyWriter, Status, commands};
 use ringfort_ring::{PartitionCount, slot_of};
-use ringfort_store::{ApplyContext, Store};
+use ringfort_store::{ApplyContext, ReadContext, Store};
 use std::hint::black_box;
 use std::process::ExitCode;
 
@@ -21,6 +21,8 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
+const READ: ReadContext =
+    ReadContext { now_ms: CONTEXT.log_time_ms, is_use: true, is_replica: false, steps: usize::MAX };
 
 fn main() -> std::io::Result<ExitCode> {
     match std::env::args().nth(1).as_deref() {
@@ -144,7 +146,7 @@ fn store() {
         for key in &keys {
             reply.clear();
             let writer = &mut ReplyWriter::new(&mut reply, Protocol::Resp2);
-            store.read(CONTEXT.log_time_ms, Command::Get, black_box(&[key.as_bytes()]), writer, &mut expired);
+            store.read_begin(0, &READ, Command::Get, black_box(&[key.as_bytes()]), writer, &mut expired);
         }
     });
 }

@@ -1,4 +1,4 @@
-//! The entry points for commands: `apply_begin` and its variants for committed log entries, and `read_begin_in` for
+//! The entry points for commands: `apply_begin` and its variants for committed log entries, and `read_begin` for
 //! reads outside the log. `commands/mod.rs` chooses the function for each command.
 
 use ringfort_resp::{Command, ReplyWriter, Rules};
@@ -115,7 +115,7 @@ impl Store {
         steps: usize,
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
-        self.steps = steps;
+        self.turn_steps = steps;
         self.prepare(ctx, command, args);
         let reply_start = reply.len();
         // SET is the hot path, and its key and value are counted when they are looked up and stored.
@@ -197,7 +197,7 @@ impl Store {
     ///   copied.
     /// - The read needs more than `ctx.steps`. Nothing is written, and the returned task produces the reply.
     #[inline]
-    pub fn read_begin_in(
+    pub fn read_begin(
         &self,
         database: u8,
         ctx: &ReadContext,
@@ -219,24 +219,6 @@ impl Store {
         Self::finish(&mut reader, command, args, reply, expired);
         self.count_bytes(reply.len() - reply_start);
         (reader.large, reader.task)
-    }
-
-    /// Executes a read in database 0. It changes nothing but usage marks and counters, which are local to this replica.
-    ///
-    /// If keys have expired at `now_ms`, they are added to `expired` and no reply is written. The caller commits their
-    /// conditional deletion ([`Store::expire`]) and reads again, so that a key which one client saw expire cannot
-    /// reappear under a leader with a slower clock. Otherwise one reply is written. A key that is named twice may be
-    /// added twice.
-    pub fn read(
-        &self,
-        now_ms: u64,
-        command: Command,
-        args: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-        expired: &mut Vec<ExpiredKey>,
-    ) {
-        let reader = &mut Reader::new(self, 0, now_ms, Self::is_use(true, command));
-        Self::finish(reader, command, args, reply, expired);
     }
 
     /// Whether `command` counts as a use of its keys. `is_use` is `false` under CLIENT NO-TOUCH.
@@ -292,7 +274,7 @@ impl Store {
         loop {
             let mut reader = Reader::new(self, self.database, self.expiry_time_ms(), is_use)
                 .with_seed(ctx.seed)
-                .in_turns(self.steps);
+                .in_turns(self.turn_steps);
             commands::read(&mut reader, command, args, reply)?;
             if reader.expired.is_empty() {
                 return Ok(reader.task);

@@ -55,7 +55,7 @@ use crate::{
     },
     record::Name,
     snapshot::Snapshot,
-    task::work::WorkCounters,
+    task::work::StepCounters,
     types::{Thresholds, large::Body},
 };
 
@@ -104,8 +104,8 @@ pub struct Store {
     /// dropping one changes a reference count that all threads share.
     placeholder: Option<Body>,
     /// Work budget per turn for the command that is being applied, in steps.
-    pub(crate) steps: usize,
-    pub(crate) work: WorkCounters,
+    pub(crate) turn_steps: usize,
+    pub(crate) steps: StepCounters,
     pub(crate) counters: Counters,
     /// Location of the current command's first key, if the caller has computed it already.
     pub(crate) located: Cell<Option<Located>>,
@@ -160,8 +160,8 @@ impl Store {
             largest_flush: Cell::new(None),
             memory: Vec::new(),
             placeholder: None,
-            steps: usize::MAX,
-            work: WorkCounters::default(),
+            turn_steps: usize::MAX,
+            steps: StepCounters::default(),
             counters: Counters::default(),
             located: Cell::new(None),
             host: None,

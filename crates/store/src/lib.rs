@@ -5,8 +5,8 @@
 //! calls on two stores produce the same bytes.
 //!
 //! - [`Store::apply`] executes a committed command. Only it and [`Store::acquire_lock`] let commands change the keyspace.
-//! - [`Store::read_begin_in`] executes a read-only command outside the log.
-//! - [`Store::apply_begin`] and [`Store::read_begin_in`] return a [`Task`] if a command must be spread over several
+//! - [`Store::read_begin`] executes a read-only command outside the log.
+//! - [`Store::apply_begin`] and [`Store::read_begin`] return a [`Task`] if a command must be spread over several
 //!   turns.
 //! - [`Store::undo_begin`] opens an undo log, with which several commands are kept or taken back together.
 //! - [`Store::draft_capture`] keeps what is about to be taken back in a [`Draft`], for later commands of its transaction.

@@ -263,7 +263,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
         body: impl AsyncFnOnce(&RefCell<Self>, &mut Call<'_>) -> Result<(), CommandError> + 'static,
     ) -> Option<Task> {
-        let mut task = Task { is_applied: true, ..Task::new(args, reply.protocol(), self.steps, body) };
+        let mut task = Task { is_applied: true, ..Task::new(args, reply.protocol(), self.turn_steps, body) };
         let work_before = self.work();
         let Some(answer) = task.run_slice(self) else {
             self.count_spent(task.unfinished_work());
@@ -288,7 +288,7 @@ impl Store {
         cost: impl FnOnce(&C) -> usize,
         change: impl AsyncFnOnce(&mut C, &mut Call<'_>) -> Result<(), CommandError> + 'static,
     ) -> Started {
-        let steps_max = self.steps.saturating_mul(TURNS_AT_ONCE);
+        let steps_max = self.turn_steps.saturating_mul(TURNS_AT_ONCE);
         let mut call = Call::new(args, reply, Pace::UNLIMITED);
         // If the change is long, this pass only opens the collection and hands the closure back unused.
         let long = self.edit_with(place, key, Pass::First, |collection: &mut C| {
@@ -316,7 +316,7 @@ impl Store {
         let value = self.find(place, key).map(Record::value).unwrap_or_default();
         let (mut copy, key) = (value.open::<C>(*self.thresholds()), key.to_vec());
         copy.set_time(self.expiry_time_ms());
-        Task::new(args, protocol, self.steps, async move |store, call| {
+        Task::new(args, protocol, self.turn_steps, async move |store, call| {
             change(&mut copy, call).await?;
             let old = store
                 .borrow_mut()

@@ -2,9 +2,11 @@
 
 use allocation_counter::measure;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, MemoryLimit, Policy, Store};
+use ringfort_store::{ApplyContext, MemoryLimit, Policy, ReadContext, Store};
 
 const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
+const READ: ReadContext =
+    ReadContext { now_ms: CONTEXT.log_time_ms, is_use: true, is_replica: false, steps: usize::MAX };
 const KEYS: usize = 20_000;
 
 struct Client {
@@ -36,7 +38,7 @@ impl Client {
     fn get(&mut self, key: &[u8]) {
         self.reply.clear();
         let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
-        self.store.read(CONTEXT.log_time_ms, Command::Get, &[key], reply, &mut Vec::new());
+        self.store.read_begin(0, &READ, Command::Get, &[key], reply, &mut Vec::new());
         assert!(self.reply.starts_with(b"$32\r\n"));
     }
 }

@@ -386,7 +386,7 @@ fn check_content(store: &Store, models: &Models, now_ms: u64) {
         let read = |command| {
             let (mut out, mut expired) = (Vec::new(), Vec::new());
             let mut reply = ReplyWriter::new(&mut out, Protocol::Resp3);
-            store.read_begin_in(database, &ctx, command, &[key], &mut reply, &mut expired);
+            store.read_begin(database, &ctx, command, &[key], &mut reply, &mut expired);
             (out, expired)
         };
         let (value, expired) = read(Command::Get);

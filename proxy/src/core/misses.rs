@@ -49,7 +49,7 @@ fn read(empty: &Store, command: Command, body: &CommandBody<'_>) -> Vec<u8> {
     let (args, mut reply) = (body.each_arg().collect::<Vec<_>>(), Vec::new());
     let context = ReadContext { now_ms: 0, is_use: false, is_replica: false, steps: usize::MAX };
     let mut writer = ReplyWriter::new(&mut reply, body.protocol);
-    empty.read_begin_in(0, &context, command, &args, &mut writer, &mut Vec::new());
+    empty.read_begin(0, &context, command, &args, &mut writer, &mut Vec::new());
     reply
 }
 

@@ -4,11 +4,13 @@ use std::hint::black_box;
 
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::SLOTS;
-use ringfort_store::{ApplyContext, Name, PrefetchStage, Store};
+use ringfort_store::{ApplyContext, Name, PrefetchStage, ReadContext, Store};
 use ringfort_testing::slot_of;
 
 pub(crate) const VALUE: [u8; 32] = [b'v'; 32];
 pub(crate) const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
+const READ: ReadContext =
+    ReadContext { now_ms: CONTEXT.log_time_ms, is_use: true, is_replica: false, steps: usize::MAX };
 
 /// A set of stores that divide the slots evenly.
 pub(crate) struct Node {
@@ -42,7 +44,7 @@ impl Node {
         let store = &self.stores[self.store_of(key)];
         self.reply.clear();
         let mut reply = ReplyWriter::new(&mut self.reply, Protocol::Resp2);
-        store.read(CONTEXT.log_time_ms, Command::Get, &[key], &mut reply, &mut Vec::new());
+        store.read_begin(0, &READ, Command::Get, &[key], &mut reply, &mut Vec::new());
         black_box(&self.reply);
     }
 }

@@ -336,6 +336,23 @@ pub(super) mod testing {
         store.apply(&CONTEXT, command, args, &mut ReplyWriter::new(&mut Vec::new(), Protocol::Resp2));
     }
 
+    impl Store {
+        /// Executes a read in database 0 at once, as a leader does.
+        pub(crate) fn read(
+            &self,
+            now_ms: u64,
+            command: Command,
+            args: &[&[u8]],
+            reply: &mut ReplyWriter<'_>,
+            expired: &mut Vec<ExpiredKey>,
+        ) {
+            let context = crate::ReadContext { now_ms, is_use: true, is_replica: false, steps: usize::MAX };
+            if let (Some(value), _) = self.read_begin(0, &context, command, args, reply, expired) {
+                reply.raw(&[value.as_ref(), b"\r\n"].concat());
+            }
+        }
+    }
+
     /// A store under test, by default of all slots, with its current log time.
     pub(crate) struct Session {
         pub(crate) store: Store,

@@ -232,7 +232,7 @@ mod tests {
                 is_replica: false,
                 steps: usize::MAX,
             };
-            let (large, _) = session.store.read_begin_in(0, &context, command, args, reply, &mut expired);
+            let (large, _) = session.store.read_begin(0, &context, command, args, reply, &mut expired);
             (out, large)
         };
         let (head, large) = read(&session, Command::Get, &[b"k"]);

@@ -55,7 +55,7 @@ impl Finished<'_> {
             return;
         }
         let (steps, bytes) = wanted.estimate(value);
-        if steps <= self.store.steps {
+        if steps <= self.store.turn_steps {
             self.store.count_spent(steps);
             return at_once(
                 wanted.write(key, value, &mut log.writer(self.database), &mut { Pace::UNLIMITED }),

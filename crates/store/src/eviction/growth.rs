@@ -59,78 +59,61 @@ struct Estimator<'a> {
 
 impl Estimator<'_> {
     fn growth_max(&self, command: Command, args: &[&[u8]]) -> u64 {
-        // The growth of a string key, given its new length as a function of the old one.
-        let pair = |key: &[u8], value_len: &dyn Fn(u64) -> u64| {
-            let old = self.record_of(key);
-            let (old_bytes, old_value_len) =
-                old.map_or((0, 0), |record| (record.logical_bytes(), record.stored().len() as u64));
-            let overhead = LOGICAL_OVERHEAD_BYTES + LOGICAL_EXPIRY_BYTES;
-            let new_value_len = value_len(old_value_len);
-            if new_value_len > VALUE_BYTES_MAX as u64 {
-                return 0; // the command will be refused
-            }
-            (overhead + key.len() as u64 + new_value_len).saturating_sub(old_bytes)
-        };
-        // The growth of a document or a filter, given the added bytes as a function of the old value.
-        let flat = |key: &[u8], kind, added: &dyn Fn(Option<&[u8]>) -> u64| {
-            let record = self.record_of(key);
-            let grown = record.and_then(|record| record.flat(kind).ok()).map_or(0, |old| added(Some(old)));
-            // A key with an expiry may be gone when the command is applied.
-            match record
-                .is_none_or(|record| record.expires_at_ms().or_else(|| record.field_expiry()).is_some())
-            {
-                true => grown.max(pair(key, &|_| added(None))),
-                false => grown,
-            }
-        };
         let len = |arg: &[u8]| arg.len() as u64;
         match (command, args) {
             (Command::Set | Command::SetNx | Command::GetSet, [key, value, ..])
-            | (Command::SetEx | Command::PSetEx, [key, _, value]) => pair(key, &|_| len(value)),
-            (Command::LockAcquire, [key, owner, ..]) => pair(key, &|_| Lock::HEAD_BYTES as u64 + len(owner)),
-            (Command::Append, [key, suffix]) => pair(key, &|old| old + len(suffix)),
+            | (Command::SetEx | Command::PSetEx, [key, _, value]) => {
+                self.string_growth_max(key, |_| len(value))
+            }
+            (Command::LockAcquire, [key, owner, ..]) => {
+                self.string_growth_max(key, |_| Lock::HEAD_BYTES as u64 + len(owner))
+            }
+            (Command::Append, [key, suffix]) => self.string_growth_max(key, |old| old + len(suffix)),
             (Command::SetRange, [key, offset, patch]) => {
                 let offset = parse_i64(offset).and_then(|n| u64::try_from(n).ok()).unwrap_or(0);
                 let end = if patch.is_empty() { 0 } else { offset.saturating_add(len(patch)) };
-                pair(key, &|old| old.max(end))
+                self.string_growth_max(key, |old| old.max(end))
             }
             (Command::SetBit, [key, offset, _]) => parse_bit_offset(offset, 1)
-                .map_or(0, |offset| pair(key, &|old| old.max(offset as u64 / 8 + 1))),
+                .map_or(0, |offset| self.string_growth_max(key, |old| old.max(offset as u64 / 8 + 1))),
             (Command::BitField, [key, accesses @ ..]) => {
                 let end = BitAccesses::parse(accesses).ok().and_then(|accesses| accesses.written_len());
-                end.map_or(0, |end| pair(key, &|old| old.max(end as u64)))
+                end.map_or(0, |end| self.string_growth_max(key, |old| old.max(end as u64)))
             }
             (Command::BitOp, [_, target, sources @ ..]) => {
                 let longest =
                     sources.iter().filter_map(|key| self.record_of(key)?.string().ok()).map(len).max();
-                longest.map_or(0, |longest| pair(target, &|_| longest))
+                longest.map_or(0, |longest| self.string_growth_max(target, |_| longest))
             }
             (Command::PfAdd, [key, elements @ ..]) => {
-                pair(key, &|old| hyperloglog::len_max(old as usize, elements) as u64)
+                self.string_growth_max(key, |old| hyperloglog::len_max(old as usize, elements) as u64)
             }
             (Command::JsonMSet, parts) => {
                 let part = |[key, rest @ ..]: &[&[u8]; 3]| {
-                    flat(key, Kind::Json, &|old| json::growth(command, old, rest))
+                    self.flat_growth_max(key, Kind::Json, |old| json::growth(command, old, rest))
                 };
                 parts.as_chunks().0.iter().map(part).sum()
             }
             (_, [key, rest @ ..]) if command.is_json() => {
-                flat(key, Kind::Json, &|old| json::growth(command, old, rest))
+                self.flat_growth_max(key, Kind::Json, |old| json::growth(command, old, rest))
             }
             (_, [key, rest @ ..]) if command.is_bloom() => {
-                flat(key, Kind::Bloom, &|old| bloom::growth(command, old, rest, self.store))
+                self.flat_growth_max(key, Kind::Bloom, |old| bloom::growth(command, old, rest, self.store))
             }
-            (Command::PfMerge, [key, ..]) => pair(key, &|_| hyperloglog::DENSE_BYTES as u64),
+            (Command::PfMerge, [key, ..]) => self.string_growth_max(key, |_| hyperloglog::DENSE_BYTES as u64),
             (Command::GeoSearchStore | Command::GeoRadius | Command::GeoRadiusByMember, _) => {
                 self.found_growth_max(command, args).unwrap_or(0)
             }
-            (Command::MSet | Command::MSetNx, pairs) => {
-                pairs.as_chunks::<2>().0.iter().map(|[key, value]| pair(key, &|_| len(value))).sum()
-            }
+            (Command::MSet | Command::MSetNx, pairs) => pairs
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|[key, value]| self.string_growth_max(key, |_| len(value)))
+                .sum(),
             (Command::MSetEx, [count, rest @ ..]) => {
                 let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
                 let pairs = rest.as_chunks::<2>().0.iter().take(count);
-                pairs.map(|[key, value]| pair(key, &|_| len(value))).sum()
+                pairs.map(|[key, value]| self.string_growth_max(key, |_| len(value))).sum()
             }
             (Command::Copy, [source, key, options @ ..]) => {
                 let Ok(options) = CopyOptions::parse(options, self.database, Rules::NEWEST) else { return 0 };
@@ -187,14 +170,16 @@ impl Estimator<'_> {
             (Command::IncrByFloat, [key, by]) => {
                 let old = self.record_of(key).and_then(|record| record.string().ok());
                 let len = sum_len_max(old.unwrap_or_default(), by) as u64;
-                pair(key, &|old| old.max(len))
+                self.string_growth_max(key, |old| old.max(len))
             }
             (Command::IncrEx, [key, options @ ..]) => {
                 let is_float = options.iter().any(|word| ringfort_resp::commands::is_option(word, "byfloat"));
-                pair(key, &|old| old.max(if is_float { FLOAT_BYTES_MAX as u64 } else { NUMBER_BYTES_MAX }))
+                self.string_growth_max(key, |old| {
+                    old.max(if is_float { FLOAT_BYTES_MAX as u64 } else { NUMBER_BYTES_MAX })
+                })
             }
             (Command::Incr | Command::IncrBy | Command::Decr | Command::DecrBy, [key, ..]) => {
-                pair(key, &|old| old.max(NUMBER_BYTES_MAX))
+                self.string_growth_max(key, |old| old.max(NUMBER_BYTES_MAX))
             }
             (Command::ZAdd | Command::ZIncrBy | Command::GeoAdd, [key, scored @ ..]) => {
                 self.entries_growth_max(key, scored, true)
@@ -202,44 +187,11 @@ impl Estimator<'_> {
             (
                 Command::ZUnionStore | Command::ZInterStore | Command::ZDiffStore,
                 [target, count, keys @ ..],
-            ) => {
-                let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
-                let sources = keys[..count.min(keys.len())].iter().map(|key| self.scored_bytes_max(key));
-                self.replacing_growth_max(
-                    target,
-                    match command {
-                        Command::ZUnionStore => sources.sum(),
-                        Command::ZInterStore => sources.min().unwrap_or(0),
-                        _ => sources.take(1).sum(),
-                    },
-                )
-            }
+            ) => self.combined_growth_max(command, target, count, keys),
             (Command::ZRangeStore, [target, source, query @ ..]) => {
-                let set =
-                    self.record_of(source).and_then(|record| record.sorted_set().ok()).unwrap_or_default();
-                let numbers = RangeQuery::parse(command, query).map_or(0..0, |query| query.numbers(set));
-                let bytes = if numbers.len() <= WALKED_MAX {
-                    let entries = set.range(numbers.clone(), false).take(numbers.len());
-                    entries.map(|(member, _)| scored_entry_bytes(1, member.encoded_len())).sum()
-                } else {
-                    share(self.scored_bytes_max(source), numbers.len(), set.len())
-                };
-                self.replacing_growth_max(target, bytes)
+                self.range_growth_max(target, source, query)
             }
-            (Command::Sort, _) => {
-                let Ok(query @ SortQuery { target: Some(target), .. }) =
-                    SortQuery::parse_in(self.store, self.database, command, args)
-                else {
-                    return 0;
-                };
-                let (len, bytes) = self.record_of(query.key).map(Record::value).unwrap_or_default().size();
-                let count = query.numbers(len).len();
-                let each = share(bytes as u64, count, len) + count as u64 * ITEM_BYTES_MAX;
-                self.replacing_growth_max(
-                    target,
-                    each.saturating_mul(query.gets.len() as u64).min(each.max(MADE_BYTES_MAX as u64)),
-                )
-            }
+            (Command::Sort, _) => self.sorted_growth_max(args),
             // Without REPLACE, RESTORE is refused for a key that exists and cannot expire first.
             (Command::Restore, [key, _, _])
                 if self
@@ -248,14 +200,7 @@ impl Estimator<'_> {
             {
                 0
             }
-            (Command::Restore, [key, _, payload, ..]) => {
-                let stream =
-                    open_stream(payload, self.store.rules).map(|(_, pieces)| stream::restored_bytes(pieces));
-                self.replacing_growth_max(
-                    key,
-                    stream.unwrap_or_else(|| restored_bytes(payload, self.store.rules)),
-                )
-            }
+            (Command::Restore, [key, _, payload, ..]) => self.restored_growth_max(key, payload),
             (Command::Put, [key, change]) => {
                 let old_bytes = self.record_of(key).map_or(0, Record::logical_bytes);
                 guests::stored_bytes(key, change).saturating_sub(old_bytes)
@@ -263,13 +208,7 @@ impl Estimator<'_> {
             (
                 Command::LMove | Command::RPopLPush | Command::BLMove | Command::BRPopLPush,
                 [source, target, ..],
-            ) => {
-                let list = self.record_of(source).and_then(|record| record.list().ok()).unwrap_or_default();
-                let ends = [Some(0), list.len().checked_sub(1)].map(|n| n.and_then(|n| list.nth(n)));
-                let mut digits = [Digits::default(); 2];
-                let texts = ends.iter().flatten().zip(&mut digits).map(|(end, digits)| end.text(digits));
-                texts.map(|text| self.elements_growth_max(target, &[text])).max().unwrap_or(0)
-            }
+            ) => self.moved_growth_max(source, target),
             (_, [key, elements @ ..]) if command.spec().may_need_memory() => {
                 self.elements_growth_max(key, elements)
             }
@@ -284,6 +223,86 @@ impl Estimator<'_> {
             }
             (_, []) => 0,
         }
+    }
+
+    /// Growth bound for a string, given its new length as a function of the old one.
+    fn string_growth_max(&self, key: &[u8], new_len: impl FnOnce(u64) -> u64) -> u64 {
+        let (old_bytes, old_len) = self
+            .record_of(key)
+            .map_or((0, 0), |record| (record.logical_bytes(), record.stored().len() as u64));
+        let new_len = new_len(old_len);
+        if new_len > VALUE_BYTES_MAX as u64 {
+            return 0; // the command will be refused
+        }
+        (LOGICAL_OVERHEAD_BYTES + LOGICAL_EXPIRY_BYTES + key.len() as u64 + new_len).saturating_sub(old_bytes)
+    }
+
+    /// Growth bound for a document or a filter, given the added bytes as a function of the old value.
+    fn flat_growth_max(&self, key: &[u8], kind: Kind, added: impl Fn(Option<&[u8]>) -> u64) -> u64 {
+        let record = self.record_of(key);
+        let grown = record.and_then(|record| record.flat(kind).ok()).map_or(0, |old| added(Some(old)));
+        // A key with an expiry may be gone when the command is applied.
+        let may_be_new =
+            record.is_none_or(|record| record.expires_at_ms().or_else(|| record.field_expiry()).is_some());
+        if may_be_new { grown.max(self.string_growth_max(key, |_| added(None))) } else { grown }
+    }
+
+    /// Growth bound for storing the union, intersection or difference of the first `count` of `keys` in `target`.
+    fn combined_growth_max(&self, command: Command, target: &[u8], count: &[u8], keys: &[&[u8]]) -> u64 {
+        let count = parse_i64(count).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
+        let sources = keys[..count.min(keys.len())].iter().map(|key| self.scored_bytes_max(key));
+        self.replacing_growth_max(
+            target,
+            match command {
+                Command::ZUnionStore => sources.sum(),
+                Command::ZInterStore => sources.min().unwrap_or(0),
+                _ => sources.take(1).sum(),
+            },
+        )
+    }
+
+    /// Growth bound for ZRANGESTORE.
+    fn range_growth_max(&self, target: &[u8], source: &[u8], query: &[&[u8]]) -> u64 {
+        let set = self.record_of(source).and_then(|record| record.sorted_set().ok()).unwrap_or_default();
+        let numbers = RangeQuery::parse(Command::ZRangeStore, query).map_or(0..0, |query| query.numbers(set));
+        let bytes = if numbers.len() <= WALKED_MAX {
+            let entries = set.range(numbers.clone(), false).take(numbers.len());
+            entries.map(|(member, _)| scored_entry_bytes(1, member.encoded_len())).sum()
+        } else {
+            share(self.scored_bytes_max(source), numbers.len(), set.len())
+        };
+        self.replacing_growth_max(target, bytes)
+    }
+
+    /// Growth bound for SORT.
+    fn sorted_growth_max(&self, args: &[&[u8]]) -> u64 {
+        let Ok(query @ SortQuery { target: Some(target), .. }) =
+            SortQuery::parse_in(self.store, self.database, Command::Sort, args)
+        else {
+            return 0;
+        };
+        let (len, bytes) = self.record_of(query.key).map(Record::value).unwrap_or_default().size();
+        let count = query.numbers(len).len();
+        let each = share(bytes as u64, count, len) + count as u64 * ITEM_BYTES_MAX;
+        self.replacing_growth_max(
+            target,
+            each.saturating_mul(query.gets.len() as u64).min(each.max(MADE_BYTES_MAX as u64)),
+        )
+    }
+
+    /// Growth bound for a RESTORE that may replace `key`.
+    fn restored_growth_max(&self, key: &[u8], payload: &[u8]) -> u64 {
+        let stream = open_stream(payload, self.store.rules).map(|(_, pieces)| stream::restored_bytes(pieces));
+        self.replacing_growth_max(key, stream.unwrap_or_else(|| restored_bytes(payload, self.store.rules)))
+    }
+
+    /// Growth bound for moving either end of the list `source` to `target`.
+    fn moved_growth_max(&self, source: &[u8], target: &[u8]) -> u64 {
+        let list = self.record_of(source).and_then(|record| record.list().ok()).unwrap_or_default();
+        let ends = [Some(0), list.len().checked_sub(1)].map(|n| n.and_then(|n| list.nth(n)));
+        let mut digits = [Digits::default(); 2];
+        let texts = ends.iter().flatten().zip(&mut digits).map(|(end, digits)| end.text(digits));
+        texts.map(|text| self.elements_growth_max(target, &[text])).max().unwrap_or(0)
     }
 
     /// Growth bound for storing some or all members of the sets `sources` in `target`.

@@ -35,7 +35,7 @@ impl Store {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
         let (all_args, args_len, ctx) = ([args, guests].concat(), args.len(), *ctx);
-        self.steps = steps;
+        self.turn_steps = steps;
         self.prepare(&ctx, Command::WithGuests, &all_args);
         self.count_args(&all_args);
         let store = self.new_scratch();

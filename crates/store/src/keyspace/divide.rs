@@ -36,7 +36,7 @@ impl Store {
             for (_, database) in part.databases.iter() {
                 part.totals.replace(Totals::NONE, database.totals());
                 // While this count is 0, nobody searches for expired fields.
-                part.counters.timed_fields_added += database.timed_len() as u64;
+                part.counters.expiries.timed_fields_added += database.timed_len() as u64;
             }
             part.set_import_places(import_places.clone());
             part.set_limit(self.usage.limit);

@@ -73,7 +73,7 @@ impl Store {
         (databases & self.following() != 0).then(|| read_only_error(self.following(), self.rules))
     }
 
-    /// Like [`Store::read_begin_in`], for an import's read of a following database, which may be loading.
+    /// Like [`Store::read_begin`], for an import's read of a following database, which may be loading.
     #[cold]
     pub fn read_for_import(
         &self,

@@ -122,7 +122,7 @@ impl Store {
         let (start, mut expired) = (reply.len(), Vec::new());
         self.cache_location(location, args);
         let (large, task) =
-            self.read_begin_in(location.0.name(b"").database, ctx, command, args, reply, &mut expired);
+            self.read_begin(location.0.name(b"").database, ctx, command, args, reply, &mut expired);
         self.located.set(None);
         let is_whole = large.is_none() && task.is_none() && expired.is_empty();
         if !is_whole {

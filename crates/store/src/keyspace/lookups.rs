@@ -23,25 +23,16 @@ pub(crate) struct Counters {
     evicted_misses: Cell<u64>,
     /// See [`Store::take_hid_expiry`].
     pub(super) hid_expiry: Cell<bool>,
+    pub(crate) expiries: ExpiryCounts,
+}
+
+/// The counters of expiries. A rollback takes them back, because its keys and fields will expire again.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ExpiryCounts {
     pub(crate) expired: u64,
     pub(crate) expired_fields: u64,
     /// Fields that got an expiry, or came with one in a copied or restored hash.
     pub(crate) timed_fields_added: u64,
-}
-
-/// A reading of the counters of expiries, to which a rollback returns: its keys and fields will expire again.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ExpiryCounts([u64; 3]);
-
-impl Counters {
-    #[inline]
-    pub(crate) fn expiry_counts(&self) -> ExpiryCounts {
-        ExpiryCounts([self.expired, self.expired_fields, self.timed_fields_added])
-    }
-
-    pub(crate) fn set_expiry_counts(&mut self, ExpiryCounts(counts): ExpiryCounts) {
-        [self.expired, self.expired_fields, self.timed_fields_added] = counts;
-    }
 }
 
 impl Store {
@@ -66,7 +57,7 @@ impl Store {
     /// Number of keys that were removed because they expired.
     #[inline]
     pub fn expired_keys(&self) -> u64 {
-        self.counters.expired
+        self.counters.expiries.expired
     }
 
     #[inline(always)]

@@ -171,7 +171,7 @@ pub fn remove_due(store: &mut Store, due: &ExpiredKey, steps: usize) -> bool {
 pub(crate) fn expire_due(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let &[key, time] = args else { return Err(CommandError::Arity("exec")) };
     let at_ms = u64::from_le_bytes(time.try_into().map_err(|_| CommandError::Syntax)?);
-    let (due, steps) = (ExpiredKey::new(Name { key, database: store.database }, at_ms), store.steps);
+    let (due, steps) = (ExpiredKey::new(Name { key, database: store.database }, at_ms), store.turn_steps);
     if remove_due(store, &due, steps) {
         reply.ok();
         return Ok(None);

@@ -73,7 +73,7 @@ impl Store {
     pub fn undo_begin(&mut self) {
         assert!(!self.is_undo_open(), "undo logs do not nest");
         self.undo.phase = Phase::Recording;
-        self.undo.expiry_counts = self.counters.expiry_counts();
+        self.undo.expiry_counts = self.counters.expiries;
         self.undo.database = self.database;
         self.refusal.set(None);
         self.changes.hold();
@@ -168,7 +168,7 @@ impl Store {
         if is_done {
             self.undo.moved = self.undo.marked.take();
             self.restore_databases();
-            self.counters.set_expiry_counts(self.undo.expiry_counts);
+            self.counters.expiries = self.undo.expiry_counts;
             self.import_places.roll_back();
             self.database = self.undo.database;
             self.changes.end_rollback();

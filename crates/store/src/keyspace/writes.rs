@@ -71,7 +71,7 @@ impl Store {
         let stripe = self.databases.open(place);
         stripe.recount(&mut self.totals, Totals::NONE, Totals::of_bytes(large.logical_bytes()));
         let (kind, is_timed) = (large.body.kind(), large.timed_hash().is_some());
-        self.counters.timed_fields_added += large.timed_fields_len();
+        self.counters.expiries.timed_fields_added += large.timed_fields_len();
         let number = stripe.tables.insert_large(large).to_le_bytes();
         let name = place.name(key);
         self.put_at(place, at, Content { name, kind, is_large: true, value: &number, expires_at_ms });
@@ -100,7 +100,8 @@ impl Store {
         large.stamp = self.stamp;
         let new_bytes = large.logical_bytes();
         if timed_before != 0 || large.timed_hash().is_some() {
-            self.counters.timed_fields_added += large.timed_fields_len().saturating_sub(timed_before);
+            self.counters.expiries.timed_fields_added +=
+                large.timed_fields_len().saturating_sub(timed_before);
             stripe.tables.update_field_expiry(at, timed_before != 0);
         }
         stripe.recount(&mut self.totals, Totals::of_bytes(old_bytes), Totals::of_bytes(new_bytes));
@@ -209,7 +210,7 @@ impl Store {
         }
         let is_removed = self.remove_record(place, key);
         if is_removed {
-            self.counters.expired += u64::from(event == Event::Expired);
+            self.counters.expiries.expired += u64::from(event == Event::Expired);
             self.changes.push(event, place.name(key));
         }
         is_removed

@@ -185,7 +185,7 @@ impl Store {
         for key in keys {
             self.touch(self.place(key)?, key, now_ms);
         }
-        let mut reader = Reader::new(self, self.database, now_ms, true).in_turns(self.steps);
+        let mut reader = Reader::new(self, self.database, now_ms, true).in_turns(self.turn_steps);
         let values = reader.values(keys)?;
         let (made, spent) = reader.try_at_once(&values, args, reply, &body);
         let Some(made) = made else {

@@ -128,7 +128,7 @@ impl Store {
     }
 
     fn needs_turns(&self, cost: usize) -> bool {
-        self.steps.saturating_mul(TURNS_AT_ONCE) < cost
+        self.turn_steps.saturating_mul(TURNS_AT_ONCE) < cost
     }
 
     #[cold]
@@ -142,7 +142,7 @@ impl Store {
     ) -> Task {
         let (database, now_ms) = (self.database, self.expiry_time_ms());
         let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
-        Task::new(args, protocol, self.steps, async move |store, call| {
+        Task::new(args, protocol, self.turn_steps, async move |store, call| {
             // Work on copies, so that the store holds no partial change between turns. A key that is named twice has
             // one copy.
             let (mut copies, mut events) = (BTreeMap::new(), Vec::new());

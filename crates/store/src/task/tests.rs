@@ -119,7 +119,7 @@ fn every_long_command_does_in_turns_what_it_does_at_once() {
 fn read(store: &Store, line: &str, steps: usize) -> (Vec<u8>, Option<Task>) {
     let ((command, args), mut out) = (split(line), Vec::new());
     let context = ReadContext { now_ms: START_MS, is_use: true, is_replica: false, steps };
-    let (_, task) = store.read_begin_in(
+    let (_, task) = store.read_begin(
         0,
         &context,
         command,

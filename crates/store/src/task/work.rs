@@ -26,12 +26,12 @@ use crate::{
 /// Bytes of a key whose slot and hash are computed in a step.
 const KEY_BYTES_PER_STEP: usize = 16;
 
-/// The counters of one store. They are no part of its replicated state: only differences of `work` are equal between replicas.
+/// The counters of one store. They are no part of its replicated state: only differences of `charged` are equal between replicas.
 #[derive(Debug, Default)]
-pub(crate) struct WorkCounters {
+pub(crate) struct StepCounters {
     /// Deterministic steps so far; wraps around.
-    work: Cell<usize>,
-    /// The value of `work` up to which [`Store::take_spent`] has reported it.
+    charged: Cell<usize>,
+    /// The value of `charged` up to which [`Store::take_spent`] has reported it.
     reported: Cell<usize>,
     /// Steps of this replica alone that [`Store::take_spent`] has not reported yet.
     local: Cell<usize>,
@@ -42,26 +42,26 @@ impl Store {
     /// around a logged command is the same on every replica, however the command was sliced.
     #[inline]
     pub fn work(&self) -> usize {
-        self.work.work.get()
+        self.steps.charged.get()
     }
 
     /// Returns the steps that this replica has spent since the last call. Many short commands add up to a long turn as well.
     #[inline]
     pub fn take_spent(&self) -> usize {
-        let unreported = self.work().wrapping_sub(self.work.reported.replace(self.work()));
-        self.work.local.take().saturating_add(unreported)
+        let unreported = self.work().wrapping_sub(self.steps.reported.replace(self.work()));
+        self.steps.local.take().saturating_add(unreported)
     }
 
     /// Adds steps to [`Store::take_spent`], but not to [`Store::work`].
     #[inline]
     pub fn count_spent(&self, steps: usize) {
-        self.work.local.set(self.work.local.get().saturating_add(steps));
+        self.steps.local.set(self.steps.local.get().saturating_add(steps));
     }
 
     /// Adds steps to both [`Store::work`] and [`Store::take_spent`].
     #[inline]
     pub(crate) fn count_work(&self, steps: usize) {
-        self.work.work.set(self.work().wrapping_add(steps));
+        self.steps.charged.set(self.work().wrapping_add(steps));
     }
 
     /// Counts bytes that are copied, hashed or compared.
@@ -85,13 +85,13 @@ impl Store {
     /// Adds the steps of a finished task to [`Store::work`] only: each of its slices has been counted as spent already.
     pub(crate) fn count_task(&self, steps: usize) {
         self.count_work(steps);
-        self.work.reported.set(self.work.reported.get().wrapping_add(steps));
+        self.steps.reported.set(self.steps.reported.get().wrapping_add(steps));
     }
 
     /// Takes [`Store::work`] back to an earlier reading, after an attempt that other replicas may not have made. The steps
     /// remain spent.
     pub(crate) fn discard_work_since(&self, reading: usize) {
-        let steps = self.work.work.replace(reading).wrapping_sub(reading);
-        self.work.reported.set(self.work.reported.get().wrapping_sub(steps));
+        let steps = self.steps.charged.replace(reading).wrapping_sub(reading);
+        self.steps.reported.set(self.steps.reported.get().wrapping_sub(steps));
     }
 }

@@ -149,7 +149,7 @@ impl Ours {
             let mut expired = Vec::new();
             let ctx = ReadContext { now_ms: self.now_ms, is_use: true, is_replica: false, steps: usize::MAX };
             let (large, _) =
-                self.store.read_begin_in(self.database, &ctx, spec.command, &args, &mut reply, &mut expired);
+                self.store.read_begin(self.database, &ctx, spec.command, &args, &mut reply, &mut expired);
             if let Some(large) = large {
                 out.extend([large.as_ref(), b"\r\n"].concat());
             }

@@ -103,7 +103,7 @@ impl PartitionMachine {
             _ if body.is_import() && self.store.loading() >> body.database() & 1 == 1 => {
                 (None, self.store.read_for_import(body.database(), &context, command, &args, reply))
             }
-            _ => self.store.read_begin_in(body.database(), &context, command, &args, reply, &mut expired),
+            _ => self.store.read_begin(body.database(), &context, command, &args, reply, &mut expired),
         };
         let outcome = match large {
             _ if !expired.is_empty() => ReadOutcome::Expired(expired),

@@ -229,7 +229,7 @@ impl PartitionMachine {
             let mut unseen = Vec::new();
             let unseen = &mut ReplyWriter::new(&mut unseen, Protocol::Resp2);
             let lookups = self.store.lookups();
-            self.store.read_begin_in(database, &context, Command::Exists, keys, unseen, expired);
+            self.store.read_begin(database, &context, Command::Exists, keys, unseen, expired);
             self.store.set_lookups(lookups);
         }
     }
@@ -323,7 +323,7 @@ fn read_one(
         reply.error(MALFORMED);
         return None;
     };
-    let (large, task) = store.read_begin_in(body.database(), context, command, &args, reply, &mut Vec::new());
+    let (large, task) = store.read_begin(body.database(), context, command, &args, reply, &mut Vec::new());
     if let Some(value) = large {
         reply.raw(value.as_ref());
         reply.raw(b"\r\n");

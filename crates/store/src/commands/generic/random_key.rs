@@ -167,7 +167,7 @@ mod tests {
             crate::ReadContext { now_ms: other.now_ms, is_use: true, is_replica: false, steps: usize::MAX };
         let mut out = Vec::new();
         let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
-        other.store.read_begin_in(16, &context, Command::RandomKey, &[], reply, &mut Vec::new());
+        other.store.read_begin(16, &context, Command::RandomKey, &[], reply, &mut Vec::new());
         for _ in 0..20 {
             let before = [one.store.work(), other.store.work()];
             assert_eq!(one.run("RANDOMKEY"), other.run("RANDOMKEY"));

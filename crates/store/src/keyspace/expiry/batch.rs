@@ -78,7 +78,7 @@ impl Store {
     /// Whether a key or field may have expired at `now_ms`. `false` is certain. O(databases).
     #[inline]
     pub fn may_have_expired(&self, now_ms: u64) -> bool {
-        (self.expires_len() != 0 || self.counters.timed_fields_added != 0)
+        (self.expires_len() != 0 || self.counters.expiries.timed_fields_added != 0)
             && self.databases().expiring().any(|(_, keys)| keys.tables.first_expiry_bound() <= now_ms)
     }
 
@@ -141,7 +141,7 @@ impl Store {
     /// Counts the keys and fields that got an expiry. A key no longer counts once a command deletes it or takes its expiry away.
     /// The count belongs to this replica alone, so only a difference between two readings has a meaning.
     pub fn expiries_added(&self) -> u64 {
-        self.expires_len() as u64 + self.counters.expired + self.counters.timed_fields_added
+        self.expires_len() as u64 + self.counters.expiries.expired + self.counters.expiries.timed_fields_added
     }
 }
 

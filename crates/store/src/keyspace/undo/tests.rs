@@ -335,7 +335,7 @@ fn a_long_command_reports_its_refusal_only_if_it_was_applied() {
         (ReadContext { now_ms: START_MS, is_use: true, is_replica: false, steps: 1 }, split(line));
     let mut out = Vec::new();
     let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-    let read = store.read_begin_in(0, &context, command, &args, &mut reply, &mut Vec::new()).1;
+    let read = store.read_begin(0, &context, command, &args, &mut reply, &mut Vec::new()).1;
     assert!(finish(read.unwrap(), &mut store).starts_with(b"-ERR the reply is too large"));
     assert_eq!(store.take_refusal(), None);
     let applied = begin(&mut store, line, 1);

@@ -33,7 +33,7 @@ impl Store {
     /// Number of hash fields that were removed because they expired.
     #[inline]
     pub fn expired_fields(&self) -> u64 {
-        self.counters.expired_fields
+        self.counters.expiries.expired_fields
     }
 
     /// Iterates over the hashes with expired fields. Each is repeated as often as it must be swept.
@@ -68,7 +68,7 @@ impl Store {
         let (is_fully_expired, version, mark) = (due == hash.sum().len, large.stamp, record.mark());
         self.changes.push(Event::HExpired, place.name(key));
         let len = if is_fully_expired { due } else { due.min(SWEPT_MAX) };
-        self.counters.expired_fields += len;
+        self.counters.expiries.expired_fields += len;
         self.record_sweep(place.name(key), len);
         if is_fully_expired {
             self.remove(place, key);

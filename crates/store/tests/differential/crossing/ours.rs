@@ -35,7 +35,7 @@ impl Ours {
             let (mut out, mut expired) = (Vec::new(), Vec::new());
             let mut reply = ReplyWriter::new(&mut out, self.protocol);
             let (large, task) =
-                self.store.read_begin_in(self.database, &ctx, command, &args, &mut reply, &mut expired);
+                self.store.read_begin(self.database, &ctx, command, &args, &mut reply, &mut expired);
             if expired.is_empty() {
                 out.extend(large.iter().flat_map(|large| [large.as_ref(), b"\r\n"].concat()));
                 return self.finish(task, out);

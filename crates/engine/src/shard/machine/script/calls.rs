@@ -434,12 +434,12 @@ impl Slice<'_, '_> {
             }
             Keyspace::Read(store, context, expired) => {
                 let known = expired.len();
-                let mut begun = store.read_begin_in(database, context, command, args, reply, expired);
+                let mut begun = store.read_begin(database, context, command, args, reply, expired);
                 // Repeat the command with the expired keys hidden, so that the script continues and finds any others
                 // too.
                 if known < expired.len() {
                     let hiding = ReadContext { is_replica: true, ..*context };
-                    begun = store.read_begin_in(database, &hiding, command, args, reply, expired);
+                    begun = store.read_begin(database, &hiding, command, args, reply, expired);
                 }
                 if let Some(value) = begun.0 {
                     store.count_spent(value.as_ref().len() / REPLY_BYTES_PER_STEP);
