@@ -208,6 +208,23 @@ fn apply_fast_set(
         })
 }
 
+/// Checks all operations of an entry, and returns the body of the last one.
+#[inline(always)]
+fn validate<'a>(entry: &Entry<'a>) -> Result<&'a [u8], WireError> {
+    let mut last_body = &[][..];
+    for op in entry.ops() {
+        let op = op?;
+        last_body = op.body;
+        if op.kind == OpKind::Limit && decode_limit(&op, entry.rules()).is_none() {
+            return Err(WireError::Malformed("memory limit"));
+        }
+        if op.kind == OpKind::TimeReturn && !entry.rules().returns_time() {
+            return Err(WireError::Malformed("log operation"));
+        }
+    }
+    Ok(last_body)
+}
+
 /// Derives an operation's random seed from that of the previous operation.
 fn next_seed(seed: u64) -> u64 {
     seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407)
@@ -413,17 +430,7 @@ impl PartitionMachine {
         }
         // Validate the whole entry up front, so that a malformed one is never half applied.
         let entry = Entry::decode(entry)?;
-        let mut last_body = &[][..];
-        for op in entry.ops() {
-            let op = op?;
-            last_body = op.body;
-            if op.kind == OpKind::Limit && decode_limit(&op, entry.rules()).is_none() {
-                return Err(WireError::Malformed("memory limit"));
-            }
-            if op.kind == OpKind::TimeReturn && !entry.rules().returns_time() {
-                return Err(WireError::Malformed("log operation"));
-            }
-        }
+        let last_body = validate(&entry)?;
         if (self.seal().is_some() || SealStep::is_step(last_body))
             && self.apply_at_seal(index, &entry, answers)
         {
@@ -476,40 +483,11 @@ impl PartitionMachine {
                     self.sessions.open(id, bound, self.idle_clock_ms());
                     answers.answer(position, Status::Opened(id));
                 }
-                OpKind::Expire => {
-                    if let Some((at, key)) = op.body.split_first_chunk::<8>() {
-                        // A transaction sees its keys as they were at its grant, so only what had expired by then may go.
-                        let name = Name { key, database: self.database_of(&op) };
-                        self.record_expiry(name);
-                        let mut at_ms =
-                            u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX));
-                        // A read may have queued the deletion before the time returned.
-                        if self.rules.returns_time() {
-                            at_ms = at_ms.min(self.log_time_ms);
-                        }
-                        self.store.expire(name, at_ms);
-                        turns.spent += self.store.take_spent();
-                    }
-                }
+                OpKind::Expire => turns.spent += self.apply_expire(&op),
                 OpKind::TimeReturn => self.return_time(entry.log_time_ms),
                 OpKind::Track => turns.spent += self.apply_track(op.body),
-                OpKind::Limit => {
-                    if let Some((limit, node)) = decode_limit(&op, entry.rules()) {
-                        self.store.set_limit(limit);
-                        self.reserved_bytes = if entry.rules().has_budgets() { op.acked } else { 0 };
-                        node.clone_into(&mut self.full_node);
-                    }
-                }
-                OpKind::Evict => {
-                    // The key survives if a write has changed it since the leader chose it, or a transaction holds it.
-                    if let Some((version, key)) = op.body.split_first_chunk::<8>() {
-                        let name = Name { key, database: self.database_of(&op) };
-                        let is_evicted = self.held_since_ms(name).is_none()
-                            && self.store.evict(name, u64::from_le_bytes(*version));
-                        self.evicted_keys += u64::from(is_evicted);
-                        turns.spent += self.store.take_spent();
-                    }
-                }
+                OpKind::Limit => self.apply_limit(&op, entry.rules()),
+                OpKind::Evict => turns.spent += self.apply_evict(&op),
                 OpKind::Command | OpKind::Skip => {
                     let op_context = OpContext { seed, steps, location, position };
                     let outcome = match op.session {
@@ -549,6 +527,40 @@ impl PartitionMachine {
         Ok(())
     }
 
+    /// Applies an `Expire`. Returns the steps that it spent.
+    fn apply_expire(&mut self, op: &Op<'_>) -> usize {
+        let Some((at, key)) = op.body.split_first_chunk::<8>() else { return 0 };
+        let name = Name { key, database: self.database_of(op) };
+        self.record_expiry(name);
+        // A transaction sees its keys as they were at its grant, so only what had expired by then may go.
+        let mut at_ms = u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX));
+        // A read may have queued the deletion before the time returned.
+        if self.rules.returns_time() {
+            at_ms = at_ms.min(self.log_time_ms);
+        }
+        self.store.expire(name, at_ms);
+        self.store.take_spent()
+    }
+
+    /// Applies an `Evict`. Returns the steps that it spent.
+    fn apply_evict(&mut self, op: &Op<'_>) -> usize {
+        let Some((version, key)) = op.body.split_first_chunk::<8>() else { return 0 };
+        let name = Name { key, database: self.database_of(op) };
+        // The key survives if a write has changed it since the leader chose it, or a transaction holds it.
+        let is_evicted =
+            self.held_since_ms(name).is_none() && self.store.evict(name, u64::from_le_bytes(*version));
+        self.evicted_keys += u64::from(is_evicted);
+        self.store.take_spent()
+    }
+
+    /// Applies a `Limit` of an entry with these rules.
+    fn apply_limit(&mut self, op: &Op<'_>, rules: Rules) {
+        let Some((limit, node)) = decode_limit(op, rules) else { return };
+        self.store.set_limit(limit);
+        self.reserved_bytes = if rules.has_budgets() { op.acked } else { 0 };
+        node.clone_into(&mut self.full_node);
+    }
+
     /// The database of an `Expire` or `Evict`. Below level 7 its fifth bit means nothing.
     fn database_of(&self, op: &Op<'_>) -> u8 {
         op.database % self.rules.databases()
@@ -559,21 +571,6 @@ impl PartitionMachine {
         let reply = task.resume(&mut self.store);
         self.store.take_spent();
         reply
-    }
-
-    /// Visits the key locations of an entry's first operations (at most 16), and prefetches the first step of each
-    /// lookup. Returns how many it visited.
-    pub fn upcoming_locations<'a>(
-        &'a self,
-        entry: &[u8],
-        visit: &mut impl FnMut(&'a Store, KeyLocation),
-    ) -> usize {
-        let mut told = 0;
-        Turns::new(0).look_ahead(&self.store, [(0, entry)].into_iter(), 1, &mut |store, location| {
-            told += 1;
-            visit(store, location);
-        });
-        told
     }
 
     /// Executes the operation if it is the next in its session. A duplicate gets the kept reply instead.
@@ -648,8 +645,6 @@ impl PartitionMachine {
 
     /// Decodes a command and passes it to the store, or to the code for transactions or scripts.
     fn execute_any(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
-        let OpContext { seed, steps, location, .. } = op_context;
-        let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
         let parsed = CommandBody::decode(op.body).and_then(|body| {
             let args = body.args()?;
             Ok((body, args))
@@ -676,55 +671,7 @@ impl PartitionMachine {
                         writer.error(OUT_OF_MEMORY);
                     }
                     Some(command) => {
-                        let task = match command {
-                            Command::Exec => {
-                                let growth = self.growth_limit(op.session != 0);
-                                self.exec(context, &args, body.publishes(), growth, steps, &mut writer)
-                            }
-                            _ if command.is_script() => {
-                                let invocation = Invocation::new(&body, command, &args);
-                                let growth = self.growth_limit(op.session != 0);
-                                self.apply_script(invocation, seed, growth, steps, &mut writer)
-                            }
-                            Command::ConfirmStamps => {
-                                self.confirm_stamps(&args, &mut writer);
-                                None
-                            }
-                            _ if command.is_about_scripts() => {
-                                self.scripts.execute_admin(
-                                    command,
-                                    &args,
-                                    &self.store,
-                                    self.rules,
-                                    &mut writer,
-                                );
-                                None
-                            }
-                            Command::LockAcquire => {
-                                self.store.acquire_lock(&context, &args, &mut writer);
-                                None
-                            }
-                            Command::PutBack => {
-                                // The elements were popped before the database began to follow, and must not be lost.
-                                self.store.set_importing(self.store.is_following(body.database()));
-                                self.put_back(context, body.database(), &args, steps, &mut writer)
-                            }
-                            _ if put_back::is_blocking_pop(command) => self.pop_for_hub(
-                                context,
-                                (body.database(), command),
-                                &args,
-                                steps,
-                                &mut writer,
-                            ),
-                            Command::Follow => {
-                                self.apply_follow(&args, &mut writer);
-                                None
-                            }
-                            _ if let Some(location) = location => {
-                                self.store.apply_at(location, &context, command, &args, steps, &mut writer)
-                            }
-                            _ => self.store.apply_begin(&context, command, &args, steps, &mut writer),
-                        };
+                        let task = self.begin_command(op, op_context, &body, command, &args, &mut writer);
                         if let Some(mut task) = task {
                             // Run the first slice at once, since a potentially long command is often short: LREM may
                             // find its element early.
@@ -749,6 +696,60 @@ impl PartitionMachine {
             _ => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
         }
         Outcome::Replied
+    }
+
+    /// Executes a command that may run here, or returns the task that continues it.
+    #[inline(always)]
+    fn begin_command(
+        &mut self,
+        op: &Op<'_>,
+        op_context: OpContext,
+        body: &CommandBody<'_>,
+        command: Command,
+        args: &[&[u8]],
+        writer: &mut ReplyWriter<'_>,
+    ) -> Option<Task> {
+        let OpContext { seed, steps, location, .. } = op_context;
+        let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
+        match command {
+            Command::Exec => {
+                let growth = self.growth_limit(op.session != 0);
+                self.exec(context, args, body.publishes(), growth, steps, writer)
+            }
+            _ if command.is_script() => {
+                let invocation = Invocation::new(body, command, args);
+                let growth = self.growth_limit(op.session != 0);
+                self.apply_script(invocation, seed, growth, steps, writer)
+            }
+            Command::ConfirmStamps => {
+                self.confirm_stamps(args, writer);
+                None
+            }
+            _ if command.is_about_scripts() => {
+                self.scripts.execute_admin(command, args, &self.store, self.rules, writer);
+                None
+            }
+            Command::LockAcquire => {
+                self.store.acquire_lock(&context, args, writer);
+                None
+            }
+            Command::PutBack => {
+                // The elements were popped before the database began to follow, and must not be lost.
+                self.store.set_importing(self.store.is_following(body.database()));
+                self.put_back(context, body.database(), args, steps, writer)
+            }
+            _ if put_back::is_blocking_pop(command) => {
+                self.pop_for_hub(context, (body.database(), command), args, steps, writer)
+            }
+            Command::Follow => {
+                self.apply_follow(args, writer);
+                None
+            }
+            _ if let Some(location) = location => {
+                self.store.apply_at(location, &context, command, args, steps, writer)
+            }
+            _ => self.store.apply_begin(&context, command, args, steps, writer),
+        }
     }
 
     /// Every session and the number of its last executed write.
