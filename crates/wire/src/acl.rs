@@ -19,7 +19,6 @@ mod selector;
 mod tests;
 mod user;
 
-pub(crate) use change::CONFLICT;
 pub use change::{Change, Request, is_conflict};
 pub use denial::{Denial, Reason};
 pub use password::PasswordHash;

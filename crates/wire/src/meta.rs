@@ -9,8 +9,10 @@
 
 mod change;
 mod codec;
+mod error;
 
 pub use change::MetaChange;
+pub use error::MetaError;
 
 use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::map::{MapQuarantine, Moving};

@@ -1,8 +1,7 @@
 //! Keeps a node's advertised addresses up to date in the cluster map. Each node reports its own.
 
-use super::MALFORMED;
 use ringfort_wire::map::MapNode;
-use ringfort_wire::meta::Addresses;
+use ringfort_wire::meta::{Addresses, MetaError};
 use ringfort_wire::{ClusterMap, MetaChange, level};
 use std::collections::BTreeMap;
 
@@ -20,13 +19,13 @@ pub fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {
 }
 
 /// Applies [`MetaChange::Addresses`].
-pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'static [u8]> {
+pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), MetaError> {
     // Below this level, reply exactly like an older version that cannot parse the operation.
     if !map.rules().has_address_reports() {
-        return Err(MALFORMED);
+        return Err(MetaError::Malformed);
     }
     let node = map.nodes.iter_mut().find(|node| is_from_member(&reported, node));
-    let node = node.ok_or(&b"-ERR no such node with this data folder\r\n"[..])?;
+    let node = node.ok_or(MetaError::NoSuchFolder)?;
     let new = MapNode {
         client: reported.client,
         tls_client: reported.tls_client,
@@ -76,6 +75,6 @@ mod tests {
     fn an_entry_of_an_older_level_moves_no_node() {
         let mut map = ClusterMap { feature_level: level::FIRST, ..sample_map() };
         let own = moved(&map);
-        assert_eq!(set(&mut map, own.clone()), Err(MALFORMED));
+        assert_eq!(set(&mut map, own.clone()), Err(MetaError::Malformed));
     }
 }

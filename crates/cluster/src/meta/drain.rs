@@ -9,15 +9,16 @@
 use super::leaders::Tiers;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 
 /// Drains or undrains a node.
 ///
 /// # Errors
-/// An error reply: there is no such node, or a group would have no replica on a node that is not drained.
-pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<(), &'static [u8]> {
-    let old = map.node(node).ok_or(&b"-ERR no such node\r\n"[..])?;
+/// There is no such node, or a group would have no replica on a node that is not drained.
+pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<(), MetaError> {
+    let old = map.node(node).ok_or(MetaError::NoSuchNode)?;
     if old.is_drained == is_drained {
         return Ok(());
     }
@@ -27,9 +28,7 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
         target == Some(false) || !group.seats.iter().any(|seat| can_lead(&seat.node))
     };
     if is_drained && map.all_groups().any(|(_, group)| is_left_without(group)) {
-        return Err(
-            b"-ERR a partition, or the meta group, has no replica on another node that is not drained\r\n",
-        );
+        return Err(MetaError::AllDrained);
     }
     map.nodes.iter_mut().filter(|other| other.id == *node).for_each(|node| node.is_drained = is_drained);
     map.epoch += 1;
@@ -86,7 +85,7 @@ mod tests {
         NodeId(format!("n{n}"))
     }
 
-    fn set(map: &mut ClusterMap, n: usize, is_drained: bool) -> Result<(), &'static [u8]> {
+    fn set(map: &mut ClusterMap, n: usize, is_drained: bool) -> Result<(), MetaError> {
         let result = drain(map, &id(n), is_drained);
         deputize(map);
         result
@@ -119,7 +118,7 @@ mod tests {
     #[test]
     fn the_last_that_can_lead_a_group_is_not_drained() {
         let mut map = sample_map();
-        assert_eq!(set(&mut map, 9, true), Err(&b"-ERR no such node\r\n"[..]));
+        assert_eq!(set(&mut map, 9, true), Err(MetaError::NoSuchNode));
         set(&mut map, 1, true).unwrap();
         set(&mut map, 2, true).unwrap();
         assert_eq!(shares(&map), [0, 0, 64]);

@@ -5,6 +5,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::functions::{
     Action, Change, ChangeOutcome, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library, TOO_LARGE,
 };
+use ringfort_wire::meta::MetaError;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of recent outcomes that the map keeps for detecting resent changes. A change is resent for only a few
@@ -15,18 +16,16 @@ const RECEIPTS_MAX: usize = 128;
 ///
 /// # Errors
 /// The feature level is too low, or the change is so old that its outcome may already have been dropped.
-pub fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
+pub fn change(map: &mut ClusterMap, change: &Change) -> Result<(), MetaError> {
     if !map.rules().has_scripts() {
-        return Err(super::MALFORMED);
+        return Err(MetaError::Malformed);
     }
     if map.functions().outcome(change.id).is_some() {
         return Ok(());
     }
     // Without its outcome, a resent change looks like a new one. Refuse it rather than risk applying it twice.
     if change.known_epoch < map.functions().forgotten_epoch {
-        return Err(
-            b"-TRYAGAIN too many changes of the functions were made at once; nothing was changed\r\n",
-        );
+        return Err(MetaError::FunctionsOutdated);
     }
     map.epoch += 1;
     let (epoch, functions) = (map.epoch, map.functions_mut());

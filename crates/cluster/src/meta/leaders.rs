@@ -7,9 +7,11 @@
 //! A tier only chooses among replicas that Raft allows to lead, so an outdated one costs nothing but speed.
 
 use super::drain::deputize;
-use crate::config::{NAME_BYTES_MAX, ZONE_BYTES_MAX, leaders::LEADERS_AUTO};
+use crate::config::leaders::LEADERS_AUTO;
+use crate::config::{NAME_BYTES_MAX, ZONE_BYTES_MAX};
 use ringfort_ring::{NodeId, NodeSpec, PartitionId};
 use ringfort_wire::map::{MapGroup, MapNode};
+use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,18 +113,18 @@ impl Tiers {
 /// Applies an operator's change of `leaders`, which also ends the exceptions that `ringfort transfer` has made.
 ///
 /// # Errors
-/// An error reply if the name is too long, or the change was planned before another change of the cluster.
-pub(super) fn request(map: &mut ClusterMap, name: &str, planned_epoch: u64) -> Result<(), &'static [u8]> {
+/// The name is too long, or the change was planned before another change of the cluster.
+pub(super) fn request(map: &mut ClusterMap, name: &str, planned_epoch: u64) -> Result<(), MetaError> {
     let old = map.leader_preference().clone();
     // Check for a repeat before checking the epoch, which the first copy of a resent request has raised.
     if old.name == name && old.transferred.is_empty() {
         return Ok(());
     }
     if name.len() > NAME_BYTES_MAX.max(ZONE_BYTES_MAX) {
-        return Err(b"-ERR no node or zone has so long a name\r\n");
+        return Err(MetaError::NameTooLong);
     }
     if planned_epoch != map.planned_epoch {
-        return Err(b"-ERR the cluster has changed meanwhile; plan again\r\n");
+        return Err(MetaError::Outdated);
     }
     if map.change.as_ref().is_some_and(|change| !change.is_repair && !change.is_abort) {
         map.change_leader_preference(|preference| preference.before = old.before.or(Some(old.name)));
@@ -155,20 +157,16 @@ pub(super) fn restore(map: &mut ClusterMap) {
 /// Makes `node` the preferred leader of a partition, whatever `leaders` names.
 ///
 /// # Errors
-/// An error reply if the node has no replica of such a partition, or is drained.
-pub(super) fn transfer(
-    map: &mut ClusterMap,
-    partition: PartitionId,
-    node: NodeId,
-) -> Result<(), &'static [u8]> {
+/// The node has no replica of such a partition, or is drained.
+pub(super) fn transfer(map: &mut ClusterMap, partition: PartitionId, node: NodeId) -> Result<(), MetaError> {
     let tiers = Tiers::of(map);
-    let group = map.groups.get_mut(usize::from(partition.0)).ok_or(&b"-ERR no such partition\r\n"[..])?;
+    let group = map.groups.get_mut(usize::from(partition.0)).ok_or(MetaError::NoSuchPartition)?;
     if group.replica_on(&node).is_none() {
-        return Err(b"-ERR that node has no replica of the partition\r\n");
+        return Err(MetaError::NoReplicaOnNode);
     }
     let tier = tiers.of_node(&node);
     if tier == Tier::Drained {
-        return Err(b"-ERR that node is drained: undrain it first\r\n");
+        return Err(MetaError::Drained);
     }
     let is_exception = group.seats.iter().any(|seat| tiers.of_node(&seat.node) < tier);
     let mut is_changed = group.leader != node;

@@ -11,6 +11,7 @@ use super::{Change, moves, recover, successor};
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::{is_stopped, stop};
 use ringfort_wire::map::{LeaseStep, MapChange, MapGroup, NodeLeases};
+use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
 
@@ -20,19 +21,17 @@ pub const FORGOTTEN_EPOCHS: u64 = 100_000;
 /// Applies a step, and raises the epoch if it has an effect.
 ///
 /// # Errors
-/// An error reply if a change of the key is outdated or does not fit `replicas`, or if the step is not for the log.
-pub(super) fn apply(map: &mut ClusterMap, step: &LeaseStep, at_ms: u64) -> Result<(), &'static [u8]> {
+/// A change of the key is outdated or does not fit `replicas`, or the step is not for the log.
+pub(super) fn apply(map: &mut ClusterMap, step: &LeaseStep, at_ms: u64) -> Result<(), MetaError> {
     match *step {
         // Check for a repeat before checking the epoch, which the first copy of a resent request has raised.
         LeaseStep::Set { is_on, .. } if is_on == map.empties_lost_partitions() => {}
         LeaseStep::Set { is_on, planned_epoch } => {
             if planned_epoch != map.planned_epoch || map.replicas != 1 {
-                return Err(b"-ERR the cluster has changed meanwhile; plan again\r\n");
+                return Err(MetaError::Outdated);
             }
             if is_on && has_several_copies(map) {
-                return Err(
-                    b"-ERR lost_partitions cannot be set until the change to replicas = 1 has ended\r\n",
-                );
+                return Err(MetaError::SeveralCopies);
             }
             set(map, is_on, at_ms);
             map.planned_epoch = map.epoch;
@@ -48,7 +47,7 @@ pub(super) fn apply(map: &mut ClusterMap, step: &LeaseStep, at_ms: u64) -> Resul
                 map.epoch += 1;
             }
         }
-        LeaseStep::Request(..) | LeaseStep::Grant(..) => return Err(super::MALFORMED),
+        LeaseStep::Request(..) | LeaseStep::Grant(..) => return Err(MetaError::Malformed),
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::map::{ACCESS_SETTINGS, NodeLeases, WorkerPorts};
-use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
+use ringfort_wire::meta::{MetaError, SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::settings::REQUIREPASS;
 use ringfort_wire::{ClusterMap, MetaChange, level};
@@ -58,10 +58,6 @@ enum Operation {
     Change(Box<Change>),
     Edit(MetaChange),
 }
-
-const NO_MAP: &[u8] = b"-LOADING the cluster has not formed yet\r\n";
-const FENCED: &[u8] = b"-READONLY You can't change functions, because a cut-over has fenced the cluster.\r\n";
-const MALFORMED: &[u8] = b"-ERR malformed change of the cluster map\r\n";
 
 /// The state machine of the meta group.
 #[derive(Debug, Default)]
@@ -119,7 +115,7 @@ impl MetaMachine {
             let outcome = match serde_json::from_slice(op.body) {
                 Ok(Operation::Change(change)) => self.change(*change),
                 Ok(Operation::Edit(change)) => self.edit(change.read_by(self.rules()), entry.log_time_ms),
-                Err(_) => Err(MALFORMED),
+                Err(_) => Err(MetaError::Malformed),
             };
             // Any operation may allow the next replica move or require a deputy leader, so derive both from the map
             // now.
@@ -138,22 +134,25 @@ impl MetaMachine {
                     map.epoch += 1;
                 }
             }
-            answer(position, outcome.map_or_else(Status::Refused, |()| Status::Done(b"+OK\r\n")));
+            match outcome {
+                Ok(()) => answer(position, Status::Done(b"+OK\r\n")),
+                Err(error) => answer(position, Status::Refused(&error.reply())),
+            }
         }
         Ok(())
     }
 
-    fn change(&mut self, change: Change) -> Result<(), &'static [u8]> {
+    fn change(&mut self, change: Change) -> Result<(), MetaError> {
         if change.expected_epoch == self.epoch() && self.epoch() < change.map.epoch {
             self.map = Some(change.map);
             Ok(())
         } else {
-            Err(b"-ERR the cluster map has changed meanwhile; plan again\r\n")
+            Err(MetaError::MapOutdated)
         }
     }
 
-    fn edit(&mut self, change: MetaChange, log_time_ms: u64) -> Result<(), &'static [u8]> {
-        let map = self.map.as_mut().ok_or(NO_MAP);
+    fn edit(&mut self, change: MetaChange, log_time_ms: u64) -> Result<(), MetaError> {
+        let map = self.map.as_mut().ok_or(MetaError::NotFormed);
         match change {
             MetaChange::Set(pairs) => self.set(pairs, log_time_ms),
             MetaChange::TlsClient(node, address) => self.tls_client(&node, address.map(|a| a.to_string())),
@@ -163,15 +162,15 @@ impl MetaMachine {
             MetaChange::Leaders { name, planned_epoch } => {
                 // Below this level, reply exactly like an older version that cannot parse the operation.
                 let map = map.ok().filter(|map| map.rules().gathers_leaders());
-                leaders::request(map.ok_or(MALFORMED)?, &name, planned_epoch)
+                leaders::request(map.ok_or(MetaError::Malformed)?, &name, planned_epoch)
             }
             MetaChange::Split(step) => {
                 let map = map.ok().filter(|map| map.rules().has_splits());
-                split::apply(map.ok_or(MALFORMED)?, &step)
+                split::apply(map.ok_or(MetaError::Malformed)?, &step)
             }
             MetaChange::Lease(step) => {
                 let map = map.ok().filter(|map| map.rules().has_node_leases());
-                lost::apply(map.ok_or(MALFORMED)?, &step, log_time_ms)
+                lost::apply(map.ok_or(MetaError::Malformed)?, &step, log_time_ms)
             }
             MetaChange::Drain(node, is_drained) => drain::drain(map?, &node, is_drained),
             MetaChange::Replace { node, old_store, new_store } => {
@@ -193,33 +192,39 @@ impl MetaMachine {
             }
             MetaChange::RecoverAmong { group, incarnation, running } => {
                 let map = map.ok().filter(|map| map.rules().recovers_elsewhere());
-                recover::recover_among(map.ok_or(MALFORMED)?, group, incarnation, &running, log_time_ms)
+                recover::recover_among(
+                    map.ok_or(MetaError::Malformed)?,
+                    group,
+                    incarnation,
+                    &running,
+                    log_time_ms,
+                )
             }
             // A replica that takes over would lack the library.
             MetaChange::Functions(_)
                 if map.as_ref().is_ok_and(|map| map.following().are_functions_fenced()) =>
             {
-                Err(FENCED)
+                Err(MetaError::FunctionsFenced)
             }
             MetaChange::Functions(change) => functions::change(map?, &change),
             MetaChange::Durability(step) => map?.change_durability(&step),
             MetaChange::Import(change) => map.map(|map| map.change_following(change)),
-            MetaChange::Users(change) => map?.change_users(&change, log_time_ms).map_err(str::as_bytes),
+            MetaChange::Users(change) => map?.change_users(&change, log_time_ms),
             // No operation of the log is decoded as this variant.
-            MetaChange::UserRequest(_) => Err(MALFORMED),
+            MetaChange::UserRequest(_) => Err(MetaError::Malformed),
         }
     }
 
     /// Merges `pairs` into the settings. Names and values are not validated here, because versions that know different
     /// settings must still apply the entry identically.
-    fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), &'static [u8]> {
-        let map = self.map.as_mut().ok_or(NO_MAP)?;
+    fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), MetaError> {
+        let map = self.map.as_mut().ok_or(MetaError::NotFormed)?;
         let sets_password = pairs.contains_key(REQUIREPASS);
         let mut settings = map.settings.clone();
         settings.extend(pairs);
         let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
         if settings.len() > SETTINGS_MAX || bytes > SETTINGS_BYTES_MAX {
-            return Err(b"-ERR the settings are too large\r\n");
+            return Err(MetaError::SettingsTooLarge);
         }
         if settings != map.settings {
             let changes_access =
@@ -236,8 +241,8 @@ impl MetaMachine {
         Ok(())
     }
 
-    fn raise(&mut self, level: u16) -> Result<(), &'static [u8]> {
-        let map = self.map.as_mut().ok_or(NO_MAP)?;
+    fn raise(&mut self, level: u16) -> Result<(), MetaError> {
+        let map = self.map.as_mut().ok_or(MetaError::NotFormed)?;
         if map.feature_level < level {
             map.feature_level = level;
             map.epoch += 1;
@@ -245,9 +250,9 @@ impl MetaMachine {
         Ok(())
     }
 
-    fn tls_client(&mut self, node: &NodeId, address: Option<String>) -> Result<(), &'static [u8]> {
-        let map = self.map.as_mut().ok_or(NO_MAP)?;
-        let node = map.nodes.iter_mut().find(|n| n.id == *node).ok_or(&b"-ERR no such node\r\n"[..])?;
+    fn tls_client(&mut self, node: &NodeId, address: Option<String>) -> Result<(), MetaError> {
+        let map = self.map.as_mut().ok_or(MetaError::NotFormed)?;
+        let node = map.nodes.iter_mut().find(|n| n.id == *node).ok_or(MetaError::NoSuchNode)?;
         if node.tls_client != address {
             node.tls_client = address;
             map.epoch += 1;
@@ -255,13 +260,13 @@ impl MetaMachine {
         Ok(())
     }
 
-    fn worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) -> Result<(), &'static [u8]> {
+    fn worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) -> Result<(), MetaError> {
         // Below this level, reply exactly like an older version that cannot parse the operation.
         if !self.rules().has_address_reports() || ports.is_some_and(|ports| ports.workers == 0) {
-            return Err(MALFORMED);
+            return Err(MetaError::Malformed);
         }
-        let map = self.map.as_mut().ok_or(NO_MAP)?;
-        map.node(node).ok_or(&b"-ERR no such node\r\n"[..])?;
+        let map = self.map.as_mut().ok_or(MetaError::NotFormed)?;
+        map.node(node).ok_or(MetaError::NoSuchNode)?;
         if map.worker_ports(node) != ports {
             map.set_worker_ports(node, ports);
             map.epoch += 1;
@@ -435,7 +440,7 @@ mod tests {
     }
 
     /// Applies ACL SETUSER as it would be computed from `base`.
-    fn set_user(machine: &mut MetaMachine, base: &ClusterMap, words: &str) -> Result<(), &'static [u8]> {
+    fn set_user(machine: &mut MetaMachine, base: &ClusterMap, words: &str) -> Result<(), MetaError> {
         let mut words = words.split(' ').map(str::as_bytes);
         let request = acl::Request::set(words.next().unwrap(), words).unwrap();
         let json = MetaChange::Users(request.to_change(base).unwrap()).to_json();
@@ -451,7 +456,7 @@ mod tests {
             assert_eq!(machine.epoch(), base.epoch + 1);
         }
         let refusal = set_user(&mut machine, &base, "u off").unwrap_err();
-        assert!(acl::is_conflict(str::from_utf8(refusal).unwrap()));
+        assert!(acl::is_conflict(str::from_utf8(&refusal.reply()).unwrap()));
         let map = machine.map().unwrap().clone();
         let permits = |password, what| map.permits("u", password, &["RINGFORT", what]);
         assert!(permits(b"pw", "NODE") && !permits(b"no", "NODE") && !permits(b"pw", "MAP"));
@@ -535,7 +540,7 @@ mod tests {
         let mut machine = MetaMachine::default();
         machine.change(Change { expected_epoch: 0, map }).unwrap();
         let (n2, ports) = (NodeId("n2".into()), Some(WorkerPorts { workers: 2, first: 7, tls_first: None }));
-        assert_eq!(machine.worker_ports(&n2, ports), Err(MALFORMED));
+        assert_eq!(machine.worker_ports(&n2, ports), Err(MetaError::Malformed));
         machine.raise(level::TRANSACTIONS).unwrap();
         assert!(machine.worker_ports(&NodeId("n9".into()), ports).is_err(), "no member");
         for (ports, epoch) in [(ports, 3), (ports, 3), (None, 4)] {

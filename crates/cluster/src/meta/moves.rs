@@ -32,7 +32,7 @@ mod room;
 
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapSeat};
-use ringfort_wire::meta::{Apply, Down, Member};
+use ringfort_wire::meta::{Apply, Down, Member, MetaError};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::VecDeque;
 
@@ -42,13 +42,11 @@ use room::{Exchange, MoveCapacity, StartedMove};
 #[cfg(test)]
 pub(crate) use room::seeder;
 
-type Refused = &'static [u8];
-
 /// Applies a membership change: records the new members, and sets each group's target.
 ///
 /// # Errors
-/// An error reply if the change is inconsistent, or was planned before another membership change.
-pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Refused> {
+/// The change is inconsistent, or was planned before another membership change.
+pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), MetaError> {
     check(map, wanted)?;
     let placed = core::iter::once(&wanted.meta).chain(&wanted.partitions);
     let is_same = wanted.replicas == map.replicas
@@ -61,7 +59,7 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Ref
         return Ok(());
     }
     if wanted.planned_epoch != map.planned_epoch {
-        return Err(b"-ERR the members have changed meanwhile; plan again\r\n");
+        return Err(MetaError::MembersOutdated);
     }
     // If a change is already in progress, keep its starting point, which is where an abort returns to.
     let first = map.change.take().unwrap_or_else(|| new_change(map, at_ms));
@@ -78,12 +76,12 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Ref
 /// becomes part of the change in progress.
 ///
 /// # Errors
-/// An error reply if the placement is inconsistent, or was planned before another membership change.
-pub fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), Refused> {
+/// The placement is inconsistent, or was planned before another membership change.
+pub fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), MetaError> {
     let is_member = |id: &NodeId| map.node(id).is_some_and(|node| !node.is_leaving);
     check_places(map, &wanted.meta, &wanted.partitions, is_member)?;
     if wanted.planned_epoch != map.planned_epoch {
-        return Err(b"-ERR the members have changed meanwhile; plan again\r\n");
+        return Err(MetaError::MembersOutdated);
     }
     let mut is_news = super::split::mark_placed(map);
     for node in &mut map.nodes {
@@ -138,15 +136,13 @@ fn new_change(map: &ClusterMap, at_ms: u64) -> MapChange {
 /// Aborts the membership change in progress. Moving the replicas back is carried out like any other change.
 ///
 /// # Errors
-/// An error reply if no change is in progress, or if it is an automatic repair.
-pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
+/// No change is in progress, or it is an automatic repair.
+pub fn abort(map: &mut ClusterMap) -> Result<(), MetaError> {
     let Some(mut change) = map.change.take_if(|change| !change.is_repair) else {
         return Err(match map.change {
-            None => b"-ERR no change of the members is under way\r\n",
-            Some(_) if map.splits() > 0 => {
-                b"-ERR what moves, moves after a split, or because a node is down or came back: that cannot be aborted\r\n"
-            }
-            Some(_) => b"-ERR what moves, moves because a node is down or came back: nobody asked for it\r\n",
+            None => MetaError::NothingToAbort,
+            Some(_) if map.splits() > 0 => MetaError::AbortOfRepairOrSplit,
+            Some(_) => MetaError::AbortOfRepair,
         });
     };
     // A repeated abort changes nothing.
@@ -406,9 +402,9 @@ fn groups_mut(map: &mut ClusterMap) -> impl Iterator<Item = &mut MapGroup> {
 
 /// Validates a change before it is applied. Reuse of a node id is checked only during planning: it would confuse
 /// operators, but is safe because replica ids are never reused.
-fn check(map: &ClusterMap, wanted: &Apply) -> Result<(), Refused> {
+fn check(map: &ClusterMap, wanted: &Apply) -> Result<(), MetaError> {
     if !wanted.nodes.windows(2).all(|pair| pair[0].id < pair[1].id) {
-        return Err(b"-ERR the members are not in the order of their ids\r\n");
+        return Err(MetaError::UnsortedMembers);
     }
     let is_member = |id: &NodeId| wanted.nodes.iter().any(|node| node.id == *id);
     check_places(map, &wanted.meta, &wanted.partitions, is_member)
@@ -419,11 +415,11 @@ fn check_places(
     meta: &Seats,
     partitions: &[Seats],
     is_member: impl Fn(&NodeId) -> bool,
-) -> Result<(), Refused> {
+) -> Result<(), MetaError> {
     if partitions.len() != map.groups.len() {
         return Err(match map.splits() {
-            0 => b"-ERR the number of partitions never changes\r\n",
-            _ => b"-ERR the partitions have split meanwhile; plan again\r\n",
+            0 => MetaError::OtherPartitionCount,
+            _ => MetaError::PartitionsOutdated,
         });
     }
     let is_sound = |seats: &Seats| {
@@ -431,7 +427,7 @@ fn check_places(
         is_distinct && seats.replicas.contains(&seats.leader) && seats.replicas.iter().all(&is_member)
     };
     if !core::iter::once(meta).chain(partitions).all(is_sound) {
-        return Err(b"-ERR replicas are not on distinct members, or not led by one of them\r\n");
+        return Err(MetaError::InvalidSeats);
     }
     Ok(())
 }

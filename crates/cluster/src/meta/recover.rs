@@ -22,6 +22,7 @@ use ringfort_resp::Rules;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
+use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
 use std::collections::BTreeSet;
 
@@ -137,22 +138,22 @@ pub fn can_restart_without_the_rest(group: &MapGroup) -> bool {
 /// Restarts a group without waiting for all replicas, because a majority has reported or an operator accepts data loss.
 ///
 /// # Errors
-/// An error reply if the group is not a partition, is in another incarnation, or has too few reports.
+/// The group is not a partition, is in another incarnation, or has too few reports.
 pub fn recover(
     map: &mut ClusterMap,
     id: u16,
     incarnation: u32,
     accept_loss: bool,
     at_ms: u64,
-) -> Result<(), &'static [u8]> {
-    let partition = GroupId(id).partition().ok_or(&b"-ERR the meta group is not recovered so\r\n"[..])?;
-    let group = map.groups.get_mut(usize::from(partition.0)).ok_or(&b"-ERR no such partition\r\n"[..])?;
+) -> Result<(), MetaError> {
+    let partition = GroupId(id).partition().ok_or(MetaError::RecoveryOfMetaGroup)?;
+    let group = map.groups.get_mut(usize::from(partition.0)).ok_or(MetaError::NoSuchPartition)?;
     if group.incarnation != incarnation {
-        return Err(b"-ERR the partition has started anew meanwhile\r\n");
+        return Err(MetaError::IncarnationOutdated);
     }
     if !accept_loss {
         if !has_majority_reported(group) {
-            return Err(b"-ERR too few replicas have said where their logs end\r\n");
+            return Err(MetaError::TooFewReports);
         }
     } else if !has_waited_for_reports(group, at_ms) {
         // Give the surviving replicas time to quarantine themselves and report their logs. The request is then
@@ -187,7 +188,7 @@ pub(super) fn recover_among(
     incarnation: u32,
     running: &BTreeSet<NodeId>,
     at_ms: u64,
-) -> Result<(), &'static [u8]> {
+) -> Result<(), MetaError> {
     let is_lost = |group: &MapGroup| {
         group.incarnation == incarnation && group.asides.is_empty() && has_waited_for_reports(group, at_ms)
     };

@@ -24,6 +24,7 @@ use super::recover;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::succession::is_stopped;
 use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeSet;
 
@@ -31,31 +32,29 @@ use std::collections::BTreeSet;
 /// replicas.
 ///
 /// # Errors
-/// An error reply if a store id is malformed, the node or both folders are unknown, or a group would lose its majority.
+/// A store id is malformed, the node or both folders are unknown, or a group would lose its majority.
 pub fn replace(
     map: &mut ClusterMap,
     node: &NodeId,
     old_store: &str,
     new_store: &str,
-) -> Result<(), &'static [u8]> {
+) -> Result<(), MetaError> {
     let parse = |text| u128::from_str_radix(text, 16).ok();
     let (Some(old), Some(new)) = (parse(old_store), parse(new_store).filter(|&id| id != 0)) else {
-        return Err(b"-ERR a store id is 32 hexadecimal digits\r\n");
+        return Err(MetaError::InvalidStoreId);
     };
     let Some(member) = map.nodes.iter_mut().find(|n| n.id == *node) else {
-        return Err(b"-ERR the cluster has no such node\r\n");
+        return Err(MetaError::NoNodeToReplace);
     };
     // The request was resent, and has already been applied.
     if member.store_id == new {
         return Ok(());
     }
     if member.store_id != old {
-        return Err(b"-ERR the cluster knows the node by another data folder meanwhile\r\n");
+        return Err(MetaError::FolderOutdated);
     }
     if !can_lose(map, node) {
-        return Err(
-            b"-ERR the lost data folder held replicas without which their groups have no majority\r\n",
-        );
+        return Err(MetaError::NoMajorityLeft);
     }
     if let Some(member) = map.nodes.iter_mut().find(|n| n.id == *node) {
         member.store_id = new;

@@ -15,6 +15,7 @@ use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::split::{Parents, SplitAttempt, SplitStep, is_one_split, parent_of};
 use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::meta::MetaError;
 
 /// The highest first incarnation of children. A session id has room for 256, and the rest is left for recoveries.
 const INCARNATION_MAX: u32 = 224;
@@ -24,8 +25,8 @@ const REASON_CHARS_MAX: usize = 500;
 /// Applies a step, and raises the epoch if it has an effect.
 ///
 /// # Errors
-/// An error reply if an announcement is outdated or has an impossible count, or if the step is not for the log.
-pub fn apply(map: &mut ClusterMap, step: &SplitStep) -> Result<(), &'static [u8]> {
+/// An announcement is outdated or has an impossible count, or the step is not for the log.
+pub fn apply(map: &mut ClusterMap, step: &SplitStep) -> Result<(), MetaError> {
     let open = |number: &u64| map.split_attempt().filter(|attempt| attempt.number == *number);
     match step {
         SplitStep::Announce { number, partitions } => return announce(map, *number, *partitions),
@@ -44,21 +45,21 @@ pub fn apply(map: &mut ClusterMap, step: &SplitStep) -> Result<(), &'static [u8]
                 settle(map, node);
             }
         }
-        SplitStep::Sealed { .. } | SplitStep::Waiting { .. } => return Err(super::MALFORMED),
+        SplitStep::Sealed { .. } | SplitStep::Waiting { .. } => return Err(MetaError::Malformed),
     }
     Ok(())
 }
 
-fn announce(map: &mut ClusterMap, number: u64, partitions: PartitionCount) -> Result<(), &'static [u8]> {
+fn announce(map: &mut ClusterMap, number: u64, partitions: PartitionCount) -> Result<(), MetaError> {
     // The request was resent. Its sender reads the outcome from the map.
     if number == map.last_split_number() {
         return Ok(());
     }
     if number != map.last_split_number() + 1 || map.split_attempt().is_some() || map.parents().is_some() {
-        return Err(b"-ERR another split has begun meanwhile; plan again\r\n");
+        return Err(MetaError::SplitOutdated);
     }
     if !is_one_split(map.partitions, partitions) {
-        return Err(b"-ERR a split doubles or quadruples the number of partitions\r\n");
+        return Err(MetaError::InvalidSplit);
     }
     let state = map.split_state_mut();
     state.number = number;

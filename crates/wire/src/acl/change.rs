@@ -6,17 +6,14 @@
 use super::user::without_password;
 use super::{DEFAULT_USER, LINE_BYTES_MAX, RuleError, USERS_MAX, User, check_name};
 use crate::ClusterMap;
+use crate::meta::MetaError;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The meta group's reply to a [`Change`] that is based on an outdated line.
-pub(crate) const CONFLICT: &str =
-    "-TRYAGAIN the user was changed by somebody else at the same time; nothing was changed\r\n";
-
 /// Whether the text of an error reply says that a [`Change`] was based on an outdated line.
 pub fn is_conflict(error: &str) -> bool {
-    error.trim_matches(['-', '\r', '\n']) == CONFLICT.trim_matches(['-', '\r', '\n'])
+    error.trim_matches(['-', '\r', '\n']) == MetaError::UserOutdated.to_string()
 }
 
 /// A client's command that changes users. It never leaves its process, and has no password in clear.

@@ -5,6 +5,7 @@
 //! first, and each node goes on waiting for syncs until it has stored that map.
 
 use super::ClusterMap;
+use crate::meta::MetaError;
 use ringfort_ring::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -69,13 +70,13 @@ impl ClusterMap {
     /// Applies a step, and raises the epoch if it has an effect.
     ///
     /// # Errors
-    /// An error reply if a request was planned before another change of the cluster.
-    pub fn change_durability(&mut self, step: &DurabilityStep) -> Result<(), &'static [u8]> {
+    /// A request was planned before another change of the cluster.
+    pub fn change_durability(&mut self, step: &DurabilityStep) -> Result<(), MetaError> {
         match step {
             // Check for a repeat before checking the epoch, which the first copy of a resent request has raised.
             DurabilityStep::Request { fsync, .. } if *fsync == self.wants_fsync() => {}
             DurabilityStep::Request { planned_epoch, .. } if *planned_epoch != self.planned_epoch => {
-                return Err(b"-ERR the cluster has changed meanwhile; plan again\r\n");
+                return Err(MetaError::Outdated);
             }
             DurabilityStep::Request { fsync, .. } => {
                 self.epoch += 1;

@@ -8,15 +8,13 @@
 //! - While `requirepass` is not empty, it is the only password of `default`.
 
 use super::ClusterMap;
-use crate::acl::{CONFLICT, Change, DEFAULT_USER, OPEN_LINE, PasswordHash, USERS_BYTES_MAX, USERS_MAX, User};
+use crate::acl::{Change, DEFAULT_USER, OPEN_LINE, PasswordHash, USERS_BYTES_MAX, USERS_MAX, User};
+use crate::meta::MetaError;
 use crate::settings::REQUIREPASS;
 use ringfort_resp::commands;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-
-const TOO_MANY: &str =
-    "-ERR a cluster has at most 1024 users, with 256 KiB of rules in all; nothing was changed\r\n";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Users {
@@ -91,15 +89,15 @@ impl ClusterMap {
     /// level 7 on.
     ///
     /// # Errors
-    /// The whole error reply. Nothing has changed.
-    pub fn change_users(&mut self, change: &Change, at_ms: u64) -> Result<(), &'static str> {
+    /// The change is based on an outdated line, or passes the limits on users.
+    pub fn change_users(&mut self, change: &Change, at_ms: u64) -> Result<(), MetaError> {
         let before = self.state().users.as_deref().cloned().unwrap_or_default();
         let (mut by_name, mut changes_credentials) = (before.by_name.clone(), false);
         for (name, edit) in &change.edits {
             let current = self.user_line(name);
             // The line may be the new one already, if this is a repetition.
             if current.as_deref() != edit.was.as_deref() && current.as_deref() != edit.line.as_deref() {
-                return Err(CONFLICT);
+                return Err(MetaError::UserOutdated);
             }
             let Some(line) = &edit.line else {
                 // Without its stored line, `default` would be open.
@@ -115,7 +113,7 @@ impl ClusterMap {
         let bytes: usize = by_name.iter().map(|(name, user)| name.len() + user.line.len()).sum();
         if by_name.keys().filter(|name| *name != DEFAULT_USER).count() >= USERS_MAX || bytes > USERS_BYTES_MAX
         {
-            return Err(TOO_MANY);
+            return Err(MetaError::TooManyUsers);
         }
         let sets_default = change.edits.get(DEFAULT_USER).is_some_and(|edit| edit.line.is_some());
         let had_requirepass = sets_default && self.settings.remove(REQUIREPASS).is_some();
