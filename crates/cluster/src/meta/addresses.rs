@@ -2,7 +2,7 @@
 
 use ringfort_wire::map::MapNode;
 use ringfort_wire::meta::{Addresses, MetaError};
-use ringfort_wire::{ClusterMap, MetaChange, level};
+use ringfort_wire::{ClusterMap, MetaChange};
 use std::collections::BTreeMap;
 
 /// The entry of the map's settings in which nodes keep the table of their Sentinel ports. CONFIG does not know it.

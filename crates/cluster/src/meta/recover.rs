@@ -146,6 +146,7 @@ pub fn recover(
     accept_loss: bool,
     at_ms: u64,
 ) -> Result<(), MetaError> {
+    let rules = map.rules();
     let partition = GroupId(id).partition().ok_or(MetaError::RecoveryOfMetaGroup)?;
     let group = map.groups.get_mut(usize::from(partition.0)).ok_or(MetaError::NoSuchPartition)?;
     if group.incarnation != incarnation {
@@ -164,7 +165,7 @@ pub fn recover(
         }
         return Ok(());
     }
-    if accept_loss && !group.asides.is_empty() && map.rules().recovers_without_lost_nodes() {
+    if accept_loss && !group.asides.is_empty() && rules.recovers_without_lost_nodes() {
         restart_on_survivors(map, usize::from(partition.0), at_ms);
     } else {
         start_next_incarnation(group, &mut map.next_replica, at_ms);

@@ -116,6 +116,7 @@ fn begins_empty_on(group: &MapGroup, node: &NodeId) -> bool {
 /// A replica that got its seat back after it was removed is replaced by a new one. Any report, even with an empty list,
 /// also confirms that the group's current incarnation has started, unless its founder [began empty](super::moves::arrived).
 pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
+    let rules = map.rules();
     let mut is_changed = false;
     for (id, replicas) in gone {
         let confirms_start = !super::lost::reports_start_by_id(map, GroupId(*id));
@@ -126,7 +127,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
         // A stopped group keeps all its logs until it restarts.
         let Some(group) = group.filter(|group| !is_stopped(group)) else { continue };
         // A report of arrival carries no epoch, so it may be older than the replica's removal. This report is final.
-        if map.rules().ignores_late_arrivals() {
+        if rules.ignores_late_arrivals() {
             let is_proven = |id: &u64| replicas.contains(id) && !group.is_unproven(*id);
             let wrongly_proven: Vec<u64> =
                 group.seats.iter().map(|seat| seat.replica).filter(is_proven).collect();

@@ -11,7 +11,9 @@ use crate::transaction::plan::{is_about_all_keys, key_slots};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_lua::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
 use ringfort_resp::reply::bulk_content;
-use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, Rules, Scope, discard_cause, error_reply, lock, Rules};
+use ringfort_resp::{
+    Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, Rules, Scope, discard_cause, error_reply, lock,
+};
 use ringfort_ring::{ImpliedTags, PartitionId, Slot};
 use ringfort_session::script_client::{self, ScriptClient, ScriptPermissions};
 use ringfort_session::{ClientCommand, Slots, Ticket, encode_command};
