@@ -24,8 +24,14 @@
 //! | 9 | 0.5.0 | messages follow the order of their commits; scripts report the keys that they have read; partitions keep their history; databases that are loading; a cut-over records what it has not checked; lost partitions restart on running nodes; RESTORE derives the lag of old streams; the setting `leave-slow-nodes`; the keys `lost_partitions` and `sharded`; flushes carry their time, and scripts report them; queries for the whole cluster; nodes without a plain port; the settings `flush-undo-seconds` and `tcp-keepalive`; larger batches for SCAN in scripts; errors name the options of newer servers; JSON documents and Bloom filters |
 //! | 10 | 0.6.0 | expiry follows the clocks of the majority, and a partition's time can return; ports serve under access leases; CLIENT KILL and CLIENT PAUSE reach all proxies; partitions keep the runs whose messages are unconfirmed; functions cannot write to their library's variables; a script cannot use a count of PUBLISH that it does not get; powers and logarithms round as in glibc; JSON's largest integers, JSON.CLEAR and SORT in scripts follow Redis; a cache that empties lost partitions refuses locks; `Follow` and snapshots carry the databases of restores; keys of 1 MiB; a Bloom filter's last layer gets the capacity that fits; the `bf-*` settings; JSON paths have `in`, `nin` and `size`; imported JSON writes keep their source's meaning; RESTORE refuses numbers that would lose digits |
 //!
-//! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
-//! level that it is given, and keep the old behaviour for lower levels.
+//! # Adding a rule
+//!
+//! To change what an entry does, add a rule with the [`NEWEST`] level to `rules.rs`, name it in that level's row, and raise
+//! [`DRAFT`]. If that level is final, add a row and raise [`NEWEST`] first. Replicated code asks its [`Rules`](crate::Rules),
+//! and keeps the old behaviour for the earlier ones.
+//!
+//! The constants here serve the rows of commands and settings, and running code that must wait for a level above
+//! [`OLDEST_SERVED`].
 //!
 //! # Drafts
 //!
@@ -53,8 +59,7 @@ pub const TRANSACTIONS: u16 = 5;
 /// The level that adds scripts, blocking commands, pub/sub, tracking, streams and the remaining data types.
 pub const SCRIPTS: u16 = 6;
 
-/// From this level on, the replies that a partition keeps are bounded in bytes, and scripts are charged for the work
-/// that they do. The table in the [module's documentation](self) lists what else the level adds.
+/// The level of version 0.3.0, which bounds kept replies and the work of scripts.
 pub const BOUNDS: u16 = 7;
 
 /// The oldest level at which a process serves, and which its peers must know.
@@ -318,9 +323,6 @@ pub const fn draft_of(level: u16) -> u8 {
 }
 
 /// Encodes a level for a binary format: the level in the low byte, its draft in the high byte.
-///
-/// Version 0.2.0 reads a draft as a level above its own. It therefore accepts such a peer and refuses such data, as it
-/// should.
 #[inline]
 pub const fn encode(level: u16) -> u16 {
     level | (draft_of(level) as u16) << 8

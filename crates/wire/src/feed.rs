@@ -32,7 +32,7 @@ pub const READ_BYTES_MAX: u32 = 1 << 20;
 const REPORT_BYTES_MAX: usize = 4 << 10;
 /// Most positions in a request: the partitions of every count that a cluster can have had.
 const POSITIONS_MAX: usize = 2048;
-/// The bit in the size of a read that asks for histories. A node of 0.4.0 caps the size, and so ignores it.
+/// The bit in the size of a read that asks for histories.
 const WITH_HISTORIES: u32 = 1 << 31;
 
 /// The point in a partition's log up to which a feed has all units.

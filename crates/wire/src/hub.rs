@@ -44,11 +44,10 @@ pub const ONE_PUBLISH_PARTITION: u16 = 1 << 15;
 /// [`publish_partition`].
 pub const REFUSED: u64 = u64::MAX;
 /// The `part` of a [`HubRequest::Count`] that asks for the number which a publication to the channel would answer, so with
-/// the matching patterns. The answer has part 0. Sent from level 7 on.
+/// the matching patterns. The answer has part 0.
 pub const RECEIVERS: u32 = u32::MAX;
 
-/// The partition that publishes the messages of all channels from level 7 on, except
-/// those of shard channels. It is the last one.
+/// The partition that publishes the messages of all channels but shard channels. It is the last one.
 pub fn publish_partition(partitions: PartitionCount) -> u16 {
     partitions.get() - 1
 }
@@ -116,7 +115,7 @@ impl WaitKind {
 }
 
 /// The `after` of a [`HubRequest::Enter`] that waits for a lock to be free. Such an entry has the kind [`WaitKind::List`], and
-/// its `group` is the owner. Needs level 7.
+/// its `group` is the owner.
 pub const FREE_LOCK: &[u8] = b"lock";
 
 /// A list of encoded 64-bit numbers.
@@ -168,8 +167,8 @@ messages! {
         /// Requests [`HubEvent::Vouched`]. `asked_us` is the current time on the hub's clock.
         33 Probe { partition: u16, leader_term: LeaderTerm, asked_us: u64 }
         /// Precedes the `Publish` of a stamped message. `stamps` is empty if they are those of the hub's previous one in
-        /// this leader term. `is_last` marks the last message of its run. This request and the next two are sent from feature
-        /// level 9 on, to the leader of the last partition.
+        /// this leader term. `is_last` marks the last message of its run. This request and the next two are sent to the
+        /// leader of the last partition.
         50 Stamped { is_last: bool, stamps: &'a [u8] }
         /// Requests [`HubEvent::Ready`] for each stamp of a run that the hub holds back.
         51 Await { partition: u16, leader_term: LeaderTerm, stamps: &'a [u8] }

@@ -1,7 +1,7 @@
 //! ReadIndex (Ongaro's thesis, 6.4) for many partitions at once: a follower's worker asks a leader's worker how far each
 //! of its replicas must apply before it answers reads.
 //!
-//! Both frames travel on Raft links, from level 7 on. A request has:
+//! Both frames travel on Raft links. A request has:
 //!
 //! | size | field |
 //! | --- | --- |

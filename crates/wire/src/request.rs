@@ -342,8 +342,7 @@ impl<'a> CommandBody<'a> {
         }
     }
 
-    /// Marks an encoded script, so that [its commands](crate::monitored) follow its reply. Processes that lack
-    /// level 7 take such a script for malformed.
+    /// Marks an encoded script, so that [its commands](crate::monitored) follow its reply.
     pub fn mark_monitored(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(PROTOCOL_AT) {
             *byte &= !UNMONITORED;
@@ -357,8 +356,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Marks an encoded script whose sender can run it as a distributed transaction. If the script needs more than its
-    /// slot, it is undone and answers [`ROAMS`](crate::script::ROAMS). Processes that lack
-    /// level 7 take such a script for malformed.
+    /// slot, it is undone and answers [`ROAMS`](crate::script::ROAMS).
     pub fn mark_roaming(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= MAY_ROAM.to_le_bytes()[3];
@@ -372,8 +370,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Marks an encoded write whose client is content with `acknowledge leader`, so that its leader may
-    /// [accept](crate::working::Working::Accepted) it before the commit. Processes that lack
-    /// level 7 take such a write for malformed.
+    /// [accept](crate::working::Working::Accepted) it before the commit.
     pub fn mark_acceptable(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= ACCEPTABLE.to_le_bytes()[3];
@@ -390,7 +387,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Marks an encoded script so that it reports the undeclared keys that it reads, or an encoded EXEC so that it gets a
-    /// stamp for the PUBLISH commands that its session keeps. Needs feature level 9.
+    /// stamp for the PUBLISH commands that its session keeps.
     pub fn mark_for_report(body: &mut [u8]) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= WANTS_REPORT.to_le_bytes()[3];
@@ -418,7 +415,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Gives an encoded write or `Hold` the [mark](crate::following::mark_of) of an import, which alone may change the [following](crate::following)
-    /// databases. Processes that lack level 7 take such a command for malformed.
+    /// databases.
     pub fn mark_import(body: &mut [u8], mark: u8) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
             *byte |= mark & IMPORT_MARK.to_le_bytes()[3];
@@ -438,7 +435,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// Appends the encoded [rights](crate::acl::Rights) of a restricted user to the encoded script that starts at `start`
-    /// and ends `out`. Processes that lack level 7 take such a script for malformed.
+    /// and ends `out`.
     pub fn append_rights(out: &mut Vec<u8>, start: usize, rights: &[u8]) {
         if let Some(byte) = out.get_mut(start + ARGC_TOP_AT - 1) {
             *byte |= HAS_RIGHTS.to_le_bytes()[2];

@@ -3,15 +3,15 @@
 //! A proxy treats a silent node as dead, and times a command out after a few seconds. A node that is merely slow
 //! therefore repeats this frame every 100 ms. The length of the body determines its form:
 //!
-//! | size | body | only to proxies that know |
-//! | --- | --- | --- |
-//! | 2 | partition | level 4 |
-//! | 3 | partition (2), [`Overdue`] (1) | level 7 |
-//! | 3 | partition (2), then 3 (1): [`Working::Unkillable`] | level 8 |
-//! | 8 | id of a request | level 7 |
-//! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once | level 7 |
-//! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once | level 7 |
-//! | over 16 | a report of held slots; see `distributed/long_holds.rs` | level 8 |
+//! | size | body |
+//! | --- | --- |
+//! | 2 | partition |
+//! | 3 | partition (2), [`Overdue`] (1) |
+//! | 3 | partition (2), then 3 (1): [`Working::Unkillable`] |
+//! | 8 | id of a request |
+//! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once |
+//! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once |
+//! | over 16 | a report of held slots; see `distributed/long_holds.rs` |
 
 use crate::frame::{self, FrameKind, Reader, WireError};
 use ringfort_ring::PartitionId;

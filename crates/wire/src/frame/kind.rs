@@ -69,7 +69,7 @@ frame_kinds! {
     Working = 15,
     /// A follower's [ReadIndex](crate::read_index) request.
     ReadIndex = 16 on Raft,
-    /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`].
+    /// Reads of several partitions ([`crate::many`]).
     ReadMany = 16,
     /// The partitions that a worker leads ([`crate::leads`]), sent to proxies and nodes. On a control link, an empty body
     /// asks the node for its announcements.
@@ -82,14 +82,14 @@ frame_kinds! {
     /// Requests the cluster map if it is newer than an epoch (8 bytes). The node may wait for such a map for the given
     /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
     MapGet = 20,
-    /// The cluster map, as JSON. The body is empty if the node has no newer map. Sent to a node of level 8 or later, it
+    /// The cluster map, as JSON. The body is empty if the node has no newer map. Sent to a node, it
     /// is the first map of a recovered cluster; the answer is a [`FrameKind::MetaAnswer`].
     Map = 21,
     /// A change for the meta group ([`crate::MetaChange`]).
     MetaChange = 22,
     /// The answer to a meta write ([`crate::MetaAnswer`]).
     MetaAnswer = 23,
-    /// A hub's request to a worker ([`crate::hub::HubRequest`]). Sent only to nodes that know [`crate::hub::LEVEL`].
+    /// A hub's request to a worker ([`crate::hub::HubRequest`]).
     HubRequest = 24,
     /// A worker's event for a hub ([`crate::hub::HubEvent`]).
     HubEvent = 25,
@@ -114,7 +114,7 @@ frame_kinds! {
     /// The answer to a probe ([`crate::hello::ProbeAck`]).
     ProbeAck = 41,
     /// Asks a node where the logs of the groups that it leads end; no body. The answer is of the same kind: a JSON object
-    /// of group numbers and indexes. Only to nodes that know level 5.
+    /// of group numbers and indexes.
     LogEnds = 45,
     /// Whether a node's proxy is ready, as one byte that is 1 or 0, or the request for that. If the request is not empty, a
     /// node that is ready but slow answers 2.

@@ -1,7 +1,6 @@
 //! How the wait entry of an XREADGROUP carries the idle time of its option CLAIM: in `after`, behind the stream ID.
 
 /// The `after` of a wait for followers that counts the leader's own disk instead: 1 once all applied entries are synced.
-/// Needs level 9.
 pub const SYNCED_LOG: &[u8] = b"sync";
 
 /// Precedes the idle time, which has 8 bytes. Its zero byte ends the ID, also for a node that knows no CLAIM.

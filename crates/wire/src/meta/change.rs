@@ -92,7 +92,7 @@ pub enum MetaChange {
     Functions(Box<crate::functions::Change>),
     /// Takes a step in a split. Needs level 8.
     Split(SplitStep),
-    /// Concerns the key `lost_partitions`. Needs [`NodeLeases::LEVEL`](crate::map::NodeLeases::LEVEL).
+    /// Concerns the key `lost_partitions`. Needs level 9.
     Lease(LeaseStep),
     /// Takes a step in a change of the durability.
     #[serde(skip)]

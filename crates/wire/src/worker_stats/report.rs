@@ -1,6 +1,6 @@
 //! All that a worker reports to proxies, including the numbers that travel under false partition ids beside the [`WorkerStats`].
 //!
-//! Each of those is encoded as the size of a partition that cannot exist, which an older proxy ignores. A zero is left out.
+//! Each of those is encoded as the size of a partition that cannot exist. A zero is left out.
 //! The key counts of a partition follow an entry that names it.
 
 use super::WorkerStats;

@@ -135,8 +135,8 @@ impl Turns {
         self.spent = 0;
     }
 
-    /// Like [`PartitionMachine::upcoming_locations`], for roughly `max` operations of the next committed `entries`,
-    /// each given with its index. The key locations are kept for when those entries are applied.
+    /// Visits the key locations of roughly `max` operations of the next committed `entries`, each given with its index, and
+    /// prefetches the first step of each lookup. The locations are kept for when those entries are applied.
     pub fn look_ahead<'a, 'e>(
         &self,
         store: &'a Store,
