@@ -14,6 +14,7 @@ pub use fence::{Fence, FenceStep};
 
 use crate::level;
 use crate::request::CommandBody;
+use core::num::NonZeroU32;
 use ringfort_resp::{Command, Protocol, Rules};
 use serde::{Deserialize, Serialize};
 
@@ -85,9 +86,9 @@ pub struct Import {
     /// The number of the cause for which the run has refused the cut-over; 0 if it has not.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub refusal: u32,
-    /// The number of the run's `--state` folder, by which a later run may take its place; 0 if none may.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub state: u32,
+    /// The number of the run's `--state` folder, by which a later run may take its place.
+    #[serde(default, rename = "state", skip_serializing_if = "Option::is_none")]
+    pub folder: Option<NonZeroU32>,
     /// Whether the requested cut-over must do without the source.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_source_lost: bool,
@@ -187,7 +188,7 @@ impl Following {
 
     /// The import whose `--state` folder has this number.
     pub fn import_with_state(&self, state: u32) -> Option<Import> {
-        self.imports.iter().copied().find(|import| state != 0 && import.state == state)
+        self.imports.iter().copied().find(|import| import.folder.map(NonZeroU32::get) == Some(state))
     }
 
     /// The log time at which a partition was last recovered while an import with `--state` was listed. The partition may
@@ -310,7 +311,7 @@ impl Following {
             let earlier = self.import_with_state(state);
             self.imports.retain(|import| Some(*import) != earlier);
             self.claim(id, earlier.map_or(0, |earlier| earlier.databases), version);
-            self.edit(id, |import| import.state = state);
+            self.edit(id, |import| import.folder = NonZeroU32::new(state));
         }
     }
 
@@ -336,7 +337,7 @@ impl Following {
         // An import that has lost a database cannot be continued.
         let losers =
             self.imports.iter_mut().filter(|import| import.id != id && import.databases & databases != 0);
-        losers.for_each(|import| import.state = 0);
+        losers.for_each(|import| import.folder = None);
         for import in &mut self.imports {
             import.is_replaced |= import.id != id && import.databases & databases != 0;
             import.databases &= !databases;
@@ -351,7 +352,7 @@ impl Following {
                 probes: 0,
                 answered_probes: 0,
                 refusal: 0,
-                state: 0,
+                folder: None,
                 is_source_lost: false,
             }),
         }

@@ -231,7 +231,7 @@ pub(super) fn least_loaded(map: &ClusterMap, running: &BTreeSet<NodeId>) -> Opti
 /// Records the latest recovery for the imports with `--state`, which must then copy their source again. Unlike a group's own
 /// record, this one outlasts a split.
 pub(super) fn tell_imports(map: &mut ClusterMap) {
-    if map.following().imports().iter().any(|import| import.state != 0)
+    if map.following().imports().iter().any(|import| import.folder.is_some())
         && let Some(at_ms) = map.groups.iter().filter_map(|group| Some(group.recovery.as_ref()?.at_ms)).max()
     {
         map.change_following(ringfort_wire::following::Change::Recovered(at_ms));

@@ -99,7 +99,7 @@ pub(crate) fn obstacle(map: &ClusterMap) -> Option<String> {
 fn obstructs(import: &ringfort_wire::following::Import, rules: Rules) -> bool {
     let is_restore = import.is_restore() && rules.has_restore_claims();
     // An import that has died without a database stays listed, and no operator can end it.
-    import.state == 0 && import.databases != 0 && !is_restore
+    import.folder.is_none() && import.databases != 0 && !is_restore
 }
 
 /// Cancels the open attempt if the last operation has made it unsafe.

@@ -39,14 +39,13 @@ impl ImportReports {
     }
 
     pub(super) fn tick(&mut self, following: &Following, elapsed_ms: u64) {
-        let listed = following
-            .imports()
-            .iter()
-            .filter(|import| if import.state == 0 { !import.is_replaced } else { import.databases != 0 });
+        let listed = following.imports().iter().filter(|import| {
+            if import.folder.is_none() { !import.is_replaced } else { import.databases != 0 }
+        });
         let aged = listed.map(|import| {
             let new = ImportStatus {
-                state: import.state,
-                id: (import.state == 0).then_some(import.id),
+                state: import.folder.map_or(0, u32::from),
+                id: import.folder.is_none().then_some(import.id),
                 ..ImportStatus::default()
             };
             // An import reports only while it has databases.

@@ -9,7 +9,7 @@ pub fn advice_for_dead(import: &Import) -> String {
          --database {}`",
         databases_named(import.databases),
         if import.is_replaced { "has failed" } else { "does not answer" },
-        if import.state == 0 { "--replace" } else { "the same --state" },
+        if import.folder.is_none() { "--replace" } else { "the same --state" },
         import.databases.trailing_zeros()
     )
 }
