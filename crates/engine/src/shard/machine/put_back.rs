@@ -9,7 +9,6 @@ use ringfort_wire::{EXPIRING, KeyExpiry, put_key_expiry};
 /// Whether a hub may undo the command by a `PutBack` of elements.
 pub(super) fn is_blocking_pop(command: Command) -> bool {
     use Command::{BLMPop, BLPop, BRPop, BZMPop, BZPopMax, BZPopMin};
-    use ringfort_resp::level;
     matches!(command, BLPop | BRPop | BLMPop | BZPopMin | BZPopMax | BZMPop)
 }
 
@@ -109,6 +108,7 @@ impl PartitionMachine {
 mod tests {
     use super::super::distributed::testing::{command, encode, shown};
     use super::*;
+    use ringfort_resp::level;
     use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
     use ringfort_wire::request::{CommandBody, Status};
 

@@ -8,7 +8,7 @@ use ringfort_wire::functions::{Action, Functions};
 
 /// A group and two versions of the libraries. The second replaces `a` and keeps `b`.
 fn start() -> (Trio, [Functions; 2]) {
-    let (mut trio, mut map) = (Trio::new(), sample_map());
+    let (trio, mut map) = (Trio::new(), sample_map());
     let versions = ["return 1", "return 2"].map(|body| {
         make(&mut map, Action::Replace, &[library("a", body), library("b", &format!("{:1000}return 0", ""))]);
         map.functions().clone()

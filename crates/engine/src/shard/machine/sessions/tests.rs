@@ -1,7 +1,7 @@
 use super::*;
 use crate::laws::bounded_replies;
 use crate::shard::machine::PartitionMachine;
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, level};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
 

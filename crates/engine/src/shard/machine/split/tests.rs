@@ -4,7 +4,6 @@ use super::*;
 use crate::shard::machine::distributed::testing::{command, commit, exec, hold, release, shown};
 use crate::shard::split::LateRequest;
 use crate::shard::{Origin, Submission};
-use ringfort_resp::Rules;
 use ringfort_wire::distributed::ALL_HOLDS;
 use ringfort_wire::entry::{EntryBuilder, Op};
 use ringfort_wire::map::split::NOT_EXECUTED;

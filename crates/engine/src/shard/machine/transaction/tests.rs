@@ -5,7 +5,7 @@ use super::super::out_of_memory::EVICTION_LAG_BYTES;
 use super::watch::WATCH_MS;
 use super::*;
 use ringfort_cluster::meta::recover::INCARNATION_SHIFT;
-use ringfort_resp::{Rules, reply};
+use ringfort_resp::reply;
 use ringfort_store::{MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::level;

@@ -1,7 +1,7 @@
 //! Loaded scripts make room for new ones.
 
 use super::*;
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 
 const STEADY: &str = "return 'steady'";
 

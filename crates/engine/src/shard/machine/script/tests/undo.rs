@@ -2,7 +2,7 @@
 
 use super::super::super::Turns;
 use super::*;
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 use ringfort_session::random::Random;
 use ringfort_wire::entry::{EntryBuilder, Op};
 use ringfort_wire::frame::put_bytes;

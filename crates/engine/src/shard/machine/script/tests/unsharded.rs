@@ -1,7 +1,7 @@
 //! Commands, transactions and scripts in an unsharded database.
 
 use super::*;
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 use ringfort_ring::ImpliedTags;
 use ringfort_wire::entry::{EntryBuilder, Op};
 use ringfort_wire::request::Status;
