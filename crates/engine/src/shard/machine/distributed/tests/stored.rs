@@ -1,5 +1,5 @@
-//! Snapshots that releases wrote in the middle of transactions. The folders in `tests/data` have no such state,
-//! because a running cluster leaves it within a second.
+//! Snapshots that releases wrote in the middle of transactions. The folders in `tests/data` have such a state only in
+//! their logs.
 
 use super::*;
 
