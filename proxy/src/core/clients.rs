@@ -112,14 +112,6 @@ impl Proxy {
         }
     }
 
-    /// Stops decoding a client's input, and ends its session once the commands already decoded are answered.
-    pub fn client_finish(&mut self, id: ClientId) {
-        if let Some(client) = self.clients.get_mut(id.0) {
-            client.session.close();
-            self.touch(id.0);
-        }
-    }
-
     /// Returns the clients that, since the last call, may have new output, have started or stopped wanting input, or
     /// have ended.
     pub fn take_touched(&mut self) -> Vec<ClientId> {

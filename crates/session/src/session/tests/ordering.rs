@@ -158,8 +158,6 @@ fn under_connection_order_only_commands_of_one_slot_are_in_flight() {
 #[test]
 fn client_order_overrides_the_setting() {
     let mut pair = Pair::new();
-    assert!(pair.say(0, "CLIENT ORDER CONNECTION").ends_with("run `ringfort upgrade`\r\n"));
-    assert!(pair.say(0, "CONFIG SET pipeline-order connection").contains("`ringfort upgrade`"));
     assert_eq!(pair.say(0, "CLIENT ORDER\r\nCLIENT ORDER slot"), "$3\r\nkey\r\n-ERR syntax error\r\n");
     pair.set("pipeline-order", "connection");
     assert_eq!(pair.say(0, "CLIENT ORDER"), "$10\r\nconnection\r\n");

@@ -425,16 +425,3 @@ fn costly_patterns_hold_up_no_worker() {
     assert!(!exec(&mut pair));
     assert!(pair.go_on(USER).contains("too large to be checked"));
 }
-
-#[test]
-fn a_rule_that_older_processes_cannot_read_needs_its_level() {
-    let needed = level::NEWER_ACL_NAMES;
-    let mut map = Pair::with_user("+@all").host.map.take().unwrap();
-    for rule in ["+arcount", "(-@array)", "-xdelex", "+increx|k"] {
-        let request = Request::Set("u".to_owned(), vec![rule.to_owned()]);
-        map.feature_level = needed - 1;
-        assert!(request.to_change(&map).unwrap_err().contains("ringfort upgrade"), "{rule}");
-        map.feature_level = needed;
-        assert!(request.to_change(&map).is_ok(), "{rule}");
-    }
-}

@@ -11,6 +11,7 @@ use ringfort_testing::slot_of;
 struct Hosted {
     cluster: Cluster,
     proxy: Proxy,
+    clients: Arc<Clients>,
     /// The id of the proxy's link on each node.
     links: [u64; 3],
     /// Number of bytes that the proxy has sent on its links.
@@ -26,11 +27,12 @@ impl Hosted {
         let map = ClusterMap { feature_level: FEATURE_LEVEL, ..map };
         let mut cluster = Cluster::new(&map, 1_000_000);
         cluster.run(2_000_000, |_| false);
-        let mut proxy = Proxy::new(1, 5_000_000, Clients::new(1, Default::default()).worker(0));
+        let clients = Clients::new(1, Default::default());
+        let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         proxy.update_map(map);
         (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
         let links = [0, 1, 2].map(|node| cluster.nodes[node].link_open(FEATURE_LEVEL));
-        Self { cluster, proxy, links, sent_bytes: 0 }
+        Self { cluster, proxy, clients, links, sent_bytes: 0 }
     }
 
     fn proxy_turn(&mut self, now_us: u64) {
@@ -39,9 +41,7 @@ impl Hosted {
     }
 
     fn connect(&mut self) -> ClientId {
-        let client = self
-            .proxy
-            .client_open(Clients::new(1, Default::default()).accept(u64::MAX).unwrap(), &Address::default());
+        let client = self.proxy.client_open(self.clients.accept(u64::MAX).unwrap(), &Address::default());
         // A connection's first command checks for a password, on the general path.
         self.send(client, &[]);
         self.proxy.turn(self.cluster.now_us);
@@ -346,7 +346,7 @@ fn a_client_that_is_killed_while_its_reads_wait_gets_no_reply() {
     let client = hosted.connect();
     hosted.send(client, &[&format!("GET {key}")]);
     hosted.proxy_turn(hosted.cluster.now_us);
-    hosted.proxy.client_finish(client);
+    hosted.clients.kill_all();
     (0..5).for_each(|_| hosted.step(|_| false));
     assert!(hosted.proxy.client_output(client).is_empty() && hosted.proxy.client_is_over(client));
 }
