@@ -164,7 +164,7 @@ impl PendingInfo {
         self.has_keyspace
     }
 
-    /// Builds the reply, given the partitions' joined reply to `Command::Keyspace` or DBSIZE.
+    /// Builds the reply, given the partitions' joined reply to `Command::Keyspace`.
     pub fn complete(mut self, counts: &[u8]) -> Vec<u8> {
         if !counts.starts_with(b"-") {
             self.last_counts = Some(database_counts(counts));
@@ -221,12 +221,11 @@ fn unreported_stats(host: &dyn Host) -> DataStats {
     DataStats { partitions: host.map().map_or(0, |map| map.partitions.get().into()), ..DataStats::default() }
 }
 
-/// Parses the partitions' reply to `Command::Keyspace` or DBSIZE.
+/// Parses the partitions' reply to `Command::Keyspace`.
 pub(crate) fn database_counts(counts: &[u8]) -> DatabaseCounts {
-    // DBSIZE answers one integer, which counts as the keys of database 0. `Keyspace` answers a block for each 16
-    // databases: the keys and expiring keys of each, followed by the `subexpiry` of each.
+    // The reply has a block for each 16 databases: the keys and expiring keys of each, then the `subexpiry` of each.
     const BLOCK: usize = 16;
-    let counts = reply::array_elements(counts).unwrap_or_else(|| vec![counts]);
+    let counts = reply::array_elements(counts).unwrap_or_default();
     let count = |i: usize| counts.get(i).and_then(|n| reply::integer(n)).map_or(0, i64::unsigned_abs);
     let of_database = |database: usize| {
         let (start, i) = (database / BLOCK * 3 * BLOCK, database % BLOCK);

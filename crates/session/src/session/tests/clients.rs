@@ -106,7 +106,6 @@ fn clients_are_listed_with_what_they_do() {
     ] {
         assert_eq!(pair.say(0, line), expected, "{line}");
     }
-    assert!(pair.say(0, "CLIENT TRACKING on").starts_with("-ERR CLIENT TRACKING is not supported"));
     let Pair { clients, sessions, .. } = pair;
     drop(sessions);
     assert_eq!((clients.records().len(), clients.open()), (0, 0));

@@ -106,7 +106,6 @@ fn connection_commands_answer_as_redis_does() {
         ("WAIT a b", "-ERR value is not an integer or out of range\r\n"),
         ("WAIT 0 b", "-ERR timeout is not an integer or out of range\r\n"),
         ("CLIENT CAPA redirect other", "+OK\r\n"),
-        ("WAITAOF 0 1 0", "*2\r\n:0\r\n:0\r\n"),
         ("WAITAOF 2 1 0", "-ERR value is out of range, must be between 0 and 1\r\n"),
         ("WAITAOF 0 -1 0", "-ERR value is out of range, must be positive\r\n"),
     ] {
@@ -132,7 +131,7 @@ fn hello_switches_the_protocol_from_its_own_reply_on() {
 fn info_has_the_sections_asked_for() {
     let all = reply(&node(), "INFO");
     for line in [
-        "redis_version:7.2.4",
+        "redis_version:7.4.0",
         "redis_mode:cluster",
         "connected_clients:1",
         "cluster_enabled:1",
@@ -220,6 +219,7 @@ fn a_client_that_says_readonly_is_told_the_followers() {
 
 #[test]
 fn waitaof_counts_disks_only_when_writes_are_on_them() {
+    assert_eq!(reply(&node(), "WAITAOF 0 1 0"), "*2\r\n:0\r\n:0\r\n");
     assert!(reply(&node(), "WAITAOF 1 1 0").starts_with("-ERR WAITAOF cannot be used when numlocal is set"));
     let mut host = proxy();
     host.map.as_mut().unwrap().fsync = true;
@@ -326,7 +326,7 @@ fn keys_of_several_slots_are_refused_where_they_cannot_be_split() {
 }
 
 #[test]
-fn several_keys_of_one_command_lie_in_one_slot_unless_they_can_be_split() {
+fn a_node_needs_the_keys_of_a_command_in_one_slot() {
     for command in [
         "MSETNX a 1 b 2",
         "RENAME a b",
@@ -336,17 +336,11 @@ fn several_keys_of_one_command_lie_in_one_slot_unless_they_can_be_split() {
         "LCS a b",
         "LCS a b IDX MINMATCHLEN 1 WITHMATCHLEN",
     ] {
-        for host in [proxy(), node()] {
-            let one_slot = command.replace(" a ", " {t}a ").replace(" b", " {t}b");
-            assert_eq!(reply(&host, &one_slot), format!("+{one_slot}\r\n"));
-            let name = command.split(' ').next().unwrap();
-            let cure = format!(
-                ": 'a' and 'b'. The keys of {name} need one hash tag, as in '{{tag}}a' and '{{tag}}b'"
-            );
-            let cure = if host.me.is_some() { "" } else { &cure };
-            let crossslot = format!("-CROSSSLOT Keys in request don't hash to the same slot{cure}\r\n");
-            assert_eq!(reply(&host, command), crossslot, "{command}");
-        }
+        let one_slot = command.replace(" a ", " {t}a ").replace(" b", " {t}b");
+        assert_eq!(reply(&node(), &one_slot), format!("+{one_slot}\r\n"));
+        let crossslot = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
+        assert_eq!(reply(&node(), command), crossslot, "{command}");
+        assert_eq!(reply(&proxy(), command), format!("+{command}\r\n"));
     }
     for command in ["UNLINK a b", "TOUCH a b"] {
         assert_eq!(reply(&proxy(), command), format!("+{command}\r\n"));

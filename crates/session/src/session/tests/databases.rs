@@ -46,7 +46,7 @@ fn every_command_of_an_unsharded_database_goes_whole_to_its_slot() {
             assert_eq!(slots, [slot(17); 2], "{commands}: {output}");
         }
     }
-    assert_eq!(run("SELECT 31;FLUSHALL;SWAPDB 0 1;INFO keyspace").0, [Slots::None; 3]);
+    assert_eq!(run("SELECT 31;FLUSHALL;SWAPDB 0 1;INFO keyspace").0, [Slots::None, Slots::Many, Slots::None]);
     assert_eq!(run("SELECT 31;MULTI;SELECT 0;GET a;EXEC").0, [Slots::One(slot_of(b"a"))]);
     assert_eq!(run("SELECT 31;WATCH a;SELECT 0;MULTI;EXEC").0, [slot(31); 2]);
 }

@@ -58,16 +58,16 @@ fn info_of_a_proxy_waits_for_the_number_of_keys() {
     .collect();
     assert_eq!(
         asks.iter().map(|command| (command.1, command.2)).collect::<Vec<_>>(),
-        [(Command::DbSize, 1); 4]
+        [(Command::Keyspace, 1); 4]
     );
-    session.answer(asks[0].0, b":7\r\n");
+    session.answer(asks[0].0, b"*1\r\n:7\r\n");
     let first = String::from_utf8_lossy(session.output()).into_owned();
     assert!(first.starts_with("$44\r\n# Keyspace\r\ndb0:keys=7,expires=0,avg_ttl=0\r\n\r\n$"), "{first}");
     session.sent(session.output().len());
     session.answer(asks[1].0, b"-CLUSTERDOWN nobody leads\r\n");
     let plain = String::from_utf8_lossy(session.output()).into_owned();
     assert!(plain.contains("# Server") && !plain.contains("# Keyspace"), "no counts are known: {plain}");
-    session.answer(asks[2].0, b":0\r\n");
+    session.answer(asks[2].0, b"*1\r\n:0\r\n");
     assert!(session.output().ends_with(b"# Keyspace\r\n\r\n"), "as Redis without keys");
     session.answer(asks[3].0, b"-CLUSTERDOWN nobody leads\r\n");
     assert!(session.output().ends_with(b"-CLUSTERDOWN nobody leads\r\n"));
