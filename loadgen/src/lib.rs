@@ -19,7 +19,6 @@ pub mod linear;
 pub mod load;
 pub mod nemesis;
 mod platform;
-mod plural;
 pub mod replay;
 pub mod reply;
 pub mod report;

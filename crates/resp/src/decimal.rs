@@ -22,6 +22,12 @@ pub fn format_i64(number: i64, buffer: &mut [u8; I64_DIGITS_MAX]) -> &[u8] {
     &buffer[start..]
 }
 
+/// Formats a number with its noun: `1 key` or `2 keys`.
+pub fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
 /// Parses a decimal integer as Redis's `string2ll` does. Returns `None` on overflow, and for a `+` sign, leading zeros,
 /// `-0` or whitespace.
 pub fn parse_i64(text: &[u8]) -> Option<i64> {

@@ -30,7 +30,7 @@ mod sort;
 pub mod timeout;
 
 pub use commands::{Command, CommandSpec, Keys, Scope};
-pub use decimal::{I64_DIGITS_MAX, format_i64, parse_i64};
+pub use decimal::{I64_DIGITS_MAX, counted, format_i64, parse_i64};
 pub use decode::{CommandDecoder, Limits, ProtocolError, Status};
 pub use effect::{Effect, EffectRule, Effects};
 pub use encode::{DoubleText, Protocol, ReplyWriter, error_reply, write_command};

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ringfort_resp::counted;
 use tokio::task::LocalSet;
 
 use super::bank::{Banks, Layout};
@@ -17,7 +18,6 @@ use super::{
 };
 use crate::conn::Conn;
 use crate::nemesis::Nemesis;
-use crate::plural::counted;
 use crate::routes::Routes;
 
 /// Runs a check on a thread of its own, and blocks until the final reads are done. The clients stop early when

@@ -8,9 +8,8 @@ use std::time::Duration;
 use super::{exit, warn};
 use crate::check::{self, Delivery, Locking, Options, Report};
 use crate::nemesis::{self, Kind, Row};
-use crate::plural::counted;
 use ringfort_client::terminal::escape;
-use ringfort_resp::ErrorClass;
+use ringfort_resp::{ErrorClass, counted};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Exit code of a run that was interrupted before it had a result. Shells use it for SIGINT.

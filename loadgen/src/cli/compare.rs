@@ -4,11 +4,11 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use ringfort_client::terminal::escape;
+use ringfort_resp::counted;
 
 use crate::compare::{self, Options, Outcome};
 use crate::load::timeline::Origin;
 use crate::load::{LoadError, Target};
-use crate::plural::counted;
 use crate::report::{self, figures};
 
 use super::advice;

@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
+use ringfort_resp::counted;
 
 use crate::load::mix::Mix;
 use crate::load::timeline::{self, Origin, Row};
 use crate::load::ycsb::Letter;
 use crate::load::{self, LoadError, Options, Target};
-use crate::plural::counted;
 use crate::report::{self, Context, Server, figures};
 use crate::server;
 

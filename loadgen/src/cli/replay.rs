@@ -8,9 +8,9 @@ use std::process::ExitCode;
 
 use ringfort_client::Endpoint;
 use ringfort_client::terminal::escape;
+use ringfort_resp::counted;
 
 use crate::load::LoadError;
-use crate::plural::counted;
 use crate::replay::{Input, Options, Replay, ReplayError, ReplaySummary, Trace};
 use crate::report::{Context, Server};
 use crate::server;

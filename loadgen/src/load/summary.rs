@@ -1,5 +1,6 @@
 //! The results of a run or a fill, and what is wrong with them.
 
+use ringfort_resp::counted;
 use serde::Serialize;
 
 use super::program::Program;
@@ -7,7 +8,6 @@ use super::search::Search;
 use super::stats::{Counts, Latency, Point, Reads, Sample};
 use super::timeline::Row;
 use super::{LATE_MIN, LATE_ONE_OF, Options};
-use crate::plural::counted;
 
 /// The results of a run or a fill.
 #[derive(Debug, Clone, Default, Serialize)]

@@ -3,8 +3,8 @@
 use crate::compare::{Comparison, Figures, Outcome, Spread};
 use crate::load::stats::{Latency, Reads};
 use crate::load::{CommandSummary, Summary};
-use crate::plural::counted;
 use ringfort_client::terminal::escape;
+use ringfort_resp::counted;
 
 /// Number of characters of a command that a table shows.
 const NAME_CHARS_MAX: usize = 48;

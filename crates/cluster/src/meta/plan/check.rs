@@ -7,6 +7,7 @@ use crate::config::Place;
 use crate::meta::leaders::Succession;
 use crate::meta::moves::aim_of;
 use crate::meta::partitions_named;
+use ringfort_resp::counted;
 use ringfort_ring::{NodeId, Placement, Seats};
 use ringfort_wire::map::MapGroup;
 use ringfort_wire::{ClusterMap, budget};
@@ -290,9 +291,4 @@ fn over_budget(map: &ClusterMap, node: &NodePlan) -> Option<String> {
             mib(budget)
         )
     })
-}
-
-/// Formats a count with its noun: `1 replica`, `2 replicas`.
-fn counted(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
