@@ -148,6 +148,13 @@ class Driver(unittest.TestCase):
         self.assertGreaterEqual(len(pids), 2)
         self.assertEqual([pid for pid in pids if Path("/proc", pid).exists()], [])
 
+    def test_a_filter_that_matches_no_test_fails(self) -> None:
+        cargo = "cargo() {{ echo 'test result: ok. {} passed; 0 failed'; return {}; }}; tests renamed::"
+        for name, passed, code in ("some", 10, 0), ("none", 0, 0), ("failing", 10, 101):
+            self.add_step(name, cargo.format(passed, code))
+        self.assertEqual(self.check()[0], 1)
+        self.assertRegex(self.output, "FAILED +none, failing\n")
+
     def test_a_second_check_is_refused(self) -> None:
         self.add_step("step", "! scripts/release-check 2>../second")
         self.assertEqual(self.check(), (0, ["step"]))
