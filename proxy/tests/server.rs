@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use ringfort_proxy::server::{ProxyOptions, Running, ServerError, start};
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, level};
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_testing::client::Client;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest};
@@ -11,9 +11,7 @@ use ringfort_wire::hello::{Channel, HelloAck, Responder};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
-use ringfort_wire::{
-    ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, Reply, Request, RequestKind, Status, frame,
-};
+use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, Reply, Request, RequestKind, Status, frame};
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -133,7 +131,7 @@ impl Node {
             meta: group(),
             groups: (0..16).map(|_| group()).collect(),
             next_replica: 2,
-            feature_level: FEATURE_LEVEL,
+            feature_level: level::NEWEST,
             settings: Default::default(),
             moving: Default::default(),
             former_nodes: Default::default(),
@@ -187,7 +185,7 @@ impl Node {
                         assert!(hello.to_worker < NODE_WORKERS);
                         channel = Some((hello.channel, hello.to_worker));
                         let ack = HelloAck {
-                            feature_level: FEATURE_LEVEL,
+                            feature_level: level::NEWEST,
                             cluster_id: 9,
                             store_id: 1,
                             workers: NODE_WORKERS,

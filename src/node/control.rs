@@ -13,13 +13,14 @@ use ringfort_engine::worker::shell::{Inbox, Input};
 use ringfort_net::link::{self, Link};
 use ringfort_net::presence::PeerAddress;
 use ringfort_net::{ProxyRegistry, decode_events, meta, peer};
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_session::journal;
 use ringfort_wire::frame::clock::ClockRequest;
 use ringfort_wire::frame::{self, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
 use ringfort_wire::settings::SettingsReport;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, MetaChange, PeerSecret};
+use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -362,7 +363,7 @@ impl Control {
         loop {
             let mut answers = Vec::new();
             let mut has_cluster = false;
-            let mut level = FEATURE_LEVEL;
+            let mut level = level::NEWEST;
             for node in &others {
                 let address = node.advertised_peer();
                 let answer = match self.probe(&node.id, &address).await {
@@ -594,7 +595,7 @@ impl Control {
 /// The handshake message for a control link from `node`.
 pub(super) fn control_hello(node: &NodeId, store_id: u128) -> Hello {
     Hello {
-        feature_level: FEATURE_LEVEL,
+        feature_level: level::NEWEST,
         channel: Channel::Control,
         cluster_id: 0,
         node: node.0.clone(),

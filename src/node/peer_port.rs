@@ -11,10 +11,10 @@ use ringfort_engine::worker::shell::refusals::STARTING;
 use ringfort_engine::worker::shell::{AcceptedLink, Input};
 use ringfort_net::gate::{self, LevelTooLow, VersionTooOld};
 use ringfort_net::{faults, link, peer};
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_session::open_files;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
-use ringfort_wire::{FEATURE_LEVEL, level};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -131,7 +131,7 @@ impl Control {
             Err(refusal) => return Ok(incoming.refuse(&refusal.to_string()).await?),
         };
         let ack = HelloAck {
-            feature_level: FEATURE_LEVEL,
+            feature_level: level::NEWEST,
             cluster_id: self.shared.map().map_or(0, |m| m.cluster_id),
             store_id: self.store_id,
             workers: self.shared.workers,

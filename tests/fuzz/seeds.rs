@@ -120,7 +120,8 @@ fn bloom() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn feed() -> Vec<(&'static str, Vec<u8>)> {
-    use ringfort_wire::feed::{Answer, Effect, Effects, Progress, RecordedEntry, Unit, UnitKind};
+    use ringfort_resp::{Effect, Effects};
+    use ringfort_wire::feed::{Answer, Progress, RecordedEntry, Unit, UnitKind};
     let attempt = AttemptId::new(1, 2);
     let reply = |partition: u8, others| {
         let (mut effects, mut units, mut entries, mut reply) = (vec![], vec![], vec![], vec![]);
@@ -338,7 +339,7 @@ fn exec_entry() -> Vec<u8> {
     for (kind, body) in [(OpKind::Track, &[][..]), (OpKind::Command, &exec)] {
         builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
     }
-    builder.finish(ringfort_wire::level::TRANSACTIONS, 1, 2)
+    builder.finish(ringfort_resp::level::TRANSACTIONS, 1, 2)
 }
 
 /// Builds an entry that runs the stream and consumer group commands on one stream.

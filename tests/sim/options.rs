@@ -4,10 +4,10 @@ use crate::world::lost;
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::shard::raft::ELECTION_TICKS_MAX;
 use ringfort_proxy::Limits as ProxyLimits;
+use ringfort_resp::level;
 use ringfort_ring::ImpliedTags;
 use ringfort_store::Policy;
 use ringfort_testing::Rng;
-use ringfort_wire::{FEATURE_LEVEL, level};
 
 /// One second of virtual time.
 pub(crate) const SECOND: u64 = 1_000_000;
@@ -618,13 +618,13 @@ impl Options {
         } else if self.is_upgrading {
             level::OLDEST_SERVED
         } else {
-            FEATURE_LEVEL
+            level::NEWEST
         }
     }
 
     /// The newest feature level that the processes know at first.
     pub(crate) fn first_version(&self) -> u16 {
-        if self.first_level() == level::OLDEST_SERVED { level::OLDEST_SERVED } else { FEATURE_LEVEL }
+        if self.first_level() == level::OLDEST_SERVED { level::OLDEST_SERVED } else { level::NEWEST }
     }
 
     /// The cluster's implied tags. Half of the seeds draw some.

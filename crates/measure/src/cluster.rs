@@ -7,6 +7,7 @@ use ringfort_engine::log::{LastStop, LogOptions};
 use ringfort_engine::shard::limits::Limits;
 use ringfort_engine::worker::{Core, Shared, WorkerOptions};
 use ringfort_proxy::{ClientId, Proxy};
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
@@ -14,7 +15,7 @@ use ringfort_testing::MemDisk;
 use ringfort_wire::acl::Request;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::Reply;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, feed, frame};
+use ringfort_wire::{ClusterMap, feed, frame};
 use std::sync::Arc;
 
 /// The fixed time that the clock always returns.
@@ -132,7 +133,7 @@ fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> Core {
     map.nodes
         .iter()
         .filter(|node| node.id != *id)
-        .for_each(|node| core.peer_up(node.id.clone(), 1, FEATURE_LEVEL));
+        .for_each(|node| core.peer_up(node.id.clone(), 1, level::NEWEST));
     core
 }
 
@@ -236,7 +237,7 @@ impl Proxied {
         assert!(proxy.update_map(cluster.map.clone()), "the proxy had no map");
         let link = proxy.wanted_links()[0].link;
         assert!(proxy.link_up(link, 1, NOW.boot_us), "the proxy wanted the link");
-        let node_link = cluster.nodes[0].link_open(FEATURE_LEVEL);
+        let node_link = cluster.nodes[0].link_open(level::NEWEST);
         let open = |_| {
             let admission = shared.accept(100_000).expect("there is room for a client");
             proxy.client_open(admission, &Address::default())

@@ -68,7 +68,7 @@ fn entry(commands: &[Vec<u8>]) -> Vec<u8> {
     for body in commands {
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
     }
-    builder.finish(ringfort_wire::FEATURE_LEVEL, 1_700_000_000_000, 0)
+    builder.finish(ringfort_resp::level::NEWEST, 1_700_000_000_000, 0)
 }
 
 fn command(command: Command, args: &[&[u8]]) -> Vec<u8> {

@@ -22,11 +22,12 @@ use core::convert::Infallible;
 use core::future::poll_fn;
 use core::time::Duration;
 use ringfort_resolver::next_finished;
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Clients, Drain};
 use ringfort_session::{Answers, DRAINED, NodeFrame, Query, QueryBatch, QueryFrame};
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, frame};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::io;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -133,7 +134,7 @@ async fn connect(process: &dyn Process, map: &ClusterMap, node: &NodeId) -> io::
 /// Opens a control link that speaks for no node.
 pub fn control_hello(map: &ClusterMap) -> Hello {
     Hello {
-        feature_level: FEATURE_LEVEL,
+        feature_level: level::NEWEST,
         channel: Channel::Control,
         cluster_id: map.cluster_id,
         node: String::new(),

@@ -1,10 +1,11 @@
 //! What every [link](mod@crate::link) of the peer port needs: socket options, checks of the node's answer, and reading single frames.
 
 use core::time::Duration;
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::secret::{NONCE_BYTES, Nonce};
-use ringfort_wire::{FrameKind, frame, level};
+use ringfort_wire::{FrameKind, frame};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::TcpStream;

@@ -14,7 +14,7 @@
 //! | level | since | what it added |
 //! | --- | --- | --- |
 //! | 1 | 0.1.0 | everything in commit `34473f5` |
-//! | 2 | 0.2.0 | a clock that jumps ahead expires no session ([`QUIET_LEAPS`]); 0.1.0 can no longer open the map |
+//! | 2 | 0.2.0 | a clock that jumps ahead expires no session; 0.1.0 can no longer open the map |
 //! | 3 | 0.2.0 | hashes and sets; snapshots that hold them, and databases other than 0 ([`COLLECTIONS`]) |
 //! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
@@ -42,10 +42,6 @@
 
 /// The level of the first release.
 pub const FIRST: u16 = 1;
-
-/// From this level on, one log entry adds at most a minute to a session's idle time, however far its timestamp jumps
-/// ahead.
-pub const QUIET_LEAPS: u16 = 2;
 
 /// The level that adds hashes and sets.
 pub const COLLECTIONS: u16 = 3;
@@ -79,86 +75,24 @@ pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
 
 /// A leader may acknowledge a write before its commit.
 pub const ACCEPTANCE: u16 = BOUNDS;
-/// The map records when a password was changed.
-pub const ACCESS_CHANGES: u16 = BOUNDS;
-/// Nodes have memory budgets, in place of an equal share for each partition.
-pub const BUDGETS: u16 = BOUNDS;
-/// Commands on bitmaps and streams, LCS and HSCAN have corrected limits and replies.
-pub const COMMAND_CORRECTIONS: u16 = BOUNDS;
 /// A connection can have its commands executed in the order in which it sent them.
 pub const CONNECTION_ORDER: u16 = BOUNDS;
 /// Transactions and scripts may use keys of several slots.
 pub const DISTRIBUTED: u16 = BOUNDS;
-/// The durability of a running cluster can change.
-pub const DURABILITY_CHANGES: u16 = BOUNDS;
-/// Links with a peer secret use TLS.
-pub const ENCRYPTED_LINKS: u16 = BOUNDS;
-/// Each watched key has a version of its own.
-pub const EXACT_WATCH: u16 = BOUNDS;
-/// A partition may have five replicas.
-pub const FIVE_REPLICAS: u16 = BOUNDS;
-/// Followers answer reads after a ReadIndex request.
-pub const FOLLOWER_READS: u16 = BOUNDS;
-/// An EXEC checks that its partition has the functions that it calls.
-pub const FUNCTIONS_IN_EXEC: u16 = BOUNDS;
 /// Databases can follow an import.
 pub const IMPORTS: u16 = BOUNDS;
-/// The report that a replica has left overrides a report of its arrival.
-pub const LATE_ARRIVALS: u16 = BOUNDS;
 /// The LOCK commands.
 pub const LOCKS: u16 = BOUNDS;
-/// Lua collects its garbage.
-pub const LUA_COLLECTOR: u16 = BOUNDS;
-/// MONITOR shows the commands of a script.
-pub const MONITORED_SCRIPTS: u16 = BOUNDS;
 /// The setting `client-output-buffer-limit`.
 pub const OUTPUT_LIMITS: u16 = BOUNDS;
-/// A node reports its activity to the status page.
-pub const PAGE_REPORTS: u16 = BOUNDS;
-/// RINGFORT SELECT.
-pub const PARTITION_SELECT: u16 = BOUNDS;
-/// Every PUBLISH goes through one partition.
-pub const PUBLISH_PARTITION: u16 = BOUNDS;
-/// RESTORE reads the encodings of all supported servers, which loading an RDB file needs.
-pub const RDB_LOADING: u16 = BOUNDS;
-/// The replies that a partition keeps are bounded in bytes.
-pub const REPLY_BOUNDS: u16 = BOUNDS;
-/// Cursors are short and never negative, and the work of one scan is bounded.
-pub const SCAN_BOUNDS: u16 = BOUNDS;
-/// Scripts are charged for the work that they do.
-pub const SCRIPT_CHARGES: u16 = BOUNDS;
-/// Lua's libraries, and the commands that a script calls, have corrected limits and replies.
-pub const SCRIPT_CORRECTIONS: u16 = BOUNDS;
-/// A partition evicts its least recently used scripts.
-pub const SCRIPT_EVICTION: u16 = BOUNDS;
 /// Scripts of one millisecond get distinct answers from TIME.
 pub const SCRIPT_TIME: u16 = BOUNDS;
 /// MODULE, and the subcommands of MEMORY that describe the server.
 pub const SERVER_COMMANDS: u16 = BOUNDS;
-/// Snapshots are written in ranges.
-pub const SNAPSHOT_RANGES: u16 = BOUNDS;
 /// DELEX, DIGEST, MSETEX and all conditions of SET.
 pub const STRING_CONDITIONS: u16 = BOUNDS;
-/// A script or an EXEC that meets a limit is undone.
-pub const UNDO: u16 = BOUNDS;
-/// Databases 16 to 31.
-pub const UNSHARDED: u16 = BOUNDS;
 /// Users and their rights.
 pub const USERS: u16 = BOUNDS;
-/// Nodes report overdue scripts, single requests and timings to proxies.
-pub const WORK_REPORTS: u16 = BOUNDS;
-
-/// A proxy of this level repeats a read that a node has refused because of large replies.
-pub const DEFERRED_READS: u16 = 8;
-
-/// From this level on, RESTORE reads both widths of a listpack entry's trailing length.
-pub const LISTPACK_WIDTHS: u16 = 8;
-
-/// From this level on, a transaction can hold single keys of a slot.
-pub const KEY_HOLDS: u16 = 8;
-
-/// Sentinel ports name replicas, whose proxies confirm that in ROLE.
-pub const SENTINEL_REPLICAS: u16 = 8;
 
 /// From this level on, a transaction renews its holds, and a session goes on past its writes that wait for them.
 pub const LONG_HOLDS: u16 = 8;
@@ -166,14 +100,8 @@ pub const LONG_HOLDS: u16 = 8;
 /// From this level on, a flush carries the time at which its client sent it.
 pub const FLUSH_TIMES: u16 = 9;
 
-/// From this level on, transactions and scripts may flush and swap databases, and a hold may cover the unsharded ones.
-pub const FLUSHES_IN_TRANSACTIONS: u16 = 8;
-
 /// From this level on, the patterns of SORT may name keys of any slot.
 pub const SORT_PATTERNS: u16 = 8;
-
-/// From this level on, a `Try` can say that it only moves data, which full memory then allows.
-pub const MOVES_WHEN_FULL: u16 = 8;
 
 /// XDELEX, XACKDEL, XNACK and INCREX, the options that Redis 8 added to older commands, and the order of deliveries
 /// that XREADGROUP CLAIM needs.
@@ -185,48 +113,8 @@ pub const NEWER_ACL_NAMES: u16 = 8;
 /// From this level on, a transaction over several slots judges expiry at the time of its latest grant.
 pub const ONE_MOMENT: u16 = 8;
 
-/// From this level on, a feed can fence the cluster's writes for a cut-over.
-pub const FENCES: u16 = 8;
-
-/// From this level on, the record of an import's cut-over says what it has not checked.
-pub const CUT_OVER_CHECKS: u16 = 9;
-
-/// A node may lack a plain cluster port. The map then has its TLS address as `client` too.
-pub const TLS_ONLY: u16 = 9;
-
-/// Commas separate the names of `sentinel-names`.
-pub const SENTINEL_COMMAS: u16 = 9;
-
 /// From this level on, an import can store its place in the partitions, and continue after its restart.
 pub const IMPORT_PLACES: u16 = 8;
-
-/// From this level on, a partition keeps its history, by which a feed or an import proves that it has not gone back.
-pub const HISTORIES: u16 = 9;
-
-/// From this level on, a database refuses reads while an import replaces its keys.
-pub const LOADING_DATABASES: u16 = 9;
-
-/// From this level on, imports claim their databases, answer probes and record their cut-over.
-pub const IMPORT_CLAIMS: u16 = 8;
-
-/// From this level on, a cluster can succeed one whose meta group has lost its majority, and lost nodes can rejoin
-/// the partitions that have restarted without them.
-pub const CLUSTER_RECOVERY: u16 = 8;
-
-/// A cluster that forms at this level or a later one can have implied tags.
-pub const IMPLIED_TAGS: u16 = 8;
-
-/// A cluster that forms at this level or a later one can have `sharded = false`.
-pub const UNSHARDED_CLUSTERS: u16 = 9;
-
-/// From this level on, a script that keeps calling SCAN gets larger batches, and pays for no write behind its cursor.
-pub const SCRIPT_SCANS: u16 = 9;
-
-/// From this level on, the map can gather the leaders on a node or in a zone.
-pub const LEADERS: u16 = 8;
-
-/// From this level on, RESTORE derives how many entries the groups of a stream from before Redis 7.0 have read.
-pub const OLD_STREAM_LAG: u16 = 9;
 
 /// CONFIG SET can change `repl-backlog-size`.
 pub const BACKLOG_SIZE: u16 = 8;
@@ -234,38 +122,17 @@ pub const BACKLOG_SIZE: u16 = 8;
 /// From this level on, proxies register with the nodes, which pass queries for the whole cluster on to them.
 pub const CLUSTER_QUERIES: u16 = 9;
 
-/// A node of this level reports whether its replicas follow the settings.
-pub const SETTINGS_REPORTS: u16 = 9;
-
 /// CONFIG SET can change `tcp-keepalive`.
 pub const KEEPALIVE: u16 = 9;
 
-/// From this level on, a leader tells a WAITAOF when its log is synced.
-pub const SYNC_REPORTS: u16 = 9;
-
-/// From this level on, an error names an option that only a newer server has.
-pub const NEWER_OPTIONS: u16 = 9;
-
-/// From this level on, a partition that has lost all its replicas can restart on another node.
-pub const RECOVERY_ELSEWHERE: u16 = 9;
-
-/// From this level on, nodes can serve under a lease, so that lost partitions restart by themselves.
-pub const NODE_LEASES: u16 = 9;
-
 /// From this level on, partitions can split.
 pub const SPLITS: u16 = 8;
-
-/// From this level on, a blocking pop reports the expiry of its key, and a put-back restores it.
-pub const PUT_BACK_EXPIRY: u16 = 8;
 
 /// From this level on, the messages of scripts and transactions have stamps, by which they keep the order of the commits.
 pub const MESSAGE_ORDER: u16 = 9;
 
 /// From this level on, a script reports its flushes in front of its reply. A node that knows it keeps events.
 pub const EVENTS: u16 = 9;
-
-/// From this level on, a script can report the undeclared keys that it reads, for a client-side cache.
-pub const SCRIPT_READS: u16 = 9;
 
 /// The setting `leave-slow-nodes`.
 pub const SLOW_NODES: u16 = 9;
@@ -288,12 +155,6 @@ pub const CLUSTER_CLIENTS: u16 = 10;
 /// From this level on, a subscriber that may have missed an acknowledged message is disconnected.
 pub const MESSAGE_GAPS: u16 = 10;
 
-/// From this level on, a function that writes to its library's variables gets an error.
-pub const LIBRARY_VARIABLES: u16 = 10;
-
-/// From this level on, Lua's powers are rounded as the C library rounds them.
-pub const ROUNDED_POWERS: u16 = 10;
-
 /// From this level on, JSON's largest integers and powers, JSON.CLEAR and SORT in scripts give the results of Redis, and a
 /// cache that empties lost partitions refuses locks.
 pub const RESULT_CORRECTIONS: u16 = 10;
@@ -301,20 +162,11 @@ pub const RESULT_CORRECTIONS: u16 = 10;
 /// From this level on, the databases of a restore answer `LOADING` until it has ended.
 pub const RESTORE_CLAIMS: u16 = 10;
 
-/// From this level on, keys may have 1 MiB, and a Bloom filter grows to its full size.
-pub const LARGE_INPUTS: u16 = 10;
-
 /// The settings `bf-error-rate`, `bf-initial-size` and `bf-expansion-factor`.
 pub const BLOOM_DEFAULTS: u16 = 10;
 
 /// From this level on, JSON paths have `in`, `nin` and `size`, and imported writes can have the meaning of another server.
 pub const JSON_OPERATORS: u16 = 10;
-
-/// The number of databases at `level`. The unsharded databases, 16 to 31, come with [`BOUNDS`].
-#[inline]
-pub const fn databases(level: u16) -> u8 {
-    if level < UNSHARDED { 16 } else { 32 }
-}
 
 /// Returns this build's draft number for `level`, or 0 if the level is final.
 #[inline]

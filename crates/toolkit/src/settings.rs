@@ -186,7 +186,7 @@ fn running_nodes(status: &Status) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_wire::level;
+    use ringfort_resp::level;
 
     #[test]
     fn only_what_differs_and_can_be_set_is_a_change() {

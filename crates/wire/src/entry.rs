@@ -2,7 +2,7 @@
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
-//! | 0 | 2 | [feature level](crate::level), with its draft ([`level::encode`]): how it is executed |
+//! | 0 | 2 | [feature level](ringfort_resp::level), with its draft ([`level::encode`]): how it is executed |
 //! | 2 | 8 | the leader's time, ms since 1970, to which the log time rises |
 //! | 10 | 8 | seed for commands that draw random values |
 //! | 18 | 4 | count of operations |
@@ -16,8 +16,7 @@
 //! from level 7 on the hash (8) of each watched name.
 
 use crate::frame::{Reader, WireError};
-use crate::level;
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 
 /// What an operation does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

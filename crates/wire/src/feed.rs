@@ -9,7 +9,7 @@ mod unit;
 
 pub use history::{History, StateId};
 pub use reply::{Answer, Kept, Progress};
-pub use ringfort_resp::{Effect, Effects};
+use ringfort_resp::Effects;
 pub use unit::{RecordedEntry, Unit, UnitKind};
 
 use crate::ClusterMap;
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn answers_and_units_survive_their_encoding() {
         let (mut effects, mut units, mut entries, mut reply) = (vec![], vec![], vec![], vec![]);
-        Effect::put(&mut effects, 3, Command::Set, ["k", "v"]);
+        ringfort_resp::Effect::put(&mut effects, 3, Command::Set, ["k", "v"]);
         let attempt = AttemptId::new(1, 2);
         let kinds = [
             UnitKind::Plain,

@@ -12,10 +12,9 @@ mod fence;
 
 pub use fence::{Fence, FenceStep};
 
-use crate::level;
 use crate::request::CommandBody;
 use core::num::NonZeroU32;
-use ringfort_resp::{Command, Protocol, Rules};
+use ringfort_resp::{Command, Protocol, Rules, level};
 use serde::{Deserialize, Serialize};
 
 /// Number of marks by which the log tells imports apart.

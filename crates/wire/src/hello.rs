@@ -36,8 +36,8 @@
 //! number of workers (2), node id behind its length (4 + n), proof (32, or none without a secret).
 
 use crate::frame::{self, FrameKind, Reader, WireError, put_bytes};
-use crate::level;
 use crate::secret::{NONCE_BYTES, Nonce, PeerSecret};
+use ringfort_resp::level;
 
 /// Largest frame of a handshake.
 pub const HANDSHAKE_BYTES_MAX: usize = 4096;

@@ -24,8 +24,6 @@ use crate::leads::LeaderTerm;
 use codec::{Field, messages};
 use ringfort_ring::PartitionCount;
 
-/// The feature level that a node must know to be sent a [`HubRequest`].
-pub const LEVEL: u16 = crate::level::SCRIPTS;
 /// Maximum number of subscriptions of one hub. A link with more is dropped.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000_000;
 /// Maximum total size of one hub's subscription names, in bytes.

@@ -13,9 +13,6 @@ use crate::frame::{self, FrameKind, Reader, WireError};
 use crate::map::split::{splits_of, with_splits, without_splits};
 use ringfort_ring::{NodeId, PartitionId};
 
-/// The feature level that a process must know to be sent this frame or [worker stats](crate::worker_stats).
-pub const LEVEL: u16 = crate::level::TRANSACTIONS;
-
 /// Identifies one leader's period of leading a partition. A later one compares greater.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderTerm {

@@ -63,7 +63,6 @@ pub use map::ClusterMap;
 pub use meta::{Apply, Down, Member, MetaAnswer, MetaChange, QuarantineReport};
 pub use put_back::{EXPIRING, KeyExpiry, put_key_expiry, take_key_expiry};
 pub use request::{Reply, Request, RequestKind, Status};
-pub use ringfort_resp::level;
 pub use secret::PeerSecret;
 pub use stamps::{NEXT_STAMPS, Sequence, Stamp};
 
@@ -97,8 +96,3 @@ impl core::fmt::Display for GroupId {
         }
     }
 }
-
-/// The newest feature level that this version knows; see [`level`].
-///
-/// A frame or field that a level introduced is sent only to a peer whose `Hello` or `HelloAck` reports that level.
-pub const FEATURE_LEVEL: u16 = level::NEWEST;

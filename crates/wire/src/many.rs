@@ -23,9 +23,6 @@
 use crate::frame::{self, FrameKind, Reader, WireError};
 use ringfort_ring::PartitionId;
 
-/// The feature level that a node must report in its handshake to be sent this frame. The cluster's level does not
-/// matter.
-pub const LEVEL: u16 = crate::level::TRANSACTIONS;
 /// Maximum number of parts in one request, which is the maximum number of partitions.
 pub const PARTS_MAX: usize = 1024;
 /// Size of the frame without its parts, in bytes.

@@ -21,10 +21,10 @@ pub use leaders::LeaderPreference;
 pub use leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
 pub use worker_ports::WorkerPorts;
 
+use crate::GroupId;
 use crate::following::{self, Following};
-use crate::{GroupId, level};
 use cluster_state::ClusterState;
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -124,7 +124,7 @@ pub struct Setting {
     pub default: &'static str,
     /// Why it cannot be changed; `None` when it can.
     pub fixed: Option<&'static str>,
-    /// The lowest [feature level](crate::level) at which it can be changed.
+    /// The lowest [feature level](ringfort_resp::level) at which it can be changed.
     pub level: u16,
     /// What it does, one line; empty for a fixed one.
     pub doc: &'static str,
@@ -344,7 +344,7 @@ fn percentiles(name: &str, text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::level;
+    use ringfort_resp::level;
 
     fn set(line: &str) -> Result<BTreeMap<String, String>, String> {
         parse_pairs(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())

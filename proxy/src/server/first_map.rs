@@ -7,10 +7,10 @@ use super::{Running, Shared};
 use core::time::Duration;
 use ringfort_net::current_map::survey;
 use ringfort_resolver::next_finished;
+use ringfort_resp::level::MAJORITY_CLOCK;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::clock::offset_ms;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::level::MAJORITY_CLOCK;
 use std::io;
 use tokio::time::{Instant, sleep};
 

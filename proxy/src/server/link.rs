@@ -6,8 +6,8 @@ use core::time::Duration;
 use ringfort_net::limit_unacknowledged;
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink, connect_within};
 use ringfort_net::peer::{self, invalid};
+use ringfort_resp::level;
 use ringfort_session::link::LinkId;
-use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use std::io;
 use std::rc::Rc;
@@ -100,7 +100,7 @@ async fn connect(worker: &Worker, wanted: &WantedLink) -> io::Result<(Link, Hell
 /// The handshake message that a proxy sends first.
 pub(super) fn hello(channel: Channel, cluster_id: u128, worker: u16, to_worker: u16) -> Hello {
     Hello {
-        feature_level: FEATURE_LEVEL,
+        feature_level: level::NEWEST,
         channel,
         cluster_id,
         node: String::new(),

@@ -18,14 +18,14 @@ use super::*;
 use crate::testing;
 use crate::upstream::Upstream;
 use StepAnswer::{Aborted, Committed, Done};
-use ringfort_resp::Protocol;
+use ringfort_resp::{Protocol, level};
 use ringfort_ring::{PartitionCount, Slot};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::{Host as _, Mode, Session};
 use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{FEATURE_LEVEL, NEXT_STAMPS, Sequence, Stamp};
+use ringfort_wire::{NEXT_STAMPS, Sequence, Stamp};
 
 const PARTITIONS: u16 = 16;
 const DEADLINE_US: u64 = 5_000_000;
@@ -81,7 +81,7 @@ fn shown(command: &[u8]) -> String {
 impl Bench {
     fn new() -> Self {
         let mut host = Upstream::new(1, DEADLINE_US);
-        host.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, PARTITIONS) });
+        host.update_map(ClusterMap { feature_level: level::NEWEST, ..testing::map(3, PARTITIONS) });
         let clients = Clients::new(1, Default::default()).worker(0);
         let coordinator = Coordinator::new(1, DEADLINE_US, clients.clone());
         Self { coordinator, clients, host, now_us: 0, unreachable: Vec::new(), unanswered: Vec::new() }

@@ -6,10 +6,11 @@
 use super::now_ms;
 use crate::node::control::Control;
 use ringfort_net::link::Link;
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_session::{Event, EventKind};
 use ringfort_wire::hello::HelloAck;
-use ringfort_wire::{ClusterMap, FrameKind, frame, level};
+use ringfort_wire::{ClusterMap, FrameKind, frame};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;

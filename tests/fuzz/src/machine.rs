@@ -8,14 +8,13 @@
 
 use ringfort_cluster::meta::MetaMachine;
 use ringfort_engine::shard::machine::{PartitionMachine, ReadOutcome};
-use ringfort_resp::{Command, Keys, Protocol};
+use ringfort_resp::{Command, Keys, Protocol, level};
 use ringfort_ring::{PartitionId, slot_of};
 use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};
 use ringfort_wire::distributed::{AttemptId, Decision, HoldName, Step, Write, WriteSource, Writes, step_of};
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
-use ringfort_wire::{FEATURE_LEVEL, level};
 use std::sync::OnceLock;
 
 use super::input::Input;
@@ -220,7 +219,7 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
         builder.push(&Op { kind, database, session, seq, acked, body: &body });
     }
     // Occasionally raise the feature level.
-    let level = if passed == PASSES_MS[7] { FEATURE_LEVEL } else { machine.level() };
+    let level = if passed == PASSES_MS[7] { level::NEWEST } else { machine.level() };
     builder.finish(level, time, input.number())
 }
 

@@ -56,7 +56,7 @@ pub(crate) fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
     require("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
 }
 
-/// From [`ringfort_wire::level::BOUNDS`] on, an EXEC is not aborted while its watched keys are untouched. Call this on a
+/// From [`ringfort_resp::level::BOUNDS`] on, an EXEC is not aborted while its watched keys are untouched. Call this on a
 /// nil reply to an EXEC whose WATCH succeeded recently at that level.
 ///
 /// # Errors

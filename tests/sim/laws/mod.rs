@@ -19,7 +19,7 @@
 //! | [`whole_entries`] | our own: [`ringfort_engine::shard::long`] |
 //! | [`replay_before_leading`] | our own: a leader that replays would hold writes that another replica can serve |
 //! | [`expired_keys_removed`] | our own: expired keys go although nobody reads them |
-//! | [`known_level`], [`served_leader`], [`served_read`] | our own: [`ringfort_wire::level`] |
+//! | [`known_level`], [`served_leader`], [`served_read`] | our own: [`ringfort_resp::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
 //! | [`answered_request`] | our own: a request holds its link's credit until it is answered |
 //! | [`bounded_replies`] | our own: replies that a partition keeps cannot exhaust a replica |

@@ -34,7 +34,7 @@ pub(crate) fn growing_session(session: u64, before: u64, now: u64) -> CheckResul
 }
 
 /// A session executes a write only while its replies are below its bound, and a replica holds a bounded number of bytes beyond
-/// those of its largest session. This holds of replies that were made at [`ringfort_wire::level::BOUNDS`] or later.
+/// those of its largest session. This holds of replies that were made at [`ringfort_resp::level::BOUNDS`] or later.
 ///
 /// # Errors
 /// A session or the partition keeps more.

@@ -12,9 +12,10 @@ use crate::transaction::{Pair, Step, Watch};
 use crate::{settings, unsharded};
 use ringfort_engine::shard::{Group, Machine};
 use ringfort_loadgen::linear::Op;
+use ringfort_resp::level;
 use ringfort_ring::PartitionId;
 use ringfort_testing::slot_of;
-use ringfort_wire::{FEATURE_LEVEL, GroupId};
+use ringfort_wire::GroupId;
 use std::cmp::Reverse;
 
 /// After the last fault everything must serve again within this time.
@@ -205,7 +206,7 @@ impl World {
             }
         }
         let level = self.newest_map().feature_level;
-        if level != FEATURE_LEVEL {
+        if level != level::NEWEST {
             return Err(format!("liveness: the feature level stays at {level}; {}", self.leaders()));
         }
         if !self.newest_map().durability_change().awaited().is_empty() {

@@ -27,7 +27,7 @@ impl World {
         c.number = to.workers[usize::from(worker)]
             .core
             .as_mut()
-            .map_or(0, |core| core.link_open(ringfort_wire::FEATURE_LEVEL));
+            .map_or(0, |core| core.link_open(ringfort_resp::level::NEWEST));
         let core = self.nodes[from].workers[usize::from(hub)].core.as_mut();
         c.hub_link = core.map(|core| (hub, core.hub_link_up(&id, worker, workers)));
         self.want_turn(from, hub.into());

@@ -8,10 +8,10 @@ use super::World;
 use crate::laws::current_read;
 use ringfort_engine::worker::Core;
 use ringfort_proxy::LocalReplicas;
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, level};
 use ringfort_ring::{PartitionCount, Slot};
 use ringfort_session::{Args, ClientCommand, Slots};
-use ringfort_wire::{GroupId, level};
+use ringfort_wire::GroupId;
 use std::collections::BTreeMap;
 
 /// The node in whose first worker the first proxy runs, in three runs of seven.

@@ -12,7 +12,8 @@ use crate::trace;
 use ringfort_engine::shard::Group;
 use ringfort_engine::shard::raft::TICK_MS;
 use ringfort_engine::worker::JobDone;
-use ringfort_wire::{FEATURE_LEVEL, GroupId, MetaAnswer};
+use ringfort_resp::level;
+use ringfort_wire::{GroupId, MetaAnswer};
 use std::cell::Cell;
 
 /// Part of the error with which a process stops at an entry of a feature level that it does not support.
@@ -123,7 +124,7 @@ impl World {
                 self.die(node, death);
                 Ok(())
             }
-            None if self.nodes[node].level < FEATURE_LEVEL && format!("{error:#}").contains(TOO_OLD) => {
+            None if self.nodes[node].level < level::NEWEST && format!("{error:#}").contains(TOO_OLD) => {
                 self.handle_refusal(node);
                 self.die(node, Death::Kill);
                 Ok(())

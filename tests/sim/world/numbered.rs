@@ -9,8 +9,8 @@ use super::World;
 use super::local_clients::LocalClient;
 use crate::laws::{commit_order, no_unnoticed_loss};
 use crate::options::SECOND;
+use ringfort_resp::level::MESSAGE_GAPS;
 use ringfort_resp::reply::Value;
-use ringfort_wire::level::MESSAGE_GAPS;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The counters. The first two share a slot.

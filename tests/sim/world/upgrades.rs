@@ -8,8 +8,8 @@ use super::{Event, World};
 use crate::net::Host;
 use crate::node::Death;
 use crate::options::SECOND;
-use ringfort_resp::level::OLDEST_SERVED;
-use ringfort_wire::{FEATURE_LEVEL, MetaChange};
+use ringfort_resp::level::{self, OLDEST_SERVED};
+use ringfort_wire::MetaChange;
 
 /// The request number of feature level raises. It separates them from changes of settings, which count from 1.
 pub(super) const LEVELS: u64 = 1 << 41;
@@ -42,11 +42,11 @@ impl World {
             self.after(SECOND / 5, Event::Upgrade);
             return Ok(());
         }
-        let is_done = self.newest_map().feature_level == FEATURE_LEVEL;
+        let is_done = self.newest_map().feature_level == level::NEWEST;
         let hosts = self.nodes.len() + self.proxies.len();
         if self.is_healed {
             // The operator installs the new version wherever the old one remains.
-            let Some(old) = (0..hosts).find(|&host| self.known_level(host) < FEATURE_LEVEL) else {
+            let Some(old) = (0..hosts).find(|&host| self.known_level(host) < level::NEWEST) else {
                 if !is_done {
                     self.ask_for_level();
                     self.after(SECOND / 5, Event::Upgrade);
@@ -54,7 +54,7 @@ impl World {
                 return Ok(());
             };
             self.after(SECOND / 5, Event::Upgrade);
-            return self.install(old, FEATURE_LEVEL);
+            return self.install(old, level::NEWEST);
         }
         let after = 1 + self.rng.below(EVERY_US);
         self.after(after, Event::Upgrade);
@@ -62,7 +62,7 @@ impl World {
             self.ask_for_level();
         }
         let host = self.rng.index(hosts);
-        let version = if self.rng.one_in(4) { OLDEST_SERVED } else { FEATURE_LEVEL };
+        let version = if self.rng.one_in(4) { OLDEST_SERVED } else { level::NEWEST };
         if self.known_level(host) == version {
             return Ok(());
         }
@@ -71,7 +71,7 @@ impl World {
 
     /// Upgrades a node that refused its map or a log entry, as an operator would after reading the error.
     pub(super) fn handle_refusal(&mut self, node: usize) {
-        self.nodes[node].level = FEATURE_LEVEL;
+        self.nodes[node].level = level::NEWEST;
         self.line(|| format!("n{} refuses what it does not know, and gets the newest version", node + 1));
     }
 
@@ -91,7 +91,7 @@ impl World {
     }
 
     fn ask_for_level(&mut self) {
-        self.ask_all_nodes(LEVELS, &MetaChange::Level(FEATURE_LEVEL).to_json());
+        self.ask_all_nodes(LEVELS, &MetaChange::Level(level::NEWEST).to_json());
     }
 
     /// Breaks a connection if one end has become too old for the other. Returns whether it did.

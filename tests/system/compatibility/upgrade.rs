@@ -4,8 +4,8 @@ use crate::support::client::{open_link, proxy_hello};
 use crate::support::cluster::Cluster;
 use crate::support::tool::ringfort;
 use ringfort_net::peer;
+use ringfort_resp::level::{self, NEWEST};
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::{FEATURE_LEVEL, level};
 use std::fs;
 
 #[test]
@@ -14,7 +14,7 @@ fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let address = cluster.addresses[0].peer.to_string();
     for channel in [Channel::Raft, Channel::Requests, Channel::Snapshot, Channel::Control] {
-        let hello = Hello { feature_level: FEATURE_LEVEL - 1, ..proxy_hello(channel) };
+        let hello = Hello { feature_level: NEWEST - 1, ..proxy_hello(channel) };
         let refused = runtime.block_on(open_link(&address, hello)).expect_err("it is too old");
         let said = refused.to_string();
         assert!(peer::is_refusal(&refused) && said.contains("install the version of Ringfort"), "{said}");
@@ -29,7 +29,7 @@ fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
         assert!(String::from_utf8_lossy(&out.stdout).contains(expected), "{args:?}: {out:?}");
     }
     let mut client = cluster.node_client(0);
-    assert_eq!(client.call(&format!("RINGFORT UPGRADE {FEATURE_LEVEL}")), "+OK\r\n", "it is there");
+    assert_eq!(client.call(&format!("RINGFORT UPGRADE {NEWEST}")), "+OK\r\n", "it is there");
     let refused = client.call("RINGFORT UPGRADE 99");
     assert!(refused.starts_with("-ERR this node knows feature levels up to"), "{refused}");
     assert!(client.call("RINGFORT UPGRADE 0").ends_with("there is no way back\r\n"));
@@ -39,20 +39,15 @@ fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
 #[test]
 fn a_peer_and_a_folder_of_another_draft_are_refused_by_name() {
     let mut cluster = Cluster::one_node();
-    assert_eq!(
-        cluster.map_json()["feature_level"],
-        FEATURE_LEVEL,
-        "a new cluster starts at the newest level"
-    );
+    assert_eq!(cluster.map_json()["feature_level"], NEWEST, "a new cluster starts at the newest level");
     let own = if level::DRAFT == 0 { "the final form".to_owned() } else { format!("draft {}", level::DRAFT) };
     let other = level::DRAFT | 0x80;
     let assert_names_both = |said: &str| {
-        let theirs = format!("draft {other} of feature level {FEATURE_LEVEL}");
+        let theirs = format!("draft {other} of feature level {NEWEST}");
         assert!(said.contains(&theirs) && said.contains(&format!("has {own}:")), "{said}");
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let hello =
-        Hello { feature_level: u16::from(other) << 8 | FEATURE_LEVEL, ..proxy_hello(Channel::Control) };
+    let hello = Hello { feature_level: u16::from(other) << 8 | NEWEST, ..proxy_hello(Channel::Control) };
     let connected = runtime.block_on(open_link(&cluster.addresses[0].peer.to_string(), hello));
     assert_names_both(&connected.expect_err("it is of another draft").to_string());
 

@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 use ringfort_net::directory::Directory;
 use ringfort_net::link::{Link, connect_within};
 use ringfort_net::peer;
+use ringfort_resp::level;
 use ringfort_wire::hello::{Channel, Hello, Initiator};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, PeerSecret, frame, level};
+use ringfort_wire::{ClusterMap, FrameKind, PeerSecret, frame};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -230,7 +231,7 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
     processes.clear();
     let _n1 = named.start("n1");
     for (feature_level, why) in
-        [(level::SCRIPTS, "install the version of Ringfort"), (FEATURE_LEVEL, "not encrypted")]
+        [(level::SCRIPTS, "install the version of Ringfort"), (level::NEWEST, "not encrypted")]
     {
         eventually(why, START, || {
             let hello = Hello { feature_level, ..proxy_hello(Channel::Control) };

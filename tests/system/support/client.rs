@@ -4,8 +4,8 @@ use super::cluster::START;
 use super::wait::{contains, eventually};
 use ringfort_net::link::{Link, connect_within};
 use ringfort_resolver::LOOKUP_WAIT_MAX;
+use ringfort_resp::level;
 pub(crate) use ringfort_testing::client::{Client, encode, encode_line, moved_to};
-use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use std::net::SocketAddr;
 
@@ -41,7 +41,7 @@ pub(crate) async fn open_link(address: &str, hello: Hello) -> std::io::Result<(L
 /// Returns the handshake of a proxy that does not know the cluster yet, for worker 0 of a node without a peer secret.
 pub(crate) fn proxy_hello(channel: Channel) -> Hello {
     Hello {
-        feature_level: FEATURE_LEVEL,
+        feature_level: level::NEWEST,
         channel,
         cluster_id: 0,
         node: String::new(),

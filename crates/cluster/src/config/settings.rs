@@ -182,7 +182,7 @@ fn text_of(value: &DeValue<'_>) -> Result<String, String> {
 mod tests {
     use super::*;
     use crate::config::{ConfigError, LOCAL_TOML};
-    use ringfort_wire::{FEATURE_LEVEL, level};
+    use ringfort_resp::level;
 
     fn with(lines: &str) -> Result<Config, ConfigError> {
         Config::parse(&format!("[settings]\n{lines}\n{LOCAL_TOML}"), "x.toml")
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn a_new_cluster_gets_the_section_before_the_older_keys() {
         let config = with("maxmemory = 7\natomic-multikey = true\nprotected-mode = false").unwrap();
-        assert_eq!(config.first_settings(FEATURE_LEVEL)["atomic-multikey"], "yes");
+        assert_eq!(config.first_settings(level::NEWEST)["atomic-multikey"], "yes");
         assert_eq!(Vec::from_iter(config.first_settings(level::FIRST).into_values()), ["7", "noeviction"]);
         assert!(config.maxmemory_warning().is_some() && !config.exposure().is_protected);
         let shipped = Config::parse(LOCAL_TOML, "x.toml").unwrap();

@@ -48,7 +48,7 @@ pub fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaChange> {
 mod tests {
     use super::*;
     use crate::samples::sample_map;
-    use ringfort_wire::level;
+    use ringfort_resp::level;
 
     fn moved(map: &ClusterMap) -> Addresses {
         Addresses {

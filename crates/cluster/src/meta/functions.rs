@@ -93,7 +93,7 @@ mod tests {
     use super::*;
     use crate::meta::MetaMachine;
     use crate::samples::{library, make, sample_map};
-    use ringfort_wire::level;
+    use ringfort_resp::level;
 
     #[test]
     fn a_change_that_is_sent_again_is_not_made_again() {

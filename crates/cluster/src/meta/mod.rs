@@ -23,7 +23,7 @@ pub mod successor;
 
 pub use lost::{FORGOTTEN_EPOCHS, has_several_copies, reports_start_by_id, restart_all};
 
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
@@ -31,7 +31,7 @@ use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
 use ringfort_wire::meta::{MetaError, SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::settings::REQUIREPASS;
-use ringfort_wire::{ClusterMap, MetaChange, level};
+use ringfort_wire::{ClusterMap, MetaChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

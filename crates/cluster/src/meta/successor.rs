@@ -14,10 +14,10 @@
 //! The lost nodes may be a majority of the old cluster, and may return. The new cluster id keeps their links out.
 
 use super::{moves, recover, split};
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, Seats};
+use ringfort_wire::ClusterMap;
 use ringfort_wire::map::{MapGroup, MapRecovery, MapSeat, succession};
-use ringfort_wire::{ClusterMap, level};
 use std::collections::BTreeSet;
 
 /// How far the epoch and the replica ids jump. The lost nodes may have committed maps that no survivor has seen, and a

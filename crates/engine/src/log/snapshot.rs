@@ -43,7 +43,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ringfort_wire::level;
+use ringfort_resp::level;
 
 use super::LogError;
 use super::names::{is_temporary, parse_snapshot_name, snapshot_name, temporary_name};

@@ -43,7 +43,7 @@ impl Fitness {
         }
     }
 
-    /// A `number` that this version does not know is judged by `is_fit`.
+    /// An unknown `number` is judged by `is_fit`.
     pub(super) fn decode(is_fit: bool, number: u64) -> Self {
         let named = [Self::Starting, Self::WrongClock, Self::DiskStalls, Self::Slow, Self::NearlySlow]
             .into_iter()

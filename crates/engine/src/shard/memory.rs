@@ -24,7 +24,7 @@ use super::{ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
 use admission::Admission;
 use budget::Account;
 use eviction::{Hand, Shortage};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, level};
 use ringfort_store::{BloomDefaults, Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds};
 use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{Op, OpKind};
@@ -34,7 +34,7 @@ use ringfort_wire::settings::{
     SET_MAX_LISTPACK_ENTRIES, SET_MAX_LISTPACK_VALUE, ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
 };
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{ClusterMap, GroupId, level};
+use ringfort_wire::{ClusterMap, GroupId};
 use room::Reports;
 use std::collections::BTreeMap;
 

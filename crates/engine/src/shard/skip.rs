@@ -180,7 +180,7 @@ mod tests {
         machine
             .apply(
                 1,
-                &without(&skip(place), replica, 1, &builder.finish(ringfort_wire::FEATURE_LEVEL, 1, 1)),
+                &without(&skip(place), replica, 1, &builder.finish(ringfort_resp::level::NEWEST, 1, 1)),
                 |_, _| (),
             )
             .unwrap();

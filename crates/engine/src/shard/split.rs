@@ -18,7 +18,7 @@ use ringfort_wire::map::split::FACTOR_MAX;
 use ringfort_wire::request::Status;
 use ringfort_wire::{ClusterMap, GroupId};
 
-pub use ringfort_wire::map::split::CHILD_TERM;
+use ringfort_wire::map::split::CHILD_TERM;
 
 /// The seal of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

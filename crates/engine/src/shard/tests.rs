@@ -30,10 +30,9 @@ use super::raft::{ELECTION_TICKS_MAX, FastMessage, HEARTBEAT_TICKS, Message, Pro
 use super::reads::ExecutedReads;
 use super::*;
 use crate::shard::memory::budget::Budget;
-use ringfort_resp::{Command, Protocol};
+use ringfort_resp::{Command, Protocol, level};
 use ringfort_store::{LargeValue, MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, OpKind};
-use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

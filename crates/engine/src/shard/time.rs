@@ -12,9 +12,9 @@ use super::expiry::{Deletions, Expiry};
 use super::memory::Change;
 use super::{Group, Machine};
 use crate::clock::{ClusterTime, Now, Trust};
+use ringfort_resp::level;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::clock::AHEAD_MS_MAX;
-use ringfort_wire::level;
 
 /// The lower bound on the partition's time that follows from the entries seen so far.
 #[derive(Debug)]

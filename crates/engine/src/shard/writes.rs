@@ -19,9 +19,9 @@ use super::write_queue::Batch;
 use super::{Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
+use ringfort_resp::level;
 use ringfort_store::ExpiredKey;
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
-use ringfort_wire::level;
 use ringfort_wire::request::{CommandBody, Status};
 
 /// How many times the usual number of entries may be in flight, if they are small.

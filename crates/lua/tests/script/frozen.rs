@@ -2,7 +2,6 @@
 
 use ringfort_lua::{Engine, Exceeded};
 use ringfort_resp::Rules;
-use ringfort_resp::level::LIBRARY_VARIABLES;
 
 use crate::{INPUT, LIMITS, finish, map::Map, newest, text};
 
@@ -70,7 +69,7 @@ fn every_write_ends_the_call_and_is_named() {
         let start = format!("-ERR function writes to its library's variable '{name}', ");
         assert!(reply.starts_with(&start), "{body}: {reply}");
         assert_eq!(exceeded, Some(Exceeded::LibraryWrite), "{body}");
-        assert_eq!(call_in(Engine::new(Rules::at(LIBRARY_VARIABLES - 1)), body).1, None, "{body}");
+        assert_eq!(call_in(Engine::new(Rules::at(9)), body).1, None, "{body}");
     }
 }
 

@@ -2,7 +2,6 @@
 
 use ringfort_lua::{Engine, Pool, Sha};
 use ringfort_resp::Rules;
-use ringfort_resp::level::ROUNDED_POWERS;
 
 use crate::{INPUT, LIMITS, finish, map::Map, text};
 
@@ -17,7 +16,7 @@ fn each_level_has_its_rounding_whichever_engine_compiled_the_script() {
         "math.exp(1) == 2.718281828459045",
         "math.log(3) == 1.0986122886681098",
     ];
-    let levels = [ROUNDED_POWERS - 1, ROUNDED_POWERS];
+    let levels = [9, 10];
     for (condition, compiler) in conditions.into_iter().flat_map(|it| levels.map(|level| (it, level))) {
         let (mut pool, source) = (Pool::default(), format!("return {condition}"));
         pool.give_back(Box::new(Engine::new(Rules::at(compiler))));

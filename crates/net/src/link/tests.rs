@@ -4,8 +4,9 @@ use super::*;
 use crate::peer;
 use core::net::SocketAddr;
 use core::time::Duration;
+use ringfort_resp::level;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
-use ringfort_wire::{FEATURE_LEVEL, PeerSecret, frame};
+use ringfort_wire::{PeerSecret, frame};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
@@ -53,7 +54,7 @@ async fn next(listener: &TcpListener) -> TcpStream {
 
 /// Connects as a process of this version.
 async fn call(address: SocketAddr) -> Opened {
-    let (address, hello) = (address.to_string(), hello(FEATURE_LEVEL));
+    let (address, hello) = (address.to_string(), hello(level::NEWEST));
     Ok(connect_within(DEADLINE, &address, &hello, Some(&secret()), |_| Ok(())).await?.0)
 }
 
@@ -61,7 +62,7 @@ async fn call(address: SocketAddr) -> Opened {
 async fn answer(listener: &TcpListener) -> Opened {
     let secret = secret();
     let (incoming, _) = accept(next(listener).await, Some(&secret)).await?;
-    incoming.accept(&ack(FEATURE_LEVEL)).await
+    incoming.accept(&ack(level::NEWEST)).await
 }
 
 async fn pair() -> (Link, Link) {
@@ -147,7 +148,7 @@ fn a_node_refuses_a_plain_link_even_with_the_right_secret() {
         let (listener, address) = listen().await;
         let call_without_tls = async {
             let (mut link, secret) = (Link::new(TcpStream::connect(address).await?, None), secret());
-            handshake::initiate(&mut link, hello(FEATURE_LEVEL), Some(&secret)).await.map(|_| link)
+            handshake::initiate(&mut link, hello(level::NEWEST), Some(&secret)).await.map(|_| link)
         };
         let (caller, node) = tokio::join!(call_without_tls, answer(&listener));
         assert_refused(caller, "not encrypted");
@@ -161,7 +162,7 @@ fn a_caller_refuses_a_node_older_than_the_served_level() {
         let ((listener, address), secret) = (listen().await, secret());
         let old_node = async {
             let (incoming, _) = accept(next(&listener).await, Some(&secret)).await?;
-            incoming.accept(&ack(ringfort_resp::level::OLDEST_SERVED - 1)).await
+            incoming.accept(&ack(level::OLDEST_SERVED - 1)).await
         };
         let (caller, _link) = tokio::join!(call(address), old_node);
         assert_refused(caller, "node n2 runs a version before 0.5.0");

@@ -20,10 +20,10 @@ mod users;
 use super::*;
 use crate::clients::{Address, Clients};
 use crate::{Answer, ClientCommand, Keyspace, PendingReads, ProcessInfo, testing};
-use ringfort_resp::Command;
 use ringfort_resp::reply::{self as resp_reply, Value};
+use ringfort_resp::{Command, level};
 use ringfort_ring::{NodeId, PartitionId, Slot};
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::ClusterMap;
 
 /// The default hard limit of a subscriber or monitor.
 const PUSHED_BYTES_MAX: usize = 32 << 20;

@@ -357,7 +357,7 @@ mod tests {
         assert_eq!(session.run_args(Command::Del, &[&key]), b":0\r\n");
         assert_eq!(session.run_args(Command::Set, &[&key[1..], b"v"]), b"+OK\r\n");
         assert_eq!(session.run_args(Command::Get, &[&key[1..]]), b"$1\r\nv\r\n");
-        session.store.set_rules(Rules::at(ringfort_resp::level::LARGE_INPUTS - 1));
+        session.store.set_rules(Rules::at(9));
         assert_eq!(session.run_args(Command::Set, &[&key[..65_535], b"v"]), b"+OK\r\n");
         assert_eq!(
             session.run_args(Command::Set, &[&key[..65_536], b"v"]),

@@ -10,9 +10,10 @@ use ringfort_net::directory::Directory;
 use ringfort_net::meta_request::wait_until_everywhere;
 use ringfort_net::presence::{PeerAddress, Presence, Prober};
 use ringfort_net::{meta, peer};
+use ringfort_resp::level;
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::map::ACCESS_SETTINGS;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, MetaAnswer, MetaChange, PeerSecret};
+use ringfort_wire::{ClusterMap, FrameKind, MetaAnswer, MetaChange, PeerSecret};
 
 use super::find::{Answer, choose, in_parallel};
 
@@ -40,7 +41,7 @@ impl MetaGroup {
     /// The secret cannot be read.
     pub fn of(config: &Config, command: &str) -> anyhow::Result<Self> {
         let hello = Hello {
-            feature_level: FEATURE_LEVEL,
+            feature_level: level::NEWEST,
             channel: Channel::Control,
             cluster_id: 0,
             node: command.to_owned(),

@@ -13,11 +13,12 @@ use ringfort_engine::worker::feed_reports::FeedStatus;
 use ringfort_engine::worker::import_reports::ImportStatus;
 use ringfort_engine::worker::shared;
 use ringfort_engine::worker::shared::node_report::{LeaderAcknowledged, NodeReport, Role, Transactions};
+use ringfort_resp::level;
 use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
+use ringfort_wire::budget;
 use ringfort_wire::following::{Fence, Following};
 use ringfort_wire::map::split::SplitState;
 use ringfort_wire::map::{DurabilityChange, LeaderPreference, MapChange, MapGroup, Moving};
-use ringfort_wire::{budget, level};
 use serde::{Deserialize, Serialize};
 
 use super::health::{self, Health};

@@ -1,7 +1,7 @@
 //! Tells from the status how far a rolling upgrade has got.
 
 use ringfort_net::gate::{self, VersionTooOld};
-use ringfort_wire::level;
+use ringfort_resp::level;
 
 use super::{NodeState, NodeStatus, Status};
 

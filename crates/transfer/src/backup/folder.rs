@@ -13,13 +13,14 @@ use ringfort_engine::files::folder_of;
 use ringfort_engine::folder::StoppedFolder;
 use ringfort_engine::log::{Identity, LastStop, Standing, stored_id};
 use ringfort_engine::shard::backup::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
+use ringfort_resp::level;
 use ringfort_resp::reply::Value;
 use ringfort_toolkit::status::following::databases_named;
 use ringfort_toolkit::terminal::output::grouped;
 use ringfort_toolkit::terminal::progress::{Progress, Total};
 use ringfort_toolkit::terminal::time;
 use ringfort_toolkit::{process, settings, users};
-use ringfort_wire::{ClusterMap, GroupId, level};
+use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::json;
 
 use super::file::RdbFile;

@@ -13,13 +13,13 @@ use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_cluster::config::DEFAULT_MAXMEMORY_BYTES;
 use ringfort_cluster::config::settings::SettingValues;
+use ringfort_resp::level;
 use ringfort_toolkit::access::client::{CHANGE_TIMEOUT, Client};
 use ringfort_toolkit::process::pause;
 use ringfort_toolkit::settings::{self, SettingChange, compare, connect_to_newest};
 use ringfort_toolkit::status::{Status, fetch_status};
 use ringfort_toolkit::terminal::progress::Progress;
 use ringfort_toolkit::users::{self, Users};
-use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE};
 use serde_json::json;
 
@@ -209,7 +209,7 @@ pub(crate) fn list_settings(
 ) {
     // The table of settings has no limit, but a cluster forms with that of its config file.
     let defaults = SettingValues::from([(MAXMEMORY.to_owned(), DEFAULT_MAXMEMORY_BYTES.to_string())]);
-    let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults), FEATURE_LEVEL);
+    let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults), level::NEWEST);
     refusals.iter().for_each(|refusal| progress.warn(refusal));
     for change in changes {
         let difference =

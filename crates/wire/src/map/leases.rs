@@ -91,9 +91,6 @@ pub enum LeaseStep {
 }
 
 impl NodeLeases {
-    /// The feature level that the key needs.
-    pub const LEVEL: u16 = crate::level::NODE_LEASES;
-
     /// The time from which no partition may log an entry; `None` while the key is off.
     pub fn time_limit_ms(&self) -> Option<u64> {
         self.is_on.then_some(self.tokens.limit_ms)
@@ -108,7 +105,7 @@ impl ClusterMap {
 
     /// Whether LOCK.ACQUIRE is refused, because a partition that restarts empty would grant its locks again.
     pub fn refuses_locks(&self) -> bool {
-        self.empties_lost_partitions() && self.feature_level >= crate::level::RESULT_CORRECTIONS
+        self.empties_lost_partitions() && self.feature_level >= ringfort_resp::level::RESULT_CORRECTIONS
     }
 
     /// `None` if no node has ever had a lease.

@@ -98,7 +98,7 @@ impl AsSetting for acl::Request {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::level;
+    use ringfort_resp::level;
 
     const DURABILITY: (&str, &str) = ("ringfort durability", r#"{"synced":{"node":"n1","epoch":2}}"#);
     const IMPORT: (&str, &str) = ("ringfort import", r#"{"forget":7}"#);

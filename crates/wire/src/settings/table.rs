@@ -3,7 +3,7 @@
 //! A test compares each description with its row in `docs/reference/configuration.md`, so change both together.
 
 use super::{Kind, Setting};
-use crate::level;
+use ringfort_resp::level;
 
 const POLICIES: &[&str] = &[
     "volatile-lru",

@@ -11,14 +11,13 @@ mod transactions;
 mod waits;
 
 use crate::{ClientId, Proxy, testing};
+use ringfort_resp::level;
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::{
-    ClusterMap, FEATURE_LEVEL, FrameKind, Reply, Request, RequestKind, Stamp, Status, carried, frame,
-};
+use ringfort_wire::{ClusterMap, FrameKind, Reply, Request, RequestKind, Stamp, Status, carried, frame};
 use std::sync::Arc;
 
 /// The partition of the slot of `c`.
@@ -64,7 +63,7 @@ impl Bench {
     fn new() -> Self {
         let clients = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
-        proxy.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) });
+        proxy.update_map(ClusterMap { feature_level: level::NEWEST, ..testing::map(3, 16) });
         (0..3).for_each(|node| assert!(proxy.link_up(link(node), 1, 0)));
         let mut bench =
             Self { proxy, clients, now_us: 0, unread: Default::default(), subscriber: ClientId(0) };

@@ -4,7 +4,7 @@
 
 use super::PAUSE_US_MAX;
 use crate::{ClientId, Limits, Proxy, testing};
-use ringfort_resp::{Command, Cursor};
+use ringfort_resp::{Command, Cursor, level};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
@@ -14,7 +14,7 @@ use ringfort_wire::hello::Channel;
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::map::split::{NOT_EXECUTED, splits_of, without_splits};
 use ringfort_wire::working::Working;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, FrameKind, Reply, Request, RequestKind, Status, frame};
+use ringfort_wire::{ClusterMap, FrameKind, Reply, Request, RequestKind, Status, frame};
 use std::collections::BTreeMap;
 
 const LINK: LinkId = LinkId { node: 0, worker: 0 };
@@ -34,7 +34,7 @@ impl Bench {
     fn new() -> Self {
         let (clients, map) = (
             Clients::new(1, Default::default()),
-            ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) },
+            ClusterMap { feature_level: level::NEWEST, ..testing::map(3, 16) },
         );
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         assert!(proxy.update_map(map.clone()) && proxy.link_up(LINK, 1, 0));

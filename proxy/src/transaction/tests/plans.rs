@@ -170,7 +170,7 @@ fn an_implied_tag_places_keys_but_does_not_narrow_a_pattern() {
     let holds = |commands| {
         let (mut bench, mut map) = (Bench::new(), testing::map(3, PARTITIONS));
         map.set_implied_tags(ringfort_ring::ImpliedTags::new(["job:"]).unwrap());
-        bench.host.update_map(ClusterMap { feature_level: FEATURE_LEVEL, epoch: map.epoch + 1, ..map });
+        bench.host.update_map(ClusterMap { feature_level: level::NEWEST, epoch: map.epoch + 1, ..map });
         bench.begin(commands);
         bench.unanswered.len()
     };

@@ -252,7 +252,7 @@ fn a_server_that_keeps_nothing_drops_its_log_and_can_still_be_copied() {
 
 #[test]
 fn a_start_raises_an_older_folder_to_the_newest_final_level() {
-    let level = ringfort_wire::level::NEWEST_FINAL;
+    let level = ringfort_resp::level::NEWEST_FINAL;
     let place = Place::new();
     place.serve("").0.stop();
     // Without its logs, the folder is that of a server which has only just formed at the level of its map.

@@ -1,10 +1,11 @@
 use super::*;
 use crate::meta::{drain, replace};
 use crate::samples::sample_map;
+use ringfort_resp::level;
 use ringfort_ring::{NodeSpec, Placement, place};
 use ringfort_testing::Rng;
 use ringfort_wire::map::{MapSeat, Moving};
-use ringfort_wire::{GroupId, budget, level};
+use ringfort_wire::{GroupId, budget};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn member(n: usize, weight: u32) -> Member {

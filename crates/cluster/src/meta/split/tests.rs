@@ -2,10 +2,11 @@ use super::*;
 use crate::meta::plan::{Wanted, placement_of, plan_change};
 use crate::meta::{MetaMachine, down, successor};
 use crate::samples::{add, observe, sample_map};
+use ringfort_resp::level;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::map::succession::{replaces, succeeds};
 use ringfort_wire::map::{DurabilityStep, MapQuarantine};
-use ringfort_wire::{MetaChange, QuarantineReport, Status, following, level};
+use ringfort_wire::{MetaChange, QuarantineReport, Status, following};
 use std::collections::BTreeSet;
 
 fn id(n: usize) -> NodeId {

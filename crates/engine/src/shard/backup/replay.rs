@@ -4,11 +4,12 @@ use super::Probe;
 use crate::log::{PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::{MachineRestorer, PartitionMachine, Turns};
 use crate::shard::raft::ENTRY_NORMAL;
+use ringfort_resp::level;
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId};
+use ringfort_wire::GroupId;
 use ringfort_wire::entry::Entry;
 use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::Status;
-use ringfort_wire::{GroupId, level};
 
 /// Steps of freeing deleted keys for each piece, which a replica would take between its turns.
 pub(super) const RECLAIM_STEPS: usize = 64;

@@ -198,7 +198,7 @@ mod tests {
              BLPOP l 0 -> *2|$1|l|$1|a
              PutBack expiring l 5000 3 lpush a -> -{MALFORMED}"
         );
-        check(level::PUT_BACK_EXPIRY - 1, &script);
+        check(7, &script);
     }
 
     #[test]

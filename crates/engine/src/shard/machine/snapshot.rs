@@ -4,12 +4,11 @@ use super::unconfirmed_runs::UnconfirmedRuns;
 use super::{Decisions, LastNumbers, PartitionMachine, Purpose, Queues, Scripts, Sessions, SplitState};
 use bytes::Bytes;
 use core::ops::Range;
-use ringfort_resp::Rules;
+use ringfort_resp::{Rules, level};
 use ringfort_ring::ImpliedTags;
 use ringfort_store::{LockTokens, MemoryLimit, PartialDigest, Restorer, Store};
 use ringfort_wire::feed::History;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
-use ringfort_wire::level;
 
 /// Least bytes of the head that one call writes. Only large replies and transactions make a head longer.
 const HEAD_PIECE_BYTES_MIN: usize = 64 << 10;

@@ -17,7 +17,7 @@ impl PartitionMachine {
         let mut builder = EntryBuilder::default();
         builder.push(&Op { kind, database: 0, session: 0, seq: 0, acked: 0, body });
         let (entry, mut turns) =
-            (builder.finish(ringfort_wire::FEATURE_LEVEL, now_ms, index), Turns::new(steps));
+            (builder.finish(ringfort_resp::level::NEWEST, now_ms, index), Turns::new(steps));
         let (mut out, mut stops) = (Vec::new(), 0);
         loop {
             let answer = |_, status: Status<'_>| match status {

@@ -137,7 +137,7 @@ fn restored(machine: &mut PartitionMachine) -> PartitionMachine {
 fn a_clock_that_leaps_ahead_ends_no_session_from_level_2_on() {
     for is_restored in [false, true] {
         assert!(!survives_a_leap(level::FIRST, is_restored), "as the first version executes it");
-        assert!(survives_a_leap(level::QUIET_LEAPS, is_restored));
+        assert!(survives_a_leap(2, is_restored));
     }
 }
 

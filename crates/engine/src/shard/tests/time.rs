@@ -68,7 +68,7 @@ fn an_idle_partition_returns_by_itself() {
 
 #[test]
 fn the_time_does_not_return_to_a_guess_or_at_an_older_level() {
-    for (trust, level) in [(Trust::Guessed, ringfort_wire::FEATURE_LEVEL), (Trust::Agreed, 9)] {
+    for (trust, level) in [(Trust::Guessed, level::NEWEST), (Trust::Agreed, 9)] {
         let mut trio = Trio::with_agreed_time();
         trio.groups[0].seats.level = level;
         trio.groups[0].set_cluster_time(ClusterTime::own(trust), 0);

@@ -140,8 +140,8 @@ fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_repli
     };
     let refused = group.apply(&[entry], ports).unwrap_err();
     assert!(refused.contains("knows feature levels up to 8, and the cluster is at level 9"), "{refused}");
-    group.limits.feature_level = ringfort_wire::FEATURE_LEVEL;
-    let data = EntryBuilder::default().finish(200 << 8 | ringfort_wire::FEATURE_LEVEL, 0, 0).into();
+    group.limits.feature_level = level::NEWEST;
+    let data = EntryBuilder::default().finish(200 << 8 | level::NEWEST, 0, 0).into();
     let entry = LogEntry { index: taken, term: group.raft.term(), kind: raft::ENTRY_NORMAL, data };
     let refused = group.apply(&[entry], ports).unwrap_err();
     assert!(refused.contains("it was written with draft 20"), "{refused}");

@@ -27,12 +27,12 @@ use crate::log::{LastStop, Log, LogOptions};
 use crate::shard::limits::Limits;
 use crate::shard::{Group, Origin, Submission};
 use ringfort_disk::Disk;
-use ringfort_resp::level::OLDEST_SERVED;
+use ringfort_resp::level::{self, OLDEST_SERVED};
 use ringfort_samples::sample_map;
 use ringfort_testing::MemDisk;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::{FEATURE_LEVEL, FrameKind, GroupId, MetaAnswer, MetaChange, frame, settings};
+use ringfort_wire::{FrameKind, GroupId, MetaAnswer, MetaChange, frame, settings};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ fn start_adjusted(
     let mut options = options_of(n, has_run);
     adjust(&mut options);
     let mut core = Core::new(options, shared, map, Arc::new(disk.clone())).unwrap();
-    map.nodes.iter().for_each(|node| core.peer_up(node.id.clone(), 1, FEATURE_LEVEL));
+    map.nodes.iter().for_each(|node| core.peer_up(node.id.clone(), 1, level::NEWEST));
     core
 }
 
@@ -161,7 +161,7 @@ impl Clock for At {
 
 /// A map of the last feature level at which each node goes by its own clock.
 fn map_with_own_clocks() -> ClusterMap {
-    ClusterMap { feature_level: ringfort_wire::level::MAJORITY_CLOCK - 1, ..sample_map() }
+    ClusterMap { feature_level: level::MAJORITY_CLOCK - 1, ..sample_map() }
 }
 
 fn at(boot_us: u64) -> Now {

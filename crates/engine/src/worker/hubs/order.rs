@@ -6,9 +6,10 @@
 use super::sequencer::{Ready, Sequencer};
 use super::{AttachedHubs, HubRoute, HubService};
 use crate::worker::ports::PortTable;
+use ringfort_resp::level;
+use ringfort_wire::Stamp;
 use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::leads::LeaderTerm;
-use ringfort_wire::{Stamp, level};
 use std::rc::Rc;
 
 /// What [`HubRequest::Stamped`] has said of a message.

@@ -8,9 +8,10 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use ringfort_net::link::{Link, LinkHandler, OutgoingLink};
 use ringfort_net::{limit_unacknowledged, meta_request, peer, stream};
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
-use ringfort_wire::{FEATURE_LEVEL, MetaChange, frame};
+use ringfort_wire::{MetaChange, frame};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -96,7 +97,7 @@ impl Shell {
 
     fn hello(&self, channel: Channel, to_worker: u16) -> Hello {
         Hello {
-            feature_level: FEATURE_LEVEL,
+            feature_level: level::NEWEST,
             channel,
             cluster_id: self.shared.map().map_or(0, |m| m.cluster_id),
             node: self.node.0.clone(),

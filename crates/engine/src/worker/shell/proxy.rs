@@ -7,8 +7,8 @@
 use super::Shell;
 use crate::clock::Clock as _;
 use ringfort_proxy::server::{NewWorker, ProxyWorker};
+use ringfort_resp::level;
 use ringfort_session::link::LinkId;
-use ringfort_wire::FEATURE_LEVEL;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -137,7 +137,7 @@ impl Shell {
                 let link = *proxy
                     .served
                     .entry(from)
-                    .or_insert_with(|| self.core.borrow_mut().link_open(FEATURE_LEVEL));
+                    .or_insert_with(|| self.core.borrow_mut().link_open(level::NEWEST));
                 let taken = self.core.borrow_mut().link_data(link, &bytes, self.clock.now());
                 if let Err(error) = taken {
                     ringfort_net::event!(ERROR, %error, "the link of the node's own proxy is dropped");

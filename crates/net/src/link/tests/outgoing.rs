@@ -25,7 +25,7 @@ impl LinkHandler for Recorder {
     async fn connect(&mut self) -> io::Result<(Link, HelloAck)> {
         let stream = call(self.address).await?;
         socket2::SockRef::from(stream.tcp()).set_send_buffer_size(128 << 10)?;
-        Ok((stream, ack(FEATURE_LEVEL)))
+        Ok((stream, ack(level::NEWEST)))
     }
 
     fn up(&self, _: &HelloAck) -> Option<()> {

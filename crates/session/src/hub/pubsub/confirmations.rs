@@ -3,9 +3,10 @@
 
 use crate::hub::{Hub, HubClients};
 use core::mem::take;
+use ringfort_resp::level;
 use ringfort_ring::Slot;
 use ringfort_wire::hub::{Numbers, Topic, channel_class};
-use ringfort_wire::{ClusterMap, Stamp, level};
+use ringfort_wire::{ClusterMap, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

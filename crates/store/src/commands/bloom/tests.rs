@@ -1,5 +1,5 @@
 use ringfort_resp::commands::lookup;
-use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, level, reply};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Rules, reply};
 
 use super::{STEPS_MAX, growth, spend};
 use crate::{
@@ -105,7 +105,7 @@ fn a_limit_refuses_all_items() {
     for (options, limit) in [("1 EXPANSION 1", Limit::Layers), ("1000 EXPANSION 32768", Limit::Value)] {
         let mut session = Session::of_tag();
         // From the next level on, a layer that is too large gets less capacity instead.
-        session.store.set_rules(Rules::at(level::LARGE_INPUTS - 1));
+        session.store.set_rules(Rules::at(9));
         session.run(&format!("BF.RESERVE {{t}} 0.001 {options}"));
         let digest = session.store.digest();
         assert!(

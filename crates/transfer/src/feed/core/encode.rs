@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 
 use ringfort_rdb::{Features, ModuleType};
-use ringfort_resp::{Command, write_command};
+use ringfort_resp::{Command, Effect, Effects, write_command};
 use ringfort_ring::{ImpliedTags, PartitionId, SLOTS};
-use ringfort_wire::feed::{Effect, Effects};
 
 use super::merge::Block;
 use super::{Dialect, Failure, Gap, Lacking};

@@ -9,13 +9,11 @@ mod sources;
 use std::sync::Arc;
 
 use ringfort_engine::clock::Now;
-use ringfort_resp::{CommandDecoder, Limits, Status, commands};
+use ringfort_resp::{CommandDecoder, Effect, Effects, Limits, Status, commands};
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::distributed::AttemptId;
-use ringfort_wire::feed::{
-    Answer, Cursor, Effect, Effects, Position, Progress, RecordedEntry, Unit, UnitKind,
-};
+use ringfort_wire::feed::{Answer, Cursor, Position, Progress, RecordedEntry, Unit, UnitKind};
 
 use super::*;
 

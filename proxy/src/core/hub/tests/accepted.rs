@@ -65,7 +65,7 @@ impl Bench {
 #[test]
 fn the_connection_overrides_the_setting() {
     let mut bench = Bench::new();
-    let mut map = ClusterMap { feature_level: FEATURE_LEVEL, epoch: 99, ..testing::map(3, 16) };
+    let mut map = ClusterMap { feature_level: level::NEWEST, epoch: 99, ..testing::map(3, 16) };
     map.settings.insert("acknowledge".to_owned(), "leader".to_owned());
     assert!(bench.proxy.update_map(map));
     let client = bench.open(

@@ -4,10 +4,11 @@ use super::*;
 use crate::log::{HardState, LastStop, Log, LogEntry, LogOptions, SnapshotFiles, SnapshotHeader};
 use crate::shard::machine::distributed::testing::{attempt, command, commit, release, run};
 use crate::shard::raft::ENTRY_NORMAL;
+use ringfort_resp::level;
 use ringfort_testing::{MemDisk, slot_of};
 use ringfort_wire::distributed::{Decision, Write, WriteSource};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{FlushReach, FlushTime, GroupId, level};
+use ringfort_wire::{FlushReach, FlushTime, GroupId};
 use std::sync::Arc;
 
 /// The hash tags of the home and of the other partition.

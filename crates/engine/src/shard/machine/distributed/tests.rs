@@ -21,11 +21,10 @@ mod waiting;
 use super::testing::*;
 use super::*;
 use crate::shard::machine::{Answers, TryRequest, Turns};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, level};
 use ringfort_store::MemoryLimit;
 use ringfort_wire::distributed::TryOptions;
 use ringfort_wire::entry::{EntryBuilder, OpKind};
-use ringfort_wire::level;
 use ringfort_wire::request::{CommandBody, Status};
 
 /// The partition's slots. They include those of the keys `f`, `b`, `n` and `j`, in this order, and that of database 19.

@@ -25,7 +25,7 @@ fn log(machine: &mut PartitionMachine, kind: OpKind, seq: u64, body: &[u8]) -> S
     let (mut entry, mut reply) = (EntryBuilder::default(), String::new());
     let session = if seq == 0 { 0 } else { SESSION };
     entry.push(&Op { kind, database: 0, session, seq, acked: seq.saturating_sub(1), body });
-    let entry = entry.finish(ringfort_wire::FEATURE_LEVEL, machine.log_time_ms + 1, 0);
+    let entry = entry.finish(ringfort_resp::level::NEWEST, machine.log_time_ms + 1, 0);
     machine.apply(machine.index + 1, &entry, |_, status| reply = text(status)).unwrap();
     reply
 }

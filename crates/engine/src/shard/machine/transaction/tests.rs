@@ -5,10 +5,9 @@ use super::super::out_of_memory::EVICTION_LAG_BYTES;
 use super::watch::WATCH_MS;
 use super::*;
 use ringfort_cluster::meta::recover::INCARNATION_SHIFT;
-use ringfort_resp::reply;
+use ringfort_resp::{level, reply};
 use ringfort_store::{MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
-use ringfort_wire::level;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
 
 const NIL: &str = "*-1\r\n";

@@ -361,8 +361,7 @@ pub(super) fn level_of(body: &[u8]) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_resp::Protocol;
-    use ringfort_wire::FEATURE_LEVEL;
+    use ringfort_resp::{Protocol, level};
 
     #[test]
     fn no_level_is_enough_for_a_command_that_is_not_known() {
@@ -373,7 +372,7 @@ mod tests {
         };
         for spec in ringfort_resp::commands::all() {
             assert_eq!(level(spec.command as u16), spec.feature_level);
-            assert!((1..=FEATURE_LEVEL).contains(&spec.feature_level), "{}", spec.name);
+            assert!((1..=level::NEWEST).contains(&spec.feature_level), "{}", spec.name);
         }
         assert_eq!((level(9999), level_of(b"x")), (u16::MAX, u16::MAX));
     }

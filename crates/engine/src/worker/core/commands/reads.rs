@@ -17,11 +17,11 @@ use crate::shard::machine::{fetch_records, has_further_keys, locate_key, parse, 
 use crate::shard::reads::Arrival;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use crate::worker::core::{Context, Rounds};
-use ringfort_resp::{Command, ReplyWriter, Scope};
+use ringfort_resp::{Command, ReplyWriter, Scope, level};
 use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, PrefetchStage, Store};
+use ringfort_wire::GroupId;
 use ringfort_wire::request::Status;
-use ringfort_wire::{FEATURE_LEVEL, GroupId};
 use smallvec::SmallVec;
 use std::ops::Range;
 
@@ -82,7 +82,7 @@ impl Commands {
     ) {
         // During an upgrade some nodes may not know the command. Refuse it, so that every node gives the same answer.
         if let Some(map) = cx.view.map()
-            && map.feature_level < FEATURE_LEVEL
+            && map.feature_level < level::NEWEST
             && map.feature_level < level_of(read.body)
         {
             return cx.ports.reply(read.origin, Status::Refused(LEVEL_TOO_LOW));

@@ -5,11 +5,12 @@ use super::reports::queue_meta_write;
 use crate::shard::{Machine, Origin, Submission};
 use crate::worker::core::Context;
 use ringfort_cluster::meta::Change;
+use ringfort_resp::level;
 use ringfort_ring::NodeId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::map::split::SplitStep;
 use ringfort_wire::map::{DurabilityStep, LeaseStep};
-use ringfort_wire::{GroupId, MetaAnswer, MetaChange, level, settings};
+use ringfort_wire::{GroupId, MetaAnswer, MetaChange, settings};
 
 /// Why a change is not proposed. The text is the error reply.
 #[derive(Debug, thiserror::Error)]

@@ -9,9 +9,9 @@ use crate::shard::raft::TICK_MS;
 use crate::worker::Shared;
 use crate::worker::cluster_clock::ClusterClock;
 use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
+use ringfort_resp::level::MAJORITY_CLOCK;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::clock::{ClockReply, ClockRequest};
-use ringfort_wire::level::MAJORITY_CLOCK;
 use ringfort_wire::{ClusterMap, WireError};
 
 /// Ticks between two requests for the other clocks while the time is in doubt (50 ms).

@@ -52,7 +52,7 @@ impl Leader {
         cluster.run(500_000, |_| false);
         let leads = |node: &Core| node.group(GroupId::of(partition_of("k"))).unwrap().raft().is_leader();
         let n = cluster.nodes.iter().position(leads).unwrap();
-        let link = cluster.nodes[n].link_open(FEATURE_LEVEL);
+        let link = cluster.nodes[n].link_open(level::NEWEST);
         Self { cluster, n, link, replies: Vec::new(), received_bytes: 0, reports: Vec::new() }
     }
 
@@ -309,7 +309,7 @@ fn a_congested_link_pauses_only_its_own_writes_that_return_data() {
     let is_running = |key: &&String| !node.group(GroupId::of(partition_of(key))).unwrap().is_busy();
     let key = keys.iter().find(is_running).unwrap();
     // One entry holds a script of another link, and behind it a plain SET of the congested one.
-    let (congested, other) = (leader.link, leader.node().link_open(FEATURE_LEVEL));
+    let (congested, other) = (leader.link, leader.node().link_open(level::NEWEST));
     leader.link = other;
     let script = encode(Command::Eval, &["for i = 1, 1e5 do end return 7", "1", key]);
     leader.submit(1, key, RequestKind::Write, &script);

@@ -147,7 +147,7 @@ fn a_replica_that_is_removed_answers_all_that_waits_in_it() {
 #[test]
 fn a_proxy_gets_one_announcement_and_then_nothing_while_all_is_idle() {
     let mut cluster = Cluster::serving();
-    let link = cluster.nodes[0].link_open(FEATURE_LEVEL);
+    let link = cluster.nodes[0].link_open(level::NEWEST);
     for expected in [&[link][..], &[]] {
         cluster.run(1_200_000, |_| false);
         let now = at(cluster.now_us);

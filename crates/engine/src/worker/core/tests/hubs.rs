@@ -28,7 +28,7 @@ impl HubLinks {
     }
 
     fn attach(&mut self, hub: u64, serial: u64) -> u64 {
-        let link = self.cluster.nodes[0].link_open(FEATURE_LEVEL);
+        let link = self.cluster.nodes[0].link_open(level::NEWEST);
         self.send(link, HubRequest::Attach { hub, serial, is_foreign: false });
         self.send(link, HubRequest::Sync { serial });
         link
@@ -168,7 +168,7 @@ fn a_node_counts_its_own_subscribers_and_those_of_proxies_in_the_partitions_that
     let subscribe =
         HubRequest::Subscribe { id: 2, topic: Topic::Shard, subscribers: 3, name: name.as_bytes() };
     hubs.send(hubs.subscriber, subscribe);
-    let other_node = hubs.cluster.nodes[0].link_open(FEATURE_LEVEL);
+    let other_node = hubs.cluster.nodes[0].link_open(level::NEWEST);
     hubs.send(other_node, HubRequest::Attach { hub: 3, serial: 5, is_foreign: true });
     hubs.send(other_node, subscribe);
     let query = format!("PUBSUB SHARDNUMSUB {name}");

@@ -24,14 +24,14 @@ impl Hosted {
     }
 
     fn with_map(map: ClusterMap) -> Self {
-        let map = ClusterMap { feature_level: FEATURE_LEVEL, ..map };
+        let map = ClusterMap { feature_level: level::NEWEST, ..map };
         let mut cluster = Cluster::new(&map, 1_000_000);
         cluster.run(2_000_000, |_| false);
         let clients = Clients::new(1, Default::default());
         let mut proxy = Proxy::new(1, 5_000_000, clients.worker(0));
         proxy.update_map(map);
         (0..3).for_each(|node| assert!(proxy.link_up(LinkId { node, worker: 0 }, 1, 0)));
-        let links = [0, 1, 2].map(|node| cluster.nodes[node].link_open(FEATURE_LEVEL));
+        let links = [0, 1, 2].map(|node| cluster.nodes[node].link_open(level::NEWEST));
         Self { cluster, proxy, clients, links, sent_bytes: 0 }
     }
 

@@ -40,7 +40,7 @@ impl Linked {
         let partition = map.partitions.of(slot_of(b"k"));
         let leads = |node: &Core| node.group(GroupId::of(partition)).unwrap().raft().is_leader();
         let leader = cluster.nodes.iter().position(leads).unwrap();
-        let link = cluster.nodes[leader].link_open(FEATURE_LEVEL);
+        let link = cluster.nodes[leader].link_open(level::NEWEST);
         let mut linked = Self { cluster, leader, link, partition };
         linked.set(&["k", "v"]);
         linked

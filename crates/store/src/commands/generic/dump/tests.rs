@@ -399,7 +399,7 @@ fn short_backlens_are_restored_only_from_their_level_on() {
         for old in [level::SCRIPTS, level::BOUNDS] {
             assert_eq!(restore(&mut at_level(old), "0", &payload, ""), "-ERR Bad data format");
         }
-        let mut session = at_level(level::LISTPACK_WIDTHS);
+        let mut session = at_level(8);
         assert_eq!(restore(&mut session, "0", &payload, ""), "+OK");
         // The tools decode a value and encode it again, so they can load it into an older cluster.
         let encoded = dump(&rdb::restore(&payload, usize::MAX).unwrap(), Dialect::Redis);
@@ -428,7 +428,7 @@ fn a_stream_from_before_redis_7_gets_the_lag_that_redis_derives() {
             session.run("XADD k 20 f v");
             session.run("XINFO GROUPS k")
         };
-        let new = level::OLD_STREAM_LAG;
+        let new = 9;
         assert!(groups(new, &payload).ends_with(&format!("entries-read|{read}|$3|lag|{lag}")), "{delivered}");
         assert!(groups(new - 1, &payload).contains("entries-read|$-1"));
         // The tools decode a value and encode it again, so their result does not depend on the level.

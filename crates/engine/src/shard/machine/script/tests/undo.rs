@@ -88,7 +88,7 @@ impl Partition {
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
         self.index += 1;
         let (entry, mut turns) =
-            (builder.finish(ringfort_wire::FEATURE_LEVEL, self.now_ms, self.index), Turns::new(self.steps));
+            (builder.finish(level::NEWEST, self.now_ms, self.index), Turns::new(self.steps));
         let (digest, mut snapshot, mut is_written, mut out) =
             (self.machine.digest(), Vec::new(), false, None);
         self.machine.snapshot_begin();

@@ -172,6 +172,6 @@ fn a_script_that_keeps_scanning_gets_larger_batches() {
     assert_eq!([10, 40].map(|calls| partition.write(&last_batch(calls))), [":10", ":40"]);
     let counted = "local r for i = 1, 40 do r = redis.call('SCAN', 0, 'COUNT', 10) end return #r[2]";
     assert_eq!(partition.write(&script(16, counted)), ":10");
-    let mut older = ScriptClient::new(Rules::at(level::SCRIPT_SCANS - 1), 0, 0, true);
+    let mut older = ScriptClient::new(Rules::at(8), 0, 0, true);
     assert!((0..40).all(|_| older.read_ahead(&[b"0"]).is_none()));
 }

@@ -2,12 +2,12 @@ use super::*;
 use crate::clock::Clock;
 use crate::worker::Core;
 use crate::worker::core::tests::start;
-use ringfort_resp::write_command;
+use ringfort_resp::{level, write_command};
 use ringfort_samples::sample_map;
 use ringfort_session::clients::Address;
 use ringfort_testing::{MemDisk, slot_of};
 use ringfort_wire::hello::Channel;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
+use ringfort_wire::{ClusterMap, frame};
 
 /// A clock that always shows the given time, in µs.
 struct At(u64);
@@ -27,7 +27,7 @@ struct Trio {
 
 impl Trio {
     fn new() -> Self {
-        let map = ClusterMap { feature_level: FEATURE_LEVEL, ..sample_map() };
+        let map = ClusterMap { feature_level: level::NEWEST, ..sample_map() };
         let mut nodes = [1, 2, 3].map(|n| start(n, &map, &MemDisk::new(), false));
         let group = GroupId::of(map.partitions.of(slot_of(b"k")));
         nodes.sort_by_key(|node| !node.group(group).unwrap().is_preferred());

@@ -10,14 +10,14 @@ use crate::shard::reads::PartRead;
 use crate::shard::{Group, Origin, Ports as _};
 use crate::worker::core::commands::links::level_of;
 use crate::worker::core::{Commands, Context};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, level};
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, Store};
+use ringfort_wire::GroupId;
 use ringfort_wire::many::{self, Answered, PARTS_MAX, ReadMany};
 use ringfort_wire::map::split::with_splits;
 use ringfort_wire::request::{CommandBody, Reply, Status};
-use ringfort_wire::{FEATURE_LEVEL, GroupId};
 use smallvec::SmallVec;
 use std::ops::Range;
 
@@ -88,7 +88,7 @@ impl Commands {
             // Decline a part with another command, or whose partition is invalid or of another count. The group of a
             // declined part is only a placeholder.
             let is_known = CommandBody::decode(body).is_ok_and(|body| COMMANDS.contains(&body.command))
-                && (FEATURE_LEVEL <= level || level_of(body) <= level);
+                && (level::NEWEST <= level || level_of(body) <= level);
             let (group, read) = match is_known && usize::from(partition.0) < PARTS_MAX {
                 true => (GroupId::of(partition).0, PartRead::Uncovered),
                 false => (GroupId::META.0, PartRead::Declined),

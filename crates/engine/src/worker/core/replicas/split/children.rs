@@ -11,13 +11,13 @@ use crate::failpoint::{self, Point};
 use crate::log::{HardState, Identity, LogError, SnapshotPoint, Standing, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
-use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, Machine};
 use crate::worker::core::storage::WRITE_RETRY_TICKS;
 use crate::worker::core::{Context, Job, Replicas, Storage};
 use crate::worker::splits::ChildStep;
 use crate::worker::worker_of;
 use ringfort_cluster::meta::recover::first_index;
+use ringfort_wire::map::split::CHILD_TERM;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 

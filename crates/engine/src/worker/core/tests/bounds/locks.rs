@@ -1,7 +1,7 @@
 //! A leader's own refusal of locks, for requests that no session has refused.
 
 use super::*;
-use ringfort_wire::level::RESULT_CORRECTIONS;
+use ringfort_resp::level::RESULT_CORRECTIONS;
 use ringfort_wire::map::{NodeLeases, TokenRange};
 
 #[test]

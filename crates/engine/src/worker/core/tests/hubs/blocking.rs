@@ -121,7 +121,7 @@ fn an_element_is_put_back_at_the_next_leader_before_its_node_stops() {
     let ((key, partition, _), nodes) = (hubs.led(), &mut hubs.cluster.nodes);
     let links = [0, 1, 2].map(|n| {
         let id = nodes[n].cx.options.node.clone();
-        (nodes[0].hub_link_up(&id, 0, 1), nodes[n].link_open(FEATURE_LEVEL))
+        (nodes[0].hub_link_up(&id, 0, 1), nodes[n].link_open(level::NEWEST))
     });
     let group = GroupId::of(ringfort_ring::PartitionId(partition));
     let keys = |node: &Core| node.group(group).unwrap().store().unwrap().len();
