@@ -7,6 +7,7 @@
 //! - Reads do not change the digest, and the store's invariants hold.
 
 use ringfort_cluster::meta::MetaMachine;
+use ringfort_engine::shard::SnapshotError;
 use ringfort_engine::shard::machine::{PartitionMachine, ReadOutcome};
 use ringfort_resp::{Command, Keys, Protocol, level};
 use ringfort_ring::{PartitionId, slot_of};
@@ -109,7 +110,7 @@ pub fn snapshot(machine: &mut PartitionMachine) -> Vec<u8> {
 ///
 /// # Errors
 /// The bytes are not a valid snapshot.
-pub fn restore<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<PartitionMachine, String> {
+pub fn restore<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<PartitionMachine, SnapshotError> {
     let mut restorer = PartitionMachine::new(0, LAST_SLOT).restorer();
     pieces.into_iter().try_for_each(|piece| restorer.push(piece))?;
     restorer.finish()

@@ -11,7 +11,9 @@
 //!
 //! Entries that are committed meanwhile wait in the *backlog*.
 
-use super::{Group, Machine, Origin, Ports, machine::Turns, raft::TICK_MS};
+use super::machine::Turns;
+use super::raft::TICK_MS;
+use super::{ApplyError, Group, Machine, Origin, Ports};
 use crate::log::LogEntry;
 use ringfort_store::Task;
 use ringfort_wire::request::Status;
@@ -195,7 +197,7 @@ impl Group {
     ///
     /// # Errors
     /// An entry cannot be applied, and the replica must stop.
-    pub fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, String> {
+    pub fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, ApplyError> {
         let applied = self.raft.applied_index();
         let is_read = self.resume_reading(ports) | self.resume_try(ports);
         self.long.resumed_slices = 0;
@@ -220,7 +222,7 @@ impl Group {
         true
     }
 
-    fn resume_applying(&mut self, ports: &mut impl Ports) -> Result<(), String> {
+    fn resume_applying(&mut self, ports: &mut impl Ports) -> Result<(), ApplyError> {
         self.long.turns.begin();
         // End the turn after a long entry, or a series of them would starve reads and snapshots.
         let mut bytes_left = if self.is_busy() { 1 } else { self.limits.committed_bytes.max(1) };

@@ -21,6 +21,7 @@ mod acceptance;
 pub(crate) mod backpressure;
 pub mod backup;
 pub(crate) mod divergence;
+mod error;
 mod expiry;
 pub mod fast_path;
 pub(crate) mod fitness;
@@ -59,6 +60,8 @@ mod writes;
 use crate::clock::{ClusterTime, Now, Trust};
 use crate::log::LogEntry;
 pub use divergence::Diverged;
+use error::ApplyCause;
+pub use error::{ApplyError, SnapshotError};
 use fitness::Fitness;
 use lease::Lease;
 use limits::Limits;
@@ -712,12 +715,12 @@ impl Group {
         }
     }
 
-    fn apply_change(&mut self, entry: &LogEntry) -> Result<(), String> {
+    fn apply_change(&mut self, entry: &LogEntry) -> Result<(), ApplyError> {
         let applied = match entry.kind {
             raft::ENTRY_CHANGE => self.raft.apply_change(&entry.data),
-            other => Err(format!("entries of kind {other} are unknown")),
+            other => Err(ApplyCause::UnknownKind(other)),
         };
-        applied.map_err(|e| format!("group {}: entry {} cannot be applied: {e}", self.id, entry.index))?;
+        applied.map_err(|cause| ApplyError::new(self.id, entry.index, cause))?;
         // A quorum of the old members need not intersect a quorum of the new ones, so their confirmations are void.
         self.lease.members_changed(self.now_us);
         self.reads.forget_rounds();

@@ -1,7 +1,7 @@
 //! A group's share of one worker round: what is appended to the log, what is sent and when, and what is applied.
 
 use super::raft::{self, Committed, FastMessage, Message, Round};
-use super::{Group, Machine, Ports};
+use super::{ApplyError, Group, Machine, Ports};
 use crate::log::{HardState, LogEntry};
 use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
@@ -191,7 +191,7 @@ impl Group {
     ///
     /// # Errors
     /// An entry cannot be applied: the replica stops.
-    pub fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), String> {
+    pub fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), ApplyError> {
         let committed = std::mem::take(&mut self.taken.committed);
         self.apply(&committed, ports)?;
         if self.holds_entries() {

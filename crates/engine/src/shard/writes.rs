@@ -16,10 +16,9 @@ use super::timing::EntryTimes;
 use super::transactions::Recipients;
 use super::transactions::overtaking::ends_hold;
 use super::write_queue::Batch;
-use super::{Group, Machine, Origin, Ports, Submission, raft};
+use super::{ApplyCause, ApplyError, Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
-use ringfort_resp::level;
 use ringfort_store::ExpiredKey;
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
@@ -311,7 +310,7 @@ impl Group {
     }
 
     /// Applies committed entries in order. Those that do not finish in this turn are held for later turns.
-    pub(super) fn apply(&mut self, entries: &[LogEntry], ports: &mut impl Ports) -> Result<(), String> {
+    pub(super) fn apply(&mut self, entries: &[LogEntry], ports: &mut impl Ports) -> Result<(), ApplyError> {
         let mut applied = None;
         self.long.turns.begin();
         for entry in entries {
@@ -326,7 +325,11 @@ impl Group {
     }
 
     /// Applies an entry, or resumes applying it. Returns whether it is complete; until then it stays in flight.
-    pub(super) fn apply_entry(&mut self, entry: &LogEntry, ports: &mut impl Ports) -> Result<bool, String> {
+    pub(super) fn apply_entry(
+        &mut self,
+        entry: &LogEntry,
+        ports: &mut impl Ports,
+    ) -> Result<bool, ApplyError> {
         // Fail the proposals that this entry has passed or, if it comes from another term, overwritten.
         self.lose_inflight(entry.index, ports);
         let is_own =
@@ -356,25 +359,25 @@ impl Group {
         }
         let mut recipients = Recipients { origins, waiting: &mut self.transactions.waiting, ports };
         let (id, known) = (self.id, self.limits.feature_level);
-        let cannot =
-            |e: &dyn core::fmt::Display| format!("group {id}: entry {} cannot be applied: {e}", entry.index);
-        let check_level = |level: u16| match level <= known {
+        let cannot = |cause| ApplyError::new(id, entry.index, cause);
+        let check_level = |needed: u16| match needed <= known {
             true => Ok(()),
-            false => Err(cannot(&level::too_old("this process", known, level))),
+            false => Err(cannot(ApplyCause::NewerLevel { known, needed })),
         };
         // Stop rather than apply an entry that this version might interpret differently from the other replicas.
         check_level(Entry::level_of(&entry.data))?;
-        Entry::check_draft(&entry.data).map_err(|other| cannot(&other.data_message()))?;
+        Entry::check_draft(&entry.data).map_err(|other| cannot(ApplyCause::OtherDraft(other)))?;
         let evicted_before = self.machine.evicted_keys();
         match &mut self.machine {
             Machine::Partition(m) => super::skip::applying(id, entry.index, || {
                 m.apply_entry(&mut self.long.turns, entry.index, &entry.data, &mut recipients)
-            }),
+            })
+            .map_err(ApplyCause::Skippable),
             Machine::Meta(m) => m
                 .apply(&entry.data, &mut |position, status: Status<'_>| recipients.answer(position, status))
-                .map_err(|e| e.to_string()),
+                .map_err(ApplyCause::Malformed),
         }
-        .map_err(|e| cannot(&e))?;
+        .map_err(cannot)?;
         // Check again: an operation in the entry can raise the meta group's level.
         check_level(self.machine.level())?;
         self.remember_map(entry.index);

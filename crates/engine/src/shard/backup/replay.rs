@@ -48,9 +48,16 @@ impl Replay {
         machine.reclaim(RECLAIM_STEPS);
         let mut turns = Turns::new(usize::MAX);
         let decoded = decoder.push(bytes, |part| match part {
-            PinnedPart::State(state) => restorer.as_mut().map_or(Ok(()), |restorer| restorer.push(state)),
+            PinnedPart::State(state) => restorer
+                .as_mut()
+                .map_or(Ok(()), |restorer| restorer.push(state))
+                .map_err(|error| error.to_string()),
             PinnedPart::SnapshotEnd => {
-                *machine = restorer.take().ok_or("there are two snapshots")?.finish()?;
+                *machine = restorer
+                    .take()
+                    .ok_or("there are two snapshots")?
+                    .finish()
+                    .map_err(|error| error.to_string())?;
                 Ok(())
             }
             PinnedPart::Entry { index, kind: ENTRY_NORMAL, data } => {

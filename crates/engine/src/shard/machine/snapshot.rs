@@ -2,6 +2,7 @@
 
 use super::unconfirmed_runs::UnconfirmedRuns;
 use super::{Decisions, LastNumbers, PartitionMachine, Purpose, Queues, Scripts, Sessions, SplitState};
+use crate::shard::SnapshotError;
 use bytes::Bytes;
 use core::ops::Range;
 use ringfort_resp::{Rules, level};
@@ -216,25 +217,24 @@ impl MachineRestorer {
     /// Consumes the next chunk.
     ///
     /// # Errors
-    /// The snapshot is malformed or from a later version; the message says which.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
+    /// The snapshot is malformed or from a later version.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         if let Some((_, store)) = &mut self.body {
-            return store.push(bytes).map_err(|e| e.to_string());
+            return Ok(store.push(bytes)?);
         }
         // Buffer until the head is complete. Whatever follows it in the chunk belongs to the store.
         self.head.extend_from_slice(bytes);
         let Some((level, head)) = split_head(&self.head) else { return Ok(()) };
         if level::NEWEST < level {
-            return Err(level::too_old("this process", level::NEWEST, level));
+            return Err(SnapshotError::NewerLevel(level));
         }
         let rules = Rules::at(level);
         let mut machine = PartitionMachine { rules, ..PartitionMachine::new(self.slots.0, self.slots.1) };
-        self.watch_versions =
-            machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?.to_vec();
+        self.watch_versions = machine.decode_head(&self.head[head.clone()])?.to_vec();
         let mut store = Store::restorer(self.slots.0, self.slots.1, rules);
         store.set_implied_tags(&self.tags);
         store.set_limit(*machine.store.limit(), machine.log_time_ms);
-        store.push(&self.head[head.end..]).map_err(|e| e.to_string())?;
+        store.push(&self.head[head.end..])?;
         self.body = Some((machine, store));
         self.head = Vec::new();
         Ok(())
@@ -244,13 +244,13 @@ impl MachineRestorer {
     ///
     /// # Errors
     /// The snapshot is incomplete or malformed.
-    pub fn finish(self) -> Result<PartitionMachine, String> {
-        let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
+    pub fn finish(self) -> Result<PartitionMachine, SnapshotError> {
+        let (mut machine, store) = self.body.ok_or(SnapshotError::Truncated)?;
         let (tokens, following) = (*machine.store.lock_tokens(), machine.store.following());
         let loading = machine.store.loading();
         let restoring = machine.store.restoring();
         let import_places = machine.store.import_places().clone();
-        machine.store = store.finish().map_err(|e| e.to_string())?;
+        machine.store = store.finish()?;
         machine.store.set_import_places(import_places);
         machine.store.set_lock_tokens(tokens);
         machine.store.set_following(following);
@@ -260,7 +260,7 @@ impl MachineRestorer {
         machine.store.set_restoring(restoring);
         match machine.store.decode_watch_versions(&self.watch_versions) {
             true => Ok(machine),
-            false => Err("the snapshot's versions of watched keys are malformed".to_owned()),
+            false => Err(SnapshotError::WatchVersions),
         }
     }
 }

@@ -163,7 +163,7 @@ fn a_level_never_falls_and_a_later_one_is_not_read() {
     let mut bytes = Vec::new();
     machine.snapshot_begin();
     while !machine.snapshot_next(1, &mut bytes) {}
-    let refused = machine.restorer().push(&bytes).unwrap_err();
+    let refused = machine.restorer().push(&bytes).unwrap_err().to_string();
     assert!(refused.contains("install the version of Ringfort that the other nodes have"), "{refused}");
 }
 

@@ -2,6 +2,7 @@
 
 use super::convert::{conf_change, membership_of};
 use super::{Change, Membership, ProposeError, Raft};
+use crate::shard::error::ApplyCause;
 use raft::eraftpb;
 
 impl Raft {
@@ -49,13 +50,13 @@ impl Raft {
     ///
     /// # Errors
     /// The change is malformed, or does not fit the membership. Every replica reaches the same result.
-    pub(crate) fn apply_change(&mut self, data: &[u8]) -> Result<(), String> {
-        let (change, epoch) = Change::decode(data).map_err(|e| e.to_string())?;
+    pub(crate) fn apply_change(&mut self, data: &[u8]) -> Result<(), ApplyCause> {
+        let (change, epoch) = Change::decode(data)?;
         let Some(change) = conf_change(&change) else {
             self.membership.epoch = epoch;
             return Ok(());
         };
-        let conf = self.engine.apply_conf_change(&change).map_err(|e| e.to_string())?;
+        let conf = self.engine.apply_conf_change(&change)?;
         self.membership = membership_of(&conf, epoch);
         self.changed_at = self.last_index();
         // A leader normally transfers before it is removed, but it may inherit its removal from the previous leader.

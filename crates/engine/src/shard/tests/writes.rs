@@ -138,12 +138,12 @@ fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_repli
         kind: raft::ENTRY_NORMAL,
         data: EntryBuilder::default().finish(9, 0, 0).into(),
     };
-    let refused = group.apply(&[entry], ports).unwrap_err();
+    let refused = group.apply(&[entry], ports).unwrap_err().to_string();
     assert!(refused.contains("knows feature levels up to 8, and the cluster is at level 9"), "{refused}");
     group.limits.feature_level = level::NEWEST;
     let data = EntryBuilder::default().finish(200 << 8 | level::NEWEST, 0, 0).into();
     let entry = LogEntry { index: taken, term: group.raft.term(), kind: raft::ENTRY_NORMAL, data };
-    let refused = group.apply(&[entry], ports).unwrap_err();
+    let refused = group.apply(&[entry], ports).unwrap_err().to_string();
     assert!(refused.contains("it was written with draft 20"), "{refused}");
 }
 

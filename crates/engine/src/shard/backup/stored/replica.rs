@@ -232,8 +232,8 @@ impl<'a> StoredReplica<'a> {
         let mut machine = PartitionMachine::new(first.0, last.0).with_implied_tags(tags);
         if self.snapshot_index != 0 {
             let mut restorer = machine.restorer();
-            self.for_each_chunk(|chunk| restorer.push(chunk))?;
-            machine = restorer.finish()?;
+            self.for_each_chunk(|chunk| restorer.push(chunk).map_err(|error| error.to_string()))?;
+            machine = restorer.finish().map_err(|error| error.to_string())?;
             skip::drop_waiting(self.skips, self.identity.replica, &mut machine);
         }
         Ok(machine)

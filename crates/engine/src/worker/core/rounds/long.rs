@@ -16,7 +16,7 @@ use super::turn_budget::TurnBudget;
 use crate::clock::{Clock, Now};
 use crate::shard::limits::Limits;
 use crate::shard::raft::TICK_MS;
-use crate::shard::{Group, Origin};
+use crate::shard::{ApplyError, Group, Origin};
 use crate::worker::core::context::groups::Groups;
 use crate::worker::core::{Context, Hubs};
 use crate::worker::ports::PortTable;
@@ -76,7 +76,7 @@ impl LongWork {
         ports: &mut PortTable,
         limits: &Limits,
         clock: &dyn Clock,
-    ) -> Result<(), String> {
+    ) -> Result<(), ApplyError> {
         // A group that an ordinary slice has finished may still have its place among the postponed ones.
         if !self.budget.admits_applying(limits)
             && group.postpone_taken()
@@ -273,7 +273,7 @@ impl Rounds {
         }
         group.admit_scripts(self.long.scripts.admits_new_runs());
         group.time_turn(now);
-        let has_finished = group.resume(&mut cx.ports).map_err(anyhow::Error::msg)?;
+        let has_finished = group.resume(&mut cx.ports)?;
         if let Some(hub_service) = hubs.service_mut() {
             hub_service.after_apply(group, &mut cx.ports);
         }

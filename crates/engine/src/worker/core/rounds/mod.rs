@@ -221,10 +221,7 @@ impl Core {
             if let Some(hub_service) = self.hubs.service_mut() {
                 hub_service.before_apply(group, &mut self.cx.ports);
             }
-            self.rounds
-                .long
-                .apply_taken(group, &mut self.cx.ports, &self.cx.options.limits, clock)
-                .map_err(anyhow::Error::msg)?;
+            self.rounds.long.apply_taken(group, &mut self.cx.ports, &self.cx.options.limits, clock)?;
             if let Some(hub_service) = self.hubs.service_mut() {
                 hub_service.after_apply(group, &mut self.cx.ports);
             }

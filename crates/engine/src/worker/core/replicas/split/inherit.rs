@@ -83,9 +83,16 @@ impl InheritJob {
             }
             offset += len as u64;
             let decoded = decoder.push(&piece[..len], |part| match part {
-                PinnedPart::State(bytes) => restorer.as_mut().map_or(Ok(()), |restorer| restorer.push(bytes)),
+                PinnedPart::State(bytes) => restorer
+                    .as_mut()
+                    .map_or(Ok(()), |restorer| restorer.push(bytes))
+                    .map_err(|error| error.to_string()),
                 PinnedPart::SnapshotEnd => {
-                    state = restorer.take().ok_or("there are two snapshots")?.finish()?;
+                    state = restorer
+                        .take()
+                        .ok_or("there are two snapshots")?
+                        .finish()
+                        .map_err(|error| error.to_string())?;
                     Ok(())
                 }
                 // The entries after the seal may be uncommitted.

@@ -40,7 +40,7 @@ impl Restore {
     /// The bytes are no valid state.
     pub(super) fn push(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         match self {
-            Self::Partition(restorer) => restorer.push(bytes).map_err(anyhow::Error::msg),
+            Self::Partition(restorer) => Ok(restorer.push(bytes)?),
             Self::Meta(whole) => {
                 whole.extend_from_slice(bytes);
                 Ok(())
@@ -54,9 +54,7 @@ impl Restore {
     /// The snapshot is incomplete or holds no valid state.
     pub(crate) fn finish(self) -> anyhow::Result<Machine> {
         match self {
-            Self::Partition(restorer) => {
-                Ok(Machine::Partition(Box::new(restorer.finish().map_err(anyhow::Error::msg)?)))
-            }
+            Self::Partition(restorer) => Ok(Machine::Partition(Box::new(restorer.finish()?))),
             Self::Meta(whole) => {
                 Ok(Machine::Meta(Box::new(MetaMachine::restore(&whole).map_err(anyhow::Error::msg)?)))
             }
