@@ -140,6 +140,8 @@ struct Trio {
     /// Whether replica 1's log writes stay pending. Their round numbers collect in `unpersisted`.
     has_slow_disk: bool,
     unpersisted: Vec<u64>,
+    /// The memory budgets of the replicas' nodes, after [`Trio::set_maxmemory`].
+    budgets: Vec<Rc<Budget>>,
 }
 
 impl Trio {
@@ -171,6 +173,7 @@ impl Trio {
             holds_writes: false,
             has_slow_disk: false,
             unpersisted: Vec::new(),
+            budgets: Vec::new(),
         }
     }
 
@@ -242,6 +245,12 @@ impl Trio {
                             group.step(message, &mut self.ports[to as usize - 1]);
                         }
                     }
+                }
+            }
+            for (group, budget) in self.groups.iter_mut().zip(&self.budgets) {
+                if budget.take_retry().is_some() {
+                    group.retry_held_writes();
+                    is_idle = false;
                 }
             }
             if is_idle && !self.groups.iter().any(|g| g.raft().has_ready()) {
@@ -378,6 +387,7 @@ impl Trio {
             let budget = Budget::new(Default::default());
             budget.set(limit, nodes.iter().map(|node| (node.clone(), quota_bytes)).collect(), node, 1);
             group.join_budget(&budget);
+            self.budgets.push(budget);
         }
         self.groups[0].follow_limit(&limit);
         self.settle();
