@@ -47,6 +47,8 @@ fn command_lines_stay() {
             "crates/cluster/src",
             "crates/session/src",
             "crates/net/src",
+            "crates/toolkit/src",
+            "crates/transfer/src",
             "proxy/src",
         ],
         &mut list,
