@@ -5,6 +5,6 @@
 //! - `page`: the status page that nodes and proxies serve.
 
 pub mod cli;
-pub mod node;
+pub(crate) mod node;
 mod page;
 mod platform;

@@ -102,7 +102,7 @@ impl Routes {
 
     /// Updates the map from the text of a `MOVED SLOT HOST:PORT` error, or of the `ASK` for an implied tag.
     /// Returns `false` for any other text.
-    pub fn learn(&mut self, text: &[u8]) -> bool {
+    pub(crate) fn learn(&mut self, text: &[u8]) -> bool {
         let text = str::from_utf8(text).unwrap_or_default();
         let Some((slot, address)) = parse_moved(text) else {
             return !self.tags.is_empty() && parse_redirect(text).is_some_and(|(_, to)| self.move_tags(to));

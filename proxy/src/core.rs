@@ -225,13 +225,13 @@ impl Proxy {
     }
 
     /// Takes the changes that clients have requested from the meta group, each with its request number.
-    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaChange)> {
+    pub(crate) fn take_meta_requests(&mut self) -> Vec<(u64, MetaChange)> {
         self.meta_requests.take()
     }
 
     /// Answers a meta request with success or the text of an error. After a success, call [`Proxy::update_map`] first,
     /// so that the client's next command sees the change.
-    pub fn meta_request_done(&mut self, meta_request: u64, outcome: &Result<(), String>) {
+    pub(crate) fn meta_request_done(&mut self, meta_request: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.meta_requests.end(meta_request) {
             self.answer(client, ticket, Answer::Copied(&meta_requests::reply(outcome)));
         }

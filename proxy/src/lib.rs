@@ -35,7 +35,7 @@ mod upstream;
 
 pub use crate::core::{ClientId, LocalReplicas, Proxy};
 pub use limits::Limits;
-pub use upstream::{NODE_WORKERS_MAX, WantedLink};
+pub use upstream::WantedLink;
 
 #[cfg(test)]
 mod testing;

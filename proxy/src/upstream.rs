@@ -46,7 +46,7 @@ use ringfort_wire::request::CONNECTION_SHIFT;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Maximum number of workers of a node. A handshake that reports more is refused.
-pub const NODE_WORKERS_MAX: u16 = 256;
+pub(crate) const NODE_WORKERS_MAX: u16 = 256;
 
 /// Size of a request frame without its command, in bytes.
 const REQUEST_BYTES: usize = FRAME_HEADER_BYTES + 35;

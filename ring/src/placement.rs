@@ -30,7 +30,7 @@ use crate::{HashRing, NodeId, PartitionCount};
 
 /// Maximum number of nodes in a cluster. Placement costs O(P x R x nodes^2), and fewer than 4 partitions per node
 /// cannot be balanced well.
-pub const NODES_MAX: usize = 256;
+const NODES_MAX: usize = 256;
 
 /// The properties of a node that placement depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]

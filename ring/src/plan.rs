@@ -24,7 +24,8 @@ pub struct Plan {
 
 impl Plan {
     /// True when the two placements are the same.
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.moves.is_empty() && self.leader_changes.is_empty()
     }
 

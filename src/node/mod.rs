@@ -44,7 +44,7 @@ use tokio::task::LocalSet;
 
 /// The options that a node is started with.
 #[derive(Debug, Clone)]
-pub struct NodeOptions {
+pub(crate) struct NodeOptions {
     /// The parsed config file.
     pub config: Config,
     /// This node's id in the config file.

@@ -59,16 +59,16 @@ pub const LOCAL_TOML: &str = include_str!("config/built_in.toml");
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum number of nodes. The meta group sends the whole map at once, and there are at most 1024 partitions.
-pub const NODES_MAX: usize = 256;
+const NODES_MAX: usize = 256;
 
 /// Maximum length of a cluster name or node id. Both are used as folder names.
-pub const NAME_BYTES_MAX: usize = 64;
+pub(crate) const NAME_BYTES_MAX: usize = 64;
 
 /// Maximum length of a zone name.
 pub(crate) const ZONE_BYTES_MAX: usize = 64;
 
 /// Maximum weight of a node. Each unit of weight is 64 tokens, and the limit keeps the ring small.
-pub const WEIGHT_MAX: u32 = ringfort_ring::WEIGHT_MAX;
+const WEIGHT_MAX: u32 = ringfort_ring::WEIGHT_MAX;
 
 /// A cluster's configuration, as described by its file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -102,6 +102,6 @@ pub fn sync(path: &Path) -> io::Result<()> {
 }
 
 /// Parses a number in a file name, but only in the form in which Ringfort writes it: `7`, not `07` or `+7`.
-pub fn parse_number<T: std::str::FromStr + ToString>(digits: &str) -> Option<T> {
+pub(crate) fn parse_number<T: std::str::FromStr + ToString>(digits: &str) -> Option<T> {
     digits.parse().ok().filter(|number: &T| number.to_string() == digits)
 }

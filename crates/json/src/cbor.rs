@@ -195,7 +195,8 @@ impl HalfFormat {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{DEPTH_MAX, at_once, print};
+    use crate::error::DEPTH_MAX;
+    use crate::{at_once, print};
 
     fn text(cbor: &[u8]) -> Result<String, Error> {
         at_once(async |budget| {

@@ -3,9 +3,9 @@
 /// Most bytes of a stored document: the largest argument, less the rest of a DUMP payload.
 pub const DOCUMENT_BYTES_MAX: usize = (32 << 20) - 32;
 /// Most containers inside each other, as in Redis.
-pub const DEPTH_MAX: usize = 127;
+pub(crate) const DEPTH_MAX: usize = 127;
 /// Most matches of a path, or of any of its segments.
-pub const MATCHES_MAX: usize = 1_000_000;
+pub(crate) const MATCHES_MAX: usize = 1_000_000;
 /// Most bytes of a path, which is parsed without a pause.
 pub(crate) const PATH_BYTES_MAX: usize = 64 << 10;
 /// Most filters, parentheses and functions inside each other.

@@ -45,7 +45,7 @@ pub struct Node<'a>(&'a [u8]);
 
 /// An element of an array, or a member of an object.
 #[derive(Debug, Clone, Copy)]
-pub struct Child<'a> {
+pub(crate) struct Child<'a> {
     /// The JSON text of a member's name, with its quotes. Empty for an element.
     pub name: &'a [u8],
     /// The element, or the member's value.
@@ -87,7 +87,7 @@ impl<'a> Node<'a> {
 
     #[inline]
     /// Whether this is an array or an object.
-    pub fn is_container(self) -> bool {
+    pub(crate) fn is_container(self) -> bool {
         matches!(self.body().first(), Some(b'[' | b'{'))
     }
 
@@ -120,7 +120,7 @@ impl<'a> Node<'a> {
 
     /// The elements or members; none for a scalar.
     #[inline]
-    pub fn children(self) -> impl Iterator<Item = Child<'a>> {
+    pub(crate) fn children(self) -> impl Iterator<Item = Child<'a>> {
         let has_names = self.json_type() == Type::Object;
         let mut nodes = self.nodes();
         core::iter::from_fn(move || nodes.next_child(has_names))

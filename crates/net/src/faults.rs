@@ -27,7 +27,7 @@ use tokio::sync::watch;
 /// Maximum duration of one fault.
 const FAULT_MAX: Duration = Duration::from_secs(600);
 /// The name that stands for all proxies in a cut.
-pub const PROXY: &str = "proxy";
+const PROXY: &str = "proxy";
 /// Number of remembered remote addresses of accepted links at which the closed ones are forgotten.
 const GREETED_MAX: usize = 4096;
 const NO_FILTERS: &str =

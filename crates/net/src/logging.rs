@@ -27,7 +27,7 @@ pub const LEVELS_DEFAULT: &str = "info";
 const LEVELS_BYTES_MAX: usize = 1024;
 
 /// The levels, from the fewest lines to the most.
-pub const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 /// The form of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -18,7 +18,7 @@ const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);
 /// The keepalive time of a client that has used a blocking command. It then has as long again to answer the probes.
 const WAITER_KEEPALIVE: Duration = Duration::from_secs(30);
 /// How long a closing TLS connection may take to send its last encrypted bytes.
-pub const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client may take to close its side after the last reply.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client may go on writing after an error has ended its session: enough for Redis's largest value at
@@ -49,7 +49,7 @@ pub fn is_fatal(error: &io::Error) -> bool {
 ///
 /// # Errors
 /// `WouldBlock` if there is no data. For other errors, see [`is_fatal`].
-pub fn read_some(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
+fn read_some(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     let mut last = None;
     let result = stream.try_io(Interest::READABLE, || {
         let count = rustix::io::read(stream, &mut *buffer)?;
@@ -81,7 +81,8 @@ impl ClientSocket {
     }
 
     /// Whether the connection uses TLS.
-    pub fn is_tls(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_tls(&self) -> bool {
         self.tls.is_some()
     }
 

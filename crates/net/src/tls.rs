@@ -13,12 +13,9 @@ mod pem;
 mod session;
 
 pub(crate) use accept::HANDSHAKE_RECORD;
-pub use accept::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, serve};
-pub use files::{
-    AuthClients, PEM_BYTES_MAX, RELOAD_INTERVAL, Tls, TlsError, TlsFile, TlsFiles, write_metrics,
-};
+pub use accept::serve;
+pub use files::{AuthClients, Tls, TlsError, TlsFile, TlsFiles, write_metrics};
 pub(crate) use session::TlsSession;
-pub use session::UNSENT_BYTES_MAX;
 
 #[cfg(test)]
 mod tests;

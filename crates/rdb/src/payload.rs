@@ -22,7 +22,7 @@ use crate::write::file::Format;
 use crate::{Backlen, Dialect, PayloadError, ReadError, Stream, Value, write};
 
 /// Maximum size of a packed collection that [`Parts::new`] reads. With their usual settings, servers write at most 70 KiB.
-pub const PACKED_BYTES_MAX: usize = 2 << 20;
+const PACKED_BYTES_MAX: usize = 2 << 20;
 
 /// Encodes a value as a DUMP payload. No server accepts the payload of an empty collection.
 ///

@@ -13,8 +13,8 @@ mod spec;
 mod table;
 
 pub use describe::{syntax, write_command_docs, write_command_info, write_help};
-pub use errors::{unknown_command_error, unknown_subcommand_error, wrong_arity_error};
-pub use key_flags::{key_flags_among, write_key_flags, write_key_flags_among};
+pub use errors::{unknown_command_error, wrong_arity_error};
+pub use key_flags::{key_flags_among, write_key_flags_among};
 pub use keyword::is_option;
 pub use refused::refusal;
 pub use spec::{CommandSpec, KeyIndexes, Keys, Scope, acl_categories};

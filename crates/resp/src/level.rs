@@ -80,17 +80,17 @@ pub const CONNECTION_ORDER: u16 = BOUNDS;
 /// Transactions and scripts may use keys of several slots.
 pub const DISTRIBUTED: u16 = BOUNDS;
 /// Databases can follow an import.
-pub const IMPORTS: u16 = BOUNDS;
+pub(crate) const IMPORTS: u16 = BOUNDS;
 /// The LOCK commands.
 pub const LOCKS: u16 = BOUNDS;
 /// The setting `client-output-buffer-limit`.
 pub const OUTPUT_LIMITS: u16 = BOUNDS;
 /// Scripts of one millisecond get distinct answers from TIME.
-pub const SCRIPT_TIME: u16 = BOUNDS;
+pub(crate) const SCRIPT_TIME: u16 = BOUNDS;
 /// MODULE, and the subcommands of MEMORY that describe the server.
-pub const SERVER_COMMANDS: u16 = BOUNDS;
+pub(crate) const SERVER_COMMANDS: u16 = BOUNDS;
 /// DELEX, DIGEST, MSETEX and all conditions of SET.
-pub const STRING_CONDITIONS: u16 = BOUNDS;
+pub(crate) const STRING_CONDITIONS: u16 = BOUNDS;
 /// Users and their rights.
 pub const USERS: u16 = BOUNDS;
 
@@ -101,26 +101,26 @@ pub const LONG_HOLDS: u16 = 8;
 pub const FLUSH_TIMES: u16 = 9;
 
 /// From this level on, the patterns of SORT may name keys of any slot.
-pub const SORT_PATTERNS: u16 = 8;
+pub(crate) const SORT_PATTERNS: u16 = 8;
 
 /// XDELEX, XACKDEL, XNACK and INCREX, the options that Redis 8 added to older commands, and the order of deliveries
 /// that XREADGROUP CLAIM needs.
 pub const REDIS_8_COMMANDS: u16 = 8;
 
 /// From this level on, a user's rules may name the commands and categories that only newer servers have.
-pub const NEWER_ACL_NAMES: u16 = 8;
+pub(crate) const NEWER_ACL_NAMES: u16 = 8;
 
 /// From this level on, a transaction over several slots judges expiry at the time of its latest grant.
 pub const ONE_MOMENT: u16 = 8;
 
 /// From this level on, an import can store its place in the partitions, and continue after its restart.
-pub const IMPORT_PLACES: u16 = 8;
+pub(crate) const IMPORT_PLACES: u16 = 8;
 
 /// CONFIG SET can change `repl-backlog-size`.
 pub const BACKLOG_SIZE: u16 = 8;
 
 /// From this level on, proxies register with the nodes, which pass queries for the whole cluster on to them.
-pub const CLUSTER_QUERIES: u16 = 9;
+pub(crate) const CLUSTER_QUERIES: u16 = 9;
 
 /// CONFIG SET can change `tcp-keepalive`.
 pub const KEEPALIVE: u16 = 9;
@@ -129,10 +129,10 @@ pub const KEEPALIVE: u16 = 9;
 pub const SPLITS: u16 = 8;
 
 /// From this level on, the messages of scripts and transactions have stamps, by which they keep the order of the commits.
-pub const MESSAGE_ORDER: u16 = 9;
+pub(crate) const MESSAGE_ORDER: u16 = 9;
 
 /// From this level on, a script reports its flushes in front of its reply. A node that knows it keeps events.
-pub const EVENTS: u16 = 9;
+pub(crate) const EVENTS: u16 = 9;
 
 /// The setting `leave-slow-nodes`.
 pub const SLOW_NODES: u16 = 9;

@@ -20,7 +20,7 @@ pub const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum number of elements in an array, set or push message, and of pairs in a map. An announced count alone never
 /// causes an allocation.
-pub const ELEMENTS_MAX: usize = 1 << 28;
+const ELEMENTS_MAX: usize = 1 << 28;
 
 /// Why some bytes are not a valid reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -18,7 +18,7 @@ pub const COUNT_MAX: u64 = 16_384;
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum length of a pattern, in bytes. It bounds the time needed to match one key.
-pub const PATTERN_BYTES_MAX: usize = 1024;
+const PATTERN_BYTES_MAX: usize = 1024;
 
 /// Number of keys that a call visits if COUNT is not given.
 const COUNT_DEFAULT: u64 = 10;

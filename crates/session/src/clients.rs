@@ -411,7 +411,7 @@ impl Clients {
     }
 
     /// Returns the counters accumulated since the last [`Clients::reset_stats`].
-    pub fn counted(&self) -> Snapshot {
+    pub(crate) fn counted(&self) -> Snapshot {
         self.totals().since(&self.base.lock())
     }
 

@@ -88,11 +88,10 @@ pub use multi::{OwnedCommand, QueuedCommands};
 pub use platform::process_usage;
 pub use replies::Answer;
 pub use replies::room::{ReplyRoom, TOO_MANY_LARGE};
+pub(crate) use session::OUTPUT_BYTES_MAX;
 pub use session::fast_path::{FastCommand, InFlight};
 pub use session::pending_reads::PendingReads;
-pub use session::{
-    BULK_BYTES, Host, Mode, OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
-};
+pub use session::{BULK_BYTES, Host, Mode, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session};
 pub use standalone::{FinalSave, Persistence, SaveJob, Saves, Standalone, StopMode};
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub const OUTPUT_PAUSE_BYTES: usize = 1 << 20;
 /// Most bytes of replies held for a client, whether ready to send or waiting for an earlier reply. A client that
 /// exceeds it gets an error and no further replies. The limit leaves room for the replies that are still in flight when
 /// a session stops executing.
-pub const OUTPUT_BYTES_MAX: usize = 320 << 20;
+pub(crate) const OUTPUT_BYTES_MAX: usize = 320 << 20;
 /// Unsent bytes for one receiver at which its output starts to be paced as a large reply.
 pub const BULK_BYTES: usize = 1 << 20;
 
@@ -464,7 +464,7 @@ impl Session {
     }
 
     /// Stops decoding and drops unread input. The session ends once the outstanding replies are sent.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.is_closing = true;
         self.divided = None;
         self.start = self.input.len();

@@ -14,10 +14,10 @@ const OCTAVES: usize = 24;
 /// Buckets of each power of two.
 const OCTAVE_BUCKETS: usize = 4;
 /// Buckets of a latency histogram: one below 1 µs, four for each power of two, and one for everything longer.
-pub const BUCKETS: usize = 1 + OCTAVES * OCTAVE_BUCKETS + 1;
+const BUCKETS: usize = 1 + OCTAVES * OCTAVE_BUCKETS + 1;
 
 /// Most distinct error codes that are counted. The code is an error's first word.
-pub const ERRORS_MAX: usize = 128;
+const ERRORS_MAX: usize = 128;
 /// Longest error code, bytes. A longer one is truncated.
 const ERROR_BYTES_MAX: usize = 64;
 
@@ -32,7 +32,7 @@ fn bucket_of(us: u64) -> usize {
 }
 
 /// Returns a bucket's exclusive upper bound, µs; `None` for the last bucket, which is unbounded.
-pub fn bucket_end_us(bucket: usize) -> Option<u64> {
+pub(crate) fn bucket_end_us(bucket: usize) -> Option<u64> {
     let Some(i) = bucket.checked_sub(1) else { return Some(1) };
     let (octave, quarter) = (i / OCTAVE_BUCKETS, i % OCTAVE_BUCKETS);
     (octave < OCTAVES).then(|| ((5 + quarter as u64) << octave).div_ceil(4))
@@ -113,7 +113,7 @@ impl Stats {
     }
 
     /// Counts a command that was refused before execution, for example for its arity or a missing password.
-    pub fn rejected(&self, spec: &CommandSpec) {
+    pub(crate) fn rejected(&self, spec: &CommandSpec) {
         if let Some(counts) = self.commands.get(spec.row()) {
             counts.rejected.add(1);
         }
@@ -216,7 +216,7 @@ impl Histogram {
     }
 
     /// Counts `count` durations of `us` each.
-    pub fn record_many(&mut self, us: u64, count: u64) {
+    fn record_many(&mut self, us: u64, count: u64) {
         self.buckets[bucket_of(us)] += count;
     }
 

@@ -43,9 +43,10 @@ pub struct Victim {
     pub hash: u64,
 }
 
+#[cfg(test)]
 impl Victim {
     /// The key with its database, as [`Store::evict`] takes it.
-    pub fn name(&self) -> Name<'_> {
+    pub(crate) fn name(&self) -> Name<'_> {
         Name { key: &self.key, database: self.database }
     }
 }
@@ -178,7 +179,8 @@ impl Store {
 
     /// Examines the next `keys` keys, and chooses those that are unused. Under a policy that does not go by use, it
     /// chooses `keys` keys. As with [`Store::victims`], each must be passed to [`Evictor::forget`].
-    pub fn unused_keys(&self, evictor: &mut Evictor, keys: usize) -> Vec<Victim> {
+    #[cfg(test)]
+    fn unused_keys(&self, evictor: &mut Evictor, keys: usize) -> Vec<Victim> {
         let mean_bytes = self.mean_evictable_bytes(evictor).unwrap_or(0);
         self.move_hand(
             evictor,

@@ -167,7 +167,8 @@ impl Store {
     }
 
     /// Whether a snapshot is running.
-    pub fn is_snapshot_running(&self) -> bool {
+    #[cfg(test)]
+    fn is_snapshot_running(&self) -> bool {
         self.snapshot.is_some()
     }
 }

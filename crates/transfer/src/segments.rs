@@ -55,12 +55,12 @@ pub struct Reader<S: Storage> {
 
 impl<S: Storage> Queue<S> {
     /// Continues the segments with these [sizes](Self::sizes) at the offset `end`: in `file`, or else in a new segment.
-    pub fn new(storage: S, sizes: BTreeMap<u64, u64>, file: Option<S::File>, end: u64) -> Self {
+    pub(crate) fn new(storage: S, sizes: BTreeMap<u64, u64>, file: Option<S::File>, end: u64) -> Self {
         Self { storage, sizes, file, end }
     }
 
     /// The size of each segment's file, by its first offset.
-    pub fn sizes(&self) -> &BTreeMap<u64, u64> {
+    pub(crate) fn sizes(&self) -> &BTreeMap<u64, u64> {
         &self.sizes
     }
 
@@ -75,7 +75,7 @@ impl<S: Storage> Queue<S> {
     }
 
     /// What a reader can get now.
-    pub fn extent(&self) -> Extent {
+    pub(crate) fn extent(&self) -> Extent {
         Extent { starts: self.sizes.keys().copied().collect(), end: self.end }
     }
 
@@ -100,7 +100,7 @@ impl<S: Storage> Queue<S> {
     }
 
     /// Makes the next bytes start a segment.
-    pub fn close_segment(&mut self) {
+    pub(crate) fn close_segment(&mut self) {
         self.file = None;
     }
 

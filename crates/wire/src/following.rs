@@ -216,7 +216,7 @@ impl Following {
     }
 
     /// The imports that may write, with bit n for the [mark](mark_of) n.
-    pub fn writers(&self) -> u64 {
+    fn writers(&self) -> u64 {
         let writers = self.imports.iter().filter(|import| import.databases != 0 && !import.is_replaced);
         writers.fold(0, |all, import| all | 1 << mark_of(import.id))
     }
@@ -364,7 +364,7 @@ impl Following {
 
 impl Change {
     /// Whether a meta group with these rules knows the change.
-    pub fn is_known_by(self, rules: Rules) -> bool {
+    pub(crate) fn is_known_by(self, rules: Rules) -> bool {
         match self {
             Self::Complete(Completed { omissions: Some(_), .. }) => rules.records_cut_over_omissions(),
             Self::Begin(..)

@@ -87,7 +87,7 @@ pub const LATENCY_TRACKING: &str = "latency-tracking";
 pub const LATENCY_TRACKING_INFO_PERCENTILES: &str = "latency-tracking-info-percentiles";
 
 /// Longest value of one setting, bytes.
-pub const VALUE_BYTES_MAX: usize = 512;
+const VALUE_BYTES_MAX: usize = 512;
 
 /// What values a setting takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -44,7 +44,7 @@ impl Sequence {
     }
 
     /// Whether the messages of this sequence's runs wait for each other.
-    pub fn is_ordered(self) -> bool {
+    pub(crate) fn is_ordered(self) -> bool {
         self.0 & UNORDERED == 0
     }
 

@@ -77,7 +77,7 @@ pub enum Outcome<'a> {
 
 /// Counts of violations, by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Violations {
+pub(crate) struct Violations {
     /// Acknowledged operations whose effect is gone.
     pub lost: u64,
     /// Operations that saw an older state than one acknowledged before they began.
@@ -129,7 +129,7 @@ pub struct ObjectId(u32);
 
 /// The client and the pipelined batch that an operation belongs to.
 #[derive(Debug, Clone, Copy)]
-pub struct Sender {
+pub(crate) struct Sender {
     /// The client's number.
     pub client: u16,
     /// The batch's number, which is unique across all clients.
@@ -200,7 +200,7 @@ impl History {
     }
 
     /// Iterates over all keys.
-    pub fn objects(&self) -> impl Iterator<Item = ObjectId> + use<> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = ObjectId> + use<> {
         (0..self.objects.len() as u32).map(ObjectId)
     }
 
@@ -221,7 +221,7 @@ impl History {
     }
 
     /// Returns the `n`th recently written key, modulo their number. `None` if no write has ended yet.
-    pub fn recent(&self, n: usize) -> Option<ObjectId> {
+    pub(crate) fn recent(&self, n: usize) -> Option<ObjectId> {
         if self.recent.is_empty() { None } else { self.recent.get(n % self.recent.len()).copied() }
     }
 
@@ -231,7 +231,13 @@ impl History {
     }
 
     /// Starts a write that suits the kind of `object`, and appends its command to `out`.
-    pub fn begin_write(&mut self, object: ObjectId, by: Sender, now: Time, out: &mut Vec<u8>) -> Operation {
+    pub(crate) fn begin_write(
+        &mut self,
+        object: ObjectId,
+        by: Sender,
+        now: Time,
+        out: &mut Vec<u8>,
+    ) -> Operation {
         self.recorded += 1;
         let Object { key, checker, .. } = &mut self.objects[object.0 as usize];
         let (number, floor) = match checker {
@@ -268,7 +274,13 @@ impl History {
     }
 
     /// Starts a read of the whole value of `object`, and appends its command to `out`.
-    pub fn begin_read(&mut self, object: ObjectId, by: Sender, now: Time, out: &mut Vec<u8>) -> Operation {
+    pub(crate) fn begin_read(
+        &mut self,
+        object: ObjectId,
+        by: Sender,
+        now: Time,
+        out: &mut Vec<u8>,
+    ) -> Operation {
         self.kind(object).encode_read(self.key(object).as_bytes(), out);
         let floor = match &mut self.objects[object.0 as usize].checker {
             Checker::Register(register) => register.floor(),
@@ -395,7 +407,7 @@ impl History {
     }
 
     /// The violations found so far, over all keys.
-    pub fn violations(&self) -> Violations {
+    pub(crate) fn violations(&self) -> Violations {
         let mut sum = self.extra;
         for object in &self.objects {
             sum.add(match &object.checker {

@@ -3,7 +3,7 @@
 use super::history::Time;
 
 /// Number of equal slot ranges that are timed separately. In a cluster of 64 partitions, each is one partition.
-pub const BUCKETS: usize = 64;
+pub(crate) const BUCKETS: usize = 64;
 
 /// Outages of at least this many nanoseconds are recorded individually.
 const NOTED_MIN: Time = 20_000_000;
@@ -42,19 +42,19 @@ pub struct Longest {
 
 impl Outages {
     /// Creates a tracker with no outages.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { buckets: [Bucket::default(); BUCKETS], noted: Vec::new() }
     }
 
     /// Records that a client is about to write to `bucket`.
-    pub fn begin(&mut self, bucket: usize, now: Time) {
+    pub(crate) fn begin(&mut self, bucket: usize, now: Time) {
         let bucket = &mut self.buckets[bucket];
         bucket.pending += 1;
         bucket.waiting_since.get_or_insert(now);
     }
 
     /// Records the success of a write that started at `begun`, which ends the bucket's outage.
-    pub fn succeed(&mut self, bucket: usize, begun: Time, now: Time) {
+    pub(crate) fn succeed(&mut self, bucket: usize, begun: Time, now: Time) {
         let bucket = &mut self.buckets[bucket];
         bucket.pending -= 1;
         let since = bucket.waiting_since.map_or(begun, |since| since.min(begun));
@@ -75,7 +75,7 @@ impl Outages {
     }
 
     /// Ends the responsibility that [`Self::hold`] assigned.
-    pub fn release(&mut self, bucket: usize) {
+    pub(crate) fn release(&mut self, bucket: usize) {
         self.buckets[bucket].is_held = false;
     }
 
@@ -91,7 +91,7 @@ impl Outages {
     }
 
     /// Start and end of every finished outage of 20 ms or more, ordered by their ends.
-    pub fn noted(&self) -> &[(Time, Time)] {
+    pub(crate) fn noted(&self) -> &[(Time, Time)] {
         &self.noted
     }
 
@@ -102,7 +102,7 @@ impl Outages {
     }
 
     /// The longest outage that has ended.
-    pub fn longest(&self) -> Longest {
+    pub(crate) fn longest(&self) -> Longest {
         let worst = self.buckets.iter().enumerate().max_by_key(|(n, b)| (b.longest, std::cmp::Reverse(*n)));
         let (bucket, worst) = worst.expect("there is at least one bucket");
         Longest { bucket, from: worst.longest_from, length: worst.longest }

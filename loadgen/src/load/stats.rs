@@ -100,7 +100,7 @@ impl Counts {
     }
 
     /// Percentiles of the latencies.
-    pub fn latency(&self) -> Latency {
+    pub(crate) fn latency(&self) -> Latency {
         let h = &self.latencies_ns;
         let us = |ns: u64| ns as f64 / 1000.0;
         let at = |q: f64| us(h.value_at_quantile(q));

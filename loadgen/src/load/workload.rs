@@ -10,13 +10,13 @@ use super::ycsb::Ycsb;
 pub use super::keys::Distribution;
 
 /// Maximum number of keys. Their numbers have twelve digits, so that all names have the same length.
-pub const KEYS_MAX: u64 = 1_000_000_000_000;
+pub(crate) const KEYS_MAX: u64 = 1_000_000_000_000;
 /// Default number of elements in a collection: the number of fields in a YCSB record.
-pub const ELEMENTS: u32 = 10;
+pub(crate) const ELEMENTS: u32 = 10;
 /// Maximum number of elements in one collection. Their numbers have five digits.
-pub const ELEMENTS_MAX: u32 = 100_000;
+pub(crate) const ELEMENTS_MAX: u32 = 100_000;
 /// Maximum length of a value: that of a string in Redis.
-pub const VALUE_BYTES_MAX: u64 = 512 << 20;
+pub(crate) const VALUE_BYTES_MAX: u64 = 512 << 20;
 
 /// What a client sends.
 #[derive(Debug, Clone, Serialize)]

@@ -73,7 +73,7 @@ impl Kind {
     ];
 
     /// The kind's name on the command line.
-    pub const fn as_str(self) -> &'static str {
+    const fn as_str(self) -> &'static str {
         match self {
             Self::Kill => "kill",
             Self::KillAll => "kill-all",

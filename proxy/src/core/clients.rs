@@ -29,7 +29,7 @@ impl Proxy {
     }
 
     /// Marks a client as connected by TLS, so that it is given the nodes' TLS addresses.
-    pub fn client_set_tls(&mut self, id: ClientId) {
+    pub(crate) fn client_set_tls(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id.0) {
             client.session.set_tls();
         }
@@ -68,7 +68,7 @@ impl Proxy {
     }
 
     /// Whether the client's socket should be read now.
-    pub fn client_wants_input(&self, id: ClientId) -> bool {
+    pub(crate) fn client_wants_input(&self, id: ClientId) -> bool {
         self.clients
             .get(id.0)
             .is_some_and(|client| !client.is_blocked && !client.is_held && client.session.wants_input())
@@ -80,7 +80,7 @@ impl Proxy {
     }
 
     /// Whether the client's output is sent at the [pace](ringfort_net::pace) of large replies.
-    pub fn client_is_bulk(&mut self, id: ClientId) -> bool {
+    pub(crate) fn client_is_bulk(&mut self, id: ClientId) -> bool {
         self.clients.get_mut(id.0).is_some_and(|client| client.session.is_bulk())
     }
 
@@ -105,7 +105,7 @@ impl Proxy {
 
     /// Handles the end of a client's input. The connection closes once all its commands are answered and the replies
     /// sent.
-    pub fn client_end_input(&mut self, id: ClientId) {
+    pub(crate) fn client_end_input(&mut self, id: ClientId) {
         if let Some(client) = self.clients.get_mut(id.0) {
             client.session.end_input();
             self.touch(id.0);

@@ -125,7 +125,7 @@ impl Proxy {
     }
 
     /// Whether the client is in a blocking command.
-    pub fn client_is_waiting(&self, id: ClientId) -> bool {
+    pub(crate) fn client_is_waiting(&self, id: ClientId) -> bool {
         self.clients.get(id.0).is_some_and(|client| client.session.is_blocked())
     }
 

@@ -40,7 +40,7 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
 ///
 /// A deputy in the lowest tier is kept. Otherwise the seat of that tier is chosen whose node leads the fewest groups for its
 /// weight.
-pub fn deputize(map: &mut ClusterMap) -> bool {
+pub(crate) fn deputize(map: &mut ClusterMap) -> bool {
     let tiers = Tiers::of(map);
     let ClusterMap { nodes, meta, groups, .. } = map;
     let weights: BTreeMap<&NodeId, u64> =

@@ -77,7 +77,7 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Met
 ///
 /// # Errors
 /// The placement is inconsistent, or was planned before another membership change.
-pub fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), MetaError> {
+pub(crate) fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), MetaError> {
     let is_member = |id: &NodeId| map.node(id).is_some_and(|node| !node.is_leaving);
     check_places(map, &wanted.meta, &wanted.partitions, is_member)?;
     if wanted.planned_epoch != map.planned_epoch {
@@ -137,7 +137,7 @@ fn new_change(map: &ClusterMap, at_ms: u64) -> MapChange {
 ///
 /// # Errors
 /// No change is in progress, or it is an automatic repair.
-pub fn abort(map: &mut ClusterMap) -> Result<(), MetaError> {
+pub(crate) fn abort(map: &mut ClusterMap) -> Result<(), MetaError> {
     let Some(mut change) = map.change.take_if(|change| !change.is_repair) else {
         return Err(match map.change {
             None => MetaError::NothingToAbort,
@@ -186,7 +186,7 @@ pub fn arrived(map: &mut ClusterMap, replicas: &[(u16, Vec<u64>)]) {
 
 /// Starts as many replica moves as the limit per node allows, and ends the change once every group has reached its
 /// target.
-pub fn advance(map: &mut ClusterMap) {
+pub(crate) fn advance(map: &mut ClusterMap) {
     if map.change.is_none() {
         return;
     }

@@ -119,7 +119,7 @@ pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
 ///
 /// A majority must have reported, and the replicas not known to be suspect must be too few to form a majority. It is
 /// never the case while a replica is being replaced, because the set of voters is then uncertain.
-pub fn has_majority_reported(group: &MapGroup) -> bool {
+fn has_majority_reported(group: &MapGroup) -> bool {
     let all = group.seats.len();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
     group.leaving.is_empty() && (all - suspects.min(all)) * 2 <= all && group.asides.len() * 2 > all
@@ -139,7 +139,7 @@ pub fn can_restart_without_the_rest(group: &MapGroup) -> bool {
 ///
 /// # Errors
 /// The group is not a partition, is in another incarnation, or has too few reports.
-pub fn recover(
+pub(crate) fn recover(
     map: &mut ClusterMap,
     id: u16,
     incarnation: u32,

@@ -19,7 +19,7 @@ pub const MAP_FILE: &str = "cluster.json";
 /// The machine's boot id at the last start, and the record of a planned stop.
 pub const BOOT_FILE: &str = "boot";
 /// See [`skips`](super::skips).
-pub const SKIPS_FILE: &str = "skips.json";
+pub(crate) const SKIPS_FILE: &str = "skips.json";
 /// The node's journal.
 pub const EVENTS_FILE: &str = "events.jsonl";
 /// The replicas that have diverged.

@@ -113,11 +113,11 @@ pub use error::LogError;
 pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedError, PinnedPart};
 pub use read_only::ReadOnlyDisk;
-pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
+pub use rewrite::{RewriteJob, RewriteRead};
+pub(crate) use snapshot::CHUNK_BYTES_MAX;
 pub(crate) use snapshot::WRITE_OUT;
 pub use snapshot::{
-    CHUNK_BYTES_MAX, CONF_BYTES_MAX, IncomingSnapshot, SnapshotFiles, SnapshotHeader, SnapshotJob,
-    SnapshotReader, SnapshotWriter,
+    IncomingSnapshot, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotReader, SnapshotWriter,
 };
 pub use sync::SyncJob;
 
@@ -137,10 +137,10 @@ use table::ByGroup;
 pub const SEGMENT_BYTES_DEFAULT: u64 = 64 << 20;
 
 /// Maximum of [`LogOptions::segment_bytes`], because offsets are stored in 32 bits.
-pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 /// Maximum number of bytes that can be staged for one write.
-pub const WRITE_BYTES_MAX: usize = 1 << 30;
+const WRITE_BYTES_MAX: usize = 1 << 30;
 
 /// Capacity that the staging buffer keeps between writes. A turn stages about 1 MiB.
 const STAGING_KEPT_BYTES_MAX: usize = 4 << 20;
@@ -423,7 +423,7 @@ impl Log {
     }
 
     /// Discards everything that is staged. Use it after a failed [`Self::write`] that will not be retried.
-    pub fn drop_staged(&mut self) {
+    fn drop_staged(&mut self) {
         self.staging.truncate(SEGMENT_HEADER_BYTES + WRITE_HEADER_BYTES);
         self.staging.shrink_to(STAGING_KEPT_BYTES_MAX);
         self.staged_records = 0;
@@ -600,7 +600,7 @@ impl Log {
 
     /// Returns the total size of the segment files, in bytes.
     #[must_use]
-    pub fn disk_bytes(&self) -> u64 {
+    pub(crate) fn disk_bytes(&self) -> u64 {
         self.segments.values().map(|segment| segment.bytes).sum()
     }
 

@@ -15,10 +15,10 @@ use std::sync::Arc;
 
 /// Maximum bytes of live entries that one [`Log::maintain`] copies out of an old segment. The last record may exceed
 /// it.
-pub const REWRITE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const REWRITE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum number of entries that one [`Log::maintain`] examines while searching for entries to copy.
-pub const REWRITE_SCAN_MAX: usize = 1 << 12;
+pub(crate) const REWRITE_SCAN_MAX: usize = 1 << 12;
 
 /// The progress of copying live records out of the oldest segment.
 #[derive(Debug, Default)]

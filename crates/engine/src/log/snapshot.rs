@@ -52,10 +52,10 @@ use crate::failpoint::{self, Point};
 use ringfort_disk::{Disk, DiskFile};
 
 /// Maximum size of one chunk.
-pub const CHUNK_BYTES_MAX: usize = 1 << 30;
+pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 30;
 
 /// Maximum size of the membership in a header.
-pub const CONF_BYTES_MAX: usize = 1 << 20;
+pub(crate) const CONF_BYTES_MAX: usize = 1 << 20;
 
 /// A snapshot goes to the device in pieces of this size, because the log's syncs queue behind each. One takes 8 ms at 125 MB/s.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
@@ -296,7 +296,7 @@ impl SnapshotFiles {
     ///
     /// # Errors
     /// [`LogError::Io`].
-    pub fn discard(&mut self, group: u16, index: u64) -> Result<(), LogError> {
+    pub(crate) fn discard(&mut self, group: u16, index: u64) -> Result<(), LogError> {
         if self.current.get(&group) == Some(&index) {
             Ok(())
         } else {

@@ -52,13 +52,14 @@ impl Acceptance {
 }
 
 impl Group {
-    /// The highest log index of an entry with a write that this leader has answered before its commit. It is 0 or at most
-    /// the applied index if no such write is outstanding.
-    pub fn accepted_index(&self) -> u64 {
+    /// Like [`Group::accepted_index_in`], for all slots.
+    #[cfg(test)]
+    pub(crate) fn accepted_index(&self) -> u64 {
         self.acceptance.as_ref().map_or(0, |acceptance| acceptance.last.index)
     }
 
-    /// Like [`Group::accepted_index`], for the writes of one slot.
+    /// The highest log index of an entry with a write to `slot` that this leader has answered before its commit. It is 0
+    /// or at most the applied index if no such write is outstanding.
     #[inline]
     pub(crate) fn accepted_index_in(&self, slot: u16) -> u64 {
         self.acceptance.as_ref().map_or(0, |acceptance| acceptance.last_in(slot).index)

@@ -7,7 +7,7 @@ use ringfort_wire::{GroupId, WireError};
 /// A committed entry cannot be applied, and the replica must stop.
 #[derive(Debug, thiserror::Error)]
 #[error("group {group}: entry {index} cannot be applied: {cause}")]
-pub struct ApplyError {
+pub(crate) struct ApplyError {
     group: GroupId,
     index: u64,
     /// Boxed, because every entry returns a `Result` with this error.

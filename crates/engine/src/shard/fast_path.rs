@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 /// A read whose only key is its first argument.
 #[derive(Debug)]
-pub struct FastRead<I> {
+pub(crate) struct FastRead<I> {
     /// The command.
     pub command: Command,
     /// The arguments, without the command name.
@@ -29,7 +29,7 @@ pub struct FastRead<I> {
 impl Group {
     /// Whether this replica holds the lease at `now`, and has fully applied all committed entries.
     #[inline]
-    pub fn can_use_fast_path(&mut self, now: Now) -> bool {
+    fn can_use_fast_path(&mut self, now: Now) -> bool {
         self.raft.is_leader() && self.is_covered(now.boot_us) && !self.is_trying() && !self.is_sealed()
     }
 

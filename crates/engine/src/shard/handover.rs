@@ -161,7 +161,7 @@ impl Group {
     ///
     /// This works during a membership change too: a leader whose disk is full may never apply what the others have
     /// committed.
-    pub fn hand_over(&mut self) -> bool {
+    pub(crate) fn hand_over(&mut self) -> bool {
         // The followers may be stopping too, before the next heartbeat. Their folders should show the last writes as
         // committed.
         for follower in self.raft.followers().iter().filter(|follower| follower.is_replicating) {

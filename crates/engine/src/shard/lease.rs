@@ -16,11 +16,12 @@ const DRIFT_PERCENT: u64 = 10;
 
 /// Length of a lease, in microseconds of CLOCK_BOOTTIME. One tick is deducted because a voter's first tick may come at
 /// once.
-pub const LEASE_US: u64 = (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * 1000 * (100 - DRIFT_PERCENT) / 100;
+pub(crate) const LEASE_US: u64 =
+    (ELECTION_TICKS_MIN as u64 - 1) * TICK_MS * 1000 * (100 - DRIFT_PERCENT) / 100;
 
 /// The lease of one group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Lease {
+pub(crate) struct Lease {
     until_us: u64,
     term: u64,
     /// Set once a leadership transfer starts. It may succeed after any timeout, so the rest of the term has no lease.
@@ -48,7 +49,7 @@ impl Default for Lease {
 
 impl Lease {
     /// Extends the lease after a quorum confirmed a round of `term` that was sent at `issued_us`.
-    pub fn confirm(&mut self, term: u64, issued_us: u64) {
+    pub(crate) fn confirm(&mut self, term: u64, issued_us: u64) {
         // A new term starts without a lease, and is not affected by a transfer in an earlier term.
         if term > self.term {
             *self = Self { until_us: 0, term, is_void: false, ..*self };
@@ -77,7 +78,7 @@ impl Lease {
     }
 
     /// Ends the lease for the rest of `term`, because leadership is being transferred.
-    pub fn void(&mut self, term: u64) {
+    pub(crate) fn void(&mut self, term: u64) {
         if term >= self.term {
             *self = Self { until_us: 0, term, is_void: true, ..*self };
         }
@@ -90,7 +91,7 @@ impl Lease {
     }
 
     /// Whether the leader of `term` may answer a read that it executed before `now_us`.
-    pub fn covers(&self, term: u64, now_us: u64) -> bool {
+    pub(crate) fn covers(&self, term: u64, now_us: u64) -> bool {
         term == self.term && !self.is_void && now_us < self.until_us
     }
 

@@ -48,7 +48,7 @@ pub struct Limits {
 
 impl Limits {
     /// The limits of a real process.
-    pub const USUAL: Self = Self {
+    pub(crate) const USUAL: Self = Self {
         feature_level: ringfort_resp::level::NEWEST,
         inflight_entries: super::INFLIGHT_MAX,
         entry_bytes: super::ENTRY_BYTES,

@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// Most long reads in progress on one worker. Each may build a reply of 48 MiB.
-pub const LONG_READS_MAX: usize = 4;
+pub(crate) const LONG_READS_MAX: usize = 4;
 
 /// Ticks after which a long read is aborted, to free its permit for others.
 const READ_TICKS_MAX: u64 = 60_000 / TICK_MS;
@@ -197,7 +197,7 @@ impl Group {
     ///
     /// # Errors
     /// An entry cannot be applied, and the replica must stop.
-    pub fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, ApplyError> {
+    pub(crate) fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, ApplyError> {
         let applied = self.raft.applied_index();
         let is_read = self.resume_reading(ports) | self.resume_try(ports);
         self.long.resumed_slices = 0;

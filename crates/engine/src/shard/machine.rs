@@ -30,7 +30,7 @@ mod undo;
 mod units;
 
 pub use distributed::HoldView;
-pub use prefetch::fetch_records;
+pub(crate) use prefetch::fetch_records;
 pub(crate) use prefetch::{has_further_keys, prefetch_further_keys, prefetch_keys};
 pub use read::ReadOutcome;
 pub use sessions::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
@@ -165,7 +165,7 @@ const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature le
 
 /// The location in `store` of a command's first argument. `None` for EXEC and scripts, or if the argument is no key of
 /// this store.
-pub fn locate_key(store: &Store, command: &[u8]) -> Option<KeyLocation> {
+pub(crate) fn locate_key(store: &Store, command: &[u8]) -> Option<KeyLocation> {
     let body = CommandBody::decode(command).ok()?;
     let key = body
         .first_arg()
@@ -295,7 +295,7 @@ impl PartitionMachine {
     }
 
     /// Keys evicted since this replica started.
-    pub fn evicted_keys(&self) -> u64 {
+    pub(crate) fn evicted_keys(&self) -> u64 {
         self.evicted_keys
     }
 
@@ -566,7 +566,7 @@ impl PartitionMachine {
     }
 
     /// Runs one slice of a task that was started on this state. Returns the reply once the task is complete.
-    pub fn resume(&mut self, task: &mut Task) -> Option<Vec<u8>> {
+    pub(crate) fn resume(&mut self, task: &mut Task) -> Option<Vec<u8>> {
         let reply = task.resume(&mut self.store);
         self.store.take_spent();
         reply
@@ -790,7 +790,7 @@ impl PartitionMachine {
 
     /// Whether write `seq` of `session` is applied. Also `true` for an unknown session, since that write will never
     /// come.
-    pub fn is_applied(&self, session: u64, seq: u64) -> bool {
+    pub(crate) fn is_applied(&self, session: u64, seq: u64) -> bool {
         seq == 0 || self.sessions.last(session).is_none_or(|last| seq <= last)
     }
 
@@ -801,7 +801,7 @@ impl PartitionMachine {
 
     /// Spends up to `steps` steps on freeing memory, and returns whether work may remain. Has no observable effect on the
     /// state.
-    pub fn reclaim(&mut self, steps: usize) -> bool {
+    pub(crate) fn reclaim(&mut self, steps: usize) -> bool {
         self.store.reclaim(steps)
     }
 }

@@ -20,7 +20,7 @@
 //! - **A stale map is harmless.** Each change carries the epoch of its map, and no change is made from a map older
 //!   than that of the last change. So a removed replica never returns, and its id is never reused.
 //! - Only a joint change, which takes two entries, alters the voters. A replica that holds the second entry knows
-//!   that the first is committed: the same message said so, and [`super::raft::Raft::take_ready`] keeps the two
+//!   that the first is committed: the same message said so, and [`super::raft::Raft::take_round`] keeps the two
 //!   together. It applies the first before it campaigns, so nobody campaigns with voters that are two steps old.
 //! - **An id is added only once.** If the map wants a replica back that has already left, the leader reports it
 //!   ([`Step::Lacking`]) and its node gets a new id: the map may have dropped the old one, and its votes with it.
@@ -37,7 +37,7 @@ use super::raft::Follower;
 use ringfort_wire::frame::{Reader, WireError};
 
 /// Entries by which a learner may be behind and count as caught up.
-pub const LAG_MAX: u64 = 256;
+const LAG_MAX: u64 = 256;
 
 /// The members of a group at one index of its log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

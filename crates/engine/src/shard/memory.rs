@@ -211,7 +211,8 @@ impl Group {
     }
 
     /// Keys that this replica evicted while it led.
-    pub fn evicted_keys(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn evicted_keys(&self) -> u64 {
         self.memory.evicted_keys
     }
 

@@ -5,7 +5,7 @@
 //!
 //! 1. [`Group::write`] queues writes, [`Group::read`] executes reads that the lease covers;
 //! 2. [`Group::propose`] makes **one** log entry of all queued writes (see [`INFLIGHT_MAX`]);
-//! 3. [`Group::take_ready`] returns what must be logged; [`Group::apply_taken`] applies committed entries and replies;
+//! 3. [`Group::take_round`] returns what must be logged; [`Group::apply_taken`] applies committed entries and replies;
 //! 4. [`Group::persisted`] releases votes and acknowledgements once the log is as durable as the mode requires;
 //! 5. [`Group::finish_read`] checks the lease again **after** a read was executed, and only then answers it.
 //!
@@ -23,13 +23,13 @@ pub mod backup;
 pub(crate) mod divergence;
 mod error;
 mod expiry;
-pub mod fast_path;
+pub(crate) mod fast_path;
 pub(crate) mod fitness;
 mod following;
 pub(crate) mod functions;
 mod handover;
 mod hubs;
-pub mod lease;
+pub(crate) mod lease;
 pub mod limits;
 pub mod long;
 pub mod machine;
@@ -61,7 +61,8 @@ use crate::clock::{ClusterTime, Now, Trust};
 use crate::log::LogEntry;
 pub use divergence::Diverged;
 use error::ApplyCause;
-pub use error::{ApplyError, SnapshotError};
+pub(crate) use error::ApplyError;
+pub use error::SnapshotError;
 use fitness::Fitness;
 use lease::Lease;
 use limits::Limits;
@@ -78,7 +79,6 @@ use ringfort_store::{LargeValue, Store};
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OPS_MAX;
 use ringfort_wire::request::Status;
-pub use rounds::Work;
 use rounds::{Taken, Unpersisted};
 pub use status::{Activity, FollowerStatus, GroupStatus};
 use std::collections::VecDeque;
@@ -89,7 +89,7 @@ use write_queue::WriteQueue;
 use writes::Inflight;
 
 /// Most entries of full size that a leader has proposed and not yet seen committed.
-pub const INFLIGHT_MAX: usize = 4;
+pub(crate) const INFLIGHT_MAX: usize = 4;
 /// Size at which queued writes are split into several entries. A single write may be larger.
 pub const ENTRY_BYTES: usize = 1 << 20;
 /// Most bytes of writes that may wait to be proposed. Further writes are answered `Busy`.
@@ -293,7 +293,7 @@ impl<'a> Submission<'a> {
 
 /// What the cluster map says of a group's replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Seats {
+pub(crate) struct Seats {
     /// Epoch of the map.
     pub epoch: u64,
     /// The cluster's feature level, at which a leader encodes new entries.
@@ -370,7 +370,7 @@ pub struct Group {
 
 /// The arguments of [`Group::new`].
 #[derive(Debug)]
-pub struct GroupStart {
+pub(crate) struct GroupStart {
     /// The group.
     pub id: GroupId,
     /// The group's incarnation.
@@ -388,7 +388,7 @@ impl Group {
     ///
     /// # Errors
     /// The log and the snapshot contradict each other.
-    pub fn new(start: GroupStart, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
+    pub(crate) fn new(start: GroupStart, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
         let (seed, limits, rank) = (start.raft.seed, start.raft.limits, start.raft.rank);
         let mut raft = Raft::new(start.raft, reader)?;
         raft.set_rank_among(rank, start.seats.wanted.len());
@@ -485,7 +485,7 @@ impl Group {
     }
 
     /// Updates the group's view of the cluster map.
-    pub fn set_seats(&mut self, seats: Seats) {
+    pub(crate) fn set_seats(&mut self, seats: Seats) {
         if seats.preferred != self.seats.preferred {
             self.leadership.forget_slow_predecessors();
         }
@@ -616,7 +616,7 @@ impl Group {
 
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set. Returns whether the group has work
     /// to do.
-    pub fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
+    pub(crate) fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
         self.tick_divergence(ticks, is_beat);
         // An election cannot end before this replica's vote, or its request for votes, has left.
         self.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
@@ -674,14 +674,14 @@ impl Group {
     }
 
     /// Reports that the link to `node` broke.
-    pub fn unreachable(&mut self, node: &NodeId) {
+    pub(crate) fn unreachable(&mut self, node: &NodeId) {
         if let Some(replica) = self.replica_on(node) {
             self.raft.report_unreachable(replica);
         }
     }
 
     /// Reports whether the snapshot for `replica` was delivered.
-    pub fn snapshot_sent(&mut self, replica: u64, is_delivered: bool) {
+    pub(crate) fn snapshot_sent(&mut self, replica: u64, is_delivered: bool) {
         self.raft.report_snapshot(replica, is_delivered);
     }
 
@@ -791,7 +791,7 @@ impl Group {
     }
 
     /// Whether the next turn has work for this group. Waiting reads count, since they may have become executable.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         self.raft.has_ready()
             || self.has_proposable()
             || self.reads.is_waiting()
@@ -801,7 +801,7 @@ impl Group {
 
     /// Whether the group is idle, so that the next ticks do not matter: nothing is in flight, a leader has nothing to
     /// send, and a follower is in contact with its leader.
-    pub fn is_quiescent(&self) -> bool {
+    pub(crate) fn is_quiescent(&self) -> bool {
         self.queue.is_empty()
             && self.inflight.is_empty()
             && !self.reads.is_waiting()
@@ -814,7 +814,7 @@ impl Group {
     }
 
     /// Replaces the state with that of an installed snapshot, and returns the old state.
-    pub fn install(&mut self, machine: Machine) -> Machine {
+    pub(crate) fn install(&mut self, machine: Machine) -> Machine {
         self.snapshots = snapshot_size::SnapshotState::new(&machine);
         // Hit and miss counters are local statistics, so they survive the replacement.
         if let Machine::Partition(new) = &machine {
@@ -825,7 +825,7 @@ impl Group {
     }
 
     /// Consumes the replica, and returns its large parts so that they can be freed on another thread.
-    pub fn into_garbage(mut self) -> impl std::fmt::Debug + Send {
+    pub(crate) fn into_garbage(mut self) -> impl std::fmt::Debug + Send {
         (self.machine, self.raft.take_entries())
     }
 

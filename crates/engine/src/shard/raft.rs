@@ -42,7 +42,6 @@ pub(crate) use bulk::BulkProgress;
 pub(super) use divergence::Fingerprint;
 pub use fast_path::FastMessage;
 pub use message::{Message, Promise};
-pub use rounds::Ready;
 pub(crate) use rounds::{Committed, Round};
 pub use state::Follower;
 
@@ -55,7 +54,7 @@ pub const TICK_MS: u64 = 10;
 /// Ticks between a leader's heartbeats while its worker is not idle.
 pub(crate) const HEARTBEAT_TICKS: usize = 5;
 /// Fewest ticks without a leader after which a follower campaigns; also how long a vote is withheld.
-pub const ELECTION_TICKS_MIN: usize = 40;
+pub(crate) const ELECTION_TICKS_MIN: usize = 40;
 /// One more than the most ticks without a leader after which a follower campaigns.
 pub const ELECTION_TICKS_MAX: usize = 71;
 /// Most ordinary append messages in flight to one follower.
@@ -75,7 +74,7 @@ pub const ENTRY_NORMAL: u8 = 0;
 pub const ENTRY_CHANGE: u8 = 2;
 
 /// Reads a group's log entries back from disk.
-pub trait EntryReader {
+pub(crate) trait EntryReader {
     /// Reads entries `lo..hi` (at least one) of a group, about `bytes_max` bytes.
     ///
     /// # Errors
@@ -88,7 +87,7 @@ pub trait EntryReader {
 
 /// The persisted state from which a replica starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Start {
+pub(crate) struct Start {
     /// The group, for reads from the log.
     pub group: u16,
     /// This replica's id.
@@ -192,7 +191,7 @@ impl Raft {
     ///
     /// # Errors
     /// The log and the hard state contradict each other; the message says how.
-    pub fn new(start: Start, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
+    pub(crate) fn new(start: Start, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
         let config = Config {
             id: start.replica,
             election_tick: ELECTION_TICKS_MIN,
@@ -355,8 +354,8 @@ impl Raft {
     /// Takes the pending heartbeats and heartbeat responses, provided that no other message is pending. The caller must
     /// have no term or vote waiting for the disk, so that the term which a response promises is already in the log.
     ///
-    /// They could also go through a [`Ready`], at several times the cost.
-    pub fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
+    /// They could also go through the `raft` crate's `Ready`, at several times the cost.
+    pub(crate) fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
         let (fitness, figures, fingerprint) =
             (self.fitness_to_report(), self.memory_figures, self.fingerprint);
         let raft = &mut self.engine;
@@ -412,7 +411,7 @@ impl Raft {
     ///
     /// # Errors
     /// See [`ProposeError`].
-    pub fn propose(&mut self, data: Vec<u8>) -> Result<u64, ProposeError> {
+    pub(crate) fn propose(&mut self, data: Vec<u8>) -> Result<u64, ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
@@ -440,8 +439,8 @@ impl Raft {
         Some(raft.raft_log.last_index())
     }
 
-    /// Asks a quorum whether this replica still leads; the answer comes as [`Ready::reads`] with the same context.
-    pub fn read_index(&mut self, context: u64) {
+    /// Asks a quorum whether this replica still leads; the answer comes from [`Raft::take_round`] with the same context.
+    pub(crate) fn read_index(&mut self, context: u64) {
         if self.is_leader() {
             let mut ask = eraftpb::Message { msg_type: MessageType::MsgReadIndex, ..Default::default() };
             let data = Bytes::copy_from_slice(&context.to_le_bytes());
@@ -504,13 +503,13 @@ impl Raft {
     }
 
     /// Reports whether a snapshot was delivered to `replica`.
-    pub fn report_snapshot(&mut self, replica: u64, is_delivered: bool) {
+    pub(crate) fn report_snapshot(&mut self, replica: u64, is_delivered: bool) {
         self.step_local(MessageType::MsgSnapStatus, replica, !is_delivered);
     }
 
     /// Reports that a snapshot at the applied `index` is on disk, and the log before it is gone. Returns the cached
     /// entries of that part, to be freed on another thread.
-    pub fn compacted(
+    pub(crate) fn compacted(
         &mut self,
         index: u64,
         term: u64,
@@ -530,7 +529,7 @@ impl Raft {
     }
 
     /// Whether a snapshot is on disk, as far as is known.
-    pub fn has_snapshot(&self) -> bool {
+    pub(crate) fn has_snapshot(&self) -> bool {
         self.engine.store().snapshot.is_some()
     }
 
@@ -540,7 +539,7 @@ impl Raft {
     }
 
     /// Whether a follower needs a snapshot and no suitable one is on disk. Clears the request.
-    pub fn take_snapshot_wanted(&self) -> bool {
+    pub(crate) fn take_snapshot_wanted(&self) -> bool {
         self.engine.store().snapshot_wanted.replace(false)
     }
 

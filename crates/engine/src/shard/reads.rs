@@ -40,7 +40,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 /// Most reads that may wait for a lease, a round or a write. Further reads are answered `Busy`.
-pub const READS_MAX: usize = 16384;
+pub(crate) const READS_MAX: usize = 16384;
 /// Most bytes that the commands of waiting reads may occupy. Further reads are answered `Busy`.
 const READS_BYTES_MAX: usize = 16 << 20;
 /// Time after which a waiting read is answered `Busy`. Time in which the replica makes progress towards the read does
@@ -258,7 +258,7 @@ impl WaitingRead {
 
 impl Group {
     /// Executes a read that only the leader may answer, or queues it until it can be executed.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         s: Submission<'_>,
         now: Now,
@@ -269,7 +269,8 @@ impl Group {
     }
 
     /// Like [`Group::read`], but a follower may answer too.
-    pub fn read_as_replica(
+    #[cfg(test)]
+    pub(crate) fn read_as_replica(
         &mut self,
         s: Submission<'_>,
         now: Now,
@@ -281,7 +282,7 @@ impl Group {
 
     /// Sets the staleness, in µs, up to which a follower answers reads at once. With 0, every read waits for a round
     /// issued after its arrival.
-    pub fn set_read_age_max(&mut self, us: u64) {
+    pub(crate) fn set_read_age_max(&mut self, us: u64) {
         self.reads.age_max_us = us;
     }
 
@@ -580,7 +581,7 @@ impl Group {
     }
 
     /// Executes the waiting reads that can run now, and issues a round for the others.
-    pub fn serve_reads(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {
+    pub(crate) fn serve_reads(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {
         self.check_role(ports);
         let Reads { waiting, rounds, follower_requests, is_used, .. } = &self.reads;
         if !is_used && waiting.is_empty() && rounds.is_empty() && follower_requests.is_empty() {
@@ -690,7 +691,7 @@ impl Group {
     ///
     /// `now` must have been read after the execution, and `bytes` is the buffer from [`ExecutedReads::drain`]. Returns
     /// the follower's age in µs if the read was answered on the strength of that age.
-    pub fn finish_read(
+    pub(crate) fn finish_read(
         &mut self,
         read: ExecutedRead,
         bytes: &[u8],

@@ -2,32 +2,14 @@
 
 use super::raft::{self, Committed, FastMessage, Message, Round};
 use super::{ApplyError, Group, Machine, Ports};
-use crate::log::{HardState, LogEntry};
+use crate::log::LogEntry;
 use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
 
 /// Capacity of the message buffer that a group retains between rounds.
 const KEPT_LEN: usize = 8;
 
-/// What the worker must persist for one round of a group.
-#[derive(Debug, Default)]
-pub struct Work {
-    /// Entries to append to the log.
-    pub entries: Vec<LogEntry>,
-    /// Hard state to append after the entries.
-    pub hard_state: Option<HardState>,
-    /// A snapshot (index, term) to be installed: the log is emptied and starts after it.
-    pub install: Option<(u64, u64)>,
-}
-
-impl Work {
-    /// Whether anything must reach the log.
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.hard_state.is_none() && self.install.is_none()
-    }
-}
-
-/// What [`Group::take_ready`] took for [`Group::apply_taken`].
+/// What [`Group::take_round`] took for [`Group::apply_taken`].
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     committed: Committed,
@@ -76,16 +58,8 @@ impl Group {
     /// Takes one round of work, and sends the messages that need not wait for the disk. Returns `None` if there is
     /// nothing to do.
     ///
-    /// [`Group::apply_taken`] must follow. The returned work must reach the log before [`Group::persisted`] is called
-    /// with the returned number.
-    pub fn take_ready(&mut self, ports: &mut impl Ports) -> Option<(u64, Work)> {
-        let round = self.take_round(ports)?;
-        let entries = self.raft.entries_of(&round).concat();
-        Some((round.number, Work { entries, hard_state: round.hard_state, install: round.snapshot }))
-    }
-
-    /// Like [`Group::take_ready`], but without copying the entries. They can be borrowed from the engine until anything
-    /// is applied.
+    /// [`Group::apply_taken`] must follow, and until then the round's entries can be borrowed from the engine. They must
+    /// reach the log, with the round's hard state, before [`Group::persisted`] is called with its number.
     pub(crate) fn take_round(&mut self, ports: &mut impl Ports) -> Option<Round> {
         self.check_role(ports);
         let round = self.raft.take_round(&mut self.taken.committed, &mut self.taken.reads)?;
@@ -164,7 +138,11 @@ impl Group {
 
     /// Visits the key locations of roughly the next `max` operations to be applied, and prefetches the first step of
     /// each lookup. The caller prefetches the rest.
-    pub fn upcoming_locations<'a>(&'a self, max: usize, visit: &mut impl FnMut(&'a Store, KeyLocation)) {
+    pub(crate) fn upcoming_locations<'a>(
+        &'a self,
+        max: usize,
+        visit: &mut impl FnMut(&'a Store, KeyLocation),
+    ) {
         let Machine::Partition(machine) = &self.machine else { return };
         let entries = self.taken.committed.iter().filter(|entry| entry.kind == raft::ENTRY_NORMAL);
         self.long.turns.look_ahead(
@@ -187,11 +165,11 @@ impl Group {
         true
     }
 
-    /// Applies the committed entries that [`Group::take_ready`] took, and answers their writes.
+    /// Applies the committed entries that [`Group::take_round`] took, and answers their writes.
     ///
     /// # Errors
     /// An entry cannot be applied: the replica stops.
-    pub fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), ApplyError> {
+    pub(crate) fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), ApplyError> {
         let committed = std::mem::take(&mut self.taken.committed);
         self.apply(&committed, ports)?;
         if self.holds_entries() {
@@ -209,7 +187,7 @@ impl Group {
 
     /// Reports that all rounds up to `number` are as durable as the mode requires, and releases their votes and
     /// acknowledgements.
-    pub fn persisted(&mut self, number: u64, ports: &mut impl Ports) {
+    pub(crate) fn persisted(&mut self, number: u64, ports: &mut impl Ports) {
         self.unpersisted.hard_state_round.take_if(|round| *round <= number);
         while let Some((_, message)) = self.unpersisted.messages.front().filter(|(round, _)| *round <= number)
         {

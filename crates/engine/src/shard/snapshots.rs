@@ -41,7 +41,7 @@ impl Group {
     }
 
     /// Aborts the current snapshot.
-    pub fn snapshot_abort(&mut self) {
+    pub(crate) fn snapshot_abort(&mut self) {
         self.snapshots.abort();
         match &mut self.machine {
             Machine::Partition(m) => m.snapshot_abort(),
@@ -52,7 +52,7 @@ impl Group {
     /// Reports that the snapshot at `index` is durable, so the log before it can be dropped.
     ///
     /// Returns the dropped entries, which may be large and should be freed on another thread.
-    pub fn compacted(
+    pub(crate) fn compacted(
         &mut self,
         index: u64,
         term: u64,
@@ -74,7 +74,7 @@ impl Group {
     ///
     /// A second snapshot would truncate the entries that must follow the first. If the first is not enough, the
     /// follower asks again.
-    pub fn take_snapshot_wanted(&self) -> bool {
+    pub(crate) fn take_snapshot_wanted(&self) -> bool {
         self.raft.take_snapshot_wanted() && !self.is_writing_snapshot()
     }
 

@@ -57,7 +57,7 @@ impl Division {
 
 /// The kind of a request that was meant for a parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LateRequest {
+pub(crate) enum LateRequest {
     /// A request that is not logged.
     Read,
     /// An operation for the log.
@@ -77,7 +77,7 @@ pub(super) struct Sealing {
 impl Group {
     /// Makes a leader log the seal of an attempt, as soon as no slot has a queue. Level-triggered: call it periodically.
     /// Returns whether the group has work to do.
-    pub fn request_seal(&mut self, number: u64) -> bool {
+    pub(crate) fn request_seal(&mut self, number: u64) -> bool {
         let Some(term) = self.leader_term() else { return false };
         let wanted = Some(SealStep::Seal(Seal { number, term }));
         if self.sealing.wanted != wanted {
@@ -120,13 +120,13 @@ impl Group {
     }
 
     /// See [`PartitionMachine::can_divide`].
-    pub fn can_divide(&self, division: &Division) -> bool {
+    pub(crate) fn can_divide(&self, division: &Division) -> bool {
         self.partition().is_some_and(|machine| machine.can_divide(division))
     }
 
     /// Ends a replica that has given up its requests. Returns its [children](PartitionMachine::divide), and what should be
     /// freed on another thread.
-    pub fn divide(
+    pub(crate) fn divide(
         mut self,
         division: &Division,
     ) -> (Vec<PartitionMachine>, impl std::fmt::Debug + Send + use<>) {
@@ -140,7 +140,13 @@ impl Group {
     }
 
     /// See [`PartitionMachine::answer_from_remains`].
-    pub fn answer_late(&self, splits: u8, request: LateRequest, s: &Submission<'_>, ports: &mut impl Ports) {
+    pub(crate) fn answer_late(
+        &self,
+        splits: u8,
+        request: LateRequest,
+        s: &Submission<'_>,
+        ports: &mut impl Ports,
+    ) {
         // A new replica has no remains until it has received the state.
         let has_state = self.raft.applied_index() >= first_index(self.incarnation);
         match self.partition().filter(|_| has_state) {

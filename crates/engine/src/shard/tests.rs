@@ -15,6 +15,7 @@ mod node_lease;
 mod order;
 mod read_paths;
 mod reads;
+mod ready;
 mod scripts;
 mod served_level;
 mod split;

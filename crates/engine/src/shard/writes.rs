@@ -44,7 +44,7 @@ pub(super) struct Inflight {
 
 impl Group {
     /// Queues a write; see [`OpKind`]. It is answered once it is applied, or when it is refused or lost.
-    pub fn write(&mut self, kind: OpKind, s: Submission<'_>, ports: &mut impl Ports) {
+    pub(crate) fn write(&mut self, kind: OpKind, s: Submission<'_>, ports: &mut impl Ports) {
         if !self.raft.is_leader() {
             ports.reply(s.origin, Status::NotLeader(self.leader_hint()));
             return;
@@ -91,7 +91,7 @@ impl Group {
 
     /// Whether [`Group::write_with`] may be called.
     #[inline]
-    pub fn takes_writes(&self) -> bool {
+    pub(crate) fn takes_writes(&self) -> bool {
         self.raft.is_leader()
             && self.queue.bytes() < self.limits.queue_bytes / 2
             && !self.scripts.is_overdue
@@ -100,7 +100,12 @@ impl Group {
 
     /// Queues a command without a session, whose `body_bytes` are encoded straight into the entry.
     #[inline]
-    pub fn write_with(&mut self, origin: Origin, body_bytes: usize, encode: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn write_with(
+        &mut self,
+        origin: Origin,
+        body_bytes: usize,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
         let op = Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
         self.push_with(origin, body_bytes, |builder| builder.push_with(&op, body_bytes, encode));
     }
@@ -181,7 +186,7 @@ impl Group {
     }
 
     /// Proposes the queued writes as log entries, while there is room for more in flight.
-    pub fn propose(&mut self, now: Now, ports: &mut impl Ports) {
+    pub(crate) fn propose(&mut self, now: Now, ports: &mut impl Ports) {
         self.now_us = now.boot_us;
         // The partition may have restarted elsewhere, and would never see a write that is acknowledged here.
         if !self.lease.covers_node(now.boot_us) {

@@ -32,7 +32,7 @@ pub use exchange::Batch;
 pub use leaders::Leaders;
 pub use meta_vote::MetaVote;
 pub use node_health::{NodeHealth, SlowReason, UNSYNCED_MS_MAX, WorkerHealth};
-pub use ports::{PEER_BYTES_MAX, WorkerMessage, worker_of};
+pub use ports::{WorkerMessage, worker_of};
 pub use recording::SharedFeeds;
 pub use shared::{Shared, View};
 pub use unreached::UnreachedPeers;

@@ -8,7 +8,7 @@ mod peers;
 pub use super::exchange::WorkerMessage;
 pub(super) use clients::{Client, LOADING, count_part, is_not_led};
 pub(super) use links::Link;
-pub use peers::PEER_BYTES_MAX;
+pub(crate) use peers::PEER_BYTES_MAX;
 pub(super) use peers::put_raft_frame;
 
 use super::deferred::{DeferredCommand, DeferredCommands, Destination};

@@ -16,10 +16,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, timeout};
 
 /// How long a handshake may take.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent handshakes on one port. One more aborts the oldest, so that stalled clients block
 /// nobody.
-pub const HANDSHAKES_MAX: usize = 1024;
+pub(crate) const HANDSHAKES_MAX: usize = 1024;
 
 /// Maximum number of concurrent handshakes on one port while the process is short of file descriptors.
 const HANDSHAKES_RESERVED_MAX: usize = 8;

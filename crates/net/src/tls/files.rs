@@ -16,9 +16,9 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 /// Largest file of certificates or keys that is read, bytes.
-pub const PEM_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const PEM_BYTES_MAX: u64 = 1 << 20;
 /// How often the files are checked. They are reloaded once they have changed and then stayed the same for one interval.
-pub const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A warning is logged for a certificate that expires within this time.
 const ENDING: Duration = Duration::from_secs(14 * DAY_S);

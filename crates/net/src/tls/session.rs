@@ -7,7 +7,7 @@ use tokio::io::ReadBuf;
 
 /// Maximum encrypted bytes waiting for a connection's socket. At the limit, further replies stay in the client's
 /// session.
-pub const UNSENT_BYTES_MAX: usize = 256 << 10;
+pub(crate) const UNSENT_BYTES_MAX: usize = 256 << 10;
 
 /// Maximum number of consecutive socket reads that yield no plaintext before other connections get their turn.
 const READS_MAX: usize = 4;

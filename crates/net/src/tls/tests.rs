@@ -1,5 +1,7 @@
 //! Handshakes and encrypted bytes over real sockets.
 
+use super::accept::HANDSHAKES_MAX;
+use super::files::PEM_BYTES_MAX;
 use super::*;
 use crate::stream::{ClientSocket, ClientStream, KEEPALIVE};
 use ringfort_session::random::Random;

@@ -36,7 +36,7 @@ pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a
 /// Returns Redis 7's error for an unknown subcommand: `ERR unknown subcommand 'foo'. Try CLIENT HELP.`
 ///
 /// Like [`unknown_command_error`], it truncates and sanitises the name, and gives the reason for a deliberate refusal.
-pub fn unknown_subcommand_error(container: &CommandSpec, subcommand: &[u8]) -> String {
+pub(crate) fn unknown_subcommand_error(container: &CommandSpec, subcommand: &[u8]) -> String {
     let full_name = core::str::from_utf8(subcommand).map(|short| format!("{}|{short}", container.name));
     if let Some(error) = full_name.ok().and_then(|name| refused_error(&name)) {
         return error;

@@ -39,11 +39,6 @@ pub fn key_flags_among<'a>(
     }
 }
 
-/// Writes the flags of the key specification that covers a command's `nth` key, counted from 0.
-pub fn write_key_flags(spec: &CommandSpec, nth: usize, out: &mut ReplyWriter<'_>) {
-    write_simple_set(key_flags(spec, nth), out);
-}
-
 fn key_flags(spec: &CommandSpec, nth: usize) -> &'static [&'static str] {
     spec.key_flags
         .get(nth)

@@ -56,7 +56,7 @@ impl Keys {
     /// Returns the ascending indexes of the keys at fixed positions, for `argc` arguments including the name. Every
     /// index is below `argc`.
     #[inline]
-    pub fn indexes(self, argc: usize) -> StepBy<Range<usize>> {
+    fn indexes(self, argc: usize) -> StepBy<Range<usize>> {
         let from_end = if self.last < 0 { argc } else { 0 };
         let end = if self.first == 0 { 0 } else { from_end.saturating_add_signed(self.last.into()) + 1 };
         (usize::from(self.first)..argc.min(end)).step_by(usize::from(self.step.max(1)))

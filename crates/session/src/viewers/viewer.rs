@@ -83,7 +83,7 @@ impl Viewer {
     }
 
     /// Whether the viewer may run `command` with one argument, which may be a subcommand.
-    pub fn may_run(&self, command: Command, argument: &str) -> bool {
+    pub(crate) fn may_run(&self, command: Command, argument: &str) -> bool {
         let Some(rights) = &self.rights else { return true };
         let words = [command.spec().name.as_bytes(), argument.as_bytes()];
         let spec = command.spec().subcommand(words[1]).unwrap_or_else(|| command.spec());

@@ -281,7 +281,7 @@ impl Event {
     }
 
     /// The event's class.
-    pub fn class(self) -> EventClass {
+    fn class(self) -> EventClass {
         Self::ALL[self as usize].2
     }
 

@@ -27,9 +27,8 @@ use super::config_path::ConfigPath;
 use super::port_offset::PortOffset;
 use crate::access::defaults::{BUILT_IN_CONFIG, config_path};
 use crate::terminal::output;
-pub use identity::{
-    Answer, OtherCluster, OtherName, SeveralClusters, adopt, check_map, choose, description, forget,
-};
+pub(crate) use identity::choose;
+pub use identity::{Answer, OtherCluster, OtherName, SeveralClusters, adopt, check_map, description, forget};
 pub use search::{Connections, Process, allow_old_levels, check_new_addresses, map_of, proxy_address};
 
 /// Hint at the end of every error about a cluster that does not answer.

@@ -25,7 +25,7 @@ const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 /// No peer port has answered with a map, and none has refused the peer secret.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct PeerPortsUnreachable(String);
+pub(crate) struct PeerPortsUnreachable(String);
 
 /// A blocking client of the meta group.
 pub struct MetaGroup {

@@ -45,7 +45,7 @@ pub(crate) fn imported_databases(following: &Following) -> Vec<u8> {
 }
 
 /// Describes the following `databases` and how to end that state, for `ringfort status`. Empty if there are none.
-pub fn sentences(databases: &[u8]) -> Vec<String> {
+pub(crate) fn sentences(databases: &[u8]) -> Vec<String> {
     if databases.is_empty() {
         return Vec::new();
     }

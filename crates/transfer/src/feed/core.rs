@@ -70,10 +70,10 @@ pub enum Stop {
 
 impl Stop {
     /// The code of the error reply by which a reader learns that its source has gone back.
-    pub const GONE_BACK: &str = "GONEBACK";
+    pub(crate) const GONE_BACK: &str = "GONEBACK";
 
     /// The stop for some `evidence` that the cluster has gone back.
-    pub fn gone_back(evidence: &str) -> Self {
+    pub(crate) fn gone_back(evidence: &str) -> Self {
         Self::GoneBack(format!(
             "{evidence}; the readers keep their data, which may be the only good copy: to replace it by the cluster's, start \
              `ringfort feed` once with --accept-loss"

@@ -20,7 +20,7 @@ pub struct HoldName(u64);
 
 impl HoldName {
     /// Size of an encoded name: the hash (4), and the slot (2).
-    pub const BYTES: usize = 6;
+    pub(crate) const BYTES: usize = 6;
 
     #[inline]
     fn new(slot: u16, hash: u32) -> Self {

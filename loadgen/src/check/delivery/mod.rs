@@ -75,7 +75,7 @@ struct Counts {
 
 impl Deliveries {
     /// Whether every mechanism that was checked delivered at least one item.
-    pub fn is_conclusive(&self) -> bool {
+    pub(crate) fn is_conclusive(&self) -> bool {
         self.0.values().all(|counts| counts.delivered > 0)
     }
 

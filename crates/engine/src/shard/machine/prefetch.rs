@@ -206,7 +206,7 @@ impl PartitionMachine {
 /// Prefetches the records at `locations`, whose slots must already have been prefetched. It goes stage by stage, so
 /// that the cache misses of all keys overlap.
 #[inline]
-pub fn fetch_records<'a>(locations: impl Iterator<Item = (&'a Store, KeyLocation)> + Clone) {
+pub(crate) fn fetch_records<'a>(locations: impl Iterator<Item = (&'a Store, KeyLocation)> + Clone) {
     locations.clone().for_each(|(store, location)| store.prefetch(location, PrefetchStage::Segment));
     locations.clone().for_each(|(store, location)| store.prefetch(location, PrefetchStage::Bucket));
     locations.for_each(|(store, location)| store.prefetch(location, PrefetchStage::Record));

@@ -114,7 +114,7 @@ impl PartitionMachine {
     }
 
     /// Total size of the stored values that a read returns verbatim; 0 for other commands.
-    pub fn value_bytes(&self, command: &[u8]) -> usize {
+    pub(crate) fn value_bytes(&self, command: &[u8]) -> usize {
         parse(command)
             .map_or(0, |(body, command, args)| self.store.value_bytes(body.database(), command, &args))
     }

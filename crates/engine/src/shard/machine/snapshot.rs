@@ -47,7 +47,7 @@ impl PartitionMachine {
     }
 
     /// Aborts the snapshot.
-    pub fn snapshot_abort(&mut self) {
+    pub(crate) fn snapshot_abort(&mut self) {
         self.snapshot_head.clear();
         self.store.snapshot_abort();
     }

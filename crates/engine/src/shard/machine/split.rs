@@ -80,7 +80,7 @@ impl PartitionMachine {
     }
 
     /// Whether the state has the seal of this split, and its store has enough stripes.
-    pub fn can_divide(&self, division: &Division) -> bool {
+    pub(crate) fn can_divide(&self, division: &Division) -> bool {
         self.seal().is_some_and(|seal| seal.number == division.number)
             && self.store.stripes().is_multiple_of(division.factor)
     }

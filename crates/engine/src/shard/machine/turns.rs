@@ -137,7 +137,7 @@ impl Turns {
 
     /// Visits the key locations of roughly `max` operations of the next committed `entries`, each given with its index, and
     /// prefetches the first step of each lookup. The locations are kept for when those entries are applied.
-    pub fn look_ahead<'a, 'e>(
+    pub(crate) fn look_ahead<'a, 'e>(
         &self,
         store: &'a Store,
         entries: impl Iterator<Item = (u64, &'e [u8])>,

@@ -42,7 +42,7 @@ impl Raft {
 
     /// Whether a membership change may be in progress: the last one is unapplied, or this leader has not yet applied an
     /// entry of its own term.
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn is_changing(&self) -> bool {
         self.engine.has_pending_conf() || !self.is_own_term_applied()
     }
 
@@ -73,7 +73,7 @@ impl Raft {
     ///
     /// That holds once an entry sent after the change is applied, because its receivers stored the commit index with
     /// it. If there is no such entry yet, this appends an empty one.
-    pub fn settle(&mut self) -> bool {
+    pub(crate) fn settle(&mut self) -> bool {
         if self.is_leader() && !self.is_changing() && self.applied_index() > self.changed_at {
             return true;
         }

@@ -79,12 +79,12 @@ impl Message {
     }
 
     /// The sender and round number, if this is a follower's ReadIndex request.
-    pub fn as_read_index_request(&self) -> Option<(u64, u64)> {
+    pub(crate) fn as_read_index_request(&self) -> Option<(u64, u64)> {
         Some((self.0.from, self.round_of(MessageType::MsgReadIndex)?))
     }
 
     /// The round number and index, if this is the response to a ReadIndex request.
-    pub fn as_read_index_response(&self) -> Option<(u64, u64)> {
+    pub(crate) fn as_read_index_response(&self) -> Option<(u64, u64)> {
         Some((self.round_of(MessageType::MsgReadIndexResp)?, self.0.index))
     }
 

@@ -25,32 +25,12 @@ use smallvec::SmallVec;
 /// Committed entries that are to be applied. A round rarely has more than two.
 pub(crate) type Committed = SmallVec<[LogEntry; 2]>;
 
-/// What one round asks of the caller, in the order of the fields.
-#[derive(Debug, Default)]
-pub struct Ready {
-    /// The round's number. Pass it to [`Raft::persisted`] once entries and hard state are as durable as the mode
-    /// requires.
-    pub number: u64,
-    /// Messages that may be sent at once: those of a leader (Ongaro's thesis, 10.2.1).
-    pub messages: Vec<Message>,
-    /// A snapshot that was accepted (index, term): its state must be installed before anything else is applied.
-    pub snapshot: Option<(u64, u64)>,
-    /// Entries to append to the log.
-    pub entries: Vec<LogEntry>,
-    /// Hard state to append after the entries.
-    pub hard_state: Option<HardState>,
-    /// Votes, acknowledgements and other messages that may be sent only once this round is durable.
-    pub persisted_messages: Vec<Message>,
-    /// Committed entries to apply.
-    pub committed: Vec<LogEntry>,
-    /// Confirmed read rounds: context, index.
-    pub reads: Vec<(u64, u64)>,
-}
-
-/// A [`Ready`] without its lists.
+/// What one round asks of the caller, besides its messages, entries and reads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Round {
+    /// The number for [`Raft::persisted`], once entries and hard state are as durable as the mode requires.
     pub(crate) number: u64,
+    /// A snapshot that was accepted (index, term): its state must be installed before anything else is applied.
     pub(crate) snapshot: Option<(u64, u64)>,
     /// Number of entries to append. [`Raft::entries_of`] lends them.
     entries_len: usize,
@@ -124,7 +104,7 @@ impl RoleState {
 }
 
 impl Raft {
-    /// Whether [`Raft::take_ready`] would return a round.
+    /// Whether [`Raft::take_round`] would return a round.
     #[inline]
     pub(crate) fn has_ready(&self) -> bool {
         let has_any =
@@ -158,26 +138,15 @@ impl Raft {
         self.commit_index().min(self.engine.raft_log.persisted)
     }
 
-    /// Whether a snapshot was accepted that [`Raft::take_ready`] has not returned yet.
+    /// Whether a snapshot was accepted that [`Raft::take_round`] has not returned yet.
     pub(crate) fn has_accepted_snapshot(&self) -> bool {
         self.engine.snap().is_some()
     }
 
-    /// Takes the next round, if there is one. Its entries are readable from then on; see [`Raft::persisted`].
-    pub fn take_ready(&mut self) -> Option<Ready> {
-        let (mut ready, mut committed) = (Ready::default(), Committed::new());
-        let round = self.take_round(&mut committed, &mut ready.reads)?;
-        ready.committed = committed.into_vec();
-        match round.holds_messages {
-            true => ready.persisted_messages.extend(self.take_messages()),
-            false => ready.messages.extend(self.take_messages()),
-        }
-        let Round { number, snapshot, hard_state, .. } = round;
-        Some(Ready { number, snapshot, hard_state, entries: self.entries_of(&round).concat(), ..ready })
-    }
-
-    /// Like [`Raft::take_ready`], but fills the caller's vectors. [`Raft::take_messages`] and [`Raft::entries_of`] must
-    /// follow before any other call on this replica.
+    /// Takes the next round, if there is one, with its `committed` entries and its confirmed `reads` (context, index).
+    ///
+    /// [`Raft::take_messages`] and [`Raft::entries_of`] must follow before any other call on this replica. The round's
+    /// entries are readable from then on; see [`Raft::persisted`].
     pub(crate) fn take_round(
         &mut self,
         committed: &mut Committed,

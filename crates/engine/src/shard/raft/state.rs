@@ -25,7 +25,7 @@ pub struct Follower {
 
 impl Raft {
     /// Whether committed entries cannot be read from the log. The replica then needs a snapshot from the leader.
-    pub fn is_stuck(&self) -> bool {
+    pub(crate) fn is_stuck(&self) -> bool {
         self.engine.store().stuck.get() != 0
     }
 
@@ -119,7 +119,7 @@ impl Raft {
     }
 
     /// The followers as the leader sees them.
-    pub fn followers(&self) -> Vec<Follower> {
+    pub(crate) fn followers(&self) -> Vec<Follower> {
         let (own, last) = (self.engine.id, self.last_index());
         let mut all: Vec<_> = self
             .engine

@@ -96,7 +96,7 @@ impl Raft {
     }
 
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set.
-    pub fn tick(&mut self, ticks: u64, is_beat: bool) {
+    pub(crate) fn tick(&mut self, ticks: u64, is_beat: bool) {
         // Every election timeout is longer than the silent period, so voters that restart together can elect a leader
         // at once.
         self.silent_ticks = self.silent_ticks.saturating_sub(ticks as usize);
@@ -188,7 +188,7 @@ impl Raft {
     }
 
     /// Whether the replica is idle, so that the next ticks do not matter.
-    pub fn is_quiescent(&self) -> bool {
+    pub(crate) fn is_quiescent(&self) -> bool {
         let raft = &self.engine;
         let log = &raft.raft_log;
         let is_settled = self.silent_ticks == 0

@@ -31,13 +31,8 @@ pub struct ExecutedReads {
 }
 
 impl ExecutedReads {
-    /// Number of executed reads.
-    pub fn len(&self) -> usize {
-        self.reads.len()
-    }
-
     /// Whether no executed read awaits its answer.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.reads.is_empty()
     }
 
@@ -58,7 +53,7 @@ impl ExecutedReads {
     }
 
     /// Whether this turn's budget of bytes and steps allows another read.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.bytes.len() < EXECUTED_BYTES_MAX && self.steps < EXECUTED_STEPS_MAX
     }
 

@@ -28,7 +28,7 @@ impl Core {
     }
 
     /// Sets the callback that wakes the worker for a turn. It may be called from any thread.
-    pub fn set_wake(&self, wake: impl Fn() + Send + Sync + 'static) {
+    pub(crate) fn set_wake(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.cx.clients.set_wake(wake);
     }
 
@@ -170,7 +170,7 @@ impl Core {
 
     /// Whether the worker may stop: it leads no group that another replica could lead, and no popped element is still
     /// on its way to a client. It also waits briefly to learn whether its last entries are committed.
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         !self.hubs.local().has_claims()
             && !self.hubs.local().has_unconfirmed_runs()
             && self.replicas.has_handed_over(&self.cx)

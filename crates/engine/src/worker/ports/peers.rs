@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// Most bytes of Raft messages buffered for a peer that is not reading. Further ones are dropped, and Raft resends
 /// them.
-pub const PEER_BYTES_MAX: usize = 64 << 20;
+pub(crate) const PEER_BYTES_MAX: usize = 64 << 20;
 
 /// The other nodes, as one worker knows them.
 #[derive(Debug)]

@@ -44,7 +44,7 @@ pub struct Pace {
 
 impl Pace {
     /// Accounts for `bytes`, and returns how long the caller must wait to keep to `bytes_per_s`, µs.
-    pub fn wait_us(&self, now_us: u64, bytes: u64, bytes_per_s: u64) -> u64 {
+    pub(crate) fn wait_us(&self, now_us: u64, bytes: u64, bytes_per_s: u64) -> u64 {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let takes_us = bytes.saturating_mul(1_000_000) / bytes_per_s.max(1);
         let next = |free_us: u64| Some(free_us.max(now_us).saturating_add(takes_us));

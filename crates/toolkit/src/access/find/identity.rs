@@ -86,7 +86,7 @@ pub struct SeveralClusters {
 ///
 /// # Errors
 /// [`SeveralClusters`] or [`OtherName`].
-pub fn choose(config: &Config, file: &str, answers: &[&Answer]) -> anyhow::Result<()> {
+pub(crate) fn choose(config: &Config, file: &str, answers: &[&Answer]) -> anyhow::Result<()> {
     if is_chosen() {
         return Ok(());
     }
@@ -165,7 +165,7 @@ impl Answer {
     ///
     /// # Errors
     /// `map` is no cluster map.
-    pub fn new(address: &str, map: Json) -> anyhow::Result<Self> {
+    pub(crate) fn new(address: &str, map: Json) -> anyhow::Result<Self> {
         let identity =
             Identity::deserialize(&map).context("RINGFORT MAP returned JSON of another version")?;
         Ok(Self { address: address.to_owned(), origin: Origin::Node, identity, map })

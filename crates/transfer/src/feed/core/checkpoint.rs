@@ -66,7 +66,7 @@ impl Checkpoint {
     }
 
     /// The latest known state of each partition. No reader has a later one.
-    pub fn state_ids(&self) -> Vec<StateId> {
+    pub(crate) fn state_ids(&self) -> Vec<StateId> {
         self.histories.iter().map(History::state_id).collect()
     }
 

@@ -95,12 +95,12 @@ impl Dialect {
 
     /// Sets the value of `--modules`.
     #[must_use]
-    pub fn with_modules(self, has_modules: bool) -> Self {
+    pub(crate) fn with_modules(self, has_modules: bool) -> Self {
         Self { has_modules: has_modules && self.server != Server::Ringfort, ..self }
     }
 
     /// The value of `--for`.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         clap::ValueEnum::to_possible_value(&self.server)
             .map(|it| it.get_name().to_owned())
             .unwrap_or_default()
@@ -117,7 +117,7 @@ impl Dialect {
     }
 
     /// The width of the backlens in streams.
-    pub fn backlen(&self) -> Backlen {
+    pub(crate) fn backlen(&self) -> Backlen {
         match self.server {
             Server::Redis8_8 | Server::Valkey9_1 => Backlen::Short,
             _ => Backlen::Padded,
@@ -131,7 +131,7 @@ impl Dialect {
 
     /// The database that a copy must name even if it is empty. A replica without it then refuses the copy, whereas it would
     /// ignore a SELECT in the stream, and write to the wrong database.
-    pub fn last_database(&self) -> Option<u8> {
+    pub(crate) fn last_database(&self) -> Option<u8> {
         self.numbers.into_iter().flatten().max().filter(|_| self.server != Server::Ringfort)
     }
 
@@ -140,7 +140,7 @@ impl Dialect {
     /// # Errors
     /// The target lacks that database, or one of the key's features.
     #[inline]
-    pub fn admit(&self, database: u8, key: &[u8], features: Features) -> Result<u8, Lacking> {
+    pub(crate) fn admit(&self, database: u8, key: &[u8], features: Features) -> Result<u8, Lacking> {
         match self.number_of(database) {
             Some(number) if features == Features::default() => Ok(number),
             number => self.examine(database, key, number, features),
@@ -148,7 +148,7 @@ impl Dialect {
     }
 
     /// The number that a database of the cluster has in the target.
-    pub fn number_of(&self, database: u8) -> Option<u8> {
+    pub(crate) fn number_of(&self, database: u8) -> Option<u8> {
         self.numbers.get(usize::from(database)).copied().flatten()
     }
 

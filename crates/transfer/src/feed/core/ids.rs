@@ -33,7 +33,7 @@ impl Checkpoint {
     }
 
     /// Whether this folder has once sent `id` up to `offset`, and no longer knows that.
-    pub fn has_forgotten(&self, id: &[u8], offset: u64) -> bool {
+    pub(crate) fn has_forgotten(&self, id: &[u8], offset: u64) -> bool {
         let is_own = self.id.get(..SHARED_DIGITS).is_some_and(|shared| id.starts_with(shared.as_bytes()));
         let oldest = self.former.0.first().filter(|_| self.former.0.len() == FORMER_MAX);
         let end = self.former.end_of(id).or_else(|| oldest.map(|oldest| oldest.end));

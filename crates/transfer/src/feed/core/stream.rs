@@ -119,7 +119,7 @@ impl Feed {
     }
 
     /// Forgets what the readers have got, so that all copy afresh.
-    pub fn accept_loss(&mut self) {
+    pub(crate) fn accept_loss(&mut self) {
         self.stopped = None;
         self.checkpoint.has_gone_back = false;
         self.checkpoint.id.clear();
@@ -129,7 +129,7 @@ impl Feed {
     }
 
     /// See [`Checkpoint::state_ids`].
-    pub fn state_ids(&self) -> Vec<StateId> {
+    pub(crate) fn state_ids(&self) -> Vec<StateId> {
         self.checkpoint.state_ids()
     }
 
@@ -140,7 +140,7 @@ impl Feed {
 
     /// Stops unless the leaders' `histories` include the `state_ids` that the feed had before it asked for them. Reads cannot show
     /// that a log is too short, since any replica may lag.
-    pub fn check_histories(&mut self, state_ids: &[StateId], histories: &[History]) {
+    pub(crate) fn check_histories(&mut self, state_ids: &[StateId], histories: &[History]) {
         if let Some(partition) = StateId::first_lost(state_ids, histories) {
             self.stop(Stop::lost(partition));
         }
@@ -179,22 +179,22 @@ impl Feed {
     }
 
     /// The number of streams that have ended, and why the last one has.
-    pub fn gaps(&self) -> (u64, &str) {
+    pub(crate) fn gaps(&self) -> (u64, &str) {
         (self.checkpoint.gaps, &self.checkpoint.last_gap)
     }
 
     /// Why this process starts no further stream.
-    pub fn stopped(&self) -> Option<&Stop> {
+    pub(crate) fn stopped(&self) -> Option<&Stop> {
         self.stopped.as_ref()
     }
 
     /// The memory of unsent units.
-    pub fn queued_bytes(&self) -> usize {
+    pub(crate) fn queued_bytes(&self) -> usize {
         self.stream.as_ref().map_or(0, |stream| stream.merge.bytes() + stream.sources.bytes())
     }
 
     /// The age of the oldest change that may be missing from the batches so far.
-    pub fn lag_ms(&self, now: Now) -> u64 {
+    pub(crate) fn lag_ms(&self, now: Now) -> u64 {
         // A read that is still waiting says that its partitions have nothing new.
         let complete_ms = self.stream.as_ref().map(|stream| stream.complete_ms(2 * u64::from(WAIT_MS)));
         match complete_ms.unwrap_or(self.checkpoint.complete_ms) {
@@ -247,12 +247,12 @@ impl Feed {
     }
 
     /// The epoch of the newest known function libraries, and their sources.
-    pub fn libraries(&self) -> Option<(u64, &[Vec<u8>])> {
+    pub(crate) fn libraries(&self) -> Option<(u64, &[Vec<u8>])> {
         self.libraries.as_ref().map(|(epoch, codes)| (*epoch, &codes[..]))
     }
 
     /// Takes the libraries of a node that had the map of `epoch` before it was asked, and sends them if they differ.
-    pub fn set_libraries(&mut self, epoch: u64, codes: Vec<Vec<u8>>) {
+    pub(crate) fn set_libraries(&mut self, epoch: u64, codes: Vec<Vec<u8>>) {
         if self.libraries.as_ref().is_some_and(|(known, _)| *known > epoch) {
             return;
         }
@@ -272,7 +272,7 @@ impl Feed {
     }
 
     /// Asks the replicas to acknowledge their offsets at once.
-    pub fn request_acks(&mut self) {
+    pub(crate) fn request_acks(&mut self) {
         if self.stream.is_some() && self.encoder.bytes() < BATCH_BYTES {
             self.encoder.command(&["REPLCONF", "GETACK", "*"]);
         }

@@ -13,7 +13,7 @@ const ANNOTATION_BYTES_MAX: usize = 1024;
 
 /// Why a file cannot be read any further.
 #[derive(Debug, thiserror::Error)]
-pub enum AppendOnlyError {
+pub(crate) enum AppendOnlyError {
     /// The bytes at this offset are no command.
     #[error("it is damaged at byte {0}; `redis-check-aof --fix` cuts it off there")]
     Damaged(u64),
@@ -26,7 +26,7 @@ pub enum AppendOnlyError {
 }
 
 /// The incremental reader of one file.
-pub struct AppendOnlyReader {
+pub(crate) struct AppendOnlyReader {
     decoder: CommandDecoder,
     stream: StreamReader,
     /// The start of an incomplete command or line.
@@ -39,7 +39,7 @@ pub struct AppendOnlyReader {
 
 impl AppendOnlyReader {
     /// Creates the reader of the commands that begin at byte `offset` of their file.
-    pub fn new(offset: u64) -> Self {
+    pub(crate) fn new(offset: u64) -> Self {
         Self {
             decoder: CommandDecoder::new(LIMITS),
             stream: StreamReader::new(Checkpoint::default()),
@@ -50,7 +50,7 @@ impl AppendOnlyReader {
     }
 
     /// Like [`StreamReader::read`], but adds to `commands`, so that the caller also gets those before any damage.
-    pub fn read(
+    pub(crate) fn read(
         &mut self,
         bytes: &[u8],
         now_ms: u64,
@@ -85,7 +85,7 @@ impl AppendOnlyReader {
     }
 
     /// The bytes of the command or transaction that is not complete yet.
-    pub fn incomplete_bytes(&self) -> u64 {
+    pub(crate) fn incomplete_bytes(&self) -> u64 {
         self.buffer.len() as u64 + self.stream_bytes - self.stream.checkpoint().offset
     }
 }

@@ -54,7 +54,7 @@ pub enum Task<'a> {
 
 /// Two batches that replace one.
 #[derive(Debug)]
-pub struct Halves<'a> {
+pub(crate) struct Halves<'a> {
     /// The entries before the cut, and those after it.
     pub batches: [&'a [&'a Entry]; 2],
     /// The databases to hide first, because the cut lies within a transaction of the source.
@@ -87,7 +87,7 @@ pub fn plan(entries: &[Entry]) -> Vec<Task<'_>> {
 
 /// Cuts a batch that the cluster refuses near its middle, between two transactions of the source if it has several. `None`
 /// if it has only one change.
-pub fn halve<'a>(batch: &'a [&'a Entry]) -> Option<Halves<'a>> {
+pub(crate) fn halve<'a>(batch: &'a [&'a Entry]) -> Option<Halves<'a>> {
     let middle = Some(batch.len() / 2).filter(|middle| *middle != 0)?;
     let boundary = (1..batch.len())
         .filter(|at| batch[at - 1].transaction != batch[*at].transaction)
@@ -97,14 +97,14 @@ pub fn halve<'a>(batch: &'a [&'a Entry]) -> Option<Halves<'a>> {
 }
 
 /// Divides databases into the sets that share a batch.
-pub fn sets_by_batch(databases: impl Iterator<Item = u8>) -> impl Iterator<Item = u32> {
+pub(crate) fn sets_by_batch(databases: impl Iterator<Item = u8>) -> impl Iterator<Item = u32> {
     let mut sets = BTreeMap::<u64, u32>::new();
     databases.for_each(|database| *sets.entry(batch_of(database.into())).or_default() |= 1 << database);
     sets.into_values()
 }
 
 /// Names the batch of a database.
-pub fn batch_of(database: u64) -> u64 {
+pub(crate) fn batch_of(database: u64) -> u64 {
     if UNSHARDED_DATABASES.contains(&(database as u8)) { database } else { 0 }
 }
 
@@ -139,7 +139,7 @@ impl Change {
 
 impl Write {
     /// Whether this is a MOVE or COPY between two databases of the cluster that no command may use together.
-    pub fn crosses_batches(&self) -> bool {
+    pub(crate) fn crosses_batches(&self) -> bool {
         self.target().is_some_and(|target| batch_of(target) != batch_of(self.database))
     }
 }

@@ -24,7 +24,8 @@ pub use hold::{Hold, HoldAction, Renewal};
 pub use plan::{Action, Plan};
 use plan::{Limit, Step};
 pub use refusal::Refusal;
-pub use stream::{ReplicationIds, SERVERS_MAX, StreamView};
+pub(crate) use stream::SERVERS_MAX;
+pub use stream::{ReplicationIds, StreamView};
 pub use writes::{Deletion, Writes};
 
 /// Time between two looks at the cluster map, or at a server of the source.
@@ -118,12 +119,12 @@ impl CutOver {
     }
 
     /// When the pause or the fence began, if there is one.
-    pub fn paused_at(&self) -> Option<Duration> {
+    pub(crate) fn paused_at(&self) -> Option<Duration> {
         self.paused_at
     }
 
     /// If the source is lost, the earliest [time](StreamView::complete_until_ms) that its streams have reached.
-    pub fn complete_until_ms(&self) -> Option<u64> {
+    pub(crate) fn complete_until_ms(&self) -> Option<u64> {
         self.complete_until_ms
     }
 

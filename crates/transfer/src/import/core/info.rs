@@ -7,7 +7,7 @@ use ringfort_client::terminal::escape;
 use ringfort_resp::commands;
 
 /// Commands that Ringfort may lack, and that a primary sends as DEL.
-pub const DELETIONS: [&str; 3] = ["delex", "delifeq", "migrate"];
+pub(crate) const DELETIONS: [&str; 3] = ["delex", "delifeq", "migrate"];
 
 /// The fields of a reply to INFO.
 #[derive(Debug, Clone)]
@@ -21,7 +21,7 @@ impl Info {
     }
 
     /// The value of a field.
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
@@ -31,7 +31,7 @@ impl Info {
     }
 
     /// If the server is `ringfort feed`, the id of its cluster.
-    pub fn feed_of(&self) -> Option<&str> {
+    pub(crate) fn feed_of(&self) -> Option<&str> {
         self.get("ringfort_feed").and_then(|_| self.get("ringfort_cluster_id"))
     }
 
@@ -41,7 +41,7 @@ impl Info {
     }
 
     /// The address of a replica's primary.
-    pub fn primary_address(&self) -> Option<String> {
+    pub(crate) fn primary_address(&self) -> Option<String> {
         Some(address(self.get("master_host")?, self.get("master_port").unwrap_or_default()))
     }
 
@@ -53,7 +53,7 @@ impl Info {
     }
 
     /// Whether the server's data comes from the stream with this replication id.
-    pub fn has_history(&self, id: &str) -> bool {
+    pub(crate) fn has_history(&self, id: &str) -> bool {
         ["master_replid", "master_replid2"].iter().any(|name| self.get(name) == Some(id))
     }
 
@@ -96,7 +96,7 @@ impl Info {
     ///
     /// # Errors
     /// The server is a replica, whose writes cannot be paused, or does not show its offset.
-    pub fn primary_offset(&self) -> anyhow::Result<u64> {
+    pub(crate) fn primary_offset(&self) -> anyhow::Result<u64> {
         if let Some(primary) = self.primary_address() {
             anyhow::bail!("it is a replica of {primary}: import that primary instead");
         }

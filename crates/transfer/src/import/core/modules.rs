@@ -48,7 +48,7 @@ enum Maker {
 
 /// A write that cannot be translated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// The command and its key, fit for printing.
     pub write: String,
     /// Why the write cannot be imported.
@@ -57,7 +57,7 @@ pub struct Refusal {
 
 /// Why a write cannot be translated. The text continues [`Refusal::write`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Cause {
+pub(crate) enum Cause {
     /// Only the write is in the way: a copy of its key would cross.
     #[error("may have had another result on its source")]
     OtherMeaning,
@@ -90,14 +90,14 @@ impl SourceModules {
 
     /// Notes the version that the source reports for Redis's modules.
     #[must_use]
-    pub fn with_redis_modules(self, version: u32) -> Self {
+    pub(crate) fn with_redis_modules(self, version: u32) -> Self {
         Self { maker: Maker::Redis(version), keeps_empty_root: version < REDIS_8, ..self }
     }
 
     /// Rewrites the actions of one command for a cluster at `feature_level`, if the command is a module's.
     ///
     /// A refused write becomes the deletion of its key, so that an import that goes on keeps no outdated value.
-    pub fn translate(&self, actions: &mut Vec<Action>, feature_level: u16) -> Vec<Refusal> {
+    pub(crate) fn translate(&self, actions: &mut Vec<Action>, feature_level: u16) -> Vec<Refusal> {
         let is_of_module =
             |action: &mut Action| matches!(action, Action::Write(write) if write.spec.command.is_of_module());
         let Some(Action::Write(write)) = actions.pop_if(is_of_module) else { return Vec::new() };

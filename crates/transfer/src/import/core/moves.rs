@@ -93,7 +93,7 @@ impl<'a> ListEnds<'a> {
 
 impl Write {
     /// Whether the keys lie in several slots of the cluster.
-    pub fn spans_slots(&self, tags: &ImpliedTags) -> bool {
+    pub(crate) fn spans_slots(&self, tags: &ImpliedTags) -> bool {
         let mut slots = self.keys().map(|key| tags.slot_in(self.database as u8, key));
         slots.next().is_some_and(|first| slots.any(|slot| slot != first))
     }

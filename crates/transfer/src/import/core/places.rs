@@ -19,7 +19,7 @@ pub struct Step {
 
 /// What a partition stores for an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub(crate) struct Place {
     /// The number of the stream that the import reads.
     pub stream: u64,
     /// The last step that the partition has executed.
@@ -32,7 +32,7 @@ pub struct Place {
 
 impl Place {
     /// Returns the bytes that the partition stores.
-    pub fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         let mut bytes = [self.stream, self.step.offset, self.step.number, self.is_done.into()]
             .map(u64::to_le_bytes)
             .concat();
@@ -41,7 +41,7 @@ impl Place {
     }
 
     /// The inverse of [`Self::encode`]; `None` if the bytes are malformed.
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (bytes, source) = bytes.split_at_checked(32)?;
         let words: [[u8; 8]; 4] = bytes.as_chunks::<8>().0.try_into().ok()?;
         let [stream, offset, number, is_done] = words.map(u64::from_le_bytes);
@@ -54,13 +54,13 @@ impl Place {
     }
 
     /// Packs a replication id, unless it has another form than 40 hexadecimal digits.
-    pub fn pack_id(id: &str) -> Option<[u8; 20]> {
+    pub(crate) fn pack_id(id: &str) -> Option<[u8; 20]> {
         let bytes = (0..id.len()).step_by(2).map(|at| u8::from_str_radix(id.get(at..at + 2)?, 16).ok());
         bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
     }
 
     /// The replication id, in hexadecimal.
-    pub fn source_id(self) -> Option<String> {
+    pub(crate) fn source_id(self) -> Option<String> {
         self.source.map(|id| id.map(|byte| format!("{byte:02x}")).concat())
     }
 }
@@ -75,18 +75,18 @@ pub struct Steps {
 
 impl Steps {
     /// Takes the place that the cluster has stored in a database.
-    pub fn note_applied(&mut self, database: u64, step: Step) {
+    pub(crate) fn note_applied(&mut self, database: u64, step: Step) {
         let applied = self.applied.entry(batch_of(database)).or_default();
         *applied = step.max(*applied);
     }
 
     /// Begins the steps of the command that ends at `offset`.
-    pub fn begin_command(&mut self, offset: u64) {
+    pub(crate) fn begin_command(&mut self, offset: u64) {
         self.step = Step { offset, number: 0 };
     }
 
     /// Returns the next step of the current command.
-    pub fn next_step(&mut self) -> Step {
+    pub(crate) fn next_step(&mut self) -> Step {
         self.step.number += 1;
         self.step
     }
@@ -102,7 +102,7 @@ impl Steps {
     }
 
     /// Whether the present command is the last one that an earlier process has begun, or a later one.
-    pub fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         self.applied.values().all(|applied| applied.offset <= self.step.offset)
     }
 }

@@ -21,7 +21,7 @@ pub(super) const LIMITS: Limits = Limits {
 
 /// One command of the source.
 #[derive(Debug)]
-pub struct StreamCommand {
+pub(crate) struct StreamCommand {
     /// The source's selected database.
     pub database: u64,
     /// What the command amounts to.
@@ -55,7 +55,7 @@ pub struct StreamReader {
 
 impl StreamReader {
     /// Creates the reader of a stream that begins at `start`.
-    pub fn new(start: Checkpoint) -> Self {
+    pub(crate) fn new(start: Checkpoint) -> Self {
         let mut rewriter = Rewriter::new(LIMITS);
         rewriter.database = start.database;
         rewriter.source_ms = start.source_ms;
@@ -71,7 +71,7 @@ impl StreamReader {
     ///
     /// # Errors
     /// The stream cannot be followed any further.
-    pub fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, StreamError> {
+    pub(crate) fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, StreamError> {
         let mut complete = Vec::new();
         self.rewriter.push(bytes);
         while let Some(actions) = self.rewriter.next_command(now_ms)? {

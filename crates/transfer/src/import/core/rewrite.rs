@@ -19,7 +19,7 @@ use ringfort_resp::{
 const QUOTED_BYTES_MAX: usize = 128;
 
 /// The latest expiry of a hash's field, in the year 4199. Only Valkey takes later ones, which an import moves to this time.
-pub const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
+pub(crate) const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
 /// Commands that change nothing that Ringfort keeps. PFCOUNT and PFDEBUG change only how a value is stored.
 const IGNORED: [&str; 9] =

@@ -12,7 +12,7 @@ const ARG_BYTES: usize = 16;
 
 impl Write {
     /// Whether a proxy accepts the write as one request.
-    pub fn fits_a_request(&self) -> bool {
+    pub(crate) fn fits_a_request(&self) -> bool {
         let limits = Limits::default();
         self.args.len() <= limits.args_max
             && self.args.iter().all(|arg| arg.len() <= limits.bulk_bytes_max)
@@ -20,7 +20,7 @@ impl Write {
     }
 
     /// At least the bytes that the write takes in a request.
-    pub fn request_bytes(&self) -> usize {
+    pub(crate) fn request_bytes(&self) -> usize {
         request_bytes(&self.args)
     }
 
@@ -53,7 +53,7 @@ impl Write {
     }
 
     /// Returns another command in the same database.
-    pub fn replaced(&self, command: Command, args: &[&[u8]]) -> Self {
+    pub(crate) fn replaced(&self, command: Command, args: &[&[u8]]) -> Self {
         let spec = command.spec();
         let args = [spec.name.as_bytes()].iter().chain(args).map(|arg| arg.to_vec()).collect();
         Self { database: self.database, args, target_at: None, spec }

@@ -71,7 +71,7 @@ impl SplitState {
 
 impl PartitionMachine {
     /// Answers a request that was meant for the partition which had the same first slot after `splits` splits.
-    pub fn answer_from_remains<R>(
+    pub(crate) fn answer_from_remains<R>(
         &self,
         splits: u8,
         request: LateRequest,

@@ -58,7 +58,7 @@ impl Core {
     }
 
     /// Records that a client uses TLS, so that it is given the nodes' TLS addresses.
-    pub fn client_set_tls(&mut self, client: u64) {
+    pub(crate) fn client_set_tls(&mut self, client: u64) {
         if let Some(state) = self.cx.ports.clients.get_mut(client) {
             state.session.set_tls();
         }
@@ -106,7 +106,7 @@ impl Core {
     }
 
     /// Records that a client has closed its sending side. The connection ends once all its replies are sent.
-    pub fn client_end_input(&mut self, client: u64) {
+    pub(crate) fn client_end_input(&mut self, client: u64) {
         if let Some(state) = self.cx.ports.clients.get_mut(client) {
             state.session.end_input();
         }
@@ -405,7 +405,7 @@ impl Core {
     }
 
     /// Whether the client's output leaves at the [pace](ringfort_net::pace) of large replies.
-    pub fn client_is_bulk(&mut self, client: u64) -> bool {
+    pub(crate) fn client_is_bulk(&mut self, client: u64) -> bool {
         self.cx.ports.clients.get_mut(client).is_some_and(|state| state.session.is_bulk())
     }
 
@@ -424,12 +424,12 @@ impl Core {
     }
 
     /// Whether the client is in a blocking command.
-    pub fn client_is_waiting(&self, client: u64) -> bool {
+    pub(crate) fn client_is_waiting(&self, client: u64) -> bool {
         self.cx.ports.clients.get(client).is_some_and(|state| state.session.is_blocked())
     }
 
     /// Whether the client's socket should be read.
-    pub fn client_wants_input(&mut self, client: u64) -> bool {
+    pub(crate) fn client_wants_input(&mut self, client: u64) -> bool {
         self.cx.ports.clients.get_mut(client).is_some_and(|state| match state.scheduled_at {
             Some(_) => state.session.takes_more(SCHEDULED_BYTES_MAX),
             None => !state.is_held && state.session.wants_input(),
@@ -462,13 +462,13 @@ impl Core {
 
     /// Takes the meta requests of this worker's clients, with their numbers.
     #[inline]
-    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaChange)> {
+    pub(crate) fn take_meta_requests(&mut self) -> Vec<(u64, MetaChange)> {
         self.commands.meta_requests.take()
     }
 
     /// Answers a meta request with success or the text of an error reply. On success this node's map already contains
     /// the change.
-    pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
+    pub(crate) fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.commands.meta_requests.end(number) {
             self.cx.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
         }

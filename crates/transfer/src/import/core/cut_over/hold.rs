@@ -253,7 +253,7 @@ impl Hold {
     }
 
     /// The index and the INFO of each server that is not gone, and no longer has the source's data.
-    pub fn unrelated(&self, now: Duration, stream: &StreamView) -> Vec<(usize, Info)> {
+    pub(crate) fn unrelated(&self, now: Duration, stream: &StreamView) -> Vec<(usize, Info)> {
         let present = self.servers.iter().enumerate().filter(|(_, held)| !held.is_gone(now));
         present
             .filter(|(_, held)| !stream.ids.is_related(&held.info))
@@ -262,7 +262,7 @@ impl Hold {
     }
 
     /// Ends the hold of a server that follows this cluster.
-    pub fn release(&mut self, index: usize) {
+    pub(crate) fn release(&mut self, index: usize) {
         self.servers[index].is_released = true;
     }
 
@@ -272,7 +272,7 @@ impl Hold {
     }
 
     /// Whether all servers are down for good, or released.
-    pub fn are_gone(&self, now: Duration) -> bool {
+    pub(crate) fn are_gone(&self, now: Duration) -> bool {
         self.servers.iter().all(|held| held.is_gone(now))
     }
 

@@ -105,7 +105,7 @@ impl Refusal {
     }
 
     /// Returns the refusal as an error, with details for the import's own output.
-    pub fn because(self, details: impl std::fmt::Display) -> anyhow::Error {
+    pub(crate) fn because(self, details: impl std::fmt::Display) -> anyhow::Error {
         anyhow::Error::new(self).context(format!("{details:#}"))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::{Info, Refusal};
 
 /// Most servers that are remembered of one replica set.
-pub const SERVERS_MAX: usize = 64;
+pub(crate) const SERVERS_MAX: usize = 64;
 /// Most replication ids that are remembered of one replica set.
 const IDS_MAX: usize = 16;
 
@@ -46,12 +46,12 @@ impl ReplicationIds {
     }
 
     /// Whether a server is the primary that writes the stream.
-    pub fn is_followed(&self, info: &Info) -> bool {
+    pub(crate) fn is_followed(&self, info: &Info) -> bool {
         info.is_primary() && info.get("master_replid").zip(self.current()).is_none_or(|(its, own)| its == own)
     }
 
     /// Whether a server has a history that the import has followed.
-    pub fn is_related(&self, info: &Info) -> bool {
+    pub(crate) fn is_related(&self, info: &Info) -> bool {
         self.0.iter().any(|id| info.has_history(id))
     }
 

@@ -75,7 +75,7 @@ impl Writes {
     }
 
     /// Takes the warnings of late writes.
-    pub fn take_warnings(&mut self) -> Vec<String> {
+    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
         std::mem::take(&mut self.warnings)
     }
 
