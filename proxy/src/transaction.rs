@@ -316,7 +316,7 @@ impl Coordinator {
             return self.end_late_commit(transaction, attempt, bytes);
         }
         if step == Command::ScriptBody {
-            let failure = || error_reply(&Failure::NotExecuted.text(p.0));
+            let failure = || error_reply(Failure::NotExecuted.text(p.0));
             return self.resume(number, vec![bytes.map_or_else(failure, <[u8]>::to_vec)]);
         }
         if step == Command::Announce {
@@ -455,7 +455,7 @@ impl Coordinator {
 
     /// Answers `outcome unknown`. The error carries the flushes of a script, so that they become events.
     fn answer_unknown(&mut self, transaction: &Transaction, attempt: &Attempt, silent: Option<PartitionId>) {
-        self.answer_all(transaction, &error_reply(&Failure::Unknown.text(silent.map_or(0, |p| p.0))));
+        self.answer_all(transaction, &error_reply(Failure::Unknown.text(silent.map_or(0, |p| p.0))));
         if !transaction.plan.is_group()
             && let Some((_, _, reply)) = self.output.replies.last_mut()
         {

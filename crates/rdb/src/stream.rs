@@ -112,7 +112,7 @@ impl StreamEntries {
     }
 
     /// Whether there are no entries.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 

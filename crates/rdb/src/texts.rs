@@ -58,7 +58,7 @@ impl Texts {
     }
 
     /// Whether there are no strings.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 

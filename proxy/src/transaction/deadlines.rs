@@ -127,7 +127,7 @@ impl Coordinator {
         if has_lasted(deadlines.suspended_since_us, self.deadline_us)
             && let Some(p) = plan.partitions().find(|p| self.partitions[usize::from(p.0)].is_down)
         {
-            return Some(error_reply(&Failure::NotExecuted.text(p.0)));
+            return Some(error_reply(Failure::NotExecuted.text(p.0)));
         }
         if self.stop_us <= now_us
             || has_lasted(deadlines.failing_since_us, FAILING_DEADLINES * self.deadline_us)

@@ -1,4 +1,5 @@
 //! A cluster below the oldest level that is served: what its processes and tools say, and how it raises itself.
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 use crate::support::client::{call_at, open_link, proxy_hello};
 use crate::support::cluster::{Cluster, Options, START};

@@ -91,7 +91,8 @@ impl Session {
     ) -> Option<(Query, ReplyForm)> {
         let clients = self.connection.clients.all();
         // Both are missing while the process starts.
-        clients.cluster_queries().port_id().and(host.map())?;
+        clients.cluster_queries().port_id()?;
+        host.map()?;
         let args = Args::new(&self.decoder, &self.input[start..], 0);
         let now_us = self.connection.clients.now_us();
         let is_for_all = self.connection.controls_all_proxies(self.mode, spec, host);

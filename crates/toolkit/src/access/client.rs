@@ -180,17 +180,17 @@ impl Client {
     /// The connection broke, or access is denied.
     pub fn log_in(mut self) -> anyhow::Result<Self> {
         self.uses_cluster_login = true;
-        if let Some(Login { user, password, .. }) = Login::current() {
-            if let Value::Error(mut text) = self.try_call(&ringfort_session::tool_login(&user, &password))? {
-                // A node without a map can check no password, but tells anybody which nodes it waits for.
-                if matches!(ErrorClass::of_text(&text), ErrorClass::Loading)
-                    && let Value::Error(awaited) = self.try_call(&["RINGFORT", "MAP"])?
-                    && explain_denial(&awaited).is_none()
-                {
-                    text = awaited;
-                }
-                return Err(self.explain(&text));
+        if let Some(Login { user, password, .. }) = Login::current()
+            && let Value::Error(mut text) = self.try_call(&ringfort_session::tool_login(&user, &password))?
+        {
+            // A node without a map can check no password, but tells anybody which nodes it waits for.
+            if matches!(ErrorClass::of_text(&text), ErrorClass::Loading)
+                && let Value::Error(awaited) = self.try_call(&["RINGFORT", "MAP"])?
+                && explain_denial(&awaited).is_none()
+            {
+                text = awaited;
             }
+            return Err(self.explain(&text));
         }
         Ok(self)
     }

@@ -19,7 +19,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
     if command.spec.command == Command::Scan
         && let Err(error) = check_cursor(&args).and_then(|()| ScanArgs::parse(&args))
     {
-        return Ok(error_reply(&error.to_string()));
+        return Ok(error_reply(error.to_string()));
     }
     let (partitions, slot) = (context.map.partitions, slot_of_pattern(command));
     let only = match slot {

@@ -63,7 +63,7 @@ fn after_a_limit_they_run_one_by_one() {
 
 #[test]
 fn none_runs_again_if_the_outcome_is_unknown() {
-    let (mut pipeline, unknown) = (Pipeline::new(), error_reply(&Failure::Unknown.text(1)));
+    let (mut pipeline, unknown) = (Pipeline::new(), error_reply(Failure::Unknown.text(1)));
     assert_eq!(pipeline.answer(&unknown), "get");
     assert_eq!(pipeline.session.output(), unknown.repeat(3));
 }

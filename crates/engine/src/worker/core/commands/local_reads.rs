@@ -218,7 +218,7 @@ impl LocalReads {
         let Some(location) = group.store().and_then(|store| store.key_location_in(slot.0, name)) else {
             return false;
         };
-        let LocalReads { open, requests, now, .. } = self;
+        let Self { open, requests, now, .. } = self;
         if !group.raft().is_leader() {
             // A replica applies only what it has written, so asking for the leader's index would waste a round trip.
             if storage.log().is_append_late() || !requests.want(group, &cx.ports, now.boot_us) {
@@ -272,7 +272,7 @@ impl LocalReads {
         let Some(group) = cx.groups.get_mut(read.group).filter(|_| self.work.has_room()) else {
             return false;
         };
-        let LocalReads { requests, now, work, .. } = self;
+        let Self { requests, now, work, .. } = self;
         let fast = FastRead {
             command: read.command,
             args: args.clone(),

@@ -212,7 +212,7 @@ impl Feeds {
     /// Drops the units that no feed needs any more.
     fn release_units(&mut self, cx: &mut Context) {
         let splits = cx.splits;
-        let Feeds { known, awaited_until: None, recordings, .. } = self else { return };
+        let Self { known, awaited_until: None, recordings, .. } = self else { return };
         recordings.release(&mut cx.groups, splits, |of| {
             known.values().map(|feed| feed.released_index(of)).min()?
         });
