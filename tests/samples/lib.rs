@@ -1,5 +1,5 @@
 //! Configs, maps and changes for the tests of `ringfort-cluster` and of the crates above it.
-#![expect(clippy::unwrap_used, reason = "only tests call these")]
+#![allow(clippy::unwrap_used, reason = "only tests call these")]
 
 use ringfort_cluster::config::{Config, LOCAL_TOML};
 use ringfort_cluster::meta::form::first_map;
