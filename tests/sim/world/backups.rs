@@ -202,7 +202,7 @@ impl World {
 
     fn check_partition(&mut self, Reading { partition, cut, replay, .. }: Reading) -> Result<(), String> {
         let told = |error: String| format!("backups: {partition:?}: {error}");
-        let machine = replay.expect("it was read").finish(&cut).map_err(told)?;
+        let machine = replay.expect("it was read").finish(&cut).map_err(|error| told(error.to_string()))?;
         let digests = (machine.digest(), self.backup_logs().digest_at(partition, cut.index));
         laws::exact_backup(0, cut.index, Some(digests)).map_err(|v| told(v.to_string()))?;
         self.report.rebuilt += 1;

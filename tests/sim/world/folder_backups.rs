@@ -33,21 +33,23 @@ impl World {
         let is_rewound = self.rng.one_in(3);
         for partition in count.iter() {
             let group = GroupId::of(partition);
-            if let Some(mut replica) = StoredReplica::find(&logs, &map, &self.nodes[node].id, group)? {
+            if let Some(mut replica) = StoredReplica::find(&logs, &map, &self.nodes[node].id, group)
+                .map_err(|error| error.to_string())?
+            {
                 if is_rewound {
                     let entries = (replica.last_index - replica.snapshot_index).min(20) as usize;
                     let index = replica.last_index + 1 - self.rng.index(entries + 1) as u64;
                     replica.stop_before(LogPlace { index, position: 0 });
                 }
                 snapshots.insert(partition, replica.snapshot_index);
-                partitions.add(partition, replica)?;
+                partitions.add(partition, replica).map_err(|error| error.to_string())?;
             }
         }
         // The simulated clocks may differ by any amount.
         let cut = partitions.cut(u64::MAX);
         copies.check_stored_cut(&cut, &snapshots).map_err(|violation| violation.to_string())?;
         for (&partition, &index) in &cut.indexes {
-            let machine = partitions.rebuild(partition, &cut)?;
+            let machine = partitions.rebuild(partition, &cut).map_err(|error| error.to_string())?;
             let last_commit = self.nodes[node].last_commits.get(&(map.splits(), GroupId::of(partition)));
             let committed = copies.index(partition).max(last_commit.copied().unwrap_or(0));
             if machine.differing_writes() != 0 || index > committed {

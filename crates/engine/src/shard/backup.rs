@@ -5,11 +5,13 @@
 //! state from a replica's files with a [`Replay`]. Nothing of this is logged or replicated.
 
 mod cut;
+mod error;
 mod pause;
 mod replay;
 mod stored;
 
 pub use cut::{Probe, is_cut};
+pub use error::{FileError, ReplayError};
 pub(super) use pause::CommitPause;
 pub use replay::Replay;
 pub use stored::{LogPlace, LoggedFlush, StoredCut, StoredLog, StoredPartitions, StoredReplica};

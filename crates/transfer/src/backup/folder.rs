@@ -12,7 +12,9 @@ use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::files::folder_of;
 use ringfort_engine::folder::StoppedFolder;
 use ringfort_engine::log::{Identity, LastStop, Standing, stored_id};
-use ringfort_engine::shard::backup::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
+use ringfort_engine::shard::backup::{
+    FileError, ReplayError, StoredCut, StoredLog, StoredPartitions, StoredReplica,
+};
 use ringfort_resp::level;
 use ringfort_resp::reply::Value;
 use ringfort_toolkit::status::following::databases_named;
@@ -53,7 +55,7 @@ pub(super) struct FolderArgs {
 struct Reader<'a> {
     folder: &'a StoppedFolder,
     /// By worker.
-    logs: &'a [Result<StoredLog, String>],
+    logs: &'a [Result<StoredLog, FileError>],
     progress: &'a Progress,
     /// The newest known map with the partitions that the node ran.
     map: ClusterMap,
@@ -139,7 +141,7 @@ pub(super) fn back_up(
     let head = Head {
         map,
         at_ms: args.until.unwrap_or_else(|| partitions.end_ms()),
-        has_expiring_fields: partitions.has_expiring_fields(&cut).map_err(anyhow::Error::msg)?,
+        has_expiring_fields: partitions.has_expiring_fields(&cut)?,
         libraries: map.functions().libraries.iter().map(|library| library.code.to_vec()).collect(),
         users: (map.feature_level >= level::USERS).then(|| acl_file(map)).transpose()?,
         settings: Some(settings::of_map(map)),
@@ -169,7 +171,11 @@ fn describe_loading(databases: u32) -> String {
 }
 
 impl<'a> Reader<'a> {
-    fn new(folder: &'a StoppedFolder, logs: &'a [Result<StoredLog, String>], progress: &'a Progress) -> Self {
+    fn new(
+        folder: &'a StoppedFolder,
+        logs: &'a [Result<StoredLog, FileError>],
+        progress: &'a Progress,
+    ) -> Self {
         Self { folder, logs, progress, map: folder.map.clone(), losses: Vec::new() }
     }
 
@@ -179,7 +185,7 @@ impl<'a> Reader<'a> {
         let split_map = self.read_map();
         let partitions = self.read_partitions();
         let cut = partitions.cut(CLOCK_SKEW_MS);
-        let left_out = self.check_cut(&cut).map_err(anyhow::Error::msg)?;
+        let left_out = self.check_cut(&cut)?;
         self.judge_losses(&cut, args)?;
         self.summarise(&cut, left_out, true, &[self.folder.node.to_string()]);
         Ok(Content { partitions, cut, map: split_map.unwrap_or_else(|| self.map.clone()) })
@@ -227,14 +233,17 @@ impl<'a> Reader<'a> {
         for partition in self.map.partitions.iter() {
             let group = GroupId::of(partition);
             let added = self.replica(group).and_then(|replica| {
-                let replica = replica.ok_or("this node has no copy")?;
+                let Some(replica) = replica else { return Ok(None) };
                 let identity = replica.identity;
-                partitions.add(partition, replica.with_whole_log()).map(|()| identity)
+                partitions.add(partition, replica.with_whole_log()).map(|()| Some(identity))
             });
             let loss = match added {
-                Ok(identity) if self.is_member(group, identity) => continue,
-                Ok(_) => "perhaps far behind: this node's replica was still joining, or had been replaced"
-                    .to_owned(),
+                Ok(Some(identity)) if self.is_member(group, identity) => continue,
+                Ok(None) => "missing: this node has no copy".to_owned(),
+                Ok(Some(_)) => {
+                    "perhaps far behind: this node's replica was still joining, or had been replaced"
+                        .to_owned()
+                }
                 Err(why) => format!("missing: {why}"),
             };
             by_loss.entry(loss).or_default().push(partition.0);
@@ -243,7 +252,7 @@ impl<'a> Reader<'a> {
         partitions
     }
 
-    fn replica(&self, group: GroupId) -> Result<Option<StoredReplica<'a>>, String> {
+    fn replica(&self, group: GroupId) -> Result<Option<StoredReplica<'a>>, ReplayError> {
         let found = StoredReplica::find(self.logs, &self.folder.map, &self.folder.node, group)?;
         let Some(mut replica) = found else { return Ok(None) };
         replica.skips = &self.folder.skips;
@@ -301,7 +310,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reports the writes that the logs may have lost, and those that `cut` leaves out. Returns the number of the latter.
-    fn check_cut(&mut self, cut: &StoredCut) -> Result<u64, String> {
+    fn check_cut(&mut self, cut: &StoredCut) -> Result<u64, ReplayError> {
         let (mut left_out, mut shortened, mut quarantined) = (0, Vec::new(), Vec::new());
         for (partition, index) in &cut.indexes {
             let Some(replica) = self.replica(GroupId::of(*partition))? else { continue };

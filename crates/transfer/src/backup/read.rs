@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use ringfort_engine::shard::backup::Replay;
+use ringfort_engine::shard::backup::{Replay, ReplayError};
 use ringfort_engine::shard::machine::PartitionMachine;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
@@ -123,7 +123,7 @@ impl<'a> Reader<'a> {
             PartitionId(with_splits(partition.0, splits)),
             snapshot_bytes,
         );
-        let unusable = |why: String| anyhow::anyhow!("its copy is unusable: {why}");
+        let unusable = |why: ReplayError| anyhow::anyhow!("its copy is unusable: {why}");
         for next in PIECES_IN_FLIGHT.. {
             let reply = connection.receive()?;
             let Value::Bulk(data) = &reply else { return Err(unexpected(&reply)) };

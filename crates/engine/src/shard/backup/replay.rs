@@ -1,7 +1,7 @@
 //! Rebuilds a partition's state at a cut from a replica's snapshot and log, as a node does when it starts.
 
-use super::Probe;
-use crate::log::{PinnedDecoder, PinnedPart, stored_id};
+use super::{Probe, ReplayError};
+use crate::log::{PinnedDecoder, PinnedError, PinnedPart, stored_id};
 use crate::shard::machine::{MachineRestorer, PartitionMachine, Turns};
 use crate::shard::raft::ENTRY_NORMAL;
 use ringfort_resp::level;
@@ -43,45 +43,44 @@ impl Replay {
     ///
     /// # Errors
     /// The bytes are damaged, or were written by a version that this one does not know.
-    pub fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), ReplayError> {
         let Self { decoder, restorer, machine } = self;
         machine.reclaim(RECLAIM_STEPS);
         let mut turns = Turns::new(usize::MAX);
         let decoded = decoder.push(bytes, |part| match part {
-            PinnedPart::State(state) => restorer
-                .as_mut()
-                .map_or(Ok(()), |restorer| restorer.push(state))
-                .map_err(|error| error.to_string()),
+            PinnedPart::State(state) => {
+                Ok(restorer.as_mut().map_or(Ok(()), |restorer| restorer.push(state))?)
+            }
             PinnedPart::SnapshotEnd => {
-                *machine = restorer
-                    .take()
-                    .ok_or("there are two snapshots")?
-                    .finish()
-                    .map_err(|error| error.to_string())?;
+                let restorer =
+                    restorer.take().ok_or_else(|| ReplayError::Damaged("there are two snapshots".into()))?;
+                *machine = restorer.finish()?;
                 Ok(())
             }
             PinnedPart::Entry { index, kind: ENTRY_NORMAL, data } => {
                 apply(machine, &mut turns, index, data, |_, _| {})
-                    .map_err(|error| format!("entry {index} cannot be applied: {error}"))
+                    .map_err(|error| ReplayError::Entry(index, Box::new(error)))
             }
             PinnedPart::Entry { .. } => Ok(()),
         });
-        decoded.map_err(|error| error.to_string())
+        decoded.map_err(|error| match error {
+            PinnedError::Part(error) => error,
+            damage => ReplayError::Damaged(damage.to_string()),
+        })
     }
 
     /// Returns the partition's state at the index of `cut`.
     ///
     /// # Errors
     /// The bytes have led to another state than the leader has reported.
-    pub fn finish(self, cut: &Probe) -> Result<PartitionMachine, String> {
+    pub fn finish(self, cut: &Probe) -> Result<PartitionMachine, ReplayError> {
         let keys = self.machine.store().len() as u64;
         match self.decoder.index() {
             Some(index) if (index, keys) == (cut.index, cut.keys) => Ok(self.machine),
-            Some(index) => Err(format!(
-                "it has {keys} keys at entry {index}, instead of {} at entry {}",
-                cut.keys, cut.index
-            )),
-            None => Err("its end is missing".to_owned()),
+            Some(index) => {
+                Err(ReplayError::OtherState { index, keys, wanted_index: cut.index, wanted_keys: cut.keys })
+            }
+            None => Err(ReplayError::NoEnd),
         }
     }
 }
@@ -93,11 +92,11 @@ pub(super) fn apply(
     index: u64,
     data: &[u8],
     mut answer: impl FnMut(usize, Status<'_>),
-) -> Result<(), String> {
+) -> Result<(), ReplayError> {
     check_level(data)?;
     loop {
         turns.begin();
-        machine.apply_in_turns(turns, index, data, &mut answer).map_err(|error| error.to_string())?;
+        machine.apply_in_turns(turns, index, data, &mut answer)?;
         if !turns.is_stopped() {
             return Ok(());
         }
@@ -105,9 +104,9 @@ pub(super) fn apply(
 }
 
 /// Fails for an entry that this program might apply differently than the nodes did.
-pub(super) fn check_level(data: &[u8]) -> Result<(), String> {
+pub(super) fn check_level(data: &[u8]) -> Result<(), ReplayError> {
     if Entry::level_of(data) > level::NEWEST {
-        return Err(level::too_old("this program", level::NEWEST, Entry::level_of(data)));
+        return Err(ReplayError::NewerLevel(Entry::level_of(data)));
     }
-    Entry::check_draft(data).map_err(|other| other.data_message())
+    Entry::check_draft(data).map_err(ReplayError::OtherDraft)
 }

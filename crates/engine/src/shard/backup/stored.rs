@@ -17,6 +17,7 @@ pub use cut::StoredCut;
 pub use replica::{StoredLog, StoredReplica};
 pub use until::{LogPlace, LoggedFlush};
 
+use super::ReplayError;
 use super::replay::apply;
 use crate::shard::machine::{PartitionMachine, Turns};
 use history::{History, Source, steps_of, writes_in};
@@ -25,7 +26,7 @@ use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, Writes};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The partitions of a stopped node that can be read. Errors are texts for the operator.
+/// The partitions of a stopped node that can be read.
 #[derive(Debug)]
 pub struct StoredPartitions<'a> {
     count: PartitionCount,
@@ -44,7 +45,7 @@ impl<'a> StoredPartitions<'a> {
     ///
     /// # Errors
     /// The replica is damaged, or of a later version. It is not added.
-    pub fn add(&mut self, partition: PartitionId, replica: StoredReplica<'a>) -> Result<(), String> {
+    pub fn add(&mut self, partition: PartitionId, replica: StoredReplica<'a>) -> Result<(), ReplayError> {
         self.history.replay(partition, replica.restore(&self.tags, self.count, partition)?, &replica)?;
         self.replicas.insert(partition, replica);
         Ok(())
@@ -67,12 +68,12 @@ impl<'a> StoredPartitions<'a> {
     }
 
     /// The logged writes that `cut` leaves out before the places at which the replicas stop.
-    pub fn writes_left_out(&self, cut: &StoredCut) -> Result<u64, String> {
+    pub fn writes_left_out(&self, cut: &StoredCut) -> Result<u64, ReplayError> {
         self.replicas.iter().map(|(partition, replica)| replica.writes_above(cut.indexes[partition])).sum()
     }
 
     /// Whether any hash has a field that expires at `cut`.
-    pub fn has_expiring_fields(&self, cut: &StoredCut) -> Result<bool, String> {
+    pub fn has_expiring_fields(&self, cut: &StoredCut) -> Result<bool, ReplayError> {
         for (partition, log) in &self.history.logs {
             let is_known = cut.indexes[partition] == log.commit_index
                 && !log.at_commit.has_holds
@@ -92,7 +93,7 @@ impl<'a> StoredPartitions<'a> {
     ///
     /// # Errors
     /// A file can no longer be read.
-    pub fn rebuild(&self, partition: PartitionId, cut: &StoredCut) -> Result<PartitionMachine, String> {
+    pub fn rebuild(&self, partition: PartitionId, cut: &StoredCut) -> Result<PartitionMachine, ReplayError> {
         let (replica, mut index) = (&self.replicas[&partition], cut.indexes[&partition]);
         let (mut machine, mut turns) =
             (replica.restore(&self.tags, self.count, partition)?, Turns::new(usize::MAX));
@@ -123,7 +124,7 @@ impl<'a> StoredPartitions<'a> {
     }
 
     /// Reads the writes that an attempt has for a partition.
-    fn writes(&self, id: AttemptId, partition: PartitionId) -> Result<Vec<u8>, String> {
+    fn writes(&self, id: AttemptId, partition: PartitionId) -> Result<Vec<u8>, ReplayError> {
         let mut found = None;
         match self.history.source(id, partition) {
             Some(Source::Snapshot(writes)) => found = Some(writes.to_vec()),
@@ -138,6 +139,6 @@ impl<'a> StoredPartitions<'a> {
             }
             None => {}
         }
-        found.ok_or_else(|| format!("the writes of transaction {id} are no longer in the log"))
+        found.ok_or(ReplayError::NoWrites(id))
     }
 }

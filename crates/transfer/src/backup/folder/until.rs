@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringfort_cluster::meta::partitions_named;
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::log::Standing;
-use ringfort_engine::shard::backup::{LogPlace, LoggedFlush, StoredPartitions, StoredReplica};
+use ringfort_engine::shard::backup::{LogPlace, LoggedFlush, ReplayError, StoredPartitions, StoredReplica};
 use ringfort_ring::PartitionId;
 use ringfort_session::Event;
 use ringfort_toolkit::terminal::output::grouped;
@@ -91,7 +91,7 @@ pub(super) fn read<'a>(
         ));
     }
     main.progress.say("until", &note, json!({ "until_ms": until_ms, "is_flush": is_flush }));
-    let left_out = partitions.writes_left_out(&cut).map_err(anyhow::Error::msg)?;
+    let left_out = partitions.writes_left_out(&cut)?;
     if left_out != 0 {
         let why = "they follow a transaction that ended later, or that another partition lacks";
         main.progress.warn(&format!("last writes before that time left out: {}: {why}", grouped(left_out)));
@@ -141,7 +141,7 @@ fn rewind<'a>(search: &Search<'_, 'a>, main: &mut Reader<'a>) -> (StoredPartitio
             }
         }
         let added = match best {
-            Some((source, stop)) => source.add_to(&mut partitions, stop),
+            Some((source, stop)) => source.add_to(&mut partitions, stop).map_err(|error| error.to_string()),
             None if sources.is_empty() => Err("no folder has a copy".to_owned()),
             None => {
                 too_new.push(partition.0);
@@ -199,7 +199,7 @@ impl<'r, 'a> Search<'r, 'a> {
                     });
                     Ok(())
                 });
-                errors.extend(read.err());
+                errors.extend(read.err().map(|error| error.to_string()));
             }
             errors
                 .iter()
@@ -411,15 +411,15 @@ impl<'a> Source<'_, 'a> {
     /// Whether another log has writes beyond the end of this one. They may be committed although its node did not know.
     fn lacks_writes_of(&self, other: &Source<'_, '_>) -> bool {
         let end = self.replica.last_index.max(other.replica.snapshot_index);
-        other.replica.last_index > end && other.replica.writes_above(end) != Ok(0)
+        other.replica.last_index > end && !matches!(other.replica.writes_above(end), Ok(0))
     }
 
     fn earliest_ms(&self) -> Option<u64> {
         let earliest = self.replica.earliest_ms(&self.reader.map, self.partition);
-        earliest.inspect_err(|why| self.reader.progress.warn(why)).ok()
+        earliest.inspect_err(|why| self.reader.progress.warn(&why.to_string())).ok()
     }
 
-    fn add_to(&self, partitions: &mut StoredPartitions<'a>, stop: LogPlace) -> Result<(), String> {
+    fn add_to(&self, partitions: &mut StoredPartitions<'a>, stop: LogPlace) -> Result<(), ReplayError> {
         let mut replica = self.replica.clone().with_whole_log();
         replica.stop_before(stop);
         partitions.add(self.partition, replica)

@@ -4,6 +4,7 @@
 //! a decided transaction's writes. The notes take about as much memory as the shortest steps take in the logs.
 
 use super::StoredReplica;
+use crate::shard::backup::ReplayError;
 use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
 use crate::shard::machine::{PartitionMachine, Turns};
 use ringfort_ring::PartitionId;
@@ -99,7 +100,7 @@ impl History {
         partition: PartitionId,
         mut machine: PartitionMachine,
         replica: &StoredReplica<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReplayError> {
         let StoredReplica { snapshot_index, commit_index, last_index, .. } = *replica;
         let snapshot_ms = machine.log_time_ms();
         let mut at_commit = StateSummary::of(&machine);
@@ -145,7 +146,7 @@ impl History {
         turns: &mut Turns,
         index: u64,
         data: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<(), ReplayError> {
         let mut steps: BTreeMap<_, _> = steps_of(data).collect();
         machine.reclaim(RECLAIM_STEPS);
         apply(machine, turns, index, data, |position, status| {

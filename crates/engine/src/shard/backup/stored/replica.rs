@@ -1,7 +1,8 @@
 //! Reads the snapshot and the log entries of a replica that does not run.
 
-use crate::log::{Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
+use crate::log::{Identity, LastStop, Log, LogOptions, SnapshotFiles, stored_id};
 use crate::shard::backup::replay::{RECLAIM_STEPS, check_level};
+use crate::shard::backup::{FileError, ReplayError};
 use crate::shard::machine::{PartitionMachine, SealStep};
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::skip::{self, Skip};
@@ -65,10 +66,9 @@ impl StoredLog {
     ///
     /// # Errors
     /// The log is damaged, unreadable or of a later version.
-    pub fn open(disk: Arc<dyn Disk>, last_stop: LastStop) -> Result<Self, String> {
-        let (log, _) =
-            Log::open(disk.clone(), LogOptions { last_stop, ..LogOptions::default() }).map_err(describe)?;
-        Ok(Self { log, snapshots: SnapshotFiles::load(disk).map_err(describe)? })
+    pub fn open(disk: Arc<dyn Disk>, last_stop: LastStop) -> Result<Self, FileError> {
+        let (log, _) = Log::open(disk.clone(), LogOptions { last_stop, ..LogOptions::default() })?;
+        Ok(Self { log, snapshots: SnapshotFiles::load(disk)? })
     }
 
     /// The size of the segments without a torn tail.
@@ -85,12 +85,12 @@ impl StoredLog {
     ///
     /// # Errors
     /// The replica's snapshot is missing or damaged.
-    pub fn replica(&self, GroupId(group): GroupId) -> Result<Option<StoredReplica<'_>>, String> {
+    pub fn replica(&self, GroupId(group): GroupId) -> Result<Option<StoredReplica<'_>>, ReplayError> {
         let Some(found) = self.log.group(group) else { return Ok(None) };
-        let snapshot = self.snapshots.open(group).map_err(describe)?;
+        let snapshot = self.snapshots.open(group)?;
         let (index, term) = snapshot.map_or((0, 0), |reader| (reader.header().index, reader.header().term));
         if index < found.mark.index {
-            return Err(format!("the snapshot at entry {} is missing", found.mark.index));
+            return Err(ReplayError::NoSnapshot(found.mark.index));
         }
         // A crash can leave a received snapshot beside the log that it replaces. The later entries are valid only if the
         // log agrees with the snapshot at its index (Raft §7).
@@ -119,14 +119,14 @@ impl<'a> StoredReplica<'a> {
     /// # Errors
     /// A log or snapshot that the replica needs is missing or damaged.
     pub fn find(
-        logs: &'a [Result<StoredLog, String>],
+        logs: &'a [Result<StoredLog, FileError>],
         map: &ClusterMap,
         node: &NodeId,
         id: GroupId,
-    ) -> Result<Option<Self>, String> {
+    ) -> Result<Option<Self>, ReplayError> {
         let log_of = |id: GroupId| {
             let worker = id.partition().map_or(0, |partition| usize::from(partition.0) % logs.len());
-            logs[worker].as_ref().map_err(|why| format!("worker {worker}: {why}"))
+            logs[worker].as_ref().map_err(|why| ReplayError::Worker(worker, why.clone()))
         };
         let (files, group) = (log_of(id)?, stored_id(id.0, map.splits()));
         let own = || files.replica(GroupId(group));
@@ -169,7 +169,7 @@ impl<'a> StoredReplica<'a> {
     }
 
     /// Counts the logged writes between `index` and the stop. Seals and steps that only take or free slots are no writes.
-    pub fn writes_above(&self, index: u64) -> Result<u64, String> {
+    pub fn writes_above(&self, index: u64) -> Result<u64, ReplayError> {
         let is_write = |op: &Op<'_>| {
             op.kind == OpKind::Command
                 && !SealStep::is_step(op.body)
@@ -201,17 +201,20 @@ impl<'a> StoredReplica<'a> {
     }
 
     /// Replays a replica of the meta group up to its commit index.
-    pub fn map(&self) -> Result<Option<ClusterMap>, String> {
+    pub fn map(&self) -> Result<Option<ClusterMap>, ReplayError> {
         let mut state = Vec::new();
         self.for_each_chunk(|chunk| {
             state.extend_from_slice(chunk);
             Ok(())
         })?;
-        let mut machine =
-            if self.snapshot_index == 0 { MetaMachine::default() } else { MetaMachine::restore(&state)? };
+        let mut machine = if self.snapshot_index == 0 {
+            MetaMachine::default()
+        } else {
+            MetaMachine::restore(&state).map_err(ReplayError::MetaSnapshot)?
+        };
         self.for_each_entry(self.snapshot_index + 1..=self.commit_index, |_, data| {
             check_level(data)?;
-            machine.apply(data, |_, _| {}).map_err(|error| error.to_string())
+            Ok(machine.apply(data, |_, _| {})?)
         })?;
         Ok(machine.map().cloned())
     }
@@ -222,28 +225,31 @@ impl<'a> StoredReplica<'a> {
         tags: &ImpliedTags,
         count: PartitionCount,
         partition: PartitionId,
-    ) -> Result<PartitionMachine, String> {
+    ) -> Result<PartitionMachine, ReplayError> {
         if let Some(parent) = &self.parent {
             return parent
                 .inherit(tags, self.skips, partition)
-                .map_err(|why| format!("the partition from which it has split: {why}"));
+                .map_err(|why| ReplayError::Parent(Box::new(why)));
         }
         let (first, last) = count.slots(partition);
         let mut machine = PartitionMachine::new(first.0, last.0).with_implied_tags(tags);
         if self.snapshot_index != 0 {
             let mut restorer = machine.restorer();
-            self.for_each_chunk(|chunk| restorer.push(chunk).map_err(|error| error.to_string()))?;
-            machine = restorer.finish().map_err(|error| error.to_string())?;
+            self.for_each_chunk(|chunk| Ok(restorer.push(chunk)?))?;
+            machine = restorer.finish()?;
             skip::drop_waiting(self.skips, self.identity.replica, &mut machine);
         }
         Ok(machine)
     }
 
-    fn for_each_chunk(&self, mut take: impl FnMut(&[u8]) -> Result<(), String>) -> Result<(), String> {
-        let Some(mut reader) = self.files.snapshots.open(self.group).map_err(describe)? else {
+    fn for_each_chunk(
+        &self,
+        mut take: impl FnMut(&[u8]) -> Result<(), ReplayError>,
+    ) -> Result<(), ReplayError> {
+        let Some(mut reader) = self.files.snapshots.open(self.group)? else {
             return Ok(());
         };
-        while let Some(chunk) = reader.next_chunk().map_err(describe)? {
+        while let Some(chunk) = reader.next_chunk()? {
             take(&chunk)?;
         }
         Ok(())
@@ -253,14 +259,14 @@ impl<'a> StoredReplica<'a> {
     pub(super) fn for_each_entry(
         &self,
         indexes: RangeInclusive<u64>,
-        mut take: impl FnMut(u64, &[u8]) -> Result<(), String>,
-    ) -> Result<(), String> {
+        mut take: impl FnMut(u64, &[u8]) -> Result<(), ReplayError>,
+    ) -> Result<(), ReplayError> {
         let (mut next, last) = indexes.into_inner();
         while next <= last {
-            for entry in self.files.log.read(self.group, next, last + 1, READ_BYTES).map_err(describe)? {
+            for entry in self.files.log.read(self.group, next, last + 1, READ_BYTES)? {
                 let data = if entry.kind == ENTRY_NORMAL { &entry.data[..] } else { &[] };
                 take(next, &skip::without(self.skips, self.identity.replica, next, data))
-                    .map_err(|error| format!("entry {next} cannot be applied: {error}"))?;
+                    .map_err(|error| ReplayError::Entry(next, Box::new(error)))?;
                 next += 1;
             }
         }
@@ -275,7 +281,7 @@ impl StoredParent<'_> {
         tags: &ImpliedTags,
         skips: &[Skip],
         child: PartitionId,
-    ) -> Result<PartitionMachine, String> {
+    ) -> Result<PartitionMachine, ReplayError> {
         let (replica, division) = (StoredReplica { skips, parent: None, ..self.replica }, &self.division);
         let mut machine = replica.restore(tags, self.count, PartitionId(child.0 / division.factor))?;
         replica.for_each_entry(replica.snapshot_index + 1..=replica.last_index, |index, data| {
@@ -284,21 +290,9 @@ impl StoredParent<'_> {
             }
             check_level(data)?;
             machine.reclaim(RECLAIM_STEPS);
-            machine.apply(index, data, |_, _| {}).map_err(|error| error.to_string())
+            Ok(machine.apply(index, data, |_, _| {})?)
         })?;
         let own = machine.divide(division).into_iter().nth((child.0 % division.factor).into());
-        own.ok_or_else(|| "its log ends before the seal".to_owned())
-    }
-}
-
-/// An error's message with its cause.
-fn describe(error: LogError) -> String {
-    // This error's own message advises `--rebuild`, which is wrong for a cluster's last folder.
-    if let LogError::Damaged { file, offset, what } = &error {
-        return format!("{file} is damaged at byte {offset}: {what}");
-    }
-    match std::error::Error::source(&error) {
-        Some(cause) => format!("{error}: {cause}"),
-        None => error.to_string(),
+        own.ok_or(ReplayError::NoSeal)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::StoredReplica;
 use super::returns::Corrections;
+use crate::shard::backup::ReplayError;
 use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
 use crate::shard::machine::{Turns, parse};
 use ringfort_resp::Command;
@@ -35,7 +36,7 @@ pub struct LoggedFlush {
 
 impl StoredReplica<'_> {
     /// The flushes in the log that carry a time.
-    pub fn flushes(&self) -> Result<Vec<LoggedFlush>, String> {
+    pub fn flushes(&self) -> Result<Vec<LoggedFlush>, ReplayError> {
         let mut flushes = Vec::new();
         self.for_each_op(|place, log_time_ms, op| {
             if op.kind == OpKind::Command {
@@ -47,7 +48,7 @@ impl StoredReplica<'_> {
 
     /// The first operation after a log time. Within that millisecond, it is the first that could flush: the flush of a
     /// logged script carries no time, and is known by that of its entry.
-    pub fn first_after(&self, time_ms: u64) -> Result<Option<LogPlace>, String> {
+    pub fn first_after(&self, time_ms: u64) -> Result<Option<LogPlace>, ReplayError> {
         let mut first = None;
         self.for_each_op(|place, log_time_ms, op| {
             if log_time_ms > time_ms || log_time_ms == time_ms && could_flush(op) {
@@ -64,7 +65,7 @@ impl StoredReplica<'_> {
         time_ms: u64,
         map: &ClusterMap,
         partition: PartitionId,
-    ) -> Result<Option<LogPlace>, String> {
+    ) -> Result<Option<LogPlace>, ReplayError> {
         let (mut candidates, mut flush) = (Vec::new(), None);
         self.for_each_op(|place, log_time_ms, op| {
             candidates.extend((log_time_ms == time_ms && could_flush(op)).then_some(place));
@@ -86,7 +87,7 @@ impl StoredReplica<'_> {
     }
 
     /// The first log time that is certainly after the snapshot. This restores the snapshot.
-    pub fn earliest_ms(&self, map: &ClusterMap, partition: PartitionId) -> Result<u64, String> {
+    pub fn earliest_ms(&self, map: &ClusterMap, partition: PartitionId) -> Result<u64, ReplayError> {
         let machine = self.restore(map.implied_tags(), map.partitions, partition)?;
         let latest_ms = machine.log_time_ms().max(machine.returned_from_ms());
         let mut corrections = Corrections::default();
@@ -113,13 +114,13 @@ impl StoredReplica<'_> {
 
     /// If the replica stops within the entry after `index`, returns an entry with the operations before that place. They
     /// end at the first step of a transaction, because the cut knows only whole entries.
-    pub(super) fn partial_entry(&self, index: u64) -> Result<Option<Vec<u8>>, String> {
+    pub(super) fn partial_entry(&self, index: u64) -> Result<Option<Vec<u8>>, ReplayError> {
         let Some(stop) = self.stop.filter(|stop| stop.index == index + 1 && stop.position != 0) else {
             return Ok(None);
         };
         let mut partial = None;
         self.for_each_entry(stop.index..=stop.index, |_, data| {
-            let entry = Entry::decode(data).map_err(|error| error.to_string())?;
+            let entry = Entry::decode(data)?;
             let mut builder = EntryBuilder::default();
             let ops = entry.ops().map_while(Result::ok).take(stop.position);
             ops.take_while(|op| op.kind != OpKind::Command || step_of(op.body).is_none())
@@ -131,7 +132,7 @@ impl StoredReplica<'_> {
     }
 
     /// Completes the corrections of the time up to the snapshot with those of the log.
-    fn corrections_after(&self, mut corrections: Corrections) -> Result<Corrections, String> {
+    fn corrections_after(&self, mut corrections: Corrections) -> Result<Corrections, ReplayError> {
         self.for_each_entry(self.snapshot_index + 1..=self.last_index, |index, data| {
             if let Ok(entry) = Entry::decode(data) {
                 corrections.push(index, entry.log_time_ms);
@@ -142,7 +143,7 @@ impl StoredReplica<'_> {
     }
 
     /// Passes the place and the log time of each operation after the snapshot to `take`.
-    fn for_each_op(&self, mut take: impl FnMut(LogPlace, u64, &Op<'_>)) -> Result<(), String> {
+    fn for_each_op(&self, mut take: impl FnMut(LogPlace, u64, &Op<'_>)) -> Result<(), ReplayError> {
         let corrections = self.corrections_after(Corrections::default())?;
         self.for_each_entry(self.snapshot_index + 1..=self.last_index, |index, data| {
             if let Ok(entry) = Entry::decode(data) {
