@@ -158,7 +158,7 @@ pub fn run(cli: Cli) -> ExitCode {
     ringfort_engine::failpoint::hosts::install();
     cli.command.prepare_process();
     let done = |result: anyhow::Result<()>| result.map(|()| ExitCode::SUCCESS);
-    // These subcommands show a cluster that is too old to be served, or take part in its upgrade.
+    // A few subcommands accept a cluster that is too old to be served, because they show it or take part in its upgrade.
     if matches!(
         cli.command,
         Command::Status(_)

@@ -36,7 +36,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
                 draft_warning(*level)
             ));
         }
-        (Upgrade::Waits(_) | Upgrade::TooOld(_), true) => {
+        (Upgrade::Waits(_) | Upgrade::TooOld(_) | Upgrade::LeftBehind(_), true) => {
             anyhow::bail!("{}", upgrade.sentence().unwrap_or_default())
         }
         (Upgrade::Done, _) => {

@@ -30,5 +30,7 @@ pub(super) async fn wait_for_level(node: &Node, ports: &ClientPorts) {
         never = waiting::serve(&ports.plain, &ports.tls, node.tls.as_deref(), shared, LOADING) => match never {},
     }
     let level = shared.level();
-    tracing::warn!("the data is at feature level {level} now: older versions can no longer open its folder");
+    tracing::warn!(
+        "the data is at feature level {level} now: versions before 0.5.0 can no longer open its folder"
+    );
 }

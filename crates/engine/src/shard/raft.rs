@@ -354,7 +354,7 @@ impl Raft {
     /// Takes the pending heartbeats and heartbeat responses, provided that no other message is pending. The caller must
     /// have no term or vote waiting for the disk, so that the term which a response promises is already in the log.
     ///
-    /// They could also go through the `raft` crate's `Ready`, at several times the cost.
+    /// Heartbeats could also go through the `raft` crate's `Ready`, at several times the cost.
     pub(crate) fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
         let (fitness, figures, fingerprint) =
             (self.fitness_to_report(), self.memory_figures, self.fingerprint);

@@ -11,7 +11,7 @@ use crate::terminal::output::{bytes, grouped};
 /// The status of an unsharded database that has keys.
 #[derive(Debug, Serialize)]
 pub struct DatabaseStatus {
-    /// Its number and size.
+    /// The database's number and size.
     #[serde(flatten)]
     pub size: DatabaseSize,
     /// The partition that holds it.

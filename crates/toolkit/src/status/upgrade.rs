@@ -16,15 +16,19 @@ pub enum Upgrade {
     Waits(Vec<String>),
     /// A node runs a version from which there is no rolling upgrade to this one.
     TooOld(VersionTooOld),
+    /// The node with this id runs such a version, in a cluster that has been raised without it.
+    LeftBehind(String),
 }
 
 impl Upgrade {
     /// Derives the state of the upgrade from the cluster's status.
     pub fn of(status: &Status) -> Self {
-        let check =
-            |node: &NodeStatus| gate::check_version(&format!("node {}", node.id), node.feature_level?).err();
-        if let Some(too_old) = status.nodes.iter().find_map(check) {
-            return Self::TooOld(too_old);
+        for node in &status.nodes {
+            let Some(too_old) = too_old(node) else { continue };
+            return match gate::check_level(status.feature_level) {
+                Ok(()) => Self::LeftBehind(node.id.to_string()),
+                Err(_) => Self::TooOld(too_old),
+            };
         }
         let newest = status.nodes.iter().filter_map(|node| node.feature_level).max().unwrap_or(0);
         if newest <= status.feature_level {
@@ -61,8 +65,16 @@ impl Upgrade {
             )),
             Self::Waits(who) => Some(format!("the new version is not everywhere yet: {}", who.join(", "))),
             Self::TooOld(too_old) => Some(too_old.to_string()),
+            Self::LeftBehind(node) => Some(format!(
+                "node {node} runs a version before 0.5.0, which the other nodes refuse: restart it with their version"
+            )),
         }
     }
+}
+
+/// Returns the refusal of a node whose version cannot link with this one.
+pub(super) fn too_old(node: &NodeStatus) -> Option<VersionTooOld> {
+    gate::check_version(&format!("node {}", node.id), node.feature_level?).err()
 }
 
 /// Returns a warning about a draft level, to append to a sentence. Empty for a final level.
@@ -110,5 +122,10 @@ mod tests {
         let sentence =
             upgrade([(Some(10), None), (Some(8), None)]).sentence().expect("something is to be done");
         assert!(sentence.starts_with("node n2 runs a version before 0.5.0"), "{sentence}");
+        assert!(sentence.ends_with("restart it with their version"), "{sentence}");
+
+        let mut unraised = Status { feature_level: 8, ..sample() };
+        unraised.nodes[0].feature_level = Some(8);
+        assert!(matches!(Upgrade::of(&unraised), Upgrade::TooOld(_)));
     }
 }

@@ -26,7 +26,7 @@ static ALLOWS_OLD_LEVELS: AtomicBool = AtomicBool::new(false);
 pub struct Process {
     /// The process as messages name it.
     pub name: String,
-    /// Its client address.
+    /// The address at which the process serves clients.
     pub address: String,
     /// Whether this is the `[proxy]` of the file, whose address the files of other clusters may have too.
     pub is_proxy: bool,
