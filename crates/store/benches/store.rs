@@ -10,7 +10,7 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 use node::{CONTEXT, Node, VALUE, key, prefetch, scattered};
 use ringfort_resp::{Command, Rules};
 use ringfort_ring::SLOTS;
-use ringfort_store::{Evictor, MemoryLimit, Policy, Store};
+use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};
 
 const KEYS: usize = 1_000_000;
 /// Number of keys inserted in one run.
@@ -161,7 +161,7 @@ fn rest(c: &mut Criterion) {
                 next += 1;
                 let store = &mut node.stores[0];
                 for victim in store.victims(&mut evictor, 1, 1) {
-                    store.evict(victim.name(), victim.digest);
+                    store.evict(Name { key: &victim.key, database: victim.database }, victim.digest);
                     evictor.forget(victim.hash);
                 }
                 set(&mut node, &key(next));
