@@ -23,6 +23,7 @@ mod scans;
 mod split;
 mod transactions;
 mod turn;
+mod versions;
 
 pub(crate) use gatherings::Gathering;
 pub use local_reads::LocalReplicas;
@@ -57,6 +58,10 @@ struct Client {
     last_writes: LastWrites,
     /// The keys of the client's unanswered reads, in ticket order.
     reads: PendingReads,
+    /// What the worker had heard when the oldest of those reads was submitted.
+    noted: versions::Heard,
+    /// Most keys of the client's next run of [local reads](local_reads). With 0 its next command takes the lanes.
+    run_keys_max: usize,
     /// Whether decoding waits for room in a full lane. This is unrelated to blocking commands such as BLPOP.
     is_blocked: bool,
     /// Whether the client's next command is a write that must wait for one of its earlier reads, or follows a command
@@ -101,6 +106,7 @@ pub struct Proxy {
     /// Whether a client may have left with unanswered commands since the last sweep.
     has_abandoned_commands: bool,
     deferred: DeferredReads,
+    heard: versions::Heard,
     /// The commands that clients have added to full lanes.
     lane_excess: HeldBytes,
     meta_requests: MetaRequests,
@@ -148,6 +154,7 @@ impl Proxy {
             split_pause: split::SplitPause::default(),
             has_abandoned_commands: false,
             deferred: DeferredReads::new(shared.clone()),
+            heard: versions::Heard::default(),
             lane_excess: HeldBytes::default(),
             shared,
             output_ends: None,

@@ -123,6 +123,11 @@ impl Gather {
         self.answer(self.replies.len() - self.missing, reply)
     }
 
+    /// Whether the joined reply is that of one part.
+    pub(crate) fn is_choice(&self) -> bool {
+        matches!(self.join, Join::RandomKey { .. })
+    }
+
     /// The memory of the replies so far, in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         self.full_capacity + self.bytes.capacity()

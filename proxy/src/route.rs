@@ -167,6 +167,9 @@ fn encode<'a>(command: &ClientCommand<'_>, args: impl ExactSizeIterator<Item = &
     let start = out.len();
     CommandBody::encode(out, command.spec.command as u16, command.protocol, args);
     CommandBody::mark_database(&mut out[start..], command.database());
+    if command.wants_version() {
+        CommandBody::mark_for_version(&mut out[start..]);
+    }
     if command.is_no_touch {
         CommandBody::mark_no_touch(&mut out[start..]);
     }

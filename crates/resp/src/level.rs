@@ -168,6 +168,9 @@ pub const BLOOM_DEFAULTS: u16 = 10;
 /// From this level on, JSON paths have `in`, `nin` and `size`, and imported writes can have the meaning of another server.
 pub const JSON_OPERATORS: u16 = 10;
 
+/// From this level on, reads report their versions, and a proxy has the order of one Redis by default.
+pub const ONE_ORDER: u16 = 10;
+
 /// Returns this build's draft number for `level`, or 0 if the level is final.
 #[inline]
 pub const fn draft_of(level: u16) -> u8 {

@@ -40,6 +40,10 @@ pub struct Args<'a> {
     pub(crate) wants_report: bool,
     /// Whether the command is such an EXEC, and its session has [only SPUBLISH](CommandBody::mark_unordered).
     pub(crate) is_unordered: bool,
+    /// Whether the command is an EXEC that [is a batch](CommandBody::mark_batch).
+    pub(crate) is_batch: bool,
+    /// Whether the command is a read that [asks for its version](CommandBody::mark_for_version).
+    pub(crate) wants_version: bool,
     /// What follows the arguments at the [end](rights_at_end) of `buf`.
     pub(crate) trailer: Trailer,
 }
@@ -71,6 +75,8 @@ impl<'a> Args<'a> {
             is_acceptable: false,
             wants_report: false,
             is_unordered: false,
+            is_batch: false,
+            wants_version: false,
             trailer: Trailer::None,
         }
     }
@@ -105,8 +111,17 @@ impl<'a> Args<'a> {
         if self.database != 0 {
             CommandBody::mark_database(&mut out[start..], self.database);
         }
+        if self.wants_version {
+            CommandBody::mark_for_version(&mut out[start..]);
+        }
         let has_trailer = self.trailer != Trailer::None;
-        if self.is_monitored | self.may_roam | self.is_acceptable | self.wants_report | has_trailer {
+        if self.is_monitored
+            | self.may_roam
+            | self.is_acceptable
+            | self.wants_report
+            | self.is_batch
+            | has_trailer
+        {
             self.mark(out, start);
         }
     }
@@ -127,6 +142,9 @@ impl<'a> Args<'a> {
         }
         if self.is_unordered {
             CommandBody::mark_unordered(body);
+        }
+        if self.is_batch {
+            CommandBody::mark_batch(body);
         }
         if self.is_acceptable {
             CommandBody::mark_acceptable(body);
@@ -217,6 +235,17 @@ impl ClientCommand<'_> {
     /// Whether the command is a script or an EXEC that [asks for a report](CommandBody::mark_for_report).
     pub fn wants_report(&self) -> bool {
         self.args.wants_report
+    }
+
+    /// Whether the command is a read whose reply must come with its [freshness](crate::Session::takes_reply).
+    #[inline]
+    pub fn wants_version(&self) -> bool {
+        self.args.wants_version
+    }
+
+    /// Whether the command is an EXEC that [is a batch](CommandBody::mark_batch).
+    pub fn is_batch(&self) -> bool {
+        self.args.is_batch
     }
 
     /// What the session of an EXEC publishes after it, if it has asked for stamps.

@@ -32,7 +32,7 @@ use crate::script_cache::{ScriptCache, ScriptUse};
 use crate::standalone::Standalone;
 use crate::stats::{Snapshot, Stats};
 use crate::transaction_stats::TransactionCounts;
-use crate::{open_files, protected_mode};
+use crate::{Mode, open_files, protected_mode};
 use admissions::Admissions;
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64};
@@ -142,8 +142,8 @@ struct Limits {
     keepalive_s: AtomicU64,
     /// `maxclients`; 0: not set.
     clients: AtomicI64,
-    /// Whether `pipeline-order` is `connection`.
-    keeps_connection_order: AtomicBool,
+    /// Whether `pipeline-order` is `connection` on a proxy, and on a cluster port.
+    keeps_connection_order: [AtomicBool; 2],
     /// The fields of the [`OutputLimit`] of subscribers and monitors.
     pubsub: [AtomicU64; 3],
 }
@@ -289,7 +289,7 @@ impl Clients {
                 idle_s: AtomicI64::new(0),
                 keepalive_s: AtomicU64::new(300),
                 clients: AtomicI64::new(0),
-                keeps_connection_order: AtomicBool::new(false),
+                keeps_connection_order: Default::default(),
                 pubsub: [hard_bytes, soft_bytes, soft_s].map(AtomicU64::new),
             },
         })
@@ -319,7 +319,11 @@ impl Clients {
             &self.limits;
         let OutputLimit { hard_bytes, soft_bytes, soft_s } = OutputLimit::of(map);
         pubsub.iter().zip([hard_bytes, soft_bytes, soft_s]).for_each(|(limit, n)| limit.store(n, Relaxed));
-        keeps_connection_order.store(map.setting(settings::PIPELINE_ORDER) == "connection", Relaxed);
+        // A cluster port promises by default what Redis Cluster does: an order for each slot.
+        let is_ordered = map.setting(settings::PIPELINE_ORDER) == "connection";
+        keeps_connection_order[Mode::Proxy as usize].store(is_ordered, Relaxed);
+        keeps_connection_order[Mode::Node as usize]
+            .store(is_ordered && map.settings.contains_key(settings::PIPELINE_ORDER), Relaxed);
         slow_us.store(map.setting_integer(settings::SLOWLOG_LOG_SLOWER_THAN), Relaxed);
         slow_log.store(map.setting_integer(settings::SLOWLOG_MAX_LEN), Relaxed);
         idle_s.store(map.setting_integer(settings::TIMEOUT), Relaxed);
@@ -536,10 +540,10 @@ impl Clients {
         &self.accepted_writes
     }
 
-    /// Whether the setting `pipeline-order` is `connection`.
+    /// Whether the setting `pipeline-order` is `connection` on this kind of port.
     #[inline]
-    pub(crate) fn keeps_connection_order(&self) -> bool {
-        self.limits.keeps_connection_order.load(Relaxed)
+    pub(crate) fn keeps_connection_order(&self, mode: Mode) -> bool {
+        self.limits.keeps_connection_order[mode as usize].load(Relaxed)
     }
 
     /// The class `pubsub` of the setting `client-output-buffer-limit`.

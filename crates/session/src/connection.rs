@@ -14,7 +14,7 @@ use crate::commands::{
 use crate::events::{Episode, journal};
 use crate::replies::CommandInfo;
 use crate::replies::recent_args::{self, RecentArgs};
-use crate::{Args, Host, RingfortQuery};
+use crate::{Args, Host, Mode, RingfortQuery};
 use core::sync::atomic::Ordering::Relaxed;
 use order::Order;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
@@ -86,7 +86,12 @@ pub(crate) struct Connection {
 pub(crate) type Outcome = Result<(), String>;
 
 impl Connection {
-    pub(crate) fn new(permit: ConnectionPermit, address: &Address, clients: WorkerClients) -> Self {
+    pub(crate) fn new(
+        mode: Mode,
+        permit: ConnectionPermit,
+        address: &Address,
+        clients: WorkerClients,
+    ) -> Self {
         Self {
             record: clients.register(&permit, address),
             clients,
@@ -95,7 +100,7 @@ impl Connection {
             database: 0,
             is_database_unjudged: false,
             partition: None,
-            order: Order::default(),
+            order: Order::new(mode),
             acknowledgement: Acknowledgement::default(),
             import_mark: 0,
             is_readonly: false,
@@ -194,7 +199,14 @@ impl Connection {
             _ if whole.len() <= recent_args::WHOLE_BYTES_MAX => kept.push_whole(whole),
             _ => kept.push(args.iter()),
         };
-        CommandInfo { spec, at_us: self.clients.now_us(), args, is_silent: false, ask_slot: None }
+        CommandInfo {
+            spec,
+            at_us: self.clients.now_us(),
+            args,
+            is_silent: false,
+            is_counted: false,
+            ask_slot: None,
+        }
     }
 
     /// Counts a command that was answered after `us`, perhaps with the text of an error.
@@ -376,7 +388,8 @@ impl Connection {
         self.set_protocol(Protocol::Resp2);
         self.set_name(String::new());
         self.select(0);
-        (self.order, self.import_mark) = (Order::default(), 0);
+        self.order.reset();
+        self.import_mark = 0;
         self.acknowledgement.reset();
         self.set_readonly(false);
         self.stop_tracking();

@@ -6,7 +6,6 @@ pub(crate) mod cross_slot;
 pub(crate) mod distributed;
 pub(crate) mod monitoring;
 mod paused;
-pub(crate) mod series;
 
 use crate::clients::Clients;
 use crate::commands::{

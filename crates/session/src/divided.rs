@@ -13,12 +13,12 @@ mod join;
 pub(crate) mod layout;
 
 use crate::session::Pending;
-use crate::{Answer, Args, Host, Session, Ticket};
+use crate::{Answer, Args, Session, Ticket};
 use core::mem;
 use core::ops::Range;
 use join::JoinedReply;
 use layout::Layout;
-use ringfort_resp::{CommandDecoder, CommandSpec, Limits, Protocol, ReplyWriter, Scope};
+use ringfort_resp::{CommandDecoder, CommandSpec, Limits, Protocol, ReplyWriter};
 
 /// Most arguments of any command. Each takes 16 bytes besides its text.
 pub(crate) const ARGS_MAX: usize = 1 << 24;
@@ -57,7 +57,7 @@ pub(crate) fn fits_a_request(args: usize, bytes: usize) -> bool {
 impl Session {
     /// Replaces the command just decoded, which starts at `start`, by its first piece, or refuses it.
     #[cold]
-    pub(crate) fn divide(&mut self, start: usize, host: &dyn Host) {
+    pub(crate) fn divide(&mut self, start: usize) {
         let args = Args::new(&self.decoder, &self.input[start..], 0);
         let spec = self.connection.look_up(args.get(0));
         let layout = spec.and_then(|spec| Layout::of(spec, args.len(), |i| args.get(i)));
@@ -67,9 +67,6 @@ impl Session {
         };
         if self.multi.is_some() {
             return self.reject_large(Some(spec), " inside MULTI");
-        }
-        if spec.scope == Scope::Split && host.is_multikey_atomic() {
-            return self.reject_large(Some(spec), " under atomic-multikey");
         }
         // The invalidation of an early piece's key could reach the client before the value, which it would then keep.
         if !spec.is_write && self.connection.is_tracking() {

@@ -24,7 +24,7 @@
 //! - `monitoring`, `paused`: when MONITOR shows a command, and which commands CLIENT PAUSE holds back.
 //! - [`acknowledge`]: which writes the leader alone may acknowledge, and what has become of them.
 //! - `divided`: commands that are too large for one request, and run in pieces.
-//! - `order`, `pending_reads`: which commands of a pipeline wait for earlier ones.
+//! - `batch`, `order`, `pending_reads`: which commands of a pipeline wait for earlier ones.
 //!
 //! One worker:
 //!
@@ -45,6 +45,7 @@
 pub mod access_lease;
 pub mod acknowledge;
 pub mod advertised;
+mod batch;
 mod client_command;
 pub mod clients;
 mod cluster_queries;
@@ -74,6 +75,7 @@ pub mod stats;
 pub mod transaction_stats;
 pub mod viewers;
 
+pub use batch::{Freshness, PARTITION_LOST};
 pub use client_command::{Args, ClientCommand, Slots, Ticket, encode_command};
 pub use cluster_queries::{
     Answers, ClusterQueries, DRAINED, NodeFrame, ProxyAnswer, ProxyIdentity, Query, QueryBatch, QueryFrame,

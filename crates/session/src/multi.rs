@@ -5,7 +5,7 @@
 //! the host has replied, because a changed watched key cancels them too. Until then the session decodes nothing.
 
 mod evaluated;
-mod queued;
+pub(crate) mod queued;
 mod rights;
 pub(crate) mod transaction;
 pub(crate) mod watched;
@@ -254,13 +254,13 @@ impl Session {
                 self.replies.set_last_ask_slot(ask_slot);
                 // The connection's own commands run when the reply arrives, and later commands must see their effects.
                 // Held MONITOR lines are shown then too, and later lines must follow them.
-                // No later command may overtake a distributed transaction, which is not sent as one request. A script may
-                // turn out to need one.
-                let is_awaited = multi.is_mixed || multi.has_monitored_scripts;
-                if multi.slots() == Slots::Many && !is_awaited {
-                    self.follow_transaction(ticket, multi.held_bytes, host);
-                } else if is_awaited || multi.may_roam {
-                    self.end_series(ticket);
+                if multi.is_mixed || multi.has_monitored_scripts {
+                    self.awaited = Some(ticket);
+                }
+                // No command may overtake a distributed transaction, which is not sent as one request. A script may turn out
+                // to need one.
+                if multi.slots() == Slots::Many || multi.may_roam {
+                    self.batch.require();
                 }
                 if multi.is_mixed && multi.spec().is_write {
                     multi.publishes = Publishes::of_messages(multi.publications())

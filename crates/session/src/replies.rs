@@ -107,6 +107,8 @@ pub(crate) struct CommandInfo {
     pub(crate) args: ArgsRange,
     /// Whether its reply is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
+    /// Whether the statistics have the command already, because a reply to it was [taken back](ReplyQueue::take_back).
+    pub(crate) is_counted: bool,
     /// The slot to name in ASK, if the command must not be answered with MOVED.
     pub(crate) ask_slot: Option<Slot>,
 }
@@ -380,6 +382,17 @@ impl ReplyQueue {
         asked
     }
 
+    /// Drops a reply that waits for earlier ones, so that its ticket is unanswered again. An error stays if `is_final` says so.
+    pub(crate) fn take_back(&mut self, ticket: Ticket, is_final: impl Fn(&[u8]) -> bool) {
+        let waiting = ticket.0.checked_sub(self.first).and_then(|i| self.waiting.get_mut(i as usize));
+        let Some(Waiting { asked: Some(asked), reply }) = waiting else { return };
+        let stays = |reply: &Kept| matches!(reply, Kept::Copied(bytes) if bytes.strip_prefix(b"-").is_some_and(&is_final));
+        if let Some(dropped) = reply.take_if(|reply| !stays(reply)) {
+            self.waiting_bytes -= dropped.len();
+            asked.is_counted = true;
+        }
+    }
+
     /// Moves replies from the front of the queue to the output, up to the first unanswered command.
     fn write_ready(&mut self) {
         while let Some(reply) = self.waiting.front_mut().and_then(|waiting| waiting.reply.take()) {
@@ -444,6 +457,7 @@ mod tests {
             at_us: 0,
             args: ArgsRange::default(),
             is_silent: false,
+            is_counted: false,
             ask_slot: None,
         }
     }

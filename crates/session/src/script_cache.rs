@@ -9,7 +9,7 @@ mod pipelining;
 mod publishing;
 mod reach;
 
-pub(crate) use pipelining::ScriptUse;
+pub(crate) use pipelining::{Record, ScriptUse};
 pub use reach::Reach;
 
 use pipelining::Pipelining;

@@ -28,6 +28,7 @@ mod redirection;
 
 pub use host::{Host, RingfortQuery};
 
+use crate::batch::{Batch, Joined};
 use crate::clients::{Address, ConnectionPermit, HELD_STEP, Held, WorkerClients};
 use crate::commands::cluster_wide::AwaitedQuery;
 use crate::commands::memory::MemoryStats;
@@ -98,7 +99,7 @@ pub(crate) enum Pending {
     Watch(u8, Vec<Vec<u8>>),
     Exec(Box<Transaction>),
     Script(Box<script::Job>),
-    Joined(Box<script::joined::Joined>),
+    Joined(Box<Joined>),
     /// The name of the library that a FUNCTION LOAD stores.
     Load(ringfort_wire::functions::Text),
     /// The number of users that an ACL DELUSER deletes.
@@ -118,16 +119,48 @@ pub(crate) enum Due {
     Finish(Ticket, Box<Transaction>, Vec<u8>),
 }
 
-/// A command for the host.
+/// A command that has been dispatched to the host.
 pub(crate) enum Next {
     /// A command just decoded, which starts at `Session::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
-    /// Like `Decoded`, for a command that the host executes as a [distributed](crate::dispatch::distributed) transaction.
-    Distributed(&'static CommandSpec),
     /// Like `Decoded`, for a script that [may roam](script::roaming) but is not awaited.
     Script(&'static CommandSpec, Slots),
     /// An EXEC or a script job, stored in `Session::pending` under this ticket.
     Exec(Ticket),
+    /// Like `Exec`, for one that the host has had before.
+    Again(Ticket),
+}
+
+/// Where the session has the command that it hands to the host.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Handed {
+    /// In the input, at `Session::last_start`.
+    Input {
+        ticket: Ticket,
+        spec: &'static CommandSpec,
+        slots: Slots,
+        may_roam: bool,
+        is_acceptable: bool,
+        wants_version: bool,
+    },
+    /// In `Session::pending`, as an EXEC or a script job.
+    Pending(Ticket),
+    /// Like `Pending`, for one that the host has had before.
+    Again(Ticket),
+    /// In the batch.
+    Entry { index: usize, wants_version: bool },
+    /// In the batch, as the entries that are joined under this ticket.
+    Joined(Ticket),
+}
+
+impl Handed {
+    #[inline]
+    pub(crate) fn with_version(mut self, is_wanted: bool) -> Self {
+        if let Self::Input { wants_version, .. } | Self::Entry { wants_version, .. } = &mut self {
+            *wants_version = is_wanted;
+        }
+        self
+    }
 }
 
 /// One client's connection.
@@ -145,7 +178,7 @@ pub struct Session {
     /// Start of the bytes in `input` that are not decoded yet.
     pub(crate) start: usize,
     /// Offset in `input` of the command that the host got last.
-    last_start: usize,
+    pub(crate) last_start: usize,
     pub(crate) decoder: CommandDecoder,
     pub(crate) allowance: Allowance,
     pub(crate) flow: Flow,
@@ -196,8 +229,7 @@ pub struct Session {
     /// Nothing is decoded while this has a command.
     pub(crate) roaming: script::roaming::Roaming,
     pub(crate) publishers: Publishers,
-    /// The scripts that will [travel as one EXEC](script::joined). It is empty between two calls of [`Session::next`].
-    pub(crate) collected: Vec<Ticket>,
+    pub(crate) batch: Batch,
     /// The commands queued since MULTI; `None` outside a transaction.
     pub(crate) multi: Option<Box<Transaction>>,
     /// The command whose pieces are being executed. One of them is unanswered, or is the next command in `input`.
@@ -213,7 +245,7 @@ impl Session {
     pub fn new(mode: Mode, permit: ConnectionPermit, address: &Address, clients: WorkerClients) -> Self {
         Self {
             mode,
-            connection: Connection::new(permit, address, clients),
+            connection: Connection::new(mode, permit, address, clients),
             input: Vec::new(),
             start: 0,
             last_start: 0,
@@ -249,7 +281,7 @@ impl Session {
             due: None,
             roaming: Default::default(),
             publishers: Publishers::default(),
-            collected: Vec::new(),
+            batch: Batch::default(),
             multi: None,
             divided: None,
             watched: Watched::default(),
@@ -309,6 +341,7 @@ impl Session {
         self.buffers = Buffers::Used;
         self.connection.clients.stats().received(bytes.len());
         self.input.extend_from_slice(bytes);
+        self.batch.count_input(bytes.len());
         self.is_starved = false;
         self.count_held();
     }
@@ -321,7 +354,7 @@ impl Session {
     /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
     #[inline]
     pub fn wants_next(&self) -> bool {
-        !self.is_starved && self.has_room() || self.due.is_some()
+        !self.is_starved && self.has_room() || self.due.is_some() || self.has_step()
     }
 
     /// Whether the session's state and limits allow it to decode another command.
@@ -330,6 +363,7 @@ impl Session {
         !self.is_closing
             && !self.is_disconnected
             && self.awaited.is_none()
+            && (!self.batch.is_closed() || self.replies.unanswered() == 0)
             && self.roaming.is_empty()
             && !self.is_paused
             && self.executing_bytes < TRANSACTION_BYTES_MAX
@@ -346,7 +380,8 @@ impl Session {
         let queued = self.multi.as_ref().map_or(0, |multi| multi.held_bytes);
         let commands = self.input.len() - self.start + queued + self.executing_bytes + self.watched.bytes;
         let divided = self.divided.as_ref().map_or(0, |divided| divided.held_bytes());
-        let held = commands + divided + self.replies.held_bytes() + self.room.host_bytes;
+        let held =
+            commands + divided + self.batch.held_bytes() + self.replies.held_bytes() + self.room.host_bytes;
         // Always report a drop to zero, or idle sessions would leave a remainder in the total.
         if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
             // Even a small reply may let the next read of a limited session go on.
@@ -440,6 +475,7 @@ impl Session {
         self.start = 0;
         self.decoder = self.allowance.decoder();
         self.replies.free_buffers();
+        self.batch.free_buffers();
         self.free_hub_ops();
         self.recent_args.free_buffer();
         self.update_held();

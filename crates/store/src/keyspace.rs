@@ -18,6 +18,7 @@ pub(crate) mod import_places;
 mod in_place;
 mod invariants;
 pub(crate) mod largest;
+mod last_changes;
 mod location;
 pub(crate) mod lookups;
 pub(crate) mod moment;
@@ -89,6 +90,7 @@ pub struct Store {
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) garbage: Reclaim,
     pub(crate) changes: Changes,
+    last_changes: last_changes::LastChanges,
     /// Set only while an entry is recorded for a feed.
     pub(crate) effects: Option<Box<EffectLog>>,
     undo: Undo,
@@ -152,6 +154,7 @@ impl Store {
             snapshot: None,
             garbage: Reclaim::default(),
             changes: Changes::default(),
+            last_changes: Default::default(),
             effects: None,
             undo: Undo::default(),
             moment: None,

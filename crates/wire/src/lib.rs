@@ -54,6 +54,7 @@ pub mod secret;
 pub mod settings;
 mod stamps;
 pub mod transaction;
+mod version;
 pub mod worker_stats;
 pub mod working;
 
@@ -65,6 +66,7 @@ pub use put_back::{EXPIRING, KeyExpiry, put_key_expiry, take_key_expiry};
 pub use request::{Reply, Request, RequestKind, Status};
 pub use secret::PeerSecret;
 pub use stamps::{NEXT_STAMPS, Sequence, Stamp};
+pub use version::Version;
 
 /// Number of a Raft group: 0 is the meta group, partition p is group p + 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]

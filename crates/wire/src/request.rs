@@ -28,7 +28,7 @@
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
 //! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3, or 0 or 1 for a [monitored](crate::monitored) script; bits 2 to 6: the database; bit 7: no touch |
-//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming); bit 30: a write that [may be accepted](CommandBody::mark_acceptable); bits 24 to 29: the mark of an [import](CommandBody::mark_import); bit 23: a script with [rights](CommandBody::append_rights) |
+//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming), or an EXEC that [is a batch](CommandBody::mark_batch); bit 30: a write that [may be accepted](CommandBody::mark_acceptable), or a read that [asks for its version](CommandBody::mark_for_version); bits 24 to 29: the mark of an [import](CommandBody::mark_import); bit 23: a script with [rights](CommandBody::append_rights) |
 //! | 7 | .. | each argument: length (4), bytes |
 //! | .. | n + 4 | only with bit 23: the encoded [rights](crate::acl::Rights) of the script's user, then their length |
 //!
@@ -300,6 +300,10 @@ const WANTS_REPORT: u32 = ACCEPTABLE;
 /// The bit of the count of arguments by which an EXEC says that its session has no PUBLISH, only SPUBLISH. It can be the bit of
 /// [`MAY_ROAM`], because only the scripts inside an EXEC have that mark.
 const UNORDERED: u32 = MAY_ROAM;
+/// The bit of the count of arguments that marks an EXEC as a batch. A batch asks for no report, and so cannot be [`UNORDERED`].
+const BATCH: u32 = MAY_ROAM;
+/// The bit of the count of arguments by which a read asks for its version. No read is [`ACCEPTABLE`].
+const WANTS_VERSION: u32 = ACCEPTABLE;
 /// The bits of the count of arguments that hold the mark of an import.
 const IMPORT_MARK: u32 = 63 << 24;
 /// The bit of the count of arguments that marks a script which is followed by the rights of its user, or a flush
@@ -412,6 +416,34 @@ impl<'a> CommandBody<'a> {
     pub fn publishes(&self) -> Option<Publishes> {
         (self.wants_report() && self.command == Command::Exec as u16)
             .then_some(if self.argc & UNORDERED == 0 { Publishes::Ordered } else { Publishes::Unordered })
+    }
+
+    /// Marks an encoded EXEC whose commands are those of a pipeline or of several clients, and need not be atomic.
+    pub fn mark_batch(body: &mut [u8]) {
+        if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
+            *byte |= BATCH.to_le_bytes()[3];
+        }
+    }
+
+    /// Whether the command is an EXEC with the [mark](Self::mark_batch) of a batch.
+    #[inline]
+    pub fn is_batch(&self) -> bool {
+        self.argc & (BATCH | WANTS_REPORT) == BATCH && self.command == Command::Exec as u16
+    }
+
+    /// Marks an encoded read that is no script or EXEC, so that its [version](crate::Version) precedes its reply. Needs
+    /// feature level 10.
+    #[inline]
+    pub fn mark_for_version(body: &mut [u8]) {
+        if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
+            *byte |= WANTS_VERSION.to_le_bytes()[3];
+        }
+    }
+
+    /// Whether a read has the [mark](Self::mark_for_version) that asks for its version.
+    #[inline]
+    pub fn wants_version(&self) -> bool {
+        self.argc & WANTS_VERSION != 0 && !can_report(self.command)
     }
 
     /// Gives an encoded write or `Hold` the [mark](crate::following::mark_of) of an import, which alone may change the [following](crate::following)

@@ -15,6 +15,7 @@ pub use events::EventLetters;
 pub use options::{Meaning, TCP_KEEPALIVE, is_secret, meaning, nearest_value};
 pub use output_limit::OutputLimit;
 pub use report::{SettingsReport, is_read_by_replicas};
+use ringfort_resp::level;
 use std::collections::BTreeMap;
 pub use table::ALL;
 
@@ -179,8 +180,11 @@ impl Setting {
         if let Some(value) = map.and_then(|map| map.settings.get(self.kept_as)) {
             return value;
         }
-        // The defaults in the table are released and stay as they are, but these four do not describe a cluster.
+        // The defaults in the table are released and stay as they are, but these do not describe a cluster.
+        let has_one_order = map.is_none_or(|map| map.feature_level >= level::ONE_ORDER);
         match self.name {
+            ATOMIC_MULTIKEY if has_one_order => "yes",
+            PIPELINE_ORDER if has_one_order => "connection",
             "appendonly" => "yes",
             "appendfsync" if map.is_some_and(|map| map.fsync) => "always",
             CLIENT_OUTPUT_BUFFER_LIMIT => output_limit::IN_FORCE,

@@ -1,5 +1,6 @@
 //! The client side of a worker: opens and closes connections, buffers their input and hands out their output.
 
+use super::local_reads::{KEPT_BYTES_MAX, RUN_KEYS_MAX};
 use super::{Client, ClientId, Proxy};
 use crate::lane::LastWrites;
 use ringfort_session::clients::{Address, ConnectionPermit};
@@ -12,6 +13,8 @@ impl Proxy {
             session: Session::new(Mode::Proxy, permit, address, self.shared.clone()),
             last_writes: LastWrites::default(),
             reads: PendingReads::default(),
+            noted: Default::default(),
+            run_keys_max: RUN_KEYS_MAX,
             is_blocked: false,
             is_held: false,
             has_run: false,
@@ -60,7 +63,8 @@ impl Proxy {
     pub fn client_data(&mut self, id: ClientId, bytes: &[u8]) {
         if let Some(client) = self.clients.get_mut(id.0) {
             client.session.push_input(bytes);
-            if client.session.is_over() {
+            // A connection that many callers share would otherwise always have further replies to wait for.
+            if client.session.is_over() || client.keeps_output && client.session.is_ordered() {
                 self.touch(id.0);
             }
             self.plan_decode(id.0);
@@ -122,6 +126,20 @@ impl Proxy {
             }
         }
         touched
+    }
+
+    /// Lets the shell send a client's output, unless further replies of its pipeline will follow soon. An ordered pipeline
+    /// is answered in several steps, and would cost a system call and a packet for each.
+    #[inline]
+    pub(super) fn send_output(&mut self, id: u64) {
+        let Some(client) = self.clients.get_mut(id).filter(|client| !client.is_touched) else { return };
+        if !client.session.continues_pipeline()
+            || !(1..=KEPT_BYTES_MAX).contains(&client.session.output().len())
+        {
+            self.touch(id);
+        } else if !core::mem::replace(&mut client.keeps_output, true) {
+            self.runs.keeping.push(id);
+        }
     }
 
     pub(super) fn touch(&mut self, id: u64) {

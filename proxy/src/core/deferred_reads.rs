@@ -17,7 +17,7 @@ use crate::upstream::{Origin, WithdrawnRead};
 use ringfort_session::clients::{ClientMemory, PermitUse, ReplyPermit, WorkerClients};
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
-use ringfort_session::{ReplyRoom as _, Ticket};
+use ringfort_session::{Answer, ReplyRoom as _, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::request::ReplyPart;
 use std::collections::{BTreeMap, VecDeque};
@@ -227,12 +227,26 @@ impl Proxy {
     #[cold]
     pub(super) fn resume_deferred_reads(&mut self) {
         let mut queue = core::mem::take(&mut self.deferred.queue);
+        queue.iter().for_each(|&id| self.drop_stale_reads(id));
         // Return all permits first, so that they go to the clients that have waited longest.
         queue.retain(|&id| self.settle_deferred(id));
         let (served, waiting): (VecDeque<u64>, _) =
             queue.into_iter().partition(|&id| self.resend_oldest(id).is_some());
         self.deferred.queue = waiting;
         self.deferred.queue.extend(served);
+    }
+
+    /// Ends the deferred reads that a client's session will send again. They would wait for an earlier one, which it sends
+    /// again only after them.
+    fn drop_stale_reads(&mut self, id: u64) {
+        let Some((client, deferred)) = self.clients.get_mut(id).zip(self.deferred.by_client.get_mut(&id))
+        else {
+            return;
+        };
+        let stale = deferred.reads.extract_if(.., |ticket, _| client.session.is_stale(*ticket));
+        let stale: Vec<WithdrawnRead> = stale.flat_map(|(_, reads)| reads).collect();
+        client.session.count_host_bytes(stale.iter().map(WithdrawnRead::held_bytes).sum(), 0);
+        stale.into_iter().for_each(|read| self.deliver(read.origin, Answer::Copied(b"-ERR stale\r\n")));
     }
 
     /// Returns the permit of a client's answered read. Returns whether the client still has deferred reads.

@@ -6,8 +6,9 @@ use crate::gather::{Gather, Join};
 use crate::scan::{Scan, ScanStep};
 use crate::upstream::Origin;
 use bytes::Bytes;
+use ringfort_resp::reply;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Host as _, ReplyRoom as _, Ticket};
+use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Freshness, Host as _, ReplyRoom as _, Ticket};
 
 /// A split command that is waiting for the replies to its parts.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub(crate) struct Gathering {
     counted: usize,
     /// The gathering and the part that take the joined reply, if that part's partition has split.
     outer: Option<(u64, u32)>,
+    /// Whether the parts of a read that has asked for its version may be true of different moments.
+    pub(super) is_torn: bool,
 }
 
 /// What takes the replies to a command's parts.
@@ -31,11 +34,11 @@ enum Parts {
 impl Gathering {
     pub(crate) fn new(client: u64, command: &ClientCommand<'_>, join: Join, parts: usize) -> Self {
         let parts = Parts::Joined(Gather::new(join, command.protocol, parts));
-        Self { client, ticket: command.ticket, parts, counted: 0, outer: None }
+        Self { client, ticket: command.ticket, parts, counted: 0, outer: None, is_torn: false }
     }
 
     pub(super) fn of_scan(client: u64, ticket: Ticket, scan: Scan) -> Self {
-        Self { client, ticket, parts: Parts::Scan(Box::new(scan)), counted: 0, outer: None }
+        Self { client, ticket, parts: Parts::Scan(Box::new(scan)), counted: 0, outer: None, is_torn: false }
     }
 
     /// A gathering whose joined reply goes to `origin`; `None` if no client waits for that.
@@ -48,7 +51,8 @@ impl Gathering {
     ) -> Option<Self> {
         let (client, ticket) = command_of(origin, gatherings)?;
         let outer = if let Origin::Part { gather, part } = origin { Some((gather, part)) } else { None };
-        Some(Self { ticket, outer, ..Self::new(client, command, join, parts) })
+        // The parts into which a split divides a read ask for no version.
+        Some(Self { ticket, outer, is_torn: true, ..Self::new(client, command, join, parts) })
     }
 
     /// Takes the reply to one part. Returns what follows, once all parts have answered.
@@ -90,11 +94,23 @@ impl Proxy {
     }
 
     pub(super) fn answer_gathered(&mut self, gather: u64, joined: &[u8]) {
-        let Some(Gathering { client, ticket, outer, .. }) = self.remove_gathering(gather) else { return };
-        match outer {
-            Some((gather, part)) => self.deliver_part(gather, part as usize, joined),
-            None => self.answer(client, ticket, answer_in_pieces(joined)),
+        let Some(Gathering { client, ticket, outer, is_torn, parts, .. }) = self.remove_gathering(gather)
+        else {
+            return;
+        };
+        if let Some((gather, part)) = outer {
+            self.gatherings.get_mut(gather).into_iter().for_each(|outer| outer.is_torn |= is_torn);
+            return self.deliver_part(gather, part as usize, joined);
         }
+        let freshness = match parts {
+            _ if !is_torn => Freshness::Quiet,
+            // A key that RANDOMKEY has found in one partition existed then, whatever the others held.
+            Parts::Joined(parts) if parts.is_choice() && reply::bulk_content(joined).is_some() => {
+                Freshness::Changed
+            }
+            _ => Freshness::Torn,
+        };
+        self.answer_read(client, ticket, answer_in_pieces(joined), freshness);
     }
 
     /// Removes a gathering. Further replies to its parts are dropped.

@@ -5,6 +5,9 @@
 //! are taken in order: a read is answered straight into the output, and a write, or a read that the replica declines,
 //! goes into its lane. A read of several keys is answered or declined as a whole.
 //!
+//! The run of an [ordered](ringfort_session::Session::is_ordered) session has only reads, and ends with the first one that is
+//! declined or not quiet.
+//!
 //! # Invariants
 //! - A client with a run decodes nothing else, so no later command overtakes a local read.
 //! - A read is local only if no earlier command of its client on any of its slots is in a lane, and no earlier
@@ -18,14 +21,17 @@ use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_session::clients::ClientMemory;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Args, ClientCommand, FastCommand};
+use ringfort_session::{Args, ClientCommand, FastCommand, Host as _};
 
 /// Keys at which a run ends: about as many GETs as one read from a socket brings. Each run waits for one round trip.
-const RUN_KEYS_MAX: usize = 512;
+pub(super) const RUN_KEYS_MAX: usize = 512;
+/// The least limit of a run. The limit follows what the last run has got answered, so that a hot key does not make a long
+/// pipeline repeat itself again and again.
+pub(super) const RUN_KEYS_MIN: usize = 16;
 /// Most finished runs that are kept for their allocations.
 const SPARES_MAX: usize = 64;
 /// Most output that waits for further replies. More fills several packets anyway.
-const KEPT_BYTES_MAX: usize = 16 << 10;
+pub(super) const KEPT_BYTES_MAX: usize = 16 << 10;
 
 /// The replicas of the node in which a proxy runs.
 ///
@@ -43,6 +49,10 @@ pub trait LocalReplicas {
     /// Answers the read that was added as number `index`, from 0, to the batch that [`Self::take_ready`] returned last.
     /// Returns `false`, with nothing written, if its leader must answer.
     fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool;
+
+    /// Whether the reply to the read that was added as number `index`, whose key is `key`, is true of a moment that all such
+    /// reads of its batch share, and that no other read of the batch precedes.
+    fn is_quiet(&self, index: usize, key: &[u8]) -> bool;
 
     /// Adds an MGET or EXISTS to the open batch, as one read for each key; `slots` has their slots. Returns `false`, and
     /// adds nothing, if any key is better sent to its leader.
@@ -65,7 +75,7 @@ pub(super) struct Runs {
     waiting: Slab<Run>,
     spares: Vec<Run>,
     /// The clients whose output has waited for further replies since the last sweep.
-    keeping: Vec<u64>,
+    pub(super) keeping: Vec<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -133,16 +143,25 @@ impl Proxy {
     /// Submits a client's commands up to its first local read, and starts a run there. Returns `false` if there is no
     /// such read, and the rest of the input takes the general path.
     fn start_run(&mut self, id: u64, replicas: &mut dyn LocalReplicas) -> bool {
-        let may_start = |client: &&mut Client| client.wants_next() && !client.must_skip_turn(&self.upstream);
+        let may_start = |client: &&mut Client| {
+            client.wants_next() && client.run_keys_max != 0 && !client.must_skip_turn(&self.upstream)
+        };
         let Some(client) = self.clients.get_mut(id).filter(may_start) else {
             return false;
         };
         client.forget_answered_writes();
+        let is_ordered = client.session.is_ordered();
         let mut run = self.runs.spares.pop().unwrap_or_default();
         let Run { commands, args, slots, .. } = &mut run;
-        client.session.look_ahead_with_slots(&self.upstream, RUN_KEYS_MAX, args, slots, |fast, keys| {
-            commands.push(RunCommand { fast, keys, is_local: false });
-        });
+        client.session.look_ahead_with_slots(
+            &self.upstream,
+            client.run_keys_max,
+            args,
+            slots,
+            |fast, keys| {
+                commands.push(RunCommand { fast, keys, is_local: false });
+            },
+        );
         let (mut has_reads, mut may_roam) = (false, None);
         for RunCommand { fast, keys, is_local } in &mut run.commands {
             let slots = &run.slots[keys.clone()];
@@ -154,6 +173,9 @@ impl Proxy {
                     (read, _) => replicas.add_keys(&read, slots),
                 };
             has_reads |= *is_local;
+            if is_ordered && !*is_local {
+                break;
+            }
             if !has_reads {
                 let is_taken =
                     client.submit_fast(id, (fast, &run.args), &mut self.upstream, &mut self.gatherings);
@@ -176,16 +198,21 @@ impl Proxy {
 
     /// Takes the commands of a run whose batch is ready, until the client has to wait. The rest joins a later run.
     fn finish_run(&mut self, mut run: Run, replicas: &mut dyn LocalReplicas) {
-        let id = run.client;
-        if let Some(client) = self.clients.get_mut(id) {
+        let (id, waited_us) = (run.client, self.upstream.now_us().saturating_sub(run.since_us));
+        if let Some(client) = self.clients.get_mut(id).filter(|client| client.session.is_ordered()) {
             client.has_run = false;
-            let waited_us = self.upstream.now_us().saturating_sub(run.since_us);
+            client.answer_in_order(&mut run, waited_us, self.upstream.is_multikey_atomic(), replicas);
+            client.end_run(&run);
+            self.send_output(id);
+            self.plan_decode(id);
+        } else if let Some(client) = self.clients.get_mut(id) {
+            client.has_run = false;
             let (mut in_lanes, mut index) = (SlotFilter::default(), 0);
             // MONITOR or CLIENT PAUSE may have started meanwhile.
             let commands = if client.session.can_use_fast_path() { &run.commands[run.taken..] } else { &[] };
             for RunCommand { fast, keys, is_local } in commands {
                 // A session that has ended has dropped its input, and with it the run's arguments.
-                if !client.wants_next() {
+                if !client.wants_next() || !fast.is_in_one_slot() && self.upstream.is_multikey_atomic() {
                     break;
                 }
                 let slots = &run.slots[keys.clone()];
@@ -250,6 +277,46 @@ impl Client {
             && !needs_leader
             && !slots.iter().any(|slot| self.reads.has(*slot))
             && !slots.iter().any(|slot| upstream.has_open_write(*slot, &self.last_writes))
+    }
+
+    /// Answers the reads of a run for as long as their replies are in order.
+    fn answer_in_order(
+        &mut self,
+        run: &mut Run,
+        waited_us: u64,
+        is_atomic: bool,
+        replicas: &mut dyn LocalReplicas,
+    ) {
+        // MONITOR or CLIENT PAUSE may have started meanwhile.
+        let commands = if self.session.can_use_fast_path() { &run.commands[run.taken..] } else { &[] };
+        // A replica executes the reads of one slot in order, so those may follow one that is not quiet.
+        let (mut index, mut changed) = (0, None);
+        for RunCommand { fast, keys, is_local } in commands {
+            let is_behind_change = |slot: Option<Slot>| !fast.is_in_one_slot() || slot != Some(fast.slot);
+            if !*is_local || !self.wants_next() {
+                break;
+            }
+            if changed.is_some_and(is_behind_change) {
+                self.run_keys_max = (2 * index).clamp(RUN_KEYS_MIN, RUN_KEYS_MAX);
+                return;
+            }
+            let is_answered = self.session.answer_fast(fast, &run.args, waited_us, |args, reply| {
+                if !(index..).zip(args.rest().take(keys.len())).all(|(i, key)| replicas.is_quiet(i, key)) {
+                    changed = Some(fast.is_in_one_slot().then_some(fast.slot));
+                }
+                match keys.len() {
+                    1 => replicas.answer_read(index, args, reply),
+                    _ if changed == Some(None) && is_atomic => false,
+                    _ => replicas.answer_keys(index, fast.spec.command, args, reply),
+                }
+            });
+            if !is_answered {
+                self.run_keys_max = 0;
+                return;
+            }
+            (index, run.taken) = (index + keys.len(), run.taken + 1);
+        }
+        self.run_keys_max = RUN_KEYS_MAX.min(2 * self.run_keys_max);
     }
 
     /// Puts the next command into its lanes or bundles. Returns `false` if it is a write that has to wait for an earlier read.

@@ -9,7 +9,7 @@ use ringfort_ring::PartitionId;
 use ringfort_session::clients::ClientMemory;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::link::{Failure, LinkId};
-use ringfort_session::{Answer, TOO_MANY_LARGE, Ticket};
+use ringfort_session::{Answer, Freshness, TOO_MANY_LARGE, Ticket};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Subject;
 use ringfort_wire::{Reply, Status, WireError};
@@ -82,7 +82,7 @@ impl Proxy {
     #[inline(never)]
     fn handle_bundle(&mut self, link: LinkId, reply: &Reply<'_>, now_us: u64) {
         self.set_now(now_us);
-        let mut whole = None;
+        let (mut whole, partitions) = (None, self.upstream.partition_count());
         self.upstream.handle_bundle(link, reply, |BundledPart { gather, part, partition, body }, reply| {
             let origin = Origin::Part { gather, part };
             if self.deferred.checks(reply.len())
@@ -91,6 +91,7 @@ impl Proxy {
                 let read = WithdrawnRead { partition, origin, body: body.to_vec() };
                 self.deferred.add(read, &mut self.clients, &self.gatherings);
             } else if let Some(gathering) = self.gatherings.get_mut(gather)
+                && let reply = self.heard.judge_part((partitions, partition), reply, gathering, &self.clients)
                 && let Some(ScanStep::Reply(joined)) =
                     gathering.answer(part as usize, reply, &mut self.clients)
             {
@@ -133,7 +134,7 @@ impl Proxy {
                     None => Answer::Copied(bytes),
                     Some(pieces) => Answer::Shared(pieces.to_vec()),
                 };
-                self.deliver(origin, answer);
+                self.deliver_judged(p, origin, answer);
                 if mark != self.shared.slow_mark() {
                     self.trace_slow(mark, link, PartitionId(p), origin);
                 }
@@ -178,19 +179,28 @@ impl Proxy {
         self.deliver(origin, Answer::Copied(&error_reply(failure.text(p))));
     }
 
+    #[inline]
     pub(super) fn answer(&mut self, id: u64, ticket: Ticket, reply: Answer<'_>) {
+        self.answer_read(id, ticket, reply, Freshness::Quiet);
+    }
+
+    /// Answers any command. Only a read that has asked for its version can be other than quiet.
+    pub(super) fn answer_read(&mut self, id: u64, ticket: Ticket, reply: Answer<'_>, freshness: Freshness) {
         // The reply also carries messages that a script published, which the hub has to send on.
         if reply.is_wrapped() {
             return self.publish_carried(id, ticket, &reply);
         }
         // No client has the id `HUB_CLIENT`, so the reply to a pop for a blocked client goes to the hub here.
         let Some(client) = self.clients.get_mut(id) else { return self.answer_hub(id, ticket, &reply) };
-        client.session.answer_with(ticket, reply);
+        let error = if let Answer::Copied(reply) = reply { reply.strip_prefix(b"-") } else { None };
+        if client.session.takes_reply(ticket, freshness, error) {
+            client.session.answer_with(ticket, reply);
+        }
         client.reads.remove(ticket);
         // This may be the read that a held write waits for. If not, `decode` holds the write again.
         client.is_held = false;
-        if !client.keeps_output || client.session.unanswered() == 0 {
-            self.touch(id);
+        if !client.keeps_output || client.session.unanswered() == 0 || client.session.is_ordered() {
+            self.send_output(id);
         }
         self.plan_decode(id);
     }

@@ -1,5 +1,6 @@
 //! The turn of a worker: checks its timers, decodes the clients' commands and submits them, within a budget.
 
+use super::local_reads::RUN_KEYS_MIN;
 use super::{Client, Proxy, SWEEP_US};
 use crate::lane::LastWrites;
 use crate::scan::Scan;
@@ -145,6 +146,7 @@ impl Proxy {
                     client.session.disconnect_if_idle();
                     if client.session.free_buffers() && !client.session.has_unconfirmed_writes() {
                         client.reads = PendingReads::default();
+                        client.noted = Default::default();
                         client.last_writes = LastWrites::default();
                     }
                     if client.session.is_over() || client.session.drops_input() {
@@ -199,6 +201,7 @@ impl Proxy {
             return self.skipping.push(id);
         }
         (client.is_to_decode, client.is_next) = (false, false);
+        client.run_keys_max = client.run_keys_max.max(RUN_KEYS_MIN);
         client.forget_answered_writes();
         self.upstream.import_mark = client.session.import_mark();
         while !client.is_blocked
@@ -216,6 +219,9 @@ impl Proxy {
                 continue;
             }
             if !command.spec.is_write {
+                if command.wants_version() && client.reads.oldest().is_none() {
+                    client.noted = self.heard.note(self.upstream.partition_count());
+                }
                 client.reads.add(&command);
                 if Scan::is_for(&command)
                     && let Some(map) = ringfort_session::Host::map(&self.upstream)
@@ -262,7 +268,7 @@ impl Proxy {
         } else if client.session.is_paused() {
             self.paused.push(id);
         }
-        self.touch(id);
+        self.send_output(id);
     }
 }
 

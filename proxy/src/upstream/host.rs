@@ -38,8 +38,8 @@ impl Host for Upstream {
         self.is_multikey_atomic
     }
 
-    fn orders_transactions(&self) -> bool {
-        true
+    fn lost_partitions(&self) -> &[u16] {
+        &self.silence.missing
     }
 
     fn facts(&self) -> ProcessInfo {

@@ -13,7 +13,7 @@ pub(super) struct Silence {
     /// By partition, since when that is so.
     since_us: Vec<Option<u64>>,
     /// The partitions that had been silent for [`MISS_AFTER_US`] at the last sweep.
-    missing: Vec<u16>,
+    pub(super) missing: Vec<u16>,
 }
 
 impl Upstream {

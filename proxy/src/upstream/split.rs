@@ -21,7 +21,7 @@ pub(crate) type Routed = (u16, Origin, Vec<u8>);
 
 impl Upstream {
     /// The number of partitions, which is also the index of the first parent lane.
-    pub(super) fn partition_count(&self) -> u16 {
+    pub(crate) fn partition_count(&self) -> u16 {
         self.map.as_ref().map_or(0, |map| map.partitions.get())
     }
 

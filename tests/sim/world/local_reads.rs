@@ -97,6 +97,10 @@ impl LocalReplicas for CheckedReplicas<'_> {
         is_added
     }
 
+    fn is_quiet(&self, index: usize, key: &[u8]) -> bool {
+        self.core.as_ref().is_some_and(|core| core.is_quiet(index, key))
+    }
+
     fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {
         let is_added = self.core.as_mut().is_some_and(|core| core.add_keys(read, slots));
         self.record_added(read, slots, is_added);

@@ -10,6 +10,7 @@ use super::{Group, Machine, Submission};
 use crate::clock::Now;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_store::{KeyLocation, ReadContext};
+use ringfort_wire::Version;
 use ringfort_wire::request::Args;
 use smallvec::SmallVec;
 
@@ -40,6 +41,23 @@ impl Group {
         matches!(&self.machine, Machine::Partition(machine) if machine.is_applied(read.session, read.seq))
             && !self.reads.has_unfinished
             && (!read.is_after_queued || self.is_batch_done(self.queue.last_batch()))
+    }
+
+    /// The version of one key at `now`; `None` for the meta group.
+    #[inline]
+    pub(crate) fn version_at(&self, location: KeyLocation, key: &[u8], now: Now) -> Option<Version> {
+        let Machine::Partition(machine) = &self.machine else { return None };
+        Some(machine.version_at(location, key, self.time_ms(now)))
+    }
+
+    /// The index at which a read would run now.
+    #[inline]
+    pub(crate) fn readable_index(&self) -> u64 {
+        match &self.machine {
+            // The rest of a long entry may still change a key.
+            Machine::Partition(machine) => machine.index().min(self.raft.applied_index()),
+            Machine::Meta(_) => 0,
+        }
     }
 
     /// Answers a read that arrived before `now`, and charges its work to `executed`.

@@ -57,6 +57,8 @@ pub(super) struct Long {
 pub(super) struct LongRead {
     pub(super) origin: Origin,
     pub(super) task: Task,
+    /// The encoded version that goes in front of the reply; empty if the read has not asked for it.
+    pub(super) version: Vec<u8>,
     /// Whether [`Group::finish_read`] has validated the state that the read sees.
     pub(super) is_allowed: bool,
     /// Ticks since the read started.
@@ -213,9 +215,10 @@ impl Group {
         let (Some(read), Machine::Partition(machine)) = (&mut self.long.read, &mut self.machine) else {
             return false;
         };
-        let Some(reply) = read.is_allowed.then(|| machine.resume(&mut read.task)).flatten() else {
+        let Some(mut reply) = read.is_allowed.then(|| machine.resume(&mut read.task)).flatten() else {
             return false;
         };
+        reply.splice(..0, read.version.drain(..));
         ports.reply_owned(read.origin, reply);
         self.times.answer_read(read.since_us, read.started_us);
         self.long.read = None;

@@ -482,7 +482,10 @@ impl Group {
             {
                 (outcome, None)
             }
-            _ => machine.read_beside_holds(read_ms, is_followers, self.limits.turn_steps, read.body, scratch),
+            _ => {
+                machine.put_version(read.body, read_ms, scratch);
+                machine.read_beside_holds(read_ms, is_followers, self.limits.turn_steps, read.body, scratch)
+            }
         };
         executed.steps += machine.store().take_spent();
         // A task cannot wait for an entry later, and may meet any key.
@@ -504,6 +507,7 @@ impl Group {
             ReadOutcome::Expired(keys) => {
                 // Expiry goes through the log, so that no replica can show the key again later. The retry counts its
                 // own hits and misses.
+                executed.bytes.truncate(start);
                 self.restore_lookups(lookups);
                 self.queue_deletions(keys);
                 return Attempt::Expired(self.queue.last_batch(), read_ms);
@@ -520,6 +524,7 @@ impl Group {
         // A read that exceeded its step budget continues in later turns, if it gets a permit.
         let is_long = task.is_some();
         if let Some(task) = task {
+            let version = executed.bytes.split_off(start);
             if !self.has_long_read_permit(read.origin, ports, executed) {
                 self.restore_lookups(lookups);
                 return Attempt::NoPermit;
@@ -528,6 +533,7 @@ impl Group {
             self.long.read = Some(LongRead {
                 origin: read.origin,
                 task,
+                version,
                 is_allowed: false,
                 ticks: 0,
                 since_us: read.since_us,

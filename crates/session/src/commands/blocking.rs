@@ -4,7 +4,7 @@
 
 use crate::clients::Clients;
 use crate::connection::integer;
-use crate::dispatch::distributed::is_distributed;
+use crate::dispatch::distributed::{has_one_order, needs_keys_together};
 use crate::session::Next;
 use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Session, Slots, encode_command};
@@ -205,9 +205,14 @@ impl Session {
             self.refuse(Some(spec), timeout::TimeoutError::OutOfRange.text());
             return None;
         }
-        let is_distributed = is_distributed(spec, slots, args, host);
+        // An XREAD that does not wait reads all its streams at one moment.
+        let is_plain_read = spec.command == Command::XRead
+            && matches!(shape, Some((.., Timeout::AtOnce)))
+            && has_one_order(host);
+        let is_distributed = slots == Slots::Many && (is_plain_read || needs_keys_together(spec.command));
         if is_distributed && shape.as_ref().is_none_or(|(.., timeout)| *timeout == Timeout::AtOnce) {
-            return Some(Next::Distributed(spec));
+            self.batch.require();
+            return Some(Next::Decoded(spec, Slots::Many));
         }
         let Some(shape) = shape.filter(|(.., timeout)| *timeout != Timeout::AtOnce || slots == Slots::Many)
         else {

@@ -6,22 +6,20 @@
 //! exception, because its job is a single request. While somebody monitors, every script is a job. So is each
 //! script of a restricted user, whose rights travel with it, and each of a client that tracks keys.
 //!
-//! A script that may need more than its slot is a job too, until it is known to stay there; see [`roaming`]. So is one
-//! whose keys are in several slots, which the host runs as a distributed transaction. A pipeline of such scripts is [`joined`].
+//! No command may overtake a script that needs more than its slot; see [`roaming`]. Under the order `key`, a script is a job
+//! too until it is known whether it stays in its slot, and is part of a [batch](crate::batch) if it may not.
 //!
 //! On the node, `crates/engine/src/shard/machine/script.rs` runs the script.
 
 mod job;
-pub(crate) mod joined;
 pub(crate) mod publishers;
 pub(crate) mod roaming;
 
 pub(crate) use job::{Job, Request};
 
-use crate::dispatch::series::Series;
 use crate::dispatch::{Dispatch, implied_tags, slots_of};
 use crate::multi::transaction::Step;
-use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
+use crate::script_cache::{Reach, Record, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket};
 use job::Progress;
@@ -175,15 +173,13 @@ impl Session {
             };
             return Some(self.start_job(Box::new(job), spec, start));
         }
-        if let Some(series) = self.open_series() {
-            return self.add_to_series(series, spec, start, host);
-        }
         let line = self.connection.monitor_line(spec, args);
         let args = Args { is_monitored: line.is_some(), ..roaming::mark(spec, args, host) };
         // In an unsharded database only FLUSHALL and SWAPDB roam, so a script is trusted until it has called one.
         let is_unsharded = ringfort_ring::UNSHARDED_DATABASES.contains(&args.database);
-        let script =
-            ((args.may_roam || is_unsharded) && slots != Slots::Many).then(|| script_use(spec, args, host));
+        let is_observed =
+            (args.may_roam || is_unsharded) && slots != Slots::Many && !self.connection.is_batched();
+        let script = is_observed.then(|| script_use(spec, args, host));
         let rights = self.connection.rights.as_deref();
         let tags = &self.connection.tags;
         let (job, is_awaited) = match self.prepare(spec, body_slots(slots, args, tags), args, host) {
@@ -196,7 +192,7 @@ impl Session {
                         return None;
                     }
                 };
-                let may_roam = |script| {
+                let record = script.map(|script| {
                     let reach = || {
                         if is_unsharded {
                             Reach::default()
@@ -204,21 +200,18 @@ impl Session {
                             reach_of(spec, args.get(1), traits, host)
                         }
                     };
-                    self.connection.clients.scripts().pipelining.must_await(script, reach)
-                };
+                    self.connection.clients.scripts().pipelining.judge(script, reach)
+                });
+                if record == Some(Record::Roams) {
+                    self.batch.require();
+                }
                 // A script without KEYS may still touch a key, and must then be sent again to that key's partition.
                 let is_awaited = line.is_some()
-                    || slots == Slots::Many
                     || slots == Slots::None && traits.may_call
-                    || script.is_some_and(may_roam);
-                if is_awaited
-                    && self.may_continue_series(host)
-                    && let Some(series) = self.series_of_script(spec, slots, args, host)
-                    && (series != Series::Transactions || self.replies.unanswered() == 0)
+                    || record == Some(Record::Unknown)
+                    || record == Some(Record::Roams) && self.mode == Mode::Node;
+                if !is_awaited && slots != Slots::Many && self.names_publish(spec, args, traits, script, host)
                 {
-                    return self.add_to_series(series, spec, start, host);
-                }
-                if !is_awaited && self.names_publish(spec, args, traits, script, host) {
                     let script = script.unwrap_or_else(|| script_use(spec, args, host));
                     self.publishers.add_script(script, slots, &self.replies, &self.connection.clients);
                 }
@@ -239,19 +232,6 @@ impl Session {
         // A script that stays in its slot is a single request, which nothing can overtake, so decoding may continue.
         self.awaited.take_if(|_| !is_awaited);
         Some(next)
-    }
-
-    /// Builds the host's command for the script just decoded, which may roam but is not awaited.
-    #[inline]
-    pub(crate) fn script_command(
-        &mut self,
-        spec: &'static CommandSpec,
-        slots: Slots,
-        start: usize,
-    ) -> ClientCommand<'_> {
-        let ticket = self.expect(spec, start);
-        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        self.client_command(ticket, spec, slots, Args { may_roam: true, ..args })
     }
 
     /// If the command just queued runs or loads a script, makes sure that EXEC will find its body.
@@ -368,11 +348,8 @@ impl Session {
 
     /// Builds the host's command for a pending job's current request.
     pub(crate) fn job_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
-        let request = match self.pending.get(&ticket)? {
-            Pending::Script(job) => &job.request,
-            Pending::Joined(joined) => &joined.exec,
-            _ => return None,
-        };
+        let Pending::Script(job) = self.pending.get(&ticket)? else { return None };
+        let request = &job.request;
         let wants_report = self.connection.tracks_script(ticket) && request.spec.command.is_script();
         let command =
             self.client_command(ticket, request.spec, request.slots, Args { wants_report, ..request.args() });
@@ -413,7 +390,7 @@ impl Session {
         if let Some(line) = job.monitor_line {
             self.connection.show([line]);
         }
-        self.awaited = None;
+        self.awaited.take_if(|awaited| *awaited == ticket);
         let is_next = self.replies.is_next(ticket);
         // An empty reply ends a job that only prepares a script, which is answered elsewhere. Nothing is counted.
         if let Some(asked) = self.replies.answer(ticket, Answer::Copied(&reply))

@@ -1,7 +1,8 @@
 //! The order in which the pipelined commands of one connection take effect: `pipeline-order` and CLIENT ORDER.
 //!
-//! Under `key`, commands on different keys may overtake each other, and this module does nothing. Under `connection`, a
-//! session hands a command on only if all unanswered ones are in the same [`Run`]. Otherwise it waits for their replies.
+//! Under `key`, commands on different keys may overtake each other, and this module does nothing. Under `connection`, a proxy
+//! orders its commands on keys in [batches](crate::batch). Any other command, and each one on a cluster port, is handed on only
+//! if all unanswered ones are in the same [`Run`]. Otherwise it waits for their replies.
 //!
 //! The commands of a run keep their order without waiting. A partition executes a connection's writes in order, and its
 //! reads in order and after its earlier writes. A write could pass an earlier read, so a write that follows a read
@@ -11,8 +12,7 @@ use crate::commands::client::override_setting;
 use crate::commands::pubsub;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
-use crate::dispatch::series::Series;
-use crate::{Args, Session, Slots};
+use crate::{Args, Mode, Session, Slots, multi};
 use ringfort_resp::{Command, ReplyWriter, Scope};
 use ringfort_ring::{Slot, slot_of, unsharded_slot};
 
@@ -36,8 +36,6 @@ enum Run {
     ShardPublications(Slot),
     /// One command that waits for all earlier ones, and that all later ones wait for.
     Alone,
-    /// A series, which has its own rules, under either order.
-    Series(Series),
     /// The commands from before a split, which all later ones wait for, under either order.
     BeforeSplit,
 }
@@ -62,37 +60,35 @@ impl Run {
 }
 
 /// The order of one connection.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Order {
+    mode: Mode,
     /// What CLIENT ORDER has chosen; `None` to follow the setting.
     chosen: Option<PipelineOrder>,
-    /// The run of the unanswered commands; `None` if they were sent under `key`.
+    /// The run of the unanswered commands; `None` if they were sent under `key` or in a batch.
     run: Option<Run>,
 }
 
 impl Order {
-    #[inline]
-    pub(crate) fn series(&self) -> Option<Series> {
-        if let Some(Run::Series(series)) = self.run { Some(series) } else { None }
+    pub(crate) fn new(mode: Mode) -> Self {
+        Self { mode, chosen: None, run: None }
     }
 
-    /// Like any run, a series keeps the next commands off the fast path.
-    pub(crate) fn begin_series(&mut self, series: Series) {
-        self.run = Some(Run::Series(series));
+    pub(crate) fn reset(&mut self) {
+        *self = Self::new(self.mode);
     }
 
-    pub(crate) fn end_series(&mut self) {
-        if self.series().is_some() {
-            self.run = Some(Run::Alone);
-        }
+    pub(crate) fn end_run(&mut self) {
+        self.run = None;
     }
 }
 
 impl Connection {
+    #[inline]
     fn pipeline_order(&self) -> PipelineOrder {
         match self.order.chosen {
             Some(chosen) => chosen,
-            None if self.clients.all().keeps_connection_order() => PipelineOrder::Connection,
+            None if self.clients.all().keeps_connection_order(self.order.mode) => PipelineOrder::Connection,
             None => PipelineOrder::Key,
         }
     }
@@ -101,7 +97,14 @@ impl Connection {
     /// too, because that clears the recorded run.
     #[inline]
     pub(crate) fn checks_order(&self) -> bool {
-        self.order.run.is_some() || self.pipeline_order() == PipelineOrder::Connection
+        self.order.run.is_some()
+            || self.order.mode == Mode::Node && self.pipeline_order() == PipelineOrder::Connection
+    }
+
+    /// Whether all commands on keys go through [batches](crate::batch).
+    #[inline]
+    pub(crate) fn is_batched(&self) -> bool {
+        self.order.mode == Mode::Proxy && self.pipeline_order() == PipelineOrder::Connection
     }
 
     /// Executes `CLIENT ORDER [KEY | CONNECTION | DEFAULT]`.
@@ -120,6 +123,25 @@ impl Session {
         }
     }
 
+    /// Whether a command gets its order from a batch if it needs one, or is only queued by MULTI.
+    pub(crate) fn joins_batch(&self, dispatch: &Dispatch) -> bool {
+        self.mode == Mode::Proxy
+            && match dispatch {
+                Dispatch::Host(spec, _) => !spec.is_blocking || self.multi.is_some(),
+                Dispatch::Transaction(_) => true,
+                _ => false,
+            }
+    }
+
+    /// Whether the session may answer a command while earlier ones wait in a batch. Most commands of the connection could
+    /// change how those are sent.
+    pub(crate) fn is_harmless_in_batch(&self, dispatch: &Dispatch) -> bool {
+        dispatch.executes().is_none_or(|spec| {
+            matches!(spec.command, Command::Ping | Command::Echo | Command::Select)
+                || self.multi.is_some() && multi::is_queued(spec)
+        })
+    }
+
     /// Whether the command at `start` must wait for the unanswered ones. If not, it is recorded as part of their run.
     pub(crate) fn waits_for_order(&mut self, dispatch: &Dispatch, start: usize) -> bool {
         if self.connection.order.run == Some(Run::BeforeSplit) && self.replies.unanswered() != 0 {
@@ -129,7 +151,6 @@ impl Session {
             self.connection.order.run = None;
             return false;
         }
-        self.connection.order.end_series();
         let Some(next) = self.run_of(dispatch, start) else { return false };
         let run = &mut self.connection.order.run;
         if self.replies.unanswered() != 0 && !run.is_some_and(|run| run.admits(next)) {

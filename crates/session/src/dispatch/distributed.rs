@@ -1,16 +1,21 @@
 //! Decides which commands a proxy executes as distributed transactions.
 //!
-//! The steps of such a transaction are not ordered with other commands. So the session hands it to the host only when the
-//! client's earlier commands are answered, and later ones wait for it. The exception is a [series](super::series).
+//! The steps of such a transaction are not ordered with other commands. So it is part of a [batch](crate::batch) under
+//! either order of its connection.
 
 use crate::dispatch::Dispatch;
-use crate::{Args, ClientCommand, Host, Session, Slots};
-use ringfort_resp::{Command, CommandSpec, sort_leaves_slot};
+use crate::{Args, ClientCommand, Host, Slots};
+use ringfort_resp::{Command, CommandSpec, Scope, level, sort_leaves_slot};
 use ringfort_ring::ImpliedTags;
 
 /// Whether the host can execute a transaction over several slots.
 pub(crate) fn can_distribute(host: &dyn Host) -> bool {
     host.my_node().is_none()
+}
+
+/// Whether commands on all keys take effect at one moment, as those on several keys do.
+pub(crate) fn has_one_order(host: &dyn Host) -> bool {
+    host.is_multikey_atomic() && host.map().is_some_and(|map| map.feature_level >= level::ONE_ORDER)
 }
 
 /// Whether a command without keys is a flush or a swap that must take effect in all partitions at once. That stops all
@@ -20,7 +25,9 @@ pub(crate) fn flushes_at_once(spec: &CommandSpec, host: &dyn Host) -> bool {
         // A repetition would not complete half a swap, but leave the two databases mixed.
         Command::SwapDb => true,
         // A feed sends a flush as one command.
-        Command::FlushDb | Command::FlushAll => host.map().is_some_and(|map| map.has_feed()),
+        Command::FlushDb | Command::FlushAll => {
+            has_one_order(host) || host.map().is_some_and(|map| map.has_feed())
+        }
         _ => false,
     }
 }
@@ -32,20 +39,28 @@ pub(crate) fn sorts_over_slots(spec: &CommandSpec, args: Args<'_>, tags: &Implie
 }
 
 /// Whether a blocking command needs its keys together, so that the hub cannot claim them one by one.
-fn needs_keys_together(command: Command) -> bool {
+pub(crate) fn needs_keys_together(command: Command) -> bool {
     matches!(command, Command::BLMove | Command::BRPopLPush | Command::XReadGroup)
 }
 
-/// Whether a command outside MULTI is a distributed transaction. For a blocking command, that is true of its claim.
-#[inline]
-pub(crate) fn is_distributed(spec: &CommandSpec, slots: Slots, args: Args<'_>, host: &dyn Host) -> bool {
-    if slots != Slots::Many {
-        false
-    } else if spec.can_split(args.len(), |i| args.get(i)) {
-        host.is_multikey_atomic() && spec.command != Command::Watch
-    } else {
-        !spec.is_blocking || needs_keys_together(spec.command)
+/// Whether a command outside MULTI must not be overtaken, because it may take several requests to take effect at one moment.
+pub(crate) fn needs_order(dispatch: &Dispatch, args: Args<'_>, host: &dyn Host) -> bool {
+    match *dispatch {
+        Dispatch::Host(spec, Slots::Many) if spec.is_blocking => needs_keys_together(spec.command),
+        Dispatch::Host(spec, Slots::Many) => !is_split(spec, args, host),
+        Dispatch::Host(spec, Slots::None) if can_distribute(host) => {
+            matches!(spec.command, Command::Keys | Command::DbSize | Command::RandomKey)
+                && has_one_order(host)
+        }
+        _ => false,
     }
+}
+
+/// Whether each partition executes its part of a command with keys in several slots by itself.
+#[inline]
+pub(crate) fn is_split(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> bool {
+    spec.can_split(args.len(), |i| args.get(i))
+        && (!host.is_multikey_atomic() || spec.command == Command::Watch)
 }
 
 impl ClientCommand<'_> {
@@ -53,20 +68,22 @@ impl ClientCommand<'_> {
     /// [`Slots::Many`] is split among its partitions.
     #[inline]
     pub fn is_distributed(&self, host: &dyn Host) -> bool {
-        is_distributed(self.spec, self.slots, self.args, host)
+        let is_partly_lost = || self.spec.scope == Scope::Split && self.needs_lost_partition(host);
+        self.slots == Slots::Many
+            && !self.args.wants_version
+            && !is_split(self.spec, self.args, host)
+            && !is_partly_lost()
     }
-}
 
-impl Session {
-    /// Whether the command may begin a distributed transaction, and so must wait for all earlier commands.
+    /// Whether one of the command's keys is in a [lost partition](Host::lost_partitions).
     #[inline]
-    pub(crate) fn begins_distributed(&self, dispatch: &Dispatch, args: Args<'_>, host: &dyn Host) -> bool {
-        match (dispatch, &self.multi) {
-            (Dispatch::Host(spec, slots), None) => is_distributed(spec, *slots, args, host),
-            (Dispatch::Transaction(spec), Some(multi)) => {
-                spec.command == Command::Exec && multi.may_span_slots(&self.watched, &self.connection.tags)
-            }
-            _ => false,
+    pub(crate) fn needs_lost_partition(&self, host: &dyn Host) -> bool {
+        let lost = host.lost_partitions();
+        let Some(map) = (!lost.is_empty()).then(|| host.map()).flatten() else { return false };
+        let is_lost = |slot| lost.contains(&map.partitions.of(slot).0);
+        match self.slots {
+            Slots::One(slot) => is_lost(slot),
+            _ => self.args.keys(self.spec).any(|key| is_lost(self.implied_tags.slot_of(key))),
         }
     }
 }

@@ -30,7 +30,7 @@ impl<'a> QueuedCommands<'a> {
     /// Returns the next command, and its encoding. The command's name, argument 0, is left empty.
     pub fn take(&mut self) -> Option<(ClientCommand<'_>, &'a [u8])> {
         let buf = self.commands.next()?;
-        let (body, spec) = decode(buf, &mut self.ranges)?;
+        let (body, spec) = decode_command(buf, &mut self.ranges)?;
         let args = marked_args(&body, buf, &self.ranges);
         Some((
             ClientCommand { spec, slots: slots_of(spec, args, self.exec.implied_tags), args, ..self.exec },
@@ -54,7 +54,7 @@ impl OwnedCommand {
     /// Decodes a [`CommandBody`]; `None` if it is malformed. Its arity must be right.
     pub fn decode(tags: &ImpliedTags, bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
         let mut ranges = Vec::new();
-        let (body, spec) = decode(&bytes, &mut ranges)?;
+        let (body, spec) = decode_command(&bytes, &mut ranges)?;
         let args = marked_args(&body, &[], &[]);
         let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args }, tags);
         let CommandBody { protocol, is_no_touch, .. } = body;
@@ -75,7 +75,7 @@ impl OwnedCommand {
     pub fn copy(command: &ClientCommand<'_>) -> Self {
         let (mut bytes, mut ranges) = (Vec::with_capacity(command.args.body_bytes()), Vec::new());
         command.encode(&mut bytes);
-        decode(&bytes, &mut ranges);
+        decode_command(&bytes, &mut ranges);
         let head = ClientCommand {
             args: Args { buf: &[], ranges: &[], ..command.args },
             implied_tags: ImpliedTags::NONE,
@@ -99,6 +99,15 @@ impl OwnedCommand {
     }
 }
 
+impl<'a> Args<'a> {
+    /// The arguments of an encoded command, whose `ranges` [`decode_command`] has found.
+    #[inline]
+    pub(crate) fn of_encoded(buf: &'a [u8], ranges: &'a [Range<usize>]) -> Option<Self> {
+        let args = marked_args(&CommandBody::decode(buf).ok()?, buf, ranges);
+        Some(Self { is_acceptable: CommandBody::is_acceptable(buf), ..args })
+    }
+}
+
 /// The arguments at `ranges` of `buf`, with the marks that their encoded command has.
 fn marked_args<'a>(body: &CommandBody<'_>, buf: &'a [u8], ranges: &'a [Range<usize>]) -> Args<'a> {
     let trailer = match body.rights() {
@@ -108,8 +117,9 @@ fn marked_args<'a>(body: &CommandBody<'_>, buf: &'a [u8], ranges: &'a [Range<usi
     };
     Args {
         is_monitored: body.is_monitored(),
-        may_roam: body.may_roam(),
+        may_roam: body.may_roam() && !body.is_batch(),
         wants_report: body.wants_report(),
+        is_batch: body.is_batch(),
         is_unordered: body.publishes() == Some(Publishes::Unordered),
         trailer,
         ..Args::from_ranges(buf, ranges, body.database())
@@ -117,7 +127,7 @@ fn marked_args<'a>(body: &CommandBody<'_>, buf: &'a [u8], ranges: &'a [Range<usi
 }
 
 /// Finds the spec of an encoded command, and replaces `ranges` by those of an empty name and of the arguments.
-fn decode<'a>(
+pub(crate) fn decode_command<'a>(
     buf: &'a [u8],
     ranges: &mut Vec<Range<usize>>,
 ) -> Option<(CommandBody<'a>, &'static CommandSpec)> {

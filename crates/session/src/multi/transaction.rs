@@ -284,15 +284,6 @@ impl Transaction {
         self.can_be_distributed
     }
 
-    /// Whether the transaction may be distributed once it is [sealed](Self::seal) with `watched`.
-    #[inline]
-    pub(crate) fn may_span_slots(&self, watched: &Watched, tags: &ImpliedTags) -> bool {
-        let is_elsewhere = |slot| self.first_slot() != Slots::One(slot);
-        self.is_distributed
-            || self.can_be_distributed
-                && watched.watched_keys().any(|key| is_elsewhere(tags.slot_in(key.database, key.key)))
-    }
-
     /// The first key, if there is one. It is empty in an unsharded database.
     pub(crate) fn first_key(&self) -> Option<&[u8]> {
         self.home.as_ref().map(|(_, key)| &key[..])

@@ -7,6 +7,7 @@
 //! replies, and its input is discarded so that it can finish writing and read them. A client whose input
 //! cannot be decoded is dismissed too.
 
+use crate::batch::BATCH_BYTES_MAX;
 use crate::clients::DisconnectReason;
 use crate::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, Session, Ticket};
 
@@ -64,7 +65,18 @@ impl Session {
     pub(crate) fn reads_ahead(&self) -> bool {
         self.drops_input()
             || self.is_blocked() && !self.has_hung_up()
+            || self.reads_next_batch()
             || self.is_backed_up() && self.input.len() - self.start < 2 * AHEAD_BYTES
+    }
+
+    /// Whether input collects while the session waits for the host. The next batch is then as large as it can be, and a failure
+    /// finds all that has arrived.
+    fn reads_next_batch(&self) -> bool {
+        self.connection.is_batched()
+            && self.unanswered() != 0
+            && self.input.len() - self.start < BATCH_BYTES_MAX
+            && self.connection.is_authenticated()
+            && !(self.is_blocked() || self.is_closing || self.is_disconnected || self.room.is_limited)
     }
 
     /// Whether to execute although replies are piling up.

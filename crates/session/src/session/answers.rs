@@ -49,6 +49,7 @@ impl Session {
                 return self.answer(ticket, &ask);
             }
             self.record_limit(ticket, error);
+            self.notice_error(ticket, error);
         }
         self.notice_flush(error);
         // Check before filing the reply, which advances the queue.
@@ -72,13 +73,15 @@ impl Session {
     ) {
         let (clients, us) =
             (&self.connection.clients, self.connection.clients.now_us().saturating_sub(asked.at_us));
-        self.connection.count(asked.spec, us, error);
-        // As in Redis, the slow log shows the commands of a transaction in place of its EXEC.
-        if clients.is_slow(us) && asked.spec.command != Command::Exec {
-            self.log_slow(asked, us);
-        }
-        if clients.is_sample_due() {
-            self.sample(asked, us, reply_bytes);
+        if !asked.is_counted {
+            self.connection.count(asked.spec, us, error);
+            // As in Redis, the slow log shows the commands of a transaction in place of its EXEC.
+            if clients.is_slow(us) && asked.spec.command != Command::Exec {
+                self.log_slow(asked, us);
+            }
+            if clients.is_sample_due() {
+                self.sample(asked, us, reply_bytes);
+            }
         }
         // The arguments kept for the slow log can only be freed from the front.
         if is_oldest {
@@ -162,6 +165,11 @@ impl Session {
             stats.rejected(spec);
         }
         stats.failed_with(error.as_bytes());
+        if spec.is_some_and(|spec| spec.is_write)
+            && self.refusal_in_gap(self.start.saturating_sub(1)).is_none()
+        {
+            self.begin_gap(Ticket(self.replies.last_ticket().0.wrapping_add(1)), error.as_bytes());
+        }
         if let Some(divided) = self.divided.take() {
             return self.refuse_piece(&divided, error);
         }

@@ -1,8 +1,9 @@
 //! Decodes a session's input, and hands each command to the part of the system that answers it.
 
-use super::{Due, Host, Next, Pending, Session};
+use super::{Due, Handed, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
 use crate::commands::{auth, info, pubsub, tracking};
+use crate::dispatch::distributed::needs_order;
 use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::divided::fits_a_request;
 use crate::events::{Episode, Event, journal};
@@ -19,25 +20,30 @@ impl Session {
     /// Returns `None` if more input is needed, if the session is at a limit ([`Session::wants_next`] says when to
     /// resume), if it is closing, or if a meta request is ready ([`Session::take_meta_request`]).
     pub fn next(&mut self, host: &dyn Host) -> Option<ClientCommand<'_>> {
-        let (mut spec, slots) = match self.next_for_host(host) {
-            Some(Next::Decoded(spec, slots)) => (spec, slots),
-            Some(Next::Distributed(spec)) => return Some(self.distributed_command(spec, host)),
-            Some(Next::Script(spec, slots)) => {
-                return Some(self.script_command(spec, slots, self.last_start));
-            }
-            Some(Next::Exec(ticket)) => {
-                return self.exec_command(ticket).or_else(|| self.job_command(ticket));
-            }
-            None => {
-                self.update_held();
-                return None;
-            }
+        let handed = match self.mode {
+            Mode::Proxy => self.next_in_order(host),
+            Mode::Node => self.next_decoded(host),
+        };
+        if handed.is_none() {
+            self.update_held();
+        }
+        self.command_of(handed?)
+    }
+
+    /// Decodes commands until one needs the host, and reserves its ticket.
+    #[inline(always)]
+    pub(crate) fn next_decoded(&mut self, host: &dyn Host) -> Option<Handed> {
+        let (mut spec, slots, may_roam) = match self.next_for_host(host)? {
+            Next::Decoded(spec, slots) => (spec, slots, false),
+            Next::Script(spec, slots) => (spec, slots, true),
+            Next::Exec(ticket) => return Some(Handed::Pending(ticket)),
+            Next::Again(ticket) => return Some(Handed::Again(ticket)),
         };
         let ticket = self.expect(spec, self.last_start);
         if spec.scope == Scope::AllPartitions {
             self.audit_flush(ticket, spec.command);
         }
-        let mut args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+        let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
         match spec.command {
             Command::Info | Command::Memory if spec.scope == Scope::Connection => {
                 // Only the key counts need the partitions. Keep the rest of the reply, and give the host a command
@@ -51,7 +57,6 @@ impl Session {
                 };
                 self.pending.insert(ticket, pending);
                 spec = Command::Keyspace.spec();
-                args.ranges = &args.ranges[..1];
             }
             Command::Watch => {
                 let keys = args.rest().map(<[u8]>::to_vec).collect();
@@ -59,20 +64,32 @@ impl Session {
                 // A later command must not run before the versions of the watched keys are known.
                 self.awaited = Some(ticket);
             }
-            Command::FlushAll | Command::FlushDb | Command::SwapDb => args = self.flush.attach(spec, args),
-            command => args.is_acceptable = self.connection.marks_acceptable(command),
+            _ => {}
         }
-        Some(self.client_command(ticket, spec, slots, args))
+        let is_acceptable = self.connection.marks_acceptable(spec.command);
+        Some(Handed::Input { ticket, spec, slots, may_roam, is_acceptable, wants_version: false })
     }
 
-    /// Builds the host's command for the distributed transaction just decoded.
-    #[inline(never)]
-    fn distributed_command(&mut self, spec: &'static CommandSpec, host: &dyn Host) -> ClientCommand<'_> {
-        let ticket = self.expect(spec, self.last_start);
-        self.follow_transaction(ticket, self.start - self.last_start, host);
-        self.audit_flush(ticket, spec.command);
-        let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
-        self.client_command(ticket, spec, Slots::Many, self.flush.attach(spec, args))
+    /// Builds the host's command.
+    #[inline(always)]
+    pub(crate) fn command_of(&self, handed: Handed) -> Option<ClientCommand<'_>> {
+        match handed {
+            Handed::Input { ticket, spec, slots, may_roam, is_acceptable, wants_version } => {
+                let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+                let mut args = Args { may_roam, is_acceptable, wants_version, ..args };
+                if spec.command == Command::Keyspace {
+                    args.ranges = &args.ranges[..1];
+                } else if spec.scope == Scope::AllPartitions {
+                    args = self.flush.attach(spec, args);
+                }
+                Some(self.client_command(ticket, spec, slots, args))
+            }
+            Handed::Pending(ticket) | Handed::Again(ticket) => {
+                self.exec_command(ticket).or_else(|| self.job_command(ticket))
+            }
+            Handed::Entry { index, wants_version } => self.entry_command(index, wants_version),
+            Handed::Joined(ticket) => self.joined_command(ticket),
+        }
     }
 
     #[inline]
@@ -101,14 +118,12 @@ impl Session {
     }
 
     /// Takes back the command that [`Session::next`] returned last, unanswered. The next call returns it again, under
-    /// the same ticket.
+    /// the same ticket. The host may do that only while it has another command of the session that is no part of a batch.
     pub fn put_back(&mut self) {
+        debug_assert!(!self.batch.is_closed(), "a step of a batch has nothing to wait for");
         let ticket = self.roaming.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
-        if matches!(
-            self.pending.get(&ticket),
-            Some(Pending::Exec(_) | Pending::Script(_) | Pending::Joined(_))
-        ) {
+        if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));
             return;
         }
@@ -132,10 +147,7 @@ impl Session {
     /// Finishes due work, then decodes and dispatches commands until one needs the host.
     fn next_for_host(&mut self, host: &dyn Host) -> Option<Next> {
         match self.due.take() {
-            Some(Due::Again(ticket)) => {
-                self.continue_roaming(ticket, host);
-                return Some(Next::Exec(ticket));
-            }
+            Some(Due::Again(ticket)) => return Some(Next::Again(ticket)),
             Some(Due::Finish(ticket, multi, answer)) => self.finish_exec(ticket, &multi, &answer, host),
             None => {}
         }
@@ -153,7 +165,7 @@ impl Session {
                 }
             }
             if !fits_a_request(self.decoder.args().len(), self.start - start) {
-                self.divide(start, host);
+                self.divide(start);
                 continue;
             }
             // An empty command, such as a blank line, gets no reply.
@@ -165,8 +177,11 @@ impl Session {
             }
         }
         // Compact the input only here: a command returned above still borrows it, and may be put back.
-        self.drop_decoded();
-        if self.collected.is_empty() { None } else { self.send_collected() }
+        // The rest is moved only once it is the smaller half, because many steps may be taken from one input.
+        if self.is_starved || self.input.len() <= 2 * self.start {
+            self.drop_decoded();
+        }
+        None
     }
 
     /// Dispatches the command just decoded, which starts at `start`. Single-key commands skip [`classify`] if the
@@ -222,16 +237,19 @@ impl Session {
             }
             other => matches!(other, Dispatch::MetaRequest(_, MetaChange::Functions(_))),
         };
-        // A distributed transaction waits too, because its steps are not ordered with other commands.
-        let is_distributed = self.begins_distributed(&dispatch, args, host);
-        let must_wait = match self.open_series() {
-            Some(series) => !self.joins(series, &dispatch, start, host),
-            None => {
-                self.replies.unanswered() != 0
-                    && (changes_replicas || is_distributed || matches!(dispatch, Dispatch::Server(_)))
-                    || self.waits_for_publisher(&dispatch)
-                    || self.waits_for_order(&dispatch, start)
-            }
+        let needs_order = self.multi.is_none() && needs_order(&dispatch, args, host);
+        let must_wait = if self.joins_batch(&dispatch) {
+            self.connection.order.end_run();
+            self.waits_for_publisher(&dispatch)
+        } else {
+            let is_behind_batch = !self.batch.is_empty() && !self.is_harmless_in_batch(&dispatch);
+            self.replies.unanswered() != 0
+                && (is_behind_batch
+                    || changes_replicas
+                    || needs_order
+                    || matches!(dispatch, Dispatch::Server(_)))
+                || self.waits_for_publisher(&dispatch)
+                || self.waits_for_order(&dispatch, start)
         };
         if must_wait {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
@@ -247,7 +265,6 @@ impl Session {
                 // Check the pause before any side effect, because a held command is decoded again.
                 let clients = &self.connection.clients;
                 if clients.all().pause().holds(true, clients.now_us())
-                    && self.open_series().is_none()
                     && let ControlFlow::Break(next) = self.check_pause(spec, start, host)
                 {
                     return next;
@@ -279,6 +296,17 @@ impl Session {
             self.queue(spec, dispatch, start, host);
             return self.prepare_queued(spec, start, host);
         }
+        if needs_order {
+            self.batch.require();
+        }
+        // The hub's writes have no place in a batch, which would refuse them.
+        if let Dispatch::Host(spec, _) | Dispatch::Connection(spec) = dispatch
+            && (spec.is_blocking && spec.is_write || pubsub::is_publication(spec))
+            && let Some(error) = self.refusal_in_gap(start).map(str::to_owned)
+        {
+            self.refuse(Some(spec), &error);
+            return None;
+        }
         let args = Args::new(&self.decoder, &self.input[start..], database);
         match dispatch {
             Dispatch::Host(spec, slots)
@@ -290,7 +318,6 @@ impl Session {
             Dispatch::Host(spec, slots) if spec.is_blocking => {
                 return self.wait_for_keys(spec, slots, start, host);
             }
-            Dispatch::Host(spec, _) if is_distributed => return Some(Next::Distributed(spec)),
             Dispatch::Host(spec, slots) if spec.command != Command::Watch => {
                 return Some(Next::Decoded(spec, slots));
             }

@@ -12,7 +12,6 @@
 
 use crate::clients::hot_keys::Sample;
 use crate::connection::{Connection, Silence};
-use crate::dispatch::distributed::is_distributed;
 use crate::replies::{CommandInfo, recent_args};
 use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
 use core::ops::Range;
@@ -37,6 +36,14 @@ pub struct FastCommand {
     args: Range<usize>,
     /// Offset in the input just past the command.
     end: usize,
+}
+
+impl FastCommand {
+    /// Whether all keys of the command are in [`FastCommand::slot`].
+    #[inline]
+    pub fn is_in_one_slot(&self) -> bool {
+        self.slots != Slots::Many
+    }
 }
 
 impl Connection {
@@ -112,8 +119,8 @@ impl Connection {
         } else {
             Slots::Many
         };
-        // Under `atomic-multikey`, the command is a transaction.
-        if is_distributed(spec, slots, args, host) {
+        // Under the order `key`, only the general path makes the parts of an atomic command fit together.
+        if slots == Slots::Many && host.is_multikey_atomic() && !self.is_batched() {
             key_slots.truncate(start);
             return None;
         }
@@ -150,6 +157,8 @@ impl Session {
             && self.multi.is_none()
             && self.divided.is_none()
             && self.due.is_none()
+            // The host may overtake earlier commands only under the order `key`, and none of a batch.
+            && (self.replies.unanswered() == 0 || !self.is_ordered())
     }
 
     /// Calls `found` with each of the next fast-path commands and its key, at most `max` times. Consumes no input.
@@ -171,7 +180,8 @@ impl Session {
     }
 
     /// Like [`Session::look_ahead`], but also finds an MGET or EXISTS of several keys, and stops once it has found
-    /// `keys_max` keys. Appends the slot of each key to `key_slots`, and passes `found` their indices.
+    /// `keys_max` keys. Appends the slot of each key to `key_slots`, and passes `found` their indices. An
+    /// [ordered](Session::is_ordered) session stops at its first write.
     #[inline]
     pub fn look_ahead_with_slots(
         &mut self,
@@ -181,9 +191,11 @@ impl Session {
         key_slots: &mut Vec<Slot>,
         mut found: impl FnMut(FastCommand, Range<usize>),
     ) {
+        let is_batched = self.connection.is_batched();
         self.scan_ahead(keys_max, ranges, |connection, args, indices, end| {
             let first = key_slots.len();
             let (spec, slots) = match connection.classify_fast(args) {
+                Some((spec, _)) if is_batched && spec.is_write => return None,
                 Some((spec, slot)) => {
                     key_slots.push(slot);
                     (spec, Slots::One(slot))
@@ -210,6 +222,7 @@ impl Session {
         if !self.can_use_fast_path() {
             return;
         }
+        self.end_batch();
         let (mut start, mut keys) = (self.start, 0);
         while keys < keys_max {
             let first = ranges.len();
@@ -262,6 +275,7 @@ impl Session {
     #[inline]
     pub fn peek_fast<'a>(&'a self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
         let args = Args::from_ranges(&self.input, &ranges[fast.args.clone()], self.connection.database);
+        let args = Args { wants_version: self.connection.is_batched(), ..args };
         self.client_command(Ticket(0), fast.spec, fast.slots, args)
     }
 

@@ -27,9 +27,9 @@ pub trait Host {
     fn is_multikey_atomic(&self) -> bool {
         self.map().is_some_and(|map| map.setting_is_on(settings::ATOMIC_MULTIKEY))
     }
-    /// Whether the host executes a client's distributed transactions in their order, so that several may be unanswered.
-    fn orders_transactions(&self) -> bool {
-        false
+    /// The partitions of a cache with one copy that have been silent for so long that their keys count as missing.
+    fn lost_partitions(&self) -> &[u16] {
+        &[]
     }
     /// Returns the process info that INFO shows.
     fn facts(&self) -> ProcessInfo;

@@ -241,6 +241,7 @@ impl Store {
 
     /// Removes every key of a database. O(1): its tables are detached, and freed later.
     pub(crate) fn flush(&mut self, number: u8) {
+        self.last_changes.forget();
         let Some(database) = self.databases.take(number) else { return self.retire_database(number, None) };
         let flushed = database.totals();
         self.totals.replace(flushed, Totals::NONE);
@@ -270,6 +271,7 @@ impl Store {
 
     /// Like [`Store::swap`], but neither the undo log nor an observer learns of it.
     pub(super) fn exchange(&mut self, one: u8, other: u8) {
+        self.last_changes.forget();
         self.databases.swap(one, other);
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.swap(one, other);
@@ -286,6 +288,7 @@ impl Store {
     /// Must precede every change to a key: a running snapshot that has not reached the key's range yet serialises it now.
     #[inline(always)]
     pub(super) fn before_write(&mut self, place: KeyPlace) {
+        self.last_changes.record(place, self.changes.index);
         if self.snapshot.is_some() {
             self.write_ahead(place);
         }

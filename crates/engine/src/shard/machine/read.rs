@@ -3,7 +3,8 @@
 use super::script::Invocation;
 use super::{MALFORMED, PartitionMachine, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ExpiredKey, LargeValue, ReadContext, Task};
+use ringfort_store::{ExpiredKey, KeyLocation, LargeValue, Name, ReadContext, Task};
+use ringfort_wire::Version;
 use ringfort_wire::distributed::StepAnswer;
 use ringfort_wire::request::CommandBody;
 
@@ -111,6 +112,42 @@ impl PartitionMachine {
             None => ReadOutcome::Done,
         };
         (outcome, task)
+    }
+
+    /// Appends the version of what an encoded read sees at `now_ms`, if the read asks for it.
+    #[inline]
+    pub(in crate::shard) fn put_version(&self, command: &[u8], now_ms: u64, out: &mut Vec<u8>) {
+        if CommandBody::decode(command).is_ok_and(|body| body.wants_version()) {
+            Version { changed: self.last_change(command, now_ms).unwrap_or(u64::MAX), index: self.index }
+                .put(out);
+        }
+    }
+
+    fn last_change(&self, command: &[u8], now_ms: u64) -> Option<u64> {
+        let (body, command, args) = parse(command)?;
+        let (mut changed, database) = (None, body.database());
+        for key in command.spec().keys_among(args.len() + 1, |i| args[i - 1]).map(|i| args[i - 1]) {
+            let location = self.store.key_location(Name { key, database })?;
+            changed = changed.max(Some(self.version_at(location, key, now_ms).changed));
+        }
+        // A read of all keys does not wait for holds, and so could miss a transaction that has run in other partitions.
+        changed.or_else(|| self.queues.is_empty().then(|| self.store.last_change(self.index)))
+    }
+
+    /// The version of one key, for a read at `now_ms`.
+    #[inline]
+    pub(crate) fn version_at(&self, location: KeyLocation, key: &[u8], now_ms: u64) -> Version {
+        let changed = match self.store.has_due_fields_at(location, key, now_ms) {
+            true => u64::MAX,
+            false => self.store.last_change_at(location, self.index),
+        };
+        Version { changed, index: self.index }
+    }
+
+    /// The index of the last applied entry that was not empty.
+    #[inline]
+    pub(crate) fn index(&self) -> u64 {
+        self.index
     }
 
     /// Total size of the stored values that a read returns verbatim; 0 for other commands.

@@ -3,8 +3,8 @@
 //! A script that roams has changed nothing, and so has the EXEC that contains it. The session stops decoding, waits for
 //! all earlier commands, and hands the command to the host again under its ticket, with [`Slots::Many`].
 //!
-//! Usually nothing was sent behind the script, because the session [awaits](crate::script_cache) a script that may roam.
-//! Otherwise a later command may have taken effect before it, and the script is answered with TRYAGAIN instead.
+//! In a [batch](crate::batch) nothing was sent behind the script. Under the order `key`, a script that was [expected to
+//! stay](crate::script_cache) may have been overtaken, and is then answered with TRYAGAIN instead.
 //!
 //! # Invariants
 //! - A script is sent again only if no later command of its client has been executed, or can be before it.
@@ -13,7 +13,7 @@ use super::{Job, Request, first_key};
 use crate::dispatch::distributed::can_distribute;
 use crate::script_cache::ScriptUse;
 use crate::session::Due;
-use crate::{Args, Host, Mode, Session, Slots, Ticket};
+use crate::{Args, Host, Mode, Session, Ticket};
 use ringfort_lua::Sha;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::{ImpliedTags, unsharded_slot};
@@ -27,7 +27,7 @@ const OVERTAKEN: &str = "TRYAGAIN The script needs more than its slot, but later
 #[derive(Debug, Default)]
 pub(crate) struct Roaming {
     tickets: BTreeSet<Ticket>,
-    /// The last of them that the host has again. It has all earlier ones too.
+    /// The one that the host has again.
     sent: Option<Ticket>,
 }
 
@@ -37,7 +37,7 @@ impl Roaming {
         self.tickets.is_empty()
     }
 
-    /// The last ticket that the host has again, if any.
+    /// The ticket that the host has again, if any.
     pub(crate) fn sent(&self) -> Option<Ticket> {
         self.sent
     }
@@ -105,28 +105,8 @@ impl Session {
 
     /// Schedules a command that has roamed. The command must be in `pending`, with [`Slots::Many`].
     pub(crate) fn hold_roaming(&mut self, ticket: Ticket) {
-        // A script of a discarded EXEC may roam only now that it was sent alone.
-        self.roaming.sent.take_if(|sent| *sent == ticket);
-        self.hold_all_roaming([ticket]);
-    }
-
-    /// Schedules pending commands that have changed nothing to be sent again.
-    pub(super) fn hold_all_roaming(&mut self, tickets: impl IntoIterator<Item = Ticket>) {
-        self.roaming.tickets.extend(tickets);
+        self.roaming.tickets.insert(ticket);
         self.follow_roaming();
-    }
-
-    /// Lets the next command follow the one that is being sent again at once, if both are scripts that have roamed.
-    #[cold]
-    pub(crate) fn continue_roaming(&mut self, ticket: Ticket, host: &dyn Host) {
-        let next = Ticket(ticket.0 + 1);
-        let has_roamed = |ticket| {
-            self.roaming.tickets.contains(&ticket)
-                && self.job_command(ticket).is_some_and(|script| script.slots == Slots::Many)
-        };
-        if host.orders_transactions() && has_roamed(ticket) && has_roamed(next) {
-            (self.roaming.sent, self.due) = (Some(next), Some(Due::Again(next)));
-        }
     }
 
     /// Sends or refuses the commands that have roamed, as far as the replies so far allow. Call it after every reply.
@@ -159,7 +139,9 @@ impl Session {
     fn later_command(&self, ticket: Ticket) -> LaterCommand {
         match (self.replies.asked(ticket), self.queued_hub_op(ticket)) {
             (None, _) => LaterCommand::Harmless,
-            _ if self.roaming.tickets.contains(&ticket) => LaterCommand::Harmless,
+            _ if self.roaming.tickets.contains(&ticket) || self.batch.is_unsent(ticket) => {
+                LaterCommand::Harmless
+            }
             (_, Some(hub_op)) if hub_op.is_script_reply() => LaterCommand::Overtakes,
             // A hub operation starts only when all earlier commands are answered.
             (_, Some(_)) => LaterCommand::Harmless,

@@ -79,6 +79,8 @@ struct Batch {
     awaited_groups: Vec<u16>,
     /// Number of other workers that have not answered yet.
     awaited_workers: usize,
+    /// Whether a read needs a follower or another worker. If not, all reads see the partitions at one moment.
+    is_scattered: bool,
     /// Number of leading `reads` whose records are prefetched.
     fetched: usize,
     /// The replies of other workers or, in a batch from another worker, the encoded reads.
@@ -88,8 +90,18 @@ struct Batch {
 #[derive(Debug, Clone)]
 enum Read {
     Here(OwnRead),
-    /// A read of another worker's partition, with the range of its reply in [`Batch::bytes`] once there is one.
-    Elsewhere(Option<Range<usize>>),
+    /// A read of another worker's partition, which has not been answered.
+    Sent {
+        partition: PartitionId,
+        /// The highest index that this worker had heard of the partition when the read was added.
+        heard: u64,
+    },
+    /// A read that another worker has answered, with the range of its reply in [`Batch::bytes`].
+    Answered {
+        reply: Range<usize>,
+        is_quiet: bool,
+    },
+    Declined,
 }
 
 /// A read of one of this worker's partitions.
@@ -99,6 +111,8 @@ struct OwnRead {
     command: Command,
     database: u8,
     location: KeyLocation,
+    /// The index that the replica had applied when the read was added.
+    heard: u64,
 }
 
 impl LocalReads {
@@ -110,14 +124,13 @@ impl LocalReads {
         self.has_news
     }
 
-    /// Declines the reads that have a place in a local store, because a split gives their groups' ids to others.
+    /// Declines all reads, because a split gives their groups' ids to others.
     pub(super) fn decline_all(&mut self) {
         for batch in self.waiting.iter_mut().chain(&mut self.ready).chain([&mut self.open]) {
             batch.awaited_groups.clear();
-            for read in batch.reads.iter_mut().filter(|read| matches!(read, Read::Here(_))) {
-                *read = Read::Elsewhere(None);
-            }
+            batch.reads.fill(Read::Declined);
         }
+        self.crossing.forget_indexes();
         self.has_news = true;
     }
 
@@ -167,9 +180,11 @@ impl LocalReads {
     #[inline]
     fn add_other_read(&mut self, cx: &Context, slot: Slot) -> bool {
         let Some(map) = &cx.ports.map else { return false };
-        let is_seated = self.is_seated(map.partitions.of(slot), map, &cx.options.node);
+        let partition = map.partitions.of(slot);
+        let is_seated = self.is_seated(partition, map, &cx.options.node);
         if is_seated {
-            self.open.reads.push(Read::Elsewhere(None));
+            self.open.reads.push(Read::Sent { partition, heard: self.crossing.heard(partition) });
+            self.open.is_scattered = true;
         }
         is_seated
     }
@@ -192,11 +207,29 @@ impl LocalReads {
                 }
                 self.execute_local_read(cx, read, request, args, reply)
             }
-            Some(Read::Elsewhere(Some(range))) => {
+            Some(Read::Answered { reply: range, .. }) => {
                 reply.raw(&batch.bytes[range.clone()]);
                 true
             }
-            Some(Read::Elsewhere(None)) | None => false,
+            Some(Read::Sent { .. } | Read::Declined) | None => false,
+        }
+    }
+
+    /// Whether the reply to a read of the first ready batch is true of a moment that all such reads of the batch share.
+    #[inline]
+    fn is_quiet(&self, cx: &Context, index: usize, key: &[u8]) -> bool {
+        let Some(batch) = self.ready.front() else { return false };
+        match batch.reads.get(index) {
+            Some(Read::Here(read)) => {
+                cx.groups.get(read.group).is_some_and(|group| match batch.is_scattered {
+                    true => group
+                        .version_at(read.location, key, self.now)
+                        .is_some_and(|v| v.is_quiet_since(read.heard)),
+                    false => group.raft().is_leader(),
+                })
+            }
+            Some(Read::Answered { is_quiet, .. }) => *is_quiet,
+            Some(Read::Sent { .. } | Read::Declined) | None => false,
         }
     }
 
@@ -225,12 +258,14 @@ impl LocalReads {
                 return false;
             }
             open.awaited_groups.push(id);
+            open.is_scattered = true;
         }
         open.reads.push(Read::Here(OwnRead {
             group: id,
             command: spec.command,
             database: name.database,
             location,
+            heard: group.readable_index(),
         }));
         true
     }
@@ -341,6 +376,10 @@ impl LocalReplicas for Core {
 
     fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool {
         self.commands.local_reads.answer_ready_read(&mut self.cx, index, args.rest(), reply)
+    }
+
+    fn is_quiet(&self, index: usize, key: &[u8]) -> bool {
+        self.commands.local_reads.is_quiet(&self.cx, index, key)
     }
 
     fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {

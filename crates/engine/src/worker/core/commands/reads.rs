@@ -178,8 +178,12 @@ impl Commands {
         now: Now,
     ) -> Option<()> {
         let (body, command, args) = parse(submission.body)?;
-        let is_eligible =
-            command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
+        let spec = command.spec();
+        let has_one_key = || (spec.keys.first, spec.keys.last, spec.keys.count) == (1, 1, 0);
+        let is_eligible = spec.scope == Scope::Slot
+            && !spec.is_write
+            && !body.is_no_touch
+            && (!body.wants_version() || has_one_key());
         let group = cx.groups.get_mut(read.group.0)?;
         let (room, small_bytes) = (cx.ports.room(read.origin), cx.options.limits.large_reply_bytes);
         // Only the general path checks the size of the values before it copies them.
@@ -195,6 +199,9 @@ impl Commands {
             return None;
         }
         self.scratch.clear();
+        if body.wants_version() {
+            group.version_at(read.location?, args.first()?, now)?.put(&mut self.scratch);
+        }
         let fast = FastRead { command, args: args.iter().copied(), spot: read.location?, room };
         if !group.read_fast_path(
             fast,

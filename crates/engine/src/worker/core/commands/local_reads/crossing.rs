@@ -8,7 +8,9 @@ use crate::shard::machine::parse;
 use crate::worker::core::{Context, Storage};
 use crate::worker::exchange::Item;
 use ringfort_resp::ReplyWriter;
+use ringfort_ring::PartitionId;
 use ringfort_store::Name;
+use ringfort_wire::Version;
 use ringfort_wire::frame::Reader;
 
 /// Bytes of replies for one batch at which a worker declines the remaining reads. A lane sends large replies with less
@@ -24,6 +26,8 @@ pub(super) struct Crossing {
     /// The open batch's reads for each worker, indexed by worker number.
     parts: Vec<Vec<u8>>,
     held_bytes: usize,
+    /// The highest index in any reply, by partition. It grows on demand.
+    heard: Vec<u64>,
 }
 
 impl Crossing {
@@ -37,6 +41,21 @@ impl Crossing {
             encode(out);
             true
         });
+    }
+
+    #[inline]
+    pub(super) fn heard(&self, partition: PartitionId) -> u64 {
+        self.heard.get(usize::from(partition.0)).copied().unwrap_or(0)
+    }
+
+    fn hear(&mut self, PartitionId(p): PartitionId, index: u64) {
+        self.heard.resize(self.heard.len().max(usize::from(p) + 1), 0);
+        // One worker answers in order, so the last index is the highest, unless the partition has started anew.
+        self.heard[usize::from(p)] = index;
+    }
+
+    pub(super) fn forget_indexes(&mut self) {
+        self.heard.clear();
     }
 
     pub(super) fn free_replies(&mut self, bytes: usize) {
@@ -76,11 +95,16 @@ impl LocalReads {
             return;
         }
         batch.bytes.reserve(bytes.len());
-        for (index, reply) in parts(bytes) {
-            let start = batch.bytes.len();
+        for (index, mut reply) in parts(bytes) {
+            let Read::Sent { partition, heard } = batch.reads[usize::from(index)] else { continue };
+            let (start, mut is_quiet) = (batch.bytes.len(), false);
+            if let Some((version, rest)) = Version::split(reply) {
+                (reply, is_quiet) = (rest, version.is_quiet_since(heard));
+                self.crossing.hear(partition, version.index);
+            }
             batch.bytes.extend_from_slice(reply);
             self.crossing.held_bytes += reply.len();
-            batch.reads[usize::from(index)] = Read::Elsewhere(Some(start..batch.bytes.len()));
+            batch.reads[usize::from(index)] = Read::Answered { reply: start..batch.bytes.len(), is_quiet };
         }
     }
 
@@ -135,6 +159,12 @@ impl LocalReads {
                 let batch = &batches[at];
                 if let (Read::Here(read), Some((body, _, args))) = (&batch.reads[number], parse(body)) {
                     put_part(&mut replies, index, |out| {
+                        if body.wants_version()
+                            && let Some((group, key)) = cx.groups.get(read.group).zip(args.first())
+                            && let Some(version) = group.version_at(read.location, key, self.now)
+                        {
+                            version.put(out);
+                        }
                         let reply = &mut ReplyWriter::new(out, body.protocol);
                         self.execute_local_read(cx, *read, batch.request, args.iter().copied(), reply)
                     });

@@ -51,6 +51,9 @@ impl LocalReads {
                     let start = out.len();
                     CommandBody::encode(out, command as u16, read.protocol, once(key));
                     CommandBody::mark_database(&mut out[start..], database);
+                    if read.wants_version() {
+                        CommandBody::mark_for_version(&mut out[start..]);
+                    }
                 });
             }
         }

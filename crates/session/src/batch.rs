@@ -1,0 +1,345 @@
+//! Gives the pipeline of a proxy's client the order of one Redis (`docs/internals/order.md`).
+//!
+//! A *batch* is what a session has decoded in one go. The host gets it in *steps*, each when all earlier commands are
+//! answered: a run of [`reads`], several [`writes`] as one EXEC, or a single command. Nothing more is decoded until the batch
+//! is answered, except that further reads may join a run. After a write has failed, a [`gap`] stops the writes behind it.
+//!
+//! A command that has nothing before or behind it goes to the host as it is, and is not copied.
+//!
+//! # Invariants
+//! - The commands that the host has are one step, and all commands before that step are answered.
+//! - No command of the hub or the meta group stands between two entries.
+
+mod gap;
+mod reads;
+mod writes;
+
+pub use gap::PARTITION_LOST;
+pub use reads::Freshness;
+pub(crate) use writes::Joined;
+
+use crate::multi::queued::decode_command;
+use crate::session::{Handed, Pending};
+use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
+use core::ops::Range;
+use ringfort_resp::{Command, CommandSpec, Scope};
+use ringfort_ring::unsharded_slot;
+use ringfort_wire::transaction::put_command;
+use std::collections::VecDeque;
+
+/// Bytes of commands at which a batch ends. A session reads that much ahead while it waits for one.
+pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Capacity for commands that is kept from one batch to the next, bytes.
+const KEPT_BYTES: usize = 64 << 10;
+
+/// How a command can share a step with others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// A read that can be repeated, and can stand between the writes of an EXEC.
+    Read,
+    /// KEYS, DBSIZE or RANDOMKEY. It can be repeated, but would make an EXEC hold every slot.
+    ReadOfAll,
+    /// A write, a script, or a command that is a transaction by itself.
+    Write,
+    /// An EXEC whose commands can join those of other writes. Holds their number.
+    Exec(usize),
+    Alone,
+}
+
+impl Kind {
+    fn is_read(self) -> bool {
+        matches!(self, Self::Read | Self::ReadOfAll)
+    }
+}
+
+/// A command of a batch.
+#[derive(Debug)]
+struct Entry {
+    ticket: Ticket,
+    spec: &'static CommandSpec,
+    slots: Slots,
+    kind: Kind,
+    /// The command's database if that is unsharded, and otherwise 0. One EXEC cannot mix two values.
+    unsharded: u8,
+    /// How often the parts of a read have not fitted together.
+    tears: u8,
+    /// The command in [`Batch::bytes`]. It is empty for one that runs alone and that the session keeps anyway.
+    bytes: Range<usize>,
+}
+
+/// The commands of a session that wait for their step, or may have to be sent again.
+#[derive(Debug, Default)]
+pub(crate) struct Batch {
+    entries: VecDeque<Entry>,
+    /// The entries' commands, encoded as in an EXEC.
+    bytes: Vec<u8>,
+    /// The number of leading entries that the host has, or has answered.
+    sent: usize,
+    /// The arguments of the command that the host got last.
+    args: Vec<Range<usize>>,
+    /// Whether decoding waits until all commands are answered.
+    is_closed: bool,
+    /// Whether a command has needed the batch although the connection has the order `key`.
+    is_needed: bool,
+    reads: reads::Run,
+    writes: writes::Limit,
+    failures: gap::Failures,
+}
+
+impl Batch {
+    /// Whether no command waits or is kept.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Whether the command with this ticket has yet to be handed to the host.
+    pub(crate) fn is_unsent(&self, ticket: Ticket) -> bool {
+        self.entries.get(self.sent).is_some_and(|first| first.ticket <= ticket)
+    }
+
+    /// Keeps the next command, and those that are decoded with it, in order under either order of the connection.
+    #[inline]
+    pub(crate) fn require(&mut self) {
+        self.is_needed = true;
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(crate) fn free_buffers(&mut self) {
+        (self.entries, self.bytes, self.args, self.sent) = Default::default();
+    }
+
+    fn position(&self, ticket: Ticket) -> Option<usize> {
+        self.entries.binary_search_by_key(&ticket, |entry| entry.ticket).ok()
+    }
+}
+
+impl Session {
+    /// Whether the commands of this proxy's client take effect in the order in which they were sent.
+    #[inline]
+    pub fn is_ordered(&self) -> bool {
+        self.connection.is_batched() || self.batch.is_needed && self.replies.unanswered() != 0
+    }
+
+    /// Whether more replies of the present pipeline will follow without further input, so that sending the output can wait.
+    #[inline]
+    pub fn continues_pipeline(&self) -> bool {
+        let has_input = !self.is_starved && self.start < self.input.len();
+        self.is_ordered()
+            && (self.replies.unanswered() != 0 || has_input && self.has_room())
+            && !(self.is_blocked() || self.is_closing || self.is_disconnected || self.is_input_ended)
+    }
+
+    /// Whether the host can get another command of the batch.
+    #[inline]
+    pub(crate) fn has_step(&self) -> bool {
+        self.batch.entries.get(self.batch.sent).is_some_and(|next| {
+            self.batch.reads.admits(next)
+                || next.ticket <= self.replies.first_ticket() && self.batch.reads.is_settled()
+        })
+    }
+
+    /// Forgets the last batch if all commands are answered.
+    #[inline]
+    pub(crate) fn end_batch(&mut self) {
+        if self.replies.unanswered() == 0 {
+            (self.batch.is_closed, self.batch.is_needed) = (false, false);
+            if !self.batch.is_empty() {
+                self.clear_batch();
+            }
+        }
+    }
+
+    fn clear_batch(&mut self) {
+        let batch = &mut self.batch;
+        batch.entries.clear();
+        batch.bytes.clear();
+        batch.bytes.shrink_to(KEPT_BYTES);
+        batch.sent = 0;
+        batch.reads.end();
+        batch.failures.forget_partitions();
+    }
+
+    /// Returns the next command that the host of a proxy's session may have.
+    #[inline]
+    pub(crate) fn next_in_order(&mut self, host: &dyn Host) -> Option<Handed> {
+        loop {
+            if self.has_step()
+                && let Some(step) = self.next_step(host)
+            {
+                return Some(step);
+            }
+            self.end_batch();
+            while let Some(handed) = self.next_decoded(host) {
+                if let Some(handed) = self.admit(handed, host) {
+                    return Some(handed);
+                }
+            }
+            self.batch.is_closed |= self.batch.sent < self.batch.entries.len();
+            if !self.has_step() {
+                return None;
+            }
+        }
+    }
+
+    /// Returns a command that has just been decoded if the host may have it now, and otherwise keeps it for a later step.
+    #[inline]
+    fn admit(&mut self, handed: Handed, host: &dyn Host) -> Option<Handed> {
+        let ticket = match handed {
+            Handed::Input { ticket, .. } | Handed::Pending(ticket) => ticket,
+            // A further request for a command that has had its turn.
+            _ => return Some(handed),
+        };
+        if !self.batch.is_needed && !self.connection.is_batched() {
+            return Some(handed);
+        }
+        let is_first = self.replies.is_next(ticket) && !self.enters_gap(ticket);
+        let is_last = self.start == self.input.len();
+        if is_first && is_last && matches!(handed, Handed::Input { slots: Slots::One(_), .. }) {
+            (self.batch.is_closed, self.is_starved) = (true, true);
+            return Some(handed);
+        }
+        self.admit_among_others(handed, is_first, is_last, host)
+    }
+
+    fn admit_among_others(
+        &mut self,
+        handed: Handed,
+        is_first: bool,
+        is_last: bool,
+        host: &dyn Host,
+    ) -> Option<Handed> {
+        let mut bytes = core::mem::take(&mut self.batch.bytes);
+        let command = self.command_of(handed)?;
+        let (kind, start) = (self.kind_of(&command, host), bytes.len());
+        let ClientCommand { ticket, spec, slots, .. } = command;
+        let goes_alone = is_first
+            && match kind {
+                Kind::Read | Kind::ReadOfAll => false,
+                Kind::Alone => true,
+                Kind::Write if writes::may_be_split_later(spec, slots, host) => false,
+                Kind::Write | Kind::Exec(_) => is_last || slots != Slots::Many && self.has_few_writes_ahead(),
+            };
+        match (kind, handed) {
+            _ if goes_alone => {}
+            (Kind::Exec(_), _) => bytes.extend_from_slice(command.args.get(2)),
+            (Kind::Alone, Handed::Pending(_)) => {}
+            _ => put_command(&mut bytes, |out| command.encode(out)),
+        }
+        let unsharded = unsharded_slot(self.connection.database).map_or(0, |_| self.connection.database);
+        let entry = Entry { ticket, spec, slots, kind, unsharded, tears: 0, bytes: start..bytes.len() };
+        let batch = &mut self.batch;
+        batch.is_closed |= goes_alone || bytes.len() >= BATCH_BYTES_MAX;
+        batch.bytes = bytes;
+        if goes_alone {
+            return Some(handed);
+        }
+        let is_sent = match kind.is_read() && is_first {
+            true => batch.reads.begin(&entry, host),
+            false => batch.sent == batch.entries.len() && batch.reads.admits(&entry),
+        };
+        batch.entries.push_back(entry);
+        if !is_first {
+            self.enters_gap(ticket);
+        }
+        is_sent.then(|| self.send_read(handed))
+    }
+
+    #[inline]
+    fn kind_of(&self, command: &ClientCommand<'_>, host: &dyn Host) -> Kind {
+        let ClientCommand { ticket, spec, slots, args, .. } = *command;
+        let is_read = match spec.command {
+            Command::Get => true,
+            Command::Keys | Command::DbSize | Command::RandomKey => return Kind::ReadOfAll,
+            // These mean something else inside an EXEC, or depend on more than their keys.
+            Command::Watch
+            | Command::Object
+            | Command::SortRo
+            | Command::Sort
+            | Command::SlotCount
+            | Command::SlotKeys
+            | Command::LockAcquire
+            | Command::LockFence
+            | Command::LockInfo => return Kind::Alone,
+            Command::Exec => false,
+            name if name.is_script() && slots != Slots::None => false,
+            _ if !matches!(spec.scope, Scope::Slot | Scope::Split) || spec.is_blocking => return Kind::Alone,
+            _ => !spec.is_write && (slots != Slots::Many || spec.can_split(args.len(), |i| args.get(i))),
+        };
+        // A reply to an awaited command is worked on before anything else may follow. A leader accepts only a plain write.
+        let is_special = self.awaited.is_some() || args.is_acceptable || args.wants_report;
+        match self.pending.get(&ticket) {
+            _ if slots == Slots::None => Kind::Alone,
+            _ if is_read => Kind::Read,
+            _ if is_special || self.connection.import_mark != 0 || BATCH_BYTES_MAX < args.body_bytes() => {
+                Kind::Alone
+            }
+            _ if command.needs_lost_partition(host) => Kind::Alone,
+            Some(Pending::Exec(multi))
+                if multi.has_watched_keys() || multi.has_fence() || multi.has_scripts() =>
+            {
+                Kind::Alone
+            }
+            Some(Pending::Exec(multi)) => Kind::Exec(multi.steps.len()),
+            _ => Kind::Write,
+        }
+    }
+
+    /// Starts the next step, or continues a run of reads. Returns `None` if nothing is left for the host.
+    fn next_step(&mut self, host: &dyn Host) -> Option<Handed> {
+        if !self.batch.entries.get(self.batch.sent).is_some_and(|next| self.batch.reads.admits(next)) {
+            self.batch.reads.end();
+            self.refuse_behind_failures(host);
+        }
+        while self.replies.is_answered(self.batch.entries.get(self.batch.sent)?.ticket) {
+            self.batch.sent += 1;
+        }
+        let (index, batch) = (self.batch.sent, &mut self.batch);
+        let entry = &batch.entries[index];
+        if batch.reads.admits(entry) {
+            let handed = self.single(index);
+            return Some(self.send_read(handed));
+        }
+        if !self.replies.is_next(entry.ticket) {
+            return None;
+        }
+        if entry.kind.is_read() && batch.reads.begin(entry, host) {
+            let handed = self.single(index);
+            return Some(self.send_read(handed));
+        }
+        batch.reads.end();
+        self.join_writes(host).or_else(|| {
+            self.batch.sent += 1;
+            Some(self.single(index))
+        })
+    }
+
+    /// Prepares one entry for the host.
+    fn single(&mut self, index: usize) -> Handed {
+        let Batch { entries, bytes, args, .. } = &mut self.batch;
+        let entry = &entries[index];
+        if !self.pending.is_empty()
+            && matches!(self.pending.get(&entry.ticket), Some(Pending::Exec(_) | Pending::Script(_)))
+        {
+            return Handed::Pending(entry.ticket);
+        }
+        decode_command(&bytes[entry.bytes.start + size_of::<u32>()..entry.bytes.end], args);
+        Handed::Entry { index, wants_version: false }
+    }
+
+    /// Builds the host's command for the entry that [`Self::single`] has prepared.
+    pub(crate) fn entry_command(&self, index: usize, wants_version: bool) -> Option<ClientCommand<'_>> {
+        let Entry { ticket, spec, slots, bytes, .. } = self.batch.entries.get(index)?;
+        let encoded = &self.batch.bytes[bytes.start + size_of::<u32>()..bytes.end];
+        let args = Args { wants_version, ..Args::of_encoded(encoded, &self.batch.args)? };
+        Some(self.client_command(*ticket, spec, *slots, args))
+    }
+}

@@ -1,0 +1,220 @@
+//! Sends consecutive writes, with the reads between them, as one EXEC.
+//!
+//! An EXEC takes effect wholly and at one moment, which is more than a pipeline needs, but costs hardly more than its
+//! commands would. In one slot it is one logged operation, and over several a transaction that joins a commit group.
+//!
+//! A pipeline must not meet the limits of a transaction, though. An EXEC that is refused has changed nothing, so its commands
+//! are sent again in shorter ones, and at last one by one. Each then gets its own reply or error.
+
+use super::{BATCH_BYTES_MAX, Entry, Kind};
+use crate::multi::transaction::WRITING_EXEC;
+use crate::session::{Handed, Pending};
+use crate::{Answer, Args, ClientCommand, Host, PIPELINE_MAX, Session, Slots, Ticket};
+use core::ops::Range;
+use ringfort_resp::decode::split_whole;
+use ringfort_resp::{Command, CommandSpec, ErrorClass, ReplyWriter, reply};
+use ringfort_wire::monitored;
+use ringfort_wire::script::ROAMS;
+
+/// The commits that a transaction over several slots takes one after the other. Writes that need no more go one by one.
+const TRANSACTION_COMMITS: usize = 3;
+/// Most reads in a row inside an EXEC. More are cheaper as a run of their own, which holds no keys.
+const READS_BETWEEN_MAX: usize = 32;
+/// Most commands of one EXEC, so that it can join a commit group.
+const COMMANDS_MAX: usize = 4096;
+
+const MALFORMED: &[u8] = b"-ERR a node sent a malformed reply\r\n";
+
+/// What the last EXECs of a session allow the next one.
+#[derive(Debug)]
+pub(super) struct Limit {
+    /// Most entries. It halves when an EXEC is refused, and doubles with each step that succeeds.
+    entries: usize,
+    /// The last entry that must go alone.
+    alone_through: Option<Ticket>,
+    /// Whether a script among the next writes has needed more than its slot.
+    has_roamed: bool,
+}
+
+impl Default for Limit {
+    fn default() -> Self {
+        Self { entries: PIPELINE_MAX, alone_through: None, has_roamed: false }
+    }
+}
+
+/// Entries that are in flight as one EXEC, under the ticket of the first.
+#[derive(Debug)]
+pub(crate) struct Joined {
+    entries: Range<usize>,
+    spec: &'static CommandSpec,
+    slots: Slots,
+    /// The ranges of the EXEC's arguments in the batch.
+    args: [Range<usize>; 3],
+    /// Whether the cluster is a cache that empties lost partitions.
+    is_of_cache: bool,
+    /// What the session keeps for the first entry itself.
+    first: Option<Pending>,
+}
+
+/// Whether a write must be kept, so that it can be split among its partitions once one of them counts as lost.
+pub(super) fn may_be_split_later(spec: &CommandSpec, slots: Slots, host: &dyn Host) -> bool {
+    slots == Slots::Many
+        && matches!(spec.command, Command::MSet | Command::Del | Command::Unlink)
+        && host.map().is_some_and(|map| map.empties_lost_partitions())
+}
+
+impl Session {
+    /// Whether the write just decoded is followed by a read, and by so few writes that each can go alone. The reads then
+    /// stay in the input, where a node's proxy port answers them from its replicas.
+    pub(super) fn has_few_writes_ahead(&self) -> bool {
+        let (mut start, mut ranges) = (self.start, Vec::new());
+        let (mut writes, mut reads_in_a_row) = (1, 0);
+        while reads_in_a_row <= READS_BETWEEN_MAX
+            && let Some(end) = split_whole(&self.input, start, &mut ranges)
+        {
+            let name = ranges.first().map_or(&[][..], |name| &self.input[name.clone()]);
+            let is_read = matches!(name, b"GET" | b"get")
+                || ringfort_resp::commands::lookup(name)
+                    .is_some_and(|spec| !spec.is_write && spec.keys.first == 1);
+            if is_read {
+                reads_in_a_row += 1;
+            } else if reads_in_a_row == 0 || writes == TRANSACTION_COMMITS {
+                return false;
+            } else {
+                (writes, reads_in_a_row) = (writes + 1, 0);
+            }
+            start = end;
+            ranges.clear();
+        }
+        start != self.start
+    }
+
+    /// Joins the next entries into an EXEC; `None` if the first one goes alone.
+    pub(super) fn join_writes(&mut self, host: &dyn Host) -> Option<Handed> {
+        let (start, has_roamed) = (self.batch.sent, core::mem::take(&mut self.batch.writes.has_roamed));
+        let (entries, limit) = (&self.batch.entries, &self.batch.writes);
+        let first = &entries[start];
+        if !matches!(first.kind, Kind::Write | Kind::Exec(_)) || Some(first.ticket) <= limit.alone_through {
+            return None;
+        }
+        let (end, slots) = self.end_of_writes(start);
+        let is_kept = may_be_split_later(first.spec, first.slots, host);
+        if end == start + 1 && !is_kept {
+            self.batch.writes.entries = PIPELINE_MAX.min(limit.entries + 1);
+            return None;
+        }
+        let (ticket, is_write) = (first.ticket, entries.range(start..end).any(|entry| entry.spec.is_write));
+        let joined = Joined {
+            entries: start..end,
+            spec: if is_write { &WRITING_EXEC } else { Command::Exec.spec() },
+            slots: if has_roamed { Slots::Many } else { slots },
+            args: [0..0, 0..0, first.bytes.start..entries[end - 1].bytes.end],
+            is_of_cache: host.map().is_some_and(|map| map.empties_lost_partitions()),
+            first: self.pending.remove(&ticket),
+        };
+        self.pending.insert(ticket, Pending::Joined(Box::new(joined)));
+        self.batch.sent = end;
+        Some(Handed::Joined(ticket))
+    }
+
+    /// The end of the entries from `start` on that are best sent together, and their slots.
+    fn end_of_writes(&self, start: usize) -> (usize, Slots) {
+        let entries = &self.batch.entries;
+        let first = &entries[start];
+        let commits_of = |entry: &Entry| if entry.slots == Slots::Many { TRANSACTION_COMMITS } else { 1 };
+        // `commits` is what the writes would take if only neighbours of one slot were joined.
+        let (mut end, mut end_in_slot, mut commits, mut commands) = (start, start + 1, 0, 0);
+        let mut is_in_slot = first.slots != Slots::Many;
+        let mut written_slots = Slots::None;
+        for (i, entry) in (start..).zip(entries.range(start..)).take(self.batch.writes.entries) {
+            commands += if let Kind::Exec(commands) = entry.kind { commands } else { 1 };
+            let fits = matches!(entry.kind, Kind::Read | Kind::Write | Kind::Exec(_))
+                && entry.unsharded == first.unsharded
+                && entry.bytes.end - first.bytes.start <= BATCH_BYTES_MAX
+                && commands <= COMMANDS_MAX
+                && i - end <= READS_BETWEEN_MAX
+                && !self.replies.is_answered(entry.ticket);
+            is_in_slot &= entry.slots == first.slots;
+            if i != start && (!fits || first.unsharded != 0 && !is_in_slot) {
+                break;
+            }
+            if entry.slots != written_slots || entry.slots == Slots::Many {
+                written_slots = Slots::None;
+            }
+            if entry.kind != Kind::Read {
+                commits += if written_slots == Slots::None { commits_of(entry) } else { 0 };
+                (end, written_slots) = (i + 1, entry.slots);
+                end_in_slot = if is_in_slot { end } else { end_in_slot };
+            }
+        }
+        if commits > TRANSACTION_COMMITS { (end, Slots::Many) } else { (end_in_slot, first.slots) }
+    }
+
+    /// Builds the host's command for the entries that are joined under this ticket.
+    pub(crate) fn joined_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
+        let Pending::Joined(joined) = self.pending.get(&ticket)? else { return None };
+        let args = Args { is_batch: true, ..Args::from_ranges(&self.batch.bytes, &joined.args, 0) };
+        Some(self.client_command(ticket, joined.spec, joined.slots, args))
+    }
+
+    /// Divides the reply to an EXEC among its entries, or lets them be sent again.
+    pub(crate) fn answer_joined(&mut self, ticket: Ticket, joined: Joined, answer: &Answer<'_>) {
+        let (Joined { entries, first, is_of_cache, .. }, answer) = (joined, answer.bytes());
+        self.pending.extend(first.map(|first| (ticket, first)));
+        // A session that has dropped its replies has dropped its batch too.
+        if self.replies.is_answered(ticket) {
+            return;
+        }
+        if let Ok(Some((reply::Item::Array(_), head))) = reply::item(&answer, 0) {
+            self.batch.writes.entries = PIPELINE_MAX.min(2 * self.batch.writes.entries);
+            return self.answer_each(entries, &answer[head..]);
+        }
+        self.batch.sent = entries.start;
+        let last = self.batch.entries[entries.end - 1].ticket;
+        let has_reads = self.batch.entries.range(entries.clone()).any(|entry| !entry.spec.is_write);
+        match ErrorClass::of(&answer) {
+            _ if *answer == *ROAMS => self.batch.writes.has_roamed = true,
+            // The partition may be needed by a read alone, or may count as lost by now.
+            Some(ErrorClass::ClusterDown) if has_reads || is_of_cache => {
+                self.batch.writes.alone_through = Some(last)
+            }
+            // The reads have shown nothing, so they can run again.
+            Some(ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown) => {
+                for i in entries {
+                    if let Entry { ticket, spec: CommandSpec { is_write: true, .. }, .. } =
+                        self.batch.entries[i]
+                    {
+                        self.answer(ticket, &answer);
+                    }
+                }
+            }
+            _ if entries.len() <= TRANSACTION_COMMITS => {
+                (self.batch.writes.entries, self.batch.writes.alone_through) = (1, Some(last));
+            }
+            _ => self.batch.writes.entries = entries.len() / 2,
+        }
+    }
+
+    /// Answers each entry from the front of the `elements` of an EXEC's reply.
+    fn answer_each(&mut self, entries: Range<usize>, mut elements: &[u8]) {
+        let mut array = Vec::new();
+        for i in entries {
+            let Entry { ticket, kind, .. } = self.batch.entries[i];
+            let (all, count) = (elements, if let Kind::Exec(commands) = kind { commands } else { 1 });
+            for _ in 0..count {
+                elements =
+                    elements.strip_prefix(crate::replies::OK).unwrap_or_else(|| monitored::split(elements).2);
+            }
+            match (&all[..all.len() - elements.len()], kind) {
+                ([], _) => self.answer(ticket, MALFORMED),
+                (own, Kind::Exec(_)) => {
+                    array.clear();
+                    ReplyWriter::new(&mut array, self.protocol()).array(count);
+                    array.extend_from_slice(own);
+                    self.answer(ticket, &array);
+                }
+                (own, _) => self.answer(ticket, own),
+            }
+        }
+    }
+}
