@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //! - The commands that the host has are one step, and all commands before that step are answered.
-//! - No command of the hub or the meta group stands between two entries.
+//! - No command of the hub or the meta group stands between two entries, or behind one.
 
 mod gap;
 mod reads;
@@ -20,12 +20,11 @@ pub(crate) use writes::Joined;
 
 use crate::multi::queued::decode_command;
 use crate::session::{Handed, Pending};
-use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
+use crate::{Args, ClientCommand, Host, OUTPUT_PAUSE_BYTES, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_ring::unsharded_slot;
 use ringfort_wire::transaction::put_command;
-use std::collections::VecDeque;
 
 /// Bytes of commands at which a batch ends. A session reads that much ahead while it waits for one.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -50,6 +49,11 @@ impl Kind {
     fn is_read(self) -> bool {
         matches!(self, Self::Read | Self::ReadOfAll)
     }
+
+    /// The number of commands that the entry adds to an EXEC.
+    fn commands(self) -> usize {
+        if let Self::Exec(commands) = self { commands } else { 1 }
+    }
 }
 
 /// A command of a batch.
@@ -67,10 +71,22 @@ struct Entry {
     bytes: Range<usize>,
 }
 
+impl Entry {
+    /// The command's encoding in [`Batch::bytes`], without the length in front of it.
+    fn encoded<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
+        &bytes[self.bytes.start + size_of::<u32>()..self.bytes.end]
+    }
+
+    /// Whether two commands wait in the same queue of one partition.
+    fn shares_slot_with(&self, other: &Self) -> bool {
+        matches!(self.slots, Slots::One(_)) && self.slots == other.slots && self.unsharded == other.unsharded
+    }
+}
+
 /// The commands of a session that wait for their step, or may have to be sent again.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    entries: VecDeque<Entry>,
+    entries: Vec<Entry>,
     /// The entries' commands, encoded as in an EXEC.
     bytes: Vec<u8>,
     /// The number of leading entries that the host has, or has answered.
@@ -79,11 +95,11 @@ pub(crate) struct Batch {
     args: Vec<Range<usize>>,
     /// Whether decoding waits until all commands are answered.
     is_closed: bool,
-    /// Whether a command has needed the batch although the connection has the order `key`.
+    /// Whether the next commands join the batch even if the connection has the order `key`.
     is_needed: bool,
     reads: reads::Run,
     writes: writes::Limit,
-    failures: gap::Failures,
+    pub(crate) gap: gap::Gap,
 }
 
 impl Batch {
@@ -114,7 +130,26 @@ impl Batch {
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        (self.entries, self.bytes, self.args, self.sent) = Default::default();
+        self.clear();
+        self.entries = Vec::new();
+        self.bytes = Vec::new();
+        self.args = Vec::new();
+    }
+
+    fn clear(&mut self) {
+        self.entries.clear();
+        self.bytes.clear();
+        self.bytes.shrink_to(KEPT_BYTES);
+        self.args.clear();
+        self.args.shrink_to(KEPT_BYTES / size_of::<Range<usize>>());
+        self.sent = 0;
+        self.reads.clear();
+    }
+
+    /// Whether the next entry is a read that can be sent beside those that the host has.
+    #[inline]
+    fn continues_run(&self) -> bool {
+        self.entries.get(self.sent).is_some_and(|next| self.reads.admits(next))
     }
 
     fn position(&self, ticket: Ticket) -> Option<usize> {
@@ -141,31 +176,31 @@ impl Session {
     /// Whether the host can get another command of the batch.
     #[inline]
     pub(crate) fn has_step(&self) -> bool {
-        self.batch.entries.get(self.batch.sent).is_some_and(|next| {
-            self.batch.reads.admits(next)
-                || next.ticket <= self.replies.first_ticket() && self.batch.reads.is_settled()
-        })
+        self.batch.continues_run() || self.is_between_steps() && !self.has_unread_replies()
+    }
+
+    /// Whether an entry waits, and the host has answered all that it was given.
+    #[inline]
+    pub(crate) fn is_between_steps(&self) -> bool {
+        let next = self.batch.entries.get(self.batch.sent);
+        next.is_some_and(|next| next.ticket <= self.replies.first_ticket()) && self.batch.reads.is_settled()
+    }
+
+    /// Whether the client must read before the next step. The reply to an EXEC can neither wait nor be discarded.
+    fn has_unread_replies(&self) -> bool {
+        self.replies.output_bytes() >= OUTPUT_PAUSE_BYTES && !self.executes_ahead() && !self.is_closing
     }
 
     /// Forgets the last batch if all commands are answered.
     #[inline]
     pub(crate) fn end_batch(&mut self) {
         if self.replies.unanswered() == 0 {
-            (self.batch.is_closed, self.batch.is_needed) = (false, false);
+            self.batch.is_closed = false;
+            self.batch.is_needed = false;
             if !self.batch.is_empty() {
-                self.clear_batch();
+                self.batch.clear();
             }
         }
-    }
-
-    fn clear_batch(&mut self) {
-        let batch = &mut self.batch;
-        batch.entries.clear();
-        batch.bytes.clear();
-        batch.bytes.shrink_to(KEPT_BYTES);
-        batch.sent = 0;
-        batch.reads.end();
-        batch.failures.forget_partitions();
     }
 
     /// Returns the next command that the host of a proxy's session may have.
@@ -201,10 +236,11 @@ impl Session {
         if !self.batch.is_needed && !self.connection.is_batched() {
             return Some(handed);
         }
-        let is_first = self.replies.is_next(ticket) && !self.enters_gap(ticket);
+        let is_first = self.replies.is_next(ticket);
         let is_last = self.start == self.input.len();
         if is_first && is_last && matches!(handed, Handed::Input { slots: Slots::One(_), .. }) {
-            (self.batch.is_closed, self.is_starved) = (true, true);
+            self.batch.is_closed = true;
+            self.is_starved = true;
             return Some(handed);
         }
         self.admit_among_others(handed, is_first, is_last, host)
@@ -238,19 +274,18 @@ impl Session {
         let entry = Entry { ticket, spec, slots, kind, unsharded, tears: 0, bytes: start..bytes.len() };
         let batch = &mut self.batch;
         batch.is_closed |= goes_alone || bytes.len() >= BATCH_BYTES_MAX;
+        // If the setting changes to `key` now, later commands must still not overtake this one.
+        batch.is_needed = true;
         batch.bytes = bytes;
         if goes_alone {
             return Some(handed);
         }
-        let is_sent = match kind.is_read() && is_first {
-            true => batch.reads.begin(&entry, host),
-            false => batch.sent == batch.entries.len() && batch.reads.admits(&entry),
-        };
-        batch.entries.push_back(entry);
-        if !is_first {
-            self.enters_gap(ticket);
+        if is_first && kind.is_read() {
+            batch.reads.begin(&entry, batch.entries.len(), host);
         }
-        is_sent.then(|| self.send_read(handed))
+        let is_next = batch.sent == batch.entries.len();
+        batch.entries.push(entry);
+        (is_next && batch.continues_run()).then(|| self.send_read(handed))
     }
 
     #[inline]
@@ -295,27 +330,28 @@ impl Session {
 
     /// Starts the next step, or continues a run of reads. Returns `None` if nothing is left for the host.
     fn next_step(&mut self, host: &dyn Host) -> Option<Handed> {
-        if !self.batch.entries.get(self.batch.sent).is_some_and(|next| self.batch.reads.admits(next)) {
+        if !self.batch.continues_run() {
             self.batch.reads.end();
-            self.refuse_behind_failures(host);
+            self.fail_reads_of_silent_partitions(host);
         }
         while self.replies.is_answered(self.batch.entries.get(self.batch.sent)?.ticket) {
             self.batch.sent += 1;
         }
         let (index, batch) = (self.batch.sent, &mut self.batch);
-        let entry = &batch.entries[index];
-        if batch.reads.admits(entry) {
+        if !batch.continues_run() {
+            let entry = &batch.entries[index];
+            if !self.replies.is_next(entry.ticket) {
+                return None;
+            }
+            batch.reads.end();
+            if entry.kind.is_read() {
+                batch.reads.begin(entry, index, host);
+            }
+        }
+        if batch.continues_run() {
             let handed = self.single(index);
             return Some(self.send_read(handed));
         }
-        if !self.replies.is_next(entry.ticket) {
-            return None;
-        }
-        if entry.kind.is_read() && batch.reads.begin(entry, host) {
-            let handed = self.single(index);
-            return Some(self.send_read(handed));
-        }
-        batch.reads.end();
         self.join_writes(host).or_else(|| {
             self.batch.sent += 1;
             Some(self.single(index))
@@ -331,15 +367,14 @@ impl Session {
         {
             return Handed::Pending(entry.ticket);
         }
-        decode_command(&bytes[entry.bytes.start + size_of::<u32>()..entry.bytes.end], args);
+        decode_command(entry.encoded(bytes), args);
         Handed::Entry { index, wants_version: false }
     }
 
     /// Builds the host's command for the entry that [`Self::single`] has prepared.
     pub(crate) fn entry_command(&self, index: usize, wants_version: bool) -> Option<ClientCommand<'_>> {
-        let Entry { ticket, spec, slots, bytes, .. } = self.batch.entries.get(index)?;
-        let encoded = &self.batch.bytes[bytes.start + size_of::<u32>()..bytes.end];
-        let args = Args { wants_version, ..Args::of_encoded(encoded, &self.batch.args)? };
-        Some(self.client_command(*ticket, spec, *slots, args))
+        let entry = self.batch.entries.get(index)?;
+        let args = Args::of_encoded(entry.encoded(&self.batch.bytes), &self.batch.args)?;
+        Some(self.client_command(entry.ticket, entry.spec, entry.slots, Args { wants_version, ..args }))
     }
 }

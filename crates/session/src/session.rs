@@ -340,8 +340,8 @@ impl Session {
         }
         self.buffers = Buffers::Used;
         self.connection.clients.stats().received(bytes.len());
+        self.notice_input(bytes.len());
         self.input.extend_from_slice(bytes);
-        self.batch.count_input(bytes.len());
         self.is_starved = false;
         self.count_held();
     }
@@ -354,7 +354,12 @@ impl Session {
     /// Whether [`Session::next`] may find a command: call it again after answers and after sent output.
     #[inline]
     pub fn wants_next(&self) -> bool {
-        !self.is_starved && self.has_room() || self.due.is_some() || self.has_step()
+        self.can_decode() || self.due.is_some() || self.has_step()
+    }
+
+    #[inline]
+    fn can_decode(&self) -> bool {
+        !self.is_starved && self.has_room()
     }
 
     /// Whether the session's state and limits allow it to decode another command.
@@ -554,6 +559,7 @@ impl Session {
         self.connection.clients.stats().sent(count);
         self.replies.sent(count);
         self.room.stalled_checks = 0;
+        self.end_batch();
         self.update_held();
     }
 

@@ -18,6 +18,10 @@ impl Version {
     /// Size of an encoded version, in bytes.
     pub const BYTES: usize = 17;
 
+    /// The version of a read that has run just before a hold which is granted by now. Other keys of its slot may have changed
+    /// since that grant, so no index of the log has the state that such reads see together.
+    pub const AHEAD_OF_HOLD: Self = Self { changed: u64::MAX, index: 0 };
+
     /// Whether the read would have had the same reply at every index from `heard` up to its own.
     #[inline]
     pub fn is_quiet_since(self, heard: u64) -> bool {

@@ -73,9 +73,10 @@ impl Proxy {
 
     /// Whether the client's socket should be read now.
     pub(crate) fn client_wants_input(&self, id: ClientId) -> bool {
-        self.clients
-            .get(id.0)
-            .is_some_and(|client| !client.is_blocked && !client.is_held && client.session.wants_input())
+        self.clients.get(id.0).is_some_and(|client| match client.is_blocked || client.is_held {
+            true => client.session.reads_next_batch(),
+            false => client.session.wants_input(),
+        })
     }
 
     /// Bytes to send to the client.
@@ -123,6 +124,7 @@ impl Proxy {
         for id in &touched {
             if let Some(client) = self.clients.get_mut(id.0) {
                 client.is_touched = false;
+                client.keeps_output = false;
             }
         }
         touched

@@ -24,17 +24,21 @@ impl Heard {
         self.clone()
     }
 
-    /// Takes the version of a reply from partition `p`. Returns whether the reply is quiet since `noted`.
+    /// Takes the version of a reply from partition `p`, and judges it by what was `noted` when its read was sent.
     #[inline]
-    pub(super) fn judge(&mut self, noted: &Self, partitions: u16, p: u16, version: Version) -> bool {
+    pub(super) fn judge(&mut self, noted: &Self, partitions: u16, p: u16, version: Version) -> Freshness {
+        if version == Version::AHEAD_OF_HOLD {
+            return Freshness::AheadOfHold;
+        }
         // A split has given the partitions' numbers to others.
         let noted = noted.0.get(usize::from(p)).filter(|_| noted.0.len() == usize::from(partitions));
+        let Some(&noted) = noted else { return Freshness::Changed };
         // A read sees all that was committed before it, so a lower index shows a partition that has started anew.
-        let has_restarted = noted.is_some_and(|noted| version.index < *noted);
+        let has_restarted = version.index < noted;
         if self.0.get(usize::from(p)).is_some_and(|heard| *heard < version.index || has_restarted) {
             Arc::make_mut(&mut self.0)[usize::from(p)] = version.index;
         }
-        noted.is_some_and(|noted| version.is_quiet_since(*noted))
+        if version.is_quiet_since(noted) { Freshness::Quiet } else { Freshness::Changed }
     }
 
     /// Takes the version from the front of the reply to a part of a split read, and tells its gathering if it is not quiet.
@@ -48,7 +52,8 @@ impl Heard {
     ) -> &'a [u8] {
         let Some((version, reply)) = Version::split(reply) else { return reply };
         let noted = clients.get(gathering.client).map(|client| &client.noted);
-        gathering.is_torn |= !noted.is_some_and(|noted| self.judge(noted, partitions, p, version));
+        let freshness = noted.map(|noted| self.judge(noted, partitions, p, version));
+        gathering.is_torn |= freshness != Some(Freshness::Quiet);
         reply
     }
 }
@@ -60,15 +65,10 @@ impl Proxy {
         let partitions = || self.upstream.map().map_or(0, |map| map.partitions.get());
         match origin {
             Origin::Whole { client: id, ticket, .. } if let Some(version) = take_version(&mut reply) => {
-                let (partitions, client) = (partitions(), self.clients.get(id));
-                let is_quiet =
-                    client.is_some_and(|client| self.heard.judge(&client.noted, partitions, p, version));
-                self.answer_read(
-                    id,
-                    ticket,
-                    reply,
-                    if is_quiet { Freshness::Quiet } else { Freshness::Changed },
-                );
+                let partitions = partitions();
+                let Some(client) = self.clients.get(id) else { return };
+                let freshness = self.heard.judge(&client.noted, partitions, p, version);
+                self.answer_read(id, ticket, reply, freshness);
             }
             Origin::Part { gather, part } => {
                 let (partitions, reply) = (partitions(), reply.bytes());

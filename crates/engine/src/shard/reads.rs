@@ -438,6 +438,7 @@ impl Group {
         let (now_ms, lookups) = (self.time_ms(now), self.lookups());
         // The time may have returned since the read's first attempt, or since the grant of a hold.
         let mut read_ms = read.time_ms.map_or(now_ms, |ms| ms.clamp(machine.log_time_ms(), now_ms));
+        let mut is_ahead_of_hold = false;
         // The client's writes are applied by now, so the read's place in the queues is behind them.
         if !is_followers && self.slot_waits_of(read.body).has_queue {
             let mut noted = None;
@@ -445,7 +446,10 @@ impl Group {
             let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
             match machine.read_turn(queued, after, now_ms) {
                 ReadTurn::Now => {}
-                ReadTurn::At(granted_ms) => read_ms = granted_ms.min(now_ms),
+                ReadTurn::At(granted_ms) => {
+                    read_ms = granted_ms.min(now_ms);
+                    is_ahead_of_hold = true;
+                }
                 ReadTurn::Wait => {
                     return noted
                         .map_or(Attempt::After(read.after_batch), |noted| Attempt::Queued(Box::new(noted)));
@@ -483,7 +487,7 @@ impl Group {
                 (outcome, None)
             }
             _ => {
-                machine.put_version(read.body, read_ms, scratch);
+                machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
                 machine.read_beside_holds(read_ms, is_followers, self.limits.turn_steps, read.body, scratch)
             }
         };

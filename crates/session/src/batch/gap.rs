@@ -1,178 +1,168 @@
 //! Stops the writes behind one that has failed for a cause that one Redis lacks.
 //!
-//! The client has sent them in the belief that the earlier write would take effect first. So all writes that had arrived by
-//! the time of the failure are refused, and reads go on. What arrives later is the client's own decision.
+//! The client has sent them in the belief that the earlier write would take effect first. So the *gap* holds all commands
+//! that had arrived by the time of the failure. Its writes are refused, and its reads go on. What arrives later is the
+//! client's own decision.
+//!
+//! Commands that have arrived may still wait in the socket. If the session has a sign of such a *backlog*, the gap grows with
+//! the input until the session has caught up with its client.
 
-use super::{BATCH_BYTES_MAX, Batch};
-use crate::{Host, Session, Slots, Ticket};
-use ringfort_resp::{ErrorClass, error_reply};
-use ringfort_ring::Slot;
+use crate::commands::pubsub::is_publication;
+use crate::dispatch::Dispatch;
+use crate::multi::transaction::Transaction;
+use crate::{Session, Ticket};
+use ringfort_resp::{Command, CommandSpec, ErrorClass, NOTHING_CHANGED, error_reply};
 
 /// The error for a write that a cache with one copy retries in the background. It stops no other write, because its key may
 /// vanish anyway.
 pub const PARTITION_LOST: &str =
     "ERR outcome unknown: the key's partition does not answer; the write may still be executed if it returns";
 
-/// Most bytes that count as arrived although the session had no room to read them: more than socket buffers hold.
-const UNREAD_BYTES_MAX: u64 = 16 << 20;
-/// A session that has been waiting for input this long has read all that had arrived, µs.
-const DRAINED_US: u64 = 100_000;
+/// The start of the error for a write in a gap. The cause follows.
+const REFUSED: &str = "TRYAGAIN The command was not executed, because an earlier write has failed";
+/// One of these is in each failure that Ringfort reports. A script may make up an error with the same code.
+const OWN_WORDS: [&str; 4] = ["not executed", "outcome unknown", "Ringfort ", "Redis is busy"];
 
-/// What has failed in a session's pipeline.
+/// Most bytes of a backlog: more than socket buffers hold.
+const BACKLOG_BYTES_MAX: usize = 16 << 20;
+/// Time within which a backlog reaches a session that waits for input, µs.
+const BACKLOG_DELAY_US: u64 = 100_000;
+/// Bytes that a host reads from a socket at once. With TLS it may stop at half as many.
+const FULL_READ_BYTES: usize = 64 << 10;
+
+/// The part of a session's input whose writes are refused.
 #[derive(Debug, Default)]
-pub(super) struct Failures {
-    gap: Option<Box<Gap>>,
-    /// A slot of each partition that has not answered a command of the batch in time, with that command's error.
-    partitions: Vec<(Slot, Vec<u8>)>,
-    /// All bytes that the session has received.
-    received: u64,
+pub(crate) struct Gap {
+    /// The error for those writes; `None` while there is no gap.
+    error: Option<Box<str>>,
+    /// The number of bytes at the end of the input that are behind the gap.
+    later_bytes: usize,
+    /// The number of bytes by which the gap may still grow.
+    backlog_bytes: usize,
+    /// The last time at which the socket may have held unread input, µs; `None` if the last read has emptied it.
+    unread_us: Option<u64>,
 }
 
-#[derive(Debug)]
-struct Gap {
-    /// The reply to the writes that are refused.
-    error: String,
-    /// The tickets of the commands behind the failed write that are decoded by now.
-    first: Ticket,
-    last: Ticket,
-    /// The number of received bytes at the failure.
-    arrived: u64,
-    /// How many bytes may have arrived besides.
-    unread: u64,
-    /// When the last of those commands was decoded, µs.
-    decoded_us: u64,
-}
-
-impl Failures {
-    pub(super) fn forget_partitions(&mut self) {
-        self.partitions.clear();
-    }
-}
-
-impl Batch {
+impl Gap {
     #[inline]
-    pub(crate) fn count_input(&mut self, bytes: usize) {
-        self.failures.received += bytes as u64;
+    pub(crate) fn is_open(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// Replaces a command that changes something by its refusal, if it is in the gap. `bytes` counts the input from that
+    /// command on. The first command behind the gap closes it.
+    #[cold]
+    pub(crate) fn check(
+        &mut self,
+        dispatch: Dispatch,
+        multi: Option<&Transaction>,
+        bytes: usize,
+        now_us: u64,
+    ) -> Dispatch {
+        self.error.take_if(|_| bytes <= self.later_bytes);
+        let (Some(error), Some(spec)) = (&self.error, dispatch.executes()) else { return dispatch };
+        // A session that still has commands may not have been reading.
+        self.unread_us = self.unread_us.map(|_| now_us);
+        match multi {
+            None if spec.is_write || is_publication(spec) => Dispatch::Fails(spec, error.to_string()),
+            Some(multi)
+                if spec.command == Command::Exec
+                    && (multi.spec().is_write || multi.publications().next().is_some()) =>
+            {
+                Dispatch::error(spec, &**error)
+            }
+            _ => dispatch,
+        }
+    }
+
+    fn may_have_unread(&self, now_us: u64) -> bool {
+        self.unread_us.is_some_and(|us| now_us < us + BACKLOG_DELAY_US)
+    }
+
+    #[cold]
+    fn count_input(&mut self, bytes: usize, has_undecoded: bool, now_us: u64) {
+        let is_behind_client = has_undecoded || self.may_have_unread(now_us);
+        if is_behind_client && self.backlog_bytes != 0 {
+            self.backlog_bytes = self.backlog_bytes.saturating_sub(bytes);
+        } else {
+            self.backlog_bytes = 0;
+            self.later_bytes = self.later_bytes.saturating_add(bytes);
+        }
     }
 }
 
 /// Whether the text of an error tells of a partition that could not execute a command, and not of the command itself.
 pub(super) fn is_failure(error: &[u8]) -> bool {
     use ErrorClass::{Busy, ClusterDown, Loading, Misconf, OutcomeUnknown, TryAgain};
-    matches!(ErrorClass::of_text(error), Busy | ClusterDown | Loading | Misconf | OutcomeUnknown | TryAgain)
+    let class = ErrorClass::of_cause(&String::from_utf8_lossy(error));
+    matches!(class, Busy | ClusterDown | Loading | Misconf | OutcomeUnknown | TryAgain)
+}
+
+/// Whether a write that ends with `error` stops the writes behind it.
+fn opens_gap(spec: &CommandSpec, error: &str) -> bool {
+    let is_made_up = spec.command.is_script() && !OWN_WORDS.iter().any(|words| error.contains(words));
+    // One Redis has no limit at which it undoes a script or a transaction.
+    let is_undone = error.contains(NOTHING_CHANGED);
+    (is_failure(error.as_bytes()) && !is_made_up || is_undone)
+        && !error.contains(REFUSED)
+        && error != PARTITION_LOST
 }
 
 impl Session {
-    /// Records the text of the error with which the command with this ticket is about to be answered.
+    /// Decides whether input that is about to be appended belongs to the gap.
+    #[inline]
+    pub(crate) fn notice_input(&mut self, bytes: usize) {
+        let (gap, clients) = (&mut self.batch.gap, &self.connection.clients);
+        if gap.is_open() {
+            gap.count_input(bytes, self.start < self.input.len(), clients.now_us());
+        }
+        let full_bytes = if self.connection.is_tls { FULL_READ_BYTES / 2 } else { FULL_READ_BYTES };
+        gap.unread_us = (bytes >= full_bytes).then(|| clients.now_us());
+    }
+
+    /// Stops the writes behind the command with this ticket, if that is a write which is about to fail with `error`.
     #[cold]
     pub(crate) fn notice_error(&mut self, ticket: Ticket, error: &[u8]) {
-        let Some(asked) = self.replies.asked(ticket).filter(|_| !self.replies.is_answered(ticket)) else {
-            return;
-        };
-        if ErrorClass::of_text(error) == ErrorClass::ClusterDown
-            && let Some(index) = self.batch.position(ticket).filter(|index| *index < self.batch.sent)
-            && let Slots::One(slot) = self.batch.entries[index].slots
-        {
-            self.batch.failures.partitions.push((slot, [b"-", error].concat()));
-        }
-        if asked.spec.is_write {
-            self.begin_gap(Ticket(ticket.0 + 1), error);
-        }
-    }
-
-    /// Refuses the writes from the ticket `first` on that have arrived, if `error` is the text of a failure.
-    #[cold]
-    pub(crate) fn begin_gap(&mut self, first: Ticket, error: &[u8]) {
-        let is_in_gap = self
-            .batch
-            .failures
-            .gap
-            .as_ref()
-            .is_some_and(|gap| (gap.first.0..=gap.last.0).contains(&(first.0.wrapping_sub(1))));
-        let cause = String::from_utf8_lossy(error.trim_ascii_end());
-        if !self.connection.is_batched() || !is_failure(error) || is_in_gap || cause == PARTITION_LOST {
-            return;
-        }
-        let is_input_full = self.input.len() - self.start >= BATCH_BYTES_MAX;
-        let first = self
-            .batch
-            .failures
-            .gap
-            .as_ref()
-            .filter(|gap| !self.replies.is_answered(gap.last))
-            .map_or(first, |gap| gap.first.min(first));
-        self.batch.failures.gap = Some(Box::new(Gap {
-            error: format!(
-                "TRYAGAIN The command was not executed, because an earlier write has failed: {cause:.200}"
-            ),
-            first,
-            last: self.replies.last_ticket(),
-            arrived: self.batch.failures.received,
-            unread: if is_input_full { UNREAD_BYTES_MAX } else { 0 },
-            decoded_us: self.connection.clients.now_us(),
-        }));
-    }
-
-    /// The error for a write that starts at `start` in the input, if it had arrived when an earlier one failed.
-    #[inline]
-    pub(crate) fn refusal_in_gap(&mut self, start: usize) -> Option<&str> {
-        let gap = self.batch.failures.gap.as_mut()?;
-        let position = self.batch.failures.received.saturating_sub((self.input.len() - start) as u64);
-        let now_us = self.connection.clients.now_us();
-        if position >= gap.arrived
-            && now_us.saturating_sub(gap.decoded_us) >= DRAINED_US
-            && self.input.len() < BATCH_BYTES_MAX
-        {
-            gap.unread = 0;
-        }
-        gap.decoded_us = now_us;
-        (position < gap.arrived + gap.unread).then_some(&gap.error)
-    }
-
-    /// Whether the command just decoded, which has this ticket, belongs to a gap.
-    #[inline]
-    pub(super) fn enters_gap(&mut self, ticket: Ticket) -> bool {
-        if self.batch.failures.gap.is_none() {
-            return false;
-        }
-        let is_in_gap = self.refusal_in_gap(self.last_start).is_some();
-        match &mut self.batch.failures.gap {
-            Some(gap) if is_in_gap => gap.last = ticket,
-            gap => drop(gap.take_if(|_| self.replies.is_next(ticket))),
-        }
-        is_in_gap
-    }
-
-    /// Answers the unsent entries that are writes in a gap, or that need a partition which has just failed another entry.
-    /// Each of the latter would otherwise wait for a deadline of its own.
-    pub(super) fn refuse_behind_failures(&mut self, host: &dyn Host) {
-        let failures = &self.batch.failures;
-        let Some(map) = host.map().filter(|_| failures.gap.is_some() || !failures.partitions.is_empty())
+        let asked = self.replies.asked(ticket).filter(|_| !self.replies.is_answered(ticket));
+        let Some(asked) = asked.filter(|asked| asked.spec.is_write) else { return };
+        let has_stopped_reading = !self.reads_ahead();
+        let Some(refusal) = self.open_gap(asked.spec, &String::from_utf8_lossy(error), has_stopped_reading)
         else {
             return;
         };
-        // Only the next write may fail with its partition. The writes before it must have had their turn.
-        let mut is_behind_write = false;
         for index in self.batch.sent..self.batch.entries.len() {
-            let (entry, failures) = (&self.batch.entries[index], &self.batch.failures);
-            let (ticket, slots) = (entry.ticket, entry.slots);
-            let Some(asked) = self.replies.asked(ticket).filter(|_| !self.replies.is_answered(ticket)) else {
-                continue;
-            };
-            let gap = failures
-                .gap
-                .as_ref()
-                .filter(|gap| asked.spec.is_write && (gap.first..=gap.last).contains(&ticket));
-            let failed = failures.partitions.iter().find(|(slot, _)| {
-                matches!(slots, Slots::One(own) if map.partitions.of(own) == map.partitions.of(*slot))
-            });
-            match (gap, failed) {
-                (Some(gap), _) => self.answer(ticket, &error_reply(&gap.error)),
-                (None, Some((_, error))) if !(asked.spec.is_write && is_behind_write) => {
-                    self.answer(ticket, &error.clone())
-                }
-                _ => is_behind_write |= asked.spec.is_write,
+            let later = self.batch.entries[index].ticket;
+            let is_write = self.replies.asked(later).is_some_and(|asked| asked.spec.is_write);
+            if later > ticket && is_write && self.cancel_job(later) {
+                self.answer(later, &refusal);
             }
         }
+    }
+
+    /// Like [`Self::notice_error`], for the command just decoded, which the session itself refuses.
+    #[cold]
+    pub(crate) fn notice_refusal(&mut self, spec: &CommandSpec, error: &str) {
+        if spec.is_write || spec.command == Command::Exec {
+            self.open_gap(spec, error, false);
+        }
+    }
+
+    /// Makes all undecoded input a gap, if a write's `error` calls for one. Returns the reply to the writes in it.
+    fn open_gap(&mut self, spec: &CommandSpec, error: &str, has_stopped_reading: bool) -> Option<Vec<u8>> {
+        let cause = error.trim_ascii_end();
+        if !self.connection.is_batched() || !opens_gap(spec, cause) {
+            return None;
+        }
+        let now_us = self.connection.clients.now_us();
+        let has_backlog = has_stopped_reading || self.batch.gap.may_have_unread(now_us);
+        let error = format!("{REFUSED}: {cause:.200}");
+        let refusal = error_reply(&error);
+        self.batch.gap = Gap {
+            error: Some(error.into()),
+            later_bytes: 0,
+            backlog_bytes: if has_backlog { BACKLOG_BYTES_MAX } else { 0 },
+            unread_us: has_backlog.then_some(now_us),
+        };
+        Some(refusal)
     }
 }

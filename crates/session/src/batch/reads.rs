@@ -11,7 +11,9 @@
 use super::{Entry, Kind, gap};
 use crate::session::Handed;
 use crate::{Host, PIPELINE_MAX, Session, Slots, Ticket};
-use ringfort_resp::level;
+use ringfort_resp::{ErrorClass, level};
+use ringfort_ring::Slot;
+use std::collections::BTreeMap;
 
 /// How often the parts of a read may fail to fit together before it becomes a transaction.
 const TEARS_MAX: u8 = 2;
@@ -26,6 +28,8 @@ pub enum Freshness {
     Quiet,
     /// The reply is true of some moment since then.
     Changed,
+    /// Like `Changed`, but the read has run ahead of a transaction that earlier reads of its slot may have come after.
+    AheadOfHold,
     /// The reply is joined from parts that may be true of different moments.
     Torn,
 }
@@ -39,33 +43,44 @@ pub(super) struct Run {
     limit: usize,
     /// The position of the run's first entry.
     first: usize,
-    /// Set below the feature level at which reads have versions. Only reads of these slots may join then.
-    only_slots: Option<(Slots, u8)>,
+    /// Whether the cluster's feature level lets reads ask for their versions. If not, only reads of one slot share a run.
+    has_versions: bool,
+    /// The slots and the unsharded database of the run's first read.
+    slots: Slots,
+    unsharded: u8,
     /// Whether the parts of a split read must fit together.
     is_atomic: bool,
     /// The number of reads behind a cut whose replies have yet to arrive.
     stale: usize,
+    /// The replies to the reads whose partitions have not answered in time, by slot.
+    timeouts: BTreeMap<Slot, Vec<u8>>,
 }
 
 impl Default for Run {
     fn default() -> Self {
-        Self { room: 0, limit: PIPELINE_MAX, first: 0, only_slots: None, is_atomic: false, stale: 0 }
+        Self {
+            room: 0,
+            limit: PIPELINE_MAX,
+            first: 0,
+            has_versions: false,
+            slots: Slots::None,
+            unsharded: 0,
+            is_atomic: false,
+            stale: 0,
+            timeouts: BTreeMap::new(),
+        }
     }
 }
 
 impl Run {
-    /// Starts a run with a read. Returns `false` if that read must be a transaction instead.
-    pub(super) fn begin(&mut self, first: &Entry, host: &dyn Host) -> bool {
-        let has_versions = host.map().is_some_and(|map| map.feature_level >= level::ONE_ORDER);
-        self.only_slots = (!has_versions).then_some((first.slots, first.unsharded));
-        (self.is_atomic, self.first) = (host.is_multikey_atomic(), usize::MAX);
-        let is_split = !matches!(first.slots, Slots::One(_));
-        self.room = match first.slots {
-            Slots::Many if !has_versions && self.is_atomic => 0,
-            _ if !has_versions && is_split => 1,
-            _ => self.limit,
-        };
-        self.room != 0
+    /// Starts a run with the read at `position`. The run admits nothing if that read must go alone.
+    pub(super) fn begin(&mut self, first: &Entry, position: usize, host: &dyn Host) {
+        self.first = position;
+        self.has_versions = host.map().is_some_and(|map| map.feature_level >= level::ONE_ORDER);
+        self.slots = first.slots;
+        self.unsharded = first.unsharded;
+        self.is_atomic = host.is_multikey_atomic();
+        self.room = if self.has_versions || matches!(first.slots, Slots::One(_)) { self.limit } else { 0 };
     }
 
     /// Whether a command may be sent beside the reads of this run.
@@ -73,7 +88,7 @@ impl Run {
     pub(super) fn admits(&self, next: &Entry) -> bool {
         self.room != 0
             && next.kind.is_read()
-            && self.only_slots.is_none_or(|only| only == (next.slots, next.unsharded))
+            && (self.has_versions || next.slots == self.slots && next.unsharded == self.unsharded)
     }
 
     /// Whether the host has no read that must be sent again.
@@ -88,6 +103,15 @@ impl Run {
         }
     }
 
+    /// Forgets the reads of a batch that has ended.
+    pub(super) fn clear(&mut self) {
+        self.end();
+        self.stale = 0;
+        if !self.timeouts.is_empty() {
+            self.timeouts.clear();
+        }
+    }
+
     fn widen(&mut self) {
         self.limit = PIPELINE_MAX.min(2 * self.limit);
     }
@@ -98,14 +122,13 @@ impl Session {
     #[inline]
     pub(super) fn send_read(&mut self, handed: Handed) -> Handed {
         let batch = &mut self.batch;
-        batch.reads.first = batch.reads.first.min(batch.sent);
         batch.reads.room -= 1;
         batch.sent += 1;
         if batch.reads.room == 0 {
             batch.reads.widen();
             batch.is_closed = true;
         }
-        handed.with_version(batch.reads.only_slots.is_none())
+        handed.with_version(batch.reads.has_versions)
     }
 
     /// Whether the host still has the read with this ticket, although it will be sent again.
@@ -118,51 +141,95 @@ impl Session {
     /// each read that asks for its version, and may call it for any other command, as [`Freshness::Quiet`].
     #[inline]
     pub fn takes_reply(&mut self, ticket: Ticket, freshness: Freshness, error: Option<&[u8]>) -> bool {
-        freshness == Freshness::Quiet && self.batch.reads.stale == 0
+        freshness == Freshness::Quiet && self.batch.reads.is_settled() && error.is_none()
             || self.judge_reply(ticket, freshness, error)
     }
 
     #[inline(never)]
     fn judge_reply(&mut self, ticket: Ticket, freshness: Freshness, error: Option<&[u8]>) -> bool {
-        let Some(index) = self.batch.position(ticket) else { return true };
-        let (batch, is_failure) = (&mut self.batch, error.is_some_and(gap::is_failure));
-        if batch.sent <= index {
+        let batch = &mut self.batch;
+        let Some(index) = batch.position(ticket).filter(|index| batch.entries[*index].kind.is_read()) else {
+            return true;
+        };
+        let (entry, is_stale) = (&mut batch.entries[index], index >= batch.sent);
+        if is_stale {
+            debug_assert!(batch.reads.stale != 0, "the host answers only the reads that it has");
             batch.reads.stale = batch.reads.stale.saturating_sub(1);
-            return is_failure;
         }
-        let entry = &mut batch.entries[index];
-        if freshness == Freshness::Quiet || is_failure || !entry.kind.is_read() {
+        if let Some(error) = error.filter(|error| gap::is_failure(error)) {
+            if let (ErrorClass::ClusterDown, Slots::One(slot)) = (ErrorClass::of_text(error), entry.slots) {
+                batch.reads.timeouts.insert(slot, [b"-", error].concat());
+            }
             return true;
         }
-        if freshness == Freshness::Torn && batch.reads.is_atomic {
-            entry.tears += 1;
-            if entry.tears == TEARS_MAX {
-                (entry.kind, entry.slots) = (Kind::Alone, Slots::Many);
+        match freshness {
+            _ if is_stale => false,
+            Freshness::Quiet => true,
+            Freshness::Torn if batch.reads.is_atomic => {
+                entry.tears += 1;
+                if entry.tears == TEARS_MAX {
+                    entry.kind = Kind::Alone;
+                    entry.slots = Slots::Many;
+                }
+                self.repeat_from(index);
+                false
             }
-            self.cut_run(index + 1);
-            self.batch.sent = index;
-            return false;
+            Freshness::AheadOfHold if index != batch.reads.first => {
+                self.repeat_from(index);
+                false
+            }
+            Freshness::Changed | Freshness::AheadOfHold | Freshness::Torn => {
+                self.cut_behind(index);
+                true
+            }
         }
-        let place = (entry.slots, entry.unsharded);
-        let is_in_order =
-            |next: &&Entry| matches!(place.0, Slots::One(_)) && (next.slots, next.unsharded) == place;
-        let cut = index + 1 + batch.entries.range(index + 1..batch.sent).take_while(is_in_order).count();
-        if cut < batch.sent {
+    }
+
+    /// Cuts the run behind a read that is not quiet, and behind those that its partition executes after it.
+    fn cut_behind(&mut self, index: usize) {
+        let (entries, sent) = (&self.batch.entries, self.batch.sent);
+        // A reply that has come earlier may be older, for example if the link was lost in between.
+        let follows =
+            |next: &&Entry| next.shares_slot_with(&entries[index]) && !self.replies.is_answered(next.ticket);
+        let cut = index + 1 + entries[index + 1..sent].iter().take_while(follows).count();
+        if cut < sent {
             self.cut_run(cut);
         }
-        true
+    }
+
+    /// Cuts the run in front of a read whose reply has just been dropped.
+    fn repeat_from(&mut self, index: usize) {
+        self.cut_run(index + 1);
+        self.batch.sent = index;
     }
 
     /// Takes back the reads from the entry at `cut` on.
     fn cut_run(&mut self, cut: usize) {
         let batch = &mut self.batch;
-        for entry in batch.entries.range(cut..batch.sent) {
+        for entry in &batch.entries[cut..batch.sent] {
             match self.replies.is_answered(entry.ticket) {
                 true => self.replies.take_back(entry.ticket, gap::is_failure),
                 false => batch.reads.stale += 1,
             }
         }
-        (batch.sent, batch.is_closed, batch.reads.room) = (cut, true, 0);
-        batch.reads.limit = (2 * cut.saturating_sub(batch.reads.first)).clamp(READS_MIN, PIPELINE_MAX);
+        batch.sent = cut;
+        batch.is_closed = true;
+        batch.reads.room = 0;
+        batch.reads.limit = (2 * (cut - batch.reads.first)).clamp(READS_MIN, PIPELINE_MAX);
+    }
+
+    /// Answers the unsent reads of the partitions that have just failed other reads. Each of their steps would otherwise wait
+    /// for a deadline of its own.
+    pub(super) fn fail_reads_of_silent_partitions(&mut self, host: &dyn Host) {
+        let Some(map) = host.map().filter(|_| !self.batch.reads.timeouts.is_empty()) else { return };
+        let timeouts = core::mem::take(&mut self.batch.reads.timeouts).into_iter();
+        let errors: BTreeMap<_, _> = timeouts.map(|(slot, error)| (map.partitions.of(slot), error)).collect();
+        for index in self.batch.sent..self.batch.entries.len() {
+            if let Entry { ticket, kind: Kind::Read, slots: Slots::One(slot), .. } = self.batch.entries[index]
+                && let Some(error) = errors.get(&map.partitions.of(slot))
+            {
+                self.answer(ticket, error);
+            }
+        }
     }
 }

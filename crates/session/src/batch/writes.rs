@@ -12,7 +12,7 @@ use crate::session::{Handed, Pending};
 use crate::{Answer, Args, ClientCommand, Host, PIPELINE_MAX, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
-use ringfort_resp::{Command, CommandSpec, ErrorClass, ReplyWriter, reply};
+use ringfort_resp::{Command, CommandSpec, ErrorClass, ReplyWriter, discard_cause, reply};
 use ringfort_wire::monitored;
 use ringfort_wire::script::ROAMS;
 
@@ -22,8 +22,11 @@ const TRANSACTION_COMMITS: usize = 3;
 const READS_BETWEEN_MAX: usize = 32;
 /// Most commands of one EXEC, so that it can join a commit group.
 const COMMANDS_MAX: usize = 4096;
+/// An EXEC that is refused after so long is not tried again in halves, each of which could take as long, µs.
+const SLOW_REFUSAL_US: u64 = 250_000;
 
 const MALFORMED: &[u8] = b"-ERR a node sent a malformed reply\r\n";
+const AMONG_UNKNOWN: &[u8] = b"-TRYAGAIN The read stands between writes whose outcome is unknown\r\n";
 
 /// What the last EXECs of a session allow the next one.
 #[derive(Debug)]
@@ -52,6 +55,7 @@ pub(crate) struct Joined {
     args: [Range<usize>; 3],
     /// Whether the cluster is a cache that empties lost partitions.
     is_of_cache: bool,
+    sent_us: u64,
     /// What the session keeps for the first entry itself.
     first: Option<Pending>,
 }
@@ -61,6 +65,19 @@ pub(super) fn may_be_split_later(spec: &CommandSpec, slots: Slots, host: &dyn Ho
     slots == Slots::Many
         && matches!(spec.command, Command::MSet | Command::Del | Command::Unlink)
         && host.map().is_some_and(|map| map.empties_lost_partitions())
+}
+
+/// Chooses between sending all `writes` as a transaction, and sending only the first ones, which share a slot.
+fn cheapest_step(writes: &[Entry]) -> (&[Entry], Slots) {
+    let is_write = |entry: &Entry| entry.kind != Kind::Read;
+    let by_slot = || writes.chunk_by(Entry::shares_slot_with);
+    let commits_of = |step: &[Entry]| if step[0].slots == Slots::Many { TRANSACTION_COMMITS } else { 1 };
+    let commits: usize = by_slot().filter(|step| step.iter().any(is_write)).map(commits_of).sum();
+    if commits > TRANSACTION_COMMITS {
+        return (writes, Slots::Many);
+    }
+    let last = by_slot().next().and_then(|step| step.iter().rposition(is_write)).unwrap_or(0);
+    (&writes[..=last], writes[0].slots)
 }
 
 impl Session {
@@ -97,19 +114,21 @@ impl Session {
         if !matches!(first.kind, Kind::Write | Kind::Exec(_)) || Some(first.ticket) <= limit.alone_through {
             return None;
         }
-        let (end, slots) = self.end_of_writes(start);
+        let (writes, slots) = cheapest_step(self.joinable_writes());
+        let end = start + writes.len();
         let is_kept = may_be_split_later(first.spec, first.slots, host);
         if end == start + 1 && !is_kept {
             self.batch.writes.entries = PIPELINE_MAX.min(limit.entries + 1);
             return None;
         }
-        let (ticket, is_write) = (first.ticket, entries.range(start..end).any(|entry| entry.spec.is_write));
+        let (ticket, is_write) = (first.ticket, writes.iter().any(|entry| entry.spec.is_write));
         let joined = Joined {
             entries: start..end,
             spec: if is_write { &WRITING_EXEC } else { Command::Exec.spec() },
             slots: if has_roamed { Slots::Many } else { slots },
             args: [0..0, 0..0, first.bytes.start..entries[end - 1].bytes.end],
             is_of_cache: host.map().is_some_and(|map| map.empties_lost_partitions()),
+            sent_us: self.connection.clients.now_us(),
             first: self.pending.remove(&ticket),
         };
         self.pending.insert(ticket, Pending::Joined(Box::new(joined)));
@@ -117,37 +136,29 @@ impl Session {
         Some(Handed::Joined(ticket))
     }
 
-    /// The end of the entries from `start` on that are best sent together, and their slots.
-    fn end_of_writes(&self, start: usize) -> (usize, Slots) {
-        let entries = &self.batch.entries;
-        let first = &entries[start];
-        let commits_of = |entry: &Entry| if entry.slots == Slots::Many { TRANSACTION_COMMITS } else { 1 };
-        // `commits` is what the writes would take if only neighbours of one slot were joined.
-        let (mut end, mut end_in_slot, mut commits, mut commands) = (start, start + 1, 0, 0);
-        let mut is_in_slot = first.slots != Slots::Many;
-        let mut written_slots = Slots::None;
-        for (i, entry) in (start..).zip(entries.range(start..)).take(self.batch.writes.entries) {
-            commands += if let Kind::Exec(commands) = entry.kind { commands } else { 1 };
+    /// The next entries that one EXEC can hold.
+    fn joinable_writes(&self) -> &[Entry] {
+        let entries = &self.batch.entries[self.batch.sent..];
+        let first = &entries[0];
+        // While memory is short, only a read that goes alone can wait for room for its reply.
+        let entries_max = if self.room.is_limited { 1 } else { self.batch.writes.entries };
+        let (mut end, mut commands) = (1, first.kind.commands());
+        for (i, entry) in entries.iter().enumerate().take(entries_max).skip(1) {
+            commands += entry.kind.commands();
             let fits = matches!(entry.kind, Kind::Read | Kind::Write | Kind::Exec(_))
                 && entry.unsharded == first.unsharded
                 && entry.bytes.end - first.bytes.start <= BATCH_BYTES_MAX
                 && commands <= COMMANDS_MAX
                 && i - end <= READS_BETWEEN_MAX
                 && !self.replies.is_answered(entry.ticket);
-            is_in_slot &= entry.slots == first.slots;
-            if i != start && (!fits || first.unsharded != 0 && !is_in_slot) {
+            if !fits {
                 break;
             }
-            if entry.slots != written_slots || entry.slots == Slots::Many {
-                written_slots = Slots::None;
-            }
             if entry.kind != Kind::Read {
-                commits += if written_slots == Slots::None { commits_of(entry) } else { 0 };
-                (end, written_slots) = (i + 1, entry.slots);
-                end_in_slot = if is_in_slot { end } else { end_in_slot };
+                end = i + 1;
             }
         }
-        if commits > TRANSACTION_COMMITS { (end, Slots::Many) } else { (end_in_slot, first.slots) }
+        &entries[..end]
     }
 
     /// Builds the host's command for the entries that are joined under this ticket.
@@ -158,40 +169,49 @@ impl Session {
     }
 
     /// Divides the reply to an EXEC among its entries, or lets them be sent again.
-    pub(crate) fn answer_joined(&mut self, ticket: Ticket, joined: Joined, answer: &Answer<'_>) {
-        let (Joined { entries, first, is_of_cache, .. }, answer) = (joined, answer.bytes());
-        self.pending.extend(first.map(|first| (ticket, first)));
+    pub(crate) fn answer_joined(&mut self, ticket: Ticket, mut joined: Joined, answer: &Answer<'_>) {
+        self.pending.extend(joined.first.take().map(|first| (ticket, first)));
         // A session that has dropped its replies has dropped its batch too.
         if self.replies.is_answered(ticket) {
             return;
         }
+        let answer = answer.bytes();
         if let Ok(Some((reply::Item::Array(_), head))) = reply::item(&answer, 0) {
             self.batch.writes.entries = PIPELINE_MAX.min(2 * self.batch.writes.entries);
-            return self.answer_each(entries, &answer[head..]);
+            return self.answer_each(joined.entries, &answer[head..]);
         }
-        self.batch.sent = entries.start;
-        let last = self.batch.entries[entries.end - 1].ticket;
-        let has_reads = self.batch.entries.range(entries.clone()).any(|entry| !entry.spec.is_write);
-        match ErrorClass::of(&answer) {
-            _ if *answer == *ROAMS => self.batch.writes.has_roamed = true,
-            // The partition may be needed by a read alone, or may count as lost by now.
-            Some(ErrorClass::ClusterDown) if has_reads || is_of_cache => {
-                self.batch.writes.alone_through = Some(last)
-            }
-            // The reads have shown nothing, so they can run again.
-            Some(ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown) => {
-                for i in entries {
-                    if let Entry { ticket, spec: CommandSpec { is_write: true, .. }, .. } =
-                        self.batch.entries[i]
-                    {
-                        self.answer(ticket, &answer);
-                    }
-                }
-            }
-            _ if entries.len() <= TRANSACTION_COMMITS => {
-                (self.batch.writes.entries, self.batch.writes.alone_through) = (1, Some(last));
-            }
-            _ => self.batch.writes.entries = entries.len() / 2,
+        let has_reads = self.batch.entries[joined.entries.clone()].iter().any(|entry| !entry.spec.is_write);
+        // The silent partition may be needed by a read alone, or may count as lost by now.
+        let fails_all = !has_reads && !joined.is_of_cache && self.connection.is_batched();
+        match ErrorClass::of_cause(&String::from_utf8_lossy(&answer[answer.len().min(1)..])) {
+            ErrorClass::OutcomeUnknown => self.fail_each(joined.entries, &answer),
+            ErrorClass::ClusterDown if fails_all => self.fail_each(joined.entries, &answer),
+            _ => self.retry_joined(&joined, &answer),
+        }
+    }
+
+    /// Lets the entries of an EXEC that has changed nothing be sent again, in a way that avoids its `refusal`.
+    fn retry_joined(&mut self, joined: &Joined, refusal: &[u8]) {
+        let (batch, count) = (&mut self.batch, joined.entries.len());
+        batch.sent = joined.entries.start;
+        if refusal == ROAMS && joined.slots != Slots::Many {
+            batch.writes.has_roamed = true;
+            return;
+        }
+        batch.writes.entries = (count / 2).max(1);
+        let is_slow = self.connection.clients.now_us() >= joined.sent_us + SLOW_REFUSAL_US;
+        if is_slow || count <= TRANSACTION_COMMITS || ErrorClass::of(refusal) == Some(ErrorClass::ClusterDown)
+        {
+            batch.writes.alone_through = Some(batch.entries[joined.entries.end - 1].ticket);
+        }
+    }
+
+    /// Answers the entries of an EXEC with its error. A read cannot run again, because it could see the writes behind it.
+    fn fail_each(&mut self, entries: Range<usize>, answer: &[u8]) {
+        let error = discard_cause(answer).map_or_else(|| answer.to_vec(), |cause| [b"-", cause].concat());
+        for i in entries {
+            let Entry { ticket, spec, .. } = self.batch.entries[i];
+            self.answer(ticket, if spec.is_write { &error } else { AMONG_UNKNOWN });
         }
     }
 
@@ -200,7 +220,7 @@ impl Session {
         let mut array = Vec::new();
         for i in entries {
             let Entry { ticket, kind, .. } = self.batch.entries[i];
-            let (all, count) = (elements, if let Kind::Exec(commands) = kind { commands } else { 1 });
+            let (all, count) = (elements, kind.commands());
             for _ in 0..count {
                 elements =
                     elements.strip_prefix(crate::replies::OK).unwrap_or_else(|| monitored::split(elements).2);

@@ -346,6 +346,18 @@ impl Session {
         self.pending.insert(ticket, Pending::Script(job));
     }
 
+    /// Drops the job of a script that the host has not had yet, so that the script can be refused. Returns `false` if the job
+    /// only prepares a script, and must go on.
+    pub(crate) fn cancel_job(&mut self, ticket: Ticket) -> bool {
+        let Some(Pending::Script(job)) = self.pending.get(&ticket) else { return true };
+        let is_cancelled = job.runs_script();
+        if is_cancelled {
+            self.executing_bytes -= job.bytes();
+            self.pending.remove(&ticket);
+        }
+        is_cancelled
+    }
+
     /// Builds the host's command for a pending job's current request.
     pub(crate) fn job_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
         let Pending::Script(job) = self.pending.get(&ticket)? else { return None };

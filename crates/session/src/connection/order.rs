@@ -128,7 +128,10 @@ impl Session {
         self.mode == Mode::Proxy
             && match dispatch {
                 Dispatch::Host(spec, _) => !spec.is_blocking || self.multi.is_some(),
-                Dispatch::Transaction(_) => true,
+                // The connection's own commands in a transaction may publish, or change how earlier commands are sent.
+                Dispatch::Transaction(spec) => {
+                    spec.command != Command::Exec || self.multi.as_ref().is_none_or(|multi| !multi.is_mixed)
+                }
                 _ => false,
             }
     }

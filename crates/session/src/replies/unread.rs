@@ -71,12 +71,13 @@ impl Session {
 
     /// Whether input collects while the session waits for the host. The next batch is then as large as it can be, and a failure
     /// finds all that has arrived.
-    fn reads_next_batch(&self) -> bool {
+    pub fn reads_next_batch(&self) -> bool {
         self.connection.is_batched()
             && self.unanswered() != 0
             && self.input.len() - self.start < BATCH_BYTES_MAX
             && self.connection.is_authenticated()
-            && !(self.is_blocked() || self.is_closing || self.is_disconnected || self.room.is_limited)
+            && !(self.is_blocked() || self.room.is_limited)
+            && !(self.is_closing || self.is_disconnected || self.is_input_ended)
     }
 
     /// Whether to execute although replies are piling up.
@@ -107,7 +108,8 @@ impl Session {
     /// reads nothing.
     pub(crate) fn dismiss_if_deadlocked(&mut self) {
         let (now_us, unsent) = (self.connection.clients.now_us(), self.replies.output_bytes());
-        let awaits_cluster = self.unanswered() != 0 && !self.room.has_deferred_reads;
+        let awaits_cluster =
+            self.unanswered() != 0 && !self.room.has_deferred_reads && !self.is_between_steps();
         let waits_for_client = OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.is_paused;
         let here = (self.replies.first_ticket(), unsent);
         match self.flow {

@@ -165,10 +165,8 @@ impl Session {
             stats.rejected(spec);
         }
         stats.failed_with(error.as_bytes());
-        if spec.is_some_and(|spec| spec.is_write)
-            && self.refusal_in_gap(self.start.saturating_sub(1)).is_none()
-        {
-            self.begin_gap(Ticket(self.replies.last_ticket().0.wrapping_add(1)), error.as_bytes());
+        if let Some(spec) = spec {
+            self.notice_refusal(spec, error);
         }
         if let Some(divided) = self.divided.take() {
             return self.refuse_piece(&divided, error);

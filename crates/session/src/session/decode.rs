@@ -148,10 +148,13 @@ impl Session {
     fn next_for_host(&mut self, host: &dyn Host) -> Option<Next> {
         match self.due.take() {
             Some(Due::Again(ticket)) => return Some(Next::Again(ticket)),
-            Some(Due::Finish(ticket, multi, answer)) => self.finish_exec(ticket, &multi, &answer, host),
+            Some(Due::Finish(ticket, multi, answer)) => {
+                self.finish_exec(ticket, &multi, &answer, host);
+                self.end_batch();
+            }
             None => {}
         }
-        while self.wants_next() {
+        while self.can_decode() {
             let start = self.start;
             match self.decoder.decode(&self.input[start..]) {
                 Ok(Status::Complete { consumed }) => self.start += consumed,
@@ -189,8 +192,10 @@ impl Session {
     #[inline]
     fn dispatch(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
         let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
-        let can_use_fast_path =
-            !self.is_put_back && self.divided.is_none() && self.connection.can_use_fast_path();
+        let can_use_fast_path = !self.is_put_back
+            && self.divided.is_none()
+            && !self.batch.gap.is_open()
+            && self.connection.can_use_fast_path();
         let fast = can_use_fast_path.then(|| self.connection.classify_fast(args)).flatten();
         let Some((spec, slot)) = fast else {
             return self.dispatch_classified(start, host);
@@ -223,7 +228,11 @@ impl Session {
         };
         let database = self.database();
         let args = Args::new(&self.decoder, &self.input[start..], database);
-        let dispatch = refusal.unwrap_or_else(|| classify(self.mode, args, &mut self.connection, host));
+        let mut dispatch = refusal.unwrap_or_else(|| classify(self.mode, args, &mut self.connection, host));
+        if self.batch.gap.is_open() {
+            let (bytes, now_us) = (self.input.len() - start, self.connection.clients.now_us());
+            dispatch = self.batch.gap.check(dispatch, self.multi.as_deref(), bytes, now_us);
+        }
         if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
             self.start = start;
             self.is_paused = true;
@@ -240,7 +249,8 @@ impl Session {
         let needs_order = self.multi.is_none() && needs_order(&dispatch, args, host);
         let must_wait = if self.joins_batch(&dispatch) {
             self.connection.order.end_run();
-            self.waits_for_publisher(&dispatch)
+            // The reply to a piece is consumed at once, and so could not be taken back.
+            self.divided.is_some() && self.replies.unanswered() != 0 || self.waits_for_publisher(&dispatch)
         } else {
             let is_behind_batch = !self.batch.is_empty() && !self.is_harmless_in_batch(&dispatch);
             self.replies.unanswered() != 0
@@ -298,14 +308,6 @@ impl Session {
         }
         if needs_order {
             self.batch.require();
-        }
-        // The hub's writes have no place in a batch, which would refuse them.
-        if let Dispatch::Host(spec, _) | Dispatch::Connection(spec) = dispatch
-            && (spec.is_blocking && spec.is_write || pubsub::is_publication(spec))
-            && let Some(error) = self.refusal_in_gap(start).map(str::to_owned)
-        {
-            self.refuse(Some(spec), &error);
-            return None;
         }
         let args = Args::new(&self.decoder, &self.input[start..], database);
         match dispatch {

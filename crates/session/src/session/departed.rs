@@ -18,14 +18,15 @@ impl Session {
         let end_us = *self.departed_us.get_or_insert(now_us) + DEPARTED_US;
         self.end_input();
         let has_input = !self.is_starved && self.start < self.input.len();
+        let has_steps = self.batch.is_unsent(self.replies.last_ticket());
         let has_commands = has_input
+            || has_steps
             || self.due.is_some()
-            || self.batch.is_unsent(self.replies.last_ticket())
             || !self.pending.is_empty()
             || self.has_pipelined_script();
         // Nothing may be popped or counted for a client that is gone. Redis also drops the commands of a paused one.
         let is_paused = self.is_paused && self.connection.clients.is_paused_by_client();
-        let is_waiting = self.is_blocked() || self.is_subscriber() || is_paused;
+        let is_waiting = self.is_blocked() || (self.is_subscriber() || is_paused) && !has_steps;
         if !has_commands || is_waiting || self.is_disconnected || end_us <= now_us {
             return false;
         }

@@ -116,10 +116,22 @@ impl PartitionMachine {
 
     /// Appends the version of what an encoded read sees at `now_ms`, if the read asks for it.
     #[inline]
-    pub(in crate::shard) fn put_version(&self, command: &[u8], now_ms: u64, out: &mut Vec<u8>) {
+    pub(in crate::shard) fn put_version(
+        &self,
+        command: &[u8],
+        now_ms: u64,
+        is_ahead_of_hold: bool,
+        out: &mut Vec<u8>,
+    ) {
         if CommandBody::decode(command).is_ok_and(|body| body.wants_version()) {
-            Version { changed: self.last_change(command, now_ms).unwrap_or(u64::MAX), index: self.index }
-                .put(out);
+            let version = match is_ahead_of_hold {
+                true => Version::AHEAD_OF_HOLD,
+                false => Version {
+                    changed: self.last_change(command, now_ms).unwrap_or(u64::MAX),
+                    index: self.index,
+                },
+            };
+            version.put(out);
         }
     }
 

@@ -35,7 +35,7 @@ impl Group {
         if machine.prepare_watch(now_ms, false, body).is_some() {
             return PartRead::Declined;
         }
-        machine.put_version(body, now_ms, out);
+        machine.put_version(body, now_ms, false, out);
         let begun = machine.read_begin(now_ms, false, self.limits.turn_steps, body, out);
         // Discard the step count, or it would be charged to the next write. A bundle's size already bounds its work.
         machine.store().take_spent();

@@ -236,6 +236,11 @@ impl Job {
         Self { script, ..self }
     }
 
+    /// Whether the job ends with a request of the client's own, unlike one for a script that is queued in MULTI.
+    pub(super) fn runs_script(&self) -> bool {
+        self.last.is_some() || matches!(self.stage, Stage::Run(_))
+    }
+
     /// Approximate memory use, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.last

@@ -68,7 +68,7 @@ impl Session {
     }
 
     /// Whether a script that may write has the word PUBLISH in its text or as an argument. `script` identifies it, if the
-    /// caller knows that already.
+    /// caller knows that already. A connection whose batches keep all its commands in order need not know.
     #[inline]
     pub(super) fn names_publish(
         &self,
@@ -95,7 +95,7 @@ impl Session {
                 args.ranges[i].len() == "publish".len() && args.get(i).eq_ignore_ascii_case(b"publish")
             })
         };
-        spec.is_write && (is_in_text() || is_argument())
+        spec.is_write && !self.connection.is_batched() && (is_in_text() || is_argument())
     }
 
     /// Records that the script with this ticket has published.
