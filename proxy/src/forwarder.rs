@@ -155,7 +155,7 @@ impl Forwarder {
             match origin {
                 Origin::Whole { ticket, .. } => hub.internal_command_done(ticket, answer),
                 Origin::Step(step) => self.step_answers.push((step.attempt, Some(answer))),
-                Origin::Part { .. } | Origin::Accepted { .. } => {}
+                Origin::Part { .. } | Origin::Accepted { .. } | Origin::Abandoned => {}
             }
         }
     }

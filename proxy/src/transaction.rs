@@ -169,6 +169,8 @@ pub(crate) struct Coordinator {
     late_commits: BTreeMap<u64, (Transaction, Attempt)>,
     /// Whether no attempt may start, because a partition cannot be sealed while it has a hold.
     pub(crate) is_quiescing: bool,
+    /// The [lost partitions](ringfort_session::Host::lost_partitions) at the last sweep. No pipeline waits for one.
+    pub(crate) lost: Vec<u16>,
     /// The transactions that wait for a place among the attempts.
     queued: VecDeque<Transaction>,
     /// The transactions that wait for a suspect partition.
@@ -209,6 +211,7 @@ impl Coordinator {
             attempts: BTreeMap::new(),
             late_commits: BTreeMap::new(),
             is_quiescing: false,
+            lost: Vec::new(),
             queued: VecDeque::new(),
             suspended: Vec::new(),
             yielding: Vec::new(),

@@ -73,6 +73,8 @@ pub(crate) enum Origin {
     Step(StepOrigin),
     /// A write, or a part of one, whose client was answered when the leader accepted it.
     Accepted { client: u64 },
+    /// A write, or a part of one, whose client has got an error because its partition counts as lost.
+    Abandoned,
 }
 
 /// What a node's reply means for the clients.

@@ -15,7 +15,7 @@ use ringfort_testing::MemDisk;
 use ringfort_wire::acl::Request;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::request::Reply;
-use ringfort_wire::{ClusterMap, feed, frame};
+use ringfort_wire::{ClusterMap, feed, frame, settings};
 use std::sync::Arc;
 
 /// The fixed time that the clock always returns.
@@ -244,6 +244,17 @@ impl Proxied {
         };
         let clients = (0..count).map(open).collect();
         Self { cluster, node_link, proxy, shared, link, clients, to_node: Vec::new(), to_proxy: Vec::new() }
+    }
+
+    /// Gives up the order of pipelines and the atomicity of commands with several keys.
+    #[must_use]
+    pub fn unordered(mut self) -> Self {
+        let mut map = self.cluster.map.clone();
+        map.epoch += 1;
+        map.settings.insert(settings::PIPELINE_ORDER.to_owned(), "key".to_owned());
+        map.settings.insert(settings::ATOMIC_MULTIKEY.to_owned(), "no".to_owned());
+        assert!(self.proxy.update_map(map), "the map is newer");
+        self
     }
 
     /// Samples keys from now on, as for an open page.

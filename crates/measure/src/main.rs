@@ -51,6 +51,7 @@ fn paths() {
     users(clients, pipeline);
     proxy_port(clients, pipeline);
     recording(clients, pipeline);
+    in_order(pipeline);
 }
 
 /// Parses the number that follows the flag `name`, or returns `default` if the flag is absent.
@@ -185,6 +186,9 @@ fn collections() {
     }
 }
 
+/// The number of clients whose pipelines arrive together in the paths of the default order.
+const ORDERED_CLIENTS: usize = 25;
+
 const SPREADS: [(Spread, &str); 2] = [(Spread::Many, "many partitions"), (Spread::One, "one partition")];
 
 /// The path of a transaction in one slot; `None` if the keys are spread over several.
@@ -222,7 +226,7 @@ fn recording(clients: usize, len: usize) {
 
 fn proxy(clients: usize, len: usize) {
     for (spread, partitions) in SPREADS {
-        let mut proxied = Proxied::with_clients(1, clients);
+        let mut proxied = Proxied::with_clients(1, clients).unordered();
         let commands = [
             ("SET", Pipelines::sets_of(spread, len)),
             ("GET", Pipelines::gets_of(spread, len)),
@@ -239,9 +243,26 @@ fn proxy(clients: usize, len: usize) {
     }
 }
 
+/// Measures a proxy together with three nodes, under the default order. Batches need many clients to share their commits.
+fn in_order(len: usize) {
+    let mut proxied = Proxied::with_clients(3, ORDERED_CLIENTS);
+    for (command, pipelines) in [
+        ("SET", Pipelines::sets_of(Spread::Many, len)),
+        ("GET", Pipelines::gets_of(Spread::Many, len)),
+        ("a key of MGET", Pipelines::mgets_of(Spread::Many, len)),
+        ("a key of MSET", Pipelines::msets_of(Spread::Many, len)),
+    ] {
+        path(&format!("in order, proxy and three nodes, {command}, {len} keys of many partitions"), || {
+            for turn in pipelines.requests.chunks(ORDERED_CLIENTS) {
+                proxied.ask_together(turn, pipelines.reply_bytes, |node| node());
+            }
+        });
+    }
+}
+
 /// Measures a node together with its own proxy.
 fn proxy_port(clients: usize, len: usize) {
-    let mut proxied = Proxied::with_clients(1, clients);
+    let mut proxied = Proxied::with_clients(1, clients).unordered();
     let mut measure = |name: String, pipelines: Pipelines| {
         path(&format!("proxy port, {name}"), || {
             for turn in pipelines.requests.chunks(clients) {
@@ -260,7 +281,8 @@ fn proxy_port(clients: usize, len: usize) {
 /// Measures GET on the same connections, first as `default` and then as a user with three key patterns.
 fn users(clients: usize, len: usize) {
     let (sets, gets) = (Pipelines::sets_of(Spread::Many, len), Pipelines::gets_of(Spread::Many, len));
-    let (mut direct, mut proxied) = (Direct::with_clients(1, clients), Proxied::with_clients(1, clients));
+    let (mut direct, mut proxied) =
+        (Direct::with_clients(1, clients), Proxied::with_clients(1, clients).unordered());
     for pipeline in &sets.requests {
         direct.ask(pipeline, sets.reply_bytes);
         proxied.ask(pipeline, sets.reply_bytes, |node| node());
@@ -287,7 +309,7 @@ fn hot_keys() {
     let (sets, gets) = (Pipelines::set(Spread::Many), Pipelines::get(Spread::Many));
     let mut direct = Direct::new(1);
     sets.requests.iter().for_each(|pipeline| direct.ask(pipeline, sets.reply_bytes));
-    let mut proxied = Proxied::new(1);
+    let mut proxied = Proxied::new(1).unordered();
     sets.requests.iter().for_each(|pipeline| proxied.ask(pipeline, sets.reply_bytes, |node| node()));
     for sampling in ["off", "on"] {
         path(&format!("node, GET, hot-key sampling {sampling}"), || {

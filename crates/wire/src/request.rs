@@ -513,6 +513,12 @@ impl<'a> CommandBody<'a> {
         Ok(Self { command, protocol, is_no_touch, is_monitored, database, argc, args: r.rest() })
     }
 
+    /// The number of arguments that the header states.
+    #[inline]
+    pub fn args_len(&self) -> usize {
+        (self.argc & ARGC_BITS) as usize
+    }
+
     /// The first argument, which for most commands is a key; `None` if it is missing or malformed.
     #[inline]
     pub fn first_arg(&self) -> Option<&'a [u8]> {

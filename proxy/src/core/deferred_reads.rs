@@ -53,7 +53,7 @@ pub(super) fn command_of(origin: Origin, gatherings: &Slab<Gathering>) -> Option
         Origin::Part { gather, .. } => {
             gatherings.get(gather).map(|gathering| (gathering.client, gathering.ticket))
         }
-        Origin::Step(_) | Origin::Accepted { .. } => None,
+        Origin::Step(_) | Origin::Accepted { .. } | Origin::Abandoned => None,
     }
 }
 

@@ -1,13 +1,14 @@
 //! Answers the plain reads of a silent partition as if their keys did not exist, under `lost_partitions = "empty"`.
 //!
 //! The partition may still return with its data. So no command misses whose caller would act on the absence of a key:
-//! writes, scripts, transactions, scans and locks wait for the partition, or fail.
+//! scripts, transactions and scans wait for the partition, or fail. A plain write gets an error at once, so that it holds up
+//! no other command of its connection, but is still sent if the partition returns soon.
 
 use super::Proxy;
 use super::deferred_reads::command_of;
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, Scope, error_reply};
 use ringfort_ring::SLOTS;
-use ringfort_session::Answer;
+use ringfort_session::{Answer, PARTITION_LOST};
 use ringfort_store::{ReadContext, Store};
 use ringfort_wire::request::CommandBody;
 use std::cell::LazyCell;
@@ -32,6 +33,9 @@ impl Proxy {
             if command == Command::Keyspace {
                 return Some(NOT_COUNTED.to_vec());
             }
+            if is_plain_write(command) || body.is_batch() {
+                return (session.import_mark() == 0).then(|| error_reply(PARTITION_LOST));
+            }
             (may_miss && is_plain_read(command)).then(|| read(&empty, command, &body))
         });
         if !misses.is_empty() {
@@ -51,6 +55,11 @@ fn read(empty: &Store, command: Command, body: &CommandBody<'_>) -> Vec<u8> {
     let mut writer = ReplyWriter::new(&mut reply, body.protocol);
     empty.read_begin(0, &context, command, &args, &mut writer, &mut Vec::new());
     reply
+}
+
+fn is_plain_write(command: Command) -> bool {
+    let spec = command.spec();
+    spec.is_write && matches!(spec.scope, Scope::Slot | Scope::Split) && !spec.is_blocking
 }
 
 /// The reads of Bloom filters are left out: their miss would claim that an item certainly does not exist.

@@ -40,6 +40,7 @@ impl Proxy {
                 self.coordinator.client_of(origin.attempt).is_some()
             }
             Origin::Step(_) | Origin::Accepted { .. } => true,
+            Origin::Abandoned => false,
         };
         if !self.upstream.is_waited_for(part, has_client) {
             self.upstream.refuse_part(link, part);
@@ -169,6 +170,7 @@ impl Proxy {
             }
             Origin::Step(origin) => self.answer_step(origin, Some(&reply.bytes())),
             Origin::Accepted { client } => self.confirm_accepted(client, &reply.bytes()),
+            Origin::Abandoned => {}
         }
     }
 

@@ -55,6 +55,7 @@ impl Proxy {
 
     #[inline(never)]
     pub(super) fn sweep_transactions(&mut self) {
+        self.coordinator.lost = self.upstream.lost_partitions().to_vec();
         self.coordinator.sweep(self.upstream.now_us(), |p| self.upstream.is_reachable(p));
         self.follow_coordinator();
     }

@@ -1,7 +1,7 @@
 //! Gives back the reads whose clients have no room for their replies, or that miss. Urgent requests stay, because others
 //! wait for them.
 
-use super::{Call, Lane, Read, URGENT};
+use super::{Call, Lane, Read, URGENT, WriteState};
 
 impl<O> Lane<O> {
     /// Removes the read in flight with this key, if `is_taken` accepts its recipient.
@@ -21,6 +21,26 @@ impl<O> Lane<O> {
                 !is_dropped
             });
         }
+    }
+
+    /// The calls of the writes that are unanswered, the newest first.
+    pub(crate) fn open_writes_mut(&mut self) -> impl Iterator<Item = &mut Call<O>> {
+        let sent = self.sent.iter_mut().filter_map(|write| match &mut write.state {
+            WriteState::Open { call, .. } => Some(call),
+            WriteState::Skipped { .. } | WriteState::Answered => None,
+        });
+        sent.chain(self.waiting.iter_mut().map(|(_, call)| call)).rev()
+    }
+
+    /// Drops the newest writes that `is_dropped` accepts until the lane is not full, and returns their number.
+    pub(crate) fn drop_excess_writes(&mut self, is_dropped: impl Fn(&O) -> bool) -> usize {
+        let before = self.waiting.len();
+        while self.is_full()
+            && let Some((_, call)) = self.waiting.pop_back_if(|(_, call)| is_dropped(&call.origin))
+        {
+            self.queued_bytes -= call.body.len();
+        }
+        before - self.waiting.len()
     }
 
     /// Removes the reads that could be sent now, and whose recipients `is_taken` accepts.

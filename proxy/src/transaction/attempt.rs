@@ -25,8 +25,7 @@ use ringfort_resp::{ErrorClass, discard_cause, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::Sequence;
 use ringfort_wire::distributed::{
-    ALL_HOLDS, AttemptId, Decision, HoldName, Step, StepAnswer, TryOptions, UNSHARDED_SLOT, WRITES_BYTES_MAX,
-    Writes,
+    ALL_HOLDS, AttemptId, Decision, HoldName, Step, StepAnswer, TryOptions, UNSHARDED_SLOT, Writes,
 };
 use std::collections::BTreeMap;
 
@@ -407,7 +406,7 @@ impl Attempt {
                 if self.replies_bytes > REPLIES_BYTES_MAX {
                     return Err(refuse(REPLIES_TOO_LARGE));
                 }
-                if self.writes_bytes > WRITES_BYTES_MAX {
+                if self.writes_bytes > plan.writes_bytes_max() {
                     return Err(refuse(WRITES_TOO_LARGE));
                 }
                 (self.parts[i].replies, self.parts[i].writes) = (reply.to_vec(), writes);

@@ -3,9 +3,10 @@
 //! Waiting alone never refuses a transaction, however slow the cluster is. It is refused only if a partition does not
 //! answer at all, if its attempts keep failing, or if the proxy stops.
 
+use super::plan::Plan;
 use super::{Coordinator, TOO_SLOW, Transaction};
 use ringfort_resp::error_reply;
-use ringfort_ring::Slot;
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::link::Failure;
 use ringfort_session::script_client;
 use ringfort_wire::ClusterMap;
@@ -119,6 +120,11 @@ impl Coordinator {
         self.held_slots.first_of(slots).filter(|_| transaction.deadlines.may_yield())
     }
 
+    /// A lost partition that the commands of pipelines need.
+    pub(super) fn lost_partition_of(&self, plan: &Plan) -> Option<PartitionId> {
+        plan.partitions().take_while(|_| plan.strategy.is_of_pipelines).find(|p| self.lost.contains(&p.0))
+    }
+
     /// The error for a transaction that may not start again.
     fn refusal(&self, Transaction { deadlines, plan, .. }: &Transaction) -> Option<Vec<u8>> {
         let now_us = self.environment.now_us;
@@ -127,6 +133,10 @@ impl Coordinator {
         if has_lasted(deadlines.suspended_since_us, self.deadline_us)
             && let Some(p) = plan.partitions().find(|p| self.partitions[usize::from(p.0)].is_down)
         {
+            return Some(error_reply(Failure::NotExecuted.text(p.0)));
+        }
+        // Only a transaction that has waited for a sweep can rely on the list of lost partitions.
+        if let Some(p) = self.lost_partition_of(plan).filter(|_| deadlines.suspended_since_us.is_some()) {
             return Some(error_reply(Failure::NotExecuted.text(p.0)));
         }
         if self.stop_us <= now_us

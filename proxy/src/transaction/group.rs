@@ -75,6 +75,7 @@ impl Coordinator {
             let mut plan = Plan::of(&command, &map);
             if members.len() > 1 {
                 plan.strategy.members = members.iter().map(|member| member.commands).collect();
+                plan.strategy.is_of_pipelines = members.iter().all(|member| member.is_batch);
                 let publisher = |(i, member): (usize, &Member)| {
                     let slots = Some(member.slots.iter().copied().collect());
                     Some((i, super::attempt::Publisher { publishes: member.publishes?, slots }))

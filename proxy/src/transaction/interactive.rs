@@ -159,6 +159,8 @@ pub(super) struct Strategy {
     /// The members of the commit group that are an EXEC with PUBLISH commands. Each execution copies this set, and adds the
     /// scripts that publish.
     pub(super) publishers: Publishers,
+    /// Whether the transaction only joins commands of pipelines, which their sessions can send again one by one.
+    pub(super) is_of_pipelines: bool,
 }
 
 /// What an execution starts with.

@@ -16,10 +16,10 @@ use ringfort_resp::{Command, DISCARDED, ErrorClass, Protocol, ReplyWriter, disca
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, encode_command};
 use ringfort_wire::carried::reports;
-use ringfort_wire::distributed::{HoldName, WriteSource, Writes};
+use ringfort_wire::distributed::{HoldName, WRITES_BYTES_MAX, WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::transaction::Commands;
+use ringfort_wire::transaction::{Commands, put_command};
 use ringfort_wire::{ClusterMap, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,6 +38,8 @@ const INTERACTIVE_GROWTH_FACTOR: u64 = 4;
 /// Logical bytes that each hold of an interactive transaction announces, besides its share of the arguments.
 const HOLD_GROWTH_BYTES: u64 = 256;
 
+/// Most bytes that a write adds to the keys and values of a part of a plain command: its header, and the options of MSETEX.
+const PART_BYTES_MAX: usize = 256;
 /// Most bytes of a batch without scripts that can become interactive if its replies are large.
 const INTERACTIVE_BATCH_BYTES_MAX: usize = 1 << 20;
 
@@ -66,6 +68,8 @@ pub(super) struct Plan {
     pub(super) expired_attempts: u8,
     /// The client's command.
     command: Arc<OwnedCommand>,
+    /// Whether the client has sent only the one command that is in the EXEC of `command`.
+    is_plain: bool,
     /// False for a large batch without scripts.
     may_become_interactive: bool,
     is_interactive: bool,
@@ -100,6 +104,14 @@ pub(super) struct Part {
 impl Plan {
     /// Plans an EXEC, a script or any other command.
     pub(super) fn of(command: &ClientCommand<'_>, map: &ClusterMap) -> Self {
+        match as_batch(command) {
+            Some(exec) => Self::of_owned(Arc::new(exec), true, map),
+            None => Self::of_owned(Arc::new(OwnedCommand::copy(command)), false, map),
+        }
+    }
+
+    fn of_owned(owned: Arc<OwnedCommand>, is_plain: bool, map: &ClusterMap) -> Self {
+        let command = &owned.command();
         let mut plan = Self {
             protocol: command.protocol,
             partition_count: map.partitions,
@@ -107,9 +119,10 @@ impl Plan {
             sources: Vec::new(),
             out_of_order_attempts: 0,
             expired_attempts: 0,
-            command: Arc::new(OwnedCommand::copy(command)),
+            command: Arc::clone(&owned),
+            is_plain,
             may_become_interactive: false,
-            strategy: Strategy::default(),
+            strategy: Strategy { is_of_pipelines: command.is_batch() && !is_plain, ..Strategy::default() },
             is_interactive: command.spec.command != Command::Exec,
             growth_min: 0,
             met_slots: Vec::new(),
@@ -131,8 +144,8 @@ impl Plan {
         // The session sends the scripts of a single slot to their partition first, so these scripts have roamed.
         plan.is_interactive |=
             has_scripts && plan.parts.iter().map(|part| part.slots.len()).sum::<usize>() <= 1;
-        plan.may_become_interactive =
-            plan.is_interactive || has_scripts || command.args.body_bytes() <= INTERACTIVE_BATCH_BYTES_MAX;
+        let is_small = command.args.body_bytes() <= INTERACTIVE_BATCH_BYTES_MAX;
+        plan.may_become_interactive = plan.is_interactive || has_scripts || is_small && !is_plain;
         if plan.is_interactive {
             plan.make_interactive();
         }
@@ -142,7 +155,10 @@ impl Plan {
     /// Plans the transaction for the partitions of `map`, with the slots and needs that its attempts have found.
     #[cold]
     pub(super) fn after_split(&self, map: &ClusterMap) -> Self {
-        let mut plan = Self { strategy: self.strategy.clone(), ..Self::of(&self.command.command(), map) };
+        let mut plan = Self {
+            strategy: self.strategy.clone(),
+            ..Self::of_owned(Arc::clone(&self.command), self.is_plain, map)
+        };
         if self.is_interactive {
             plan.meet(self.parts.iter().flat_map(|part| &part.slots).chain(&self.met_slots).copied());
             plan.require(self.needs);
@@ -181,6 +197,11 @@ impl Plan {
     /// The command of an interactive transaction; `None` for a batch.
     pub(super) fn interactive_command(&self) -> Option<&Arc<OwnedCommand>> {
         self.is_interactive.then_some(&self.command)
+    }
+
+    /// Most bytes of the transaction's encoded writes. The parts of the largest plain command are a little larger than it is.
+    pub(super) fn writes_bytes_max(&self) -> usize {
+        WRITES_BYTES_MAX + if self.is_plain { PART_BYTES_MAX * self.parts.len() } else { 0 }
     }
 
     /// Whether the transaction is a commit [group](super::group) of several members.
@@ -256,8 +277,7 @@ impl Plan {
 
     /// The reply to a transaction that `error` has ended. Only an EXEC says that it was discarded.
     pub(super) fn refusal(&self, error: Vec<u8>) -> Vec<u8> {
-        let is_exec =
-            self.interactive_command().is_none_or(|owned| owned.command().spec.command == Command::Exec);
+        let is_exec = !self.is_plain && self.command.command().spec.command == Command::Exec;
         let is_limit = || {
             matches!(
                 ErrorClass::of(&error),
@@ -296,11 +316,19 @@ impl Plan {
 
     /// Encodes the EXEC that a part's `Try` executes.
     pub(super) fn exec_of(&self, part: &Part) -> Vec<u8> {
-        encode_command(Command::Exec, self.protocol, 0, &[&part.watched_keys, &part.commands])
+        let mut exec = encode_command(Command::Exec, self.protocol, 0, &[&part.watched_keys, &part.commands]);
+        if self.command.command().is_batch() {
+            CommandBody::mark_batch(&mut exec);
+        }
+        exec
     }
 
-    /// Encodes an EXEC with the commands that name keys of a partition, for an operator's log.
+    /// Encodes an EXEC with the commands that name keys of a partition, for an operator's log. `None` for pipelines, to which
+    /// the advice in that log does not apply.
     pub(super) fn exec_with_keys_of(&self, partition: PartitionId) -> Option<Vec<u8>> {
+        if self.strategy.is_of_pipelines {
+            return None;
+        }
         let Some(owned) = self.interactive_command() else {
             return Some(self.exec_of(&self.parts[self.position(partition)?]));
         };
@@ -338,7 +366,7 @@ impl Part {
     fn add(&mut self, command: &ClientCommand<'_>, encoded: &[u8]) {
         put_bytes(&mut self.commands, encoded);
         if command.spec.may_need_memory() || command.spec.command.is_script() {
-            let args = CommandBody::decode(encoded).and_then(|body| body.args()).map_or(0, |args| args.len());
+            let args = CommandBody::decode(encoded).map_or(0, |body| body.args_len());
             self.written_bytes += (encoded.len() + ARG_BYTES * args) as u64;
             self.growth = self.written_bytes.min(FIRST_GROWTH_BYTES_MAX);
         }
@@ -354,6 +382,20 @@ impl Part {
     pub(super) fn writes(&self, tried: Writes<'_>) -> Option<Vec<u8>> {
         resolve_writes(tried, &self.commands)
     }
+}
+
+/// Puts a command of which each partition can execute a part by itself into an EXEC of its own; `None` for any other command.
+/// One `Try` in each partition then executes it, and meets no limit that the plain command lacks.
+fn as_batch(command: &ClientCommand<'_>) -> Option<OwnedCommand> {
+    let ClientCommand { spec, args, .. } = command;
+    if !spec.can_split(args.len(), |i| args.get(i))
+        && !matches!(spec.command, Command::Keys | Command::DbSize)
+    {
+        return None;
+    }
+    let mut commands = Vec::with_capacity(args.body_bytes() + size_of::<u32>());
+    put_command(&mut commands, |out| command.encode(out));
+    OwnedCommand::batch(command, &commands)
 }
 
 /// Encodes the writes that a `Try` of `commands` has answered, each with its command; `None` if they are malformed.

@@ -2,7 +2,9 @@
 
 use super::attempt::{Attempt, End};
 use super::{Coordinator, Transaction};
+use ringfort_resp::error_reply;
 use ringfort_ring::PartitionId;
+use ringfort_session::link::Failure;
 use ringfort_wire::distributed::Step;
 use std::collections::BTreeMap;
 
@@ -26,6 +28,7 @@ impl Coordinator {
         self.environment.now_us = now_us;
         self.pass_slow_groups();
         self.give_up_stalled(&is_reachable);
+        self.give_up_lost();
         self.end_waits();
         self.announce();
         while let Some((_, transaction, reply)) =
@@ -98,6 +101,18 @@ impl Coordinator {
             }
             suspect.into_iter().for_each(|p| self.partitions[usize::from(p.0)].is_suspect = true);
             self.end(number, End::Again);
+        }
+    }
+
+    /// Ends the attempts of pipelines that need a lost partition. Finishers complete those that are committed.
+    fn give_up_lost(&mut self) {
+        let lost = self.old_attempts().filter_map(|(transaction, attempt)| {
+            let p = self.lost_partition_of(&transaction.plan)?;
+            let refusal = || End::NotExecuted(error_reply(Failure::NotExecuted.text(p.0)));
+            Some((attempt.id().number(), if attempt.has_sent_commit() { End::Unknown(p) } else { refusal() }))
+        });
+        for (number, end) in lost.collect::<Vec<_>>() {
+            self.end(number, end);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use crate::client_command::Trailer;
 use crate::dispatch::slots_of;
-use crate::{Args, ClientCommand, Ticket};
+use crate::{Args, ClientCommand, Ticket, encode_command};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::ImpliedTags;
@@ -69,6 +69,13 @@ impl OwnedCommand {
             implied_tags: ImpliedTags::NONE,
         };
         Some(Self { bytes, head, ranges, tags: tags.clone() })
+    }
+
+    /// Makes an EXEC that [is a batch](CommandBody::mark_batch) of encoded `commands`, in place of the command `first`.
+    pub fn batch(first: &ClientCommand<'_>, commands: &[u8]) -> Option<Self> {
+        let mut exec = encode_command(Command::Exec, first.protocol, 0, &[&[], commands]);
+        CommandBody::mark_batch(&mut exec);
+        Self::decode(first.implied_tags, exec, first.ticket)
     }
 
     /// Copies a command.

@@ -5,7 +5,6 @@ use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots, Ticket};
 use ringfort_wire::carried::reports::Publishes;
-use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::put_command;
 use ringfort_wire::{carried, monitored};
 
@@ -38,6 +37,8 @@ pub(super) struct Member {
     pub(super) commands: usize,
     pub(super) bytes: usize,
     is_exec: bool,
+    /// Whether the transaction is only a part of a pipeline.
+    pub(super) is_batch: bool,
     /// What the session of an EXEC publishes afterwards, if that needs stamps.
     pub(super) publishes: Option<Publishes>,
     /// `None` once the transaction has begun by itself.
@@ -57,6 +58,7 @@ impl Member {
             commands: 0,
             bytes: command.args.body_bytes(),
             is_exec: command.spec.command == Command::Exec,
+            is_batch: command.is_batch(),
             publishes: command.publishes(),
             command: None,
         };
@@ -104,7 +106,11 @@ impl Member {
     pub(super) fn take_reply(&self, elements: &mut &[u8]) -> Vec<u8> {
         let mut rest = *elements;
         for _ in 0..self.commands {
-            rest = monitored::split(carried::split(rest).map_or(rest, |(_, reply)| reply)).2;
+            rest = match rest.strip_prefix(b"+OK\r\n") {
+                // Only a script is followed by a list, and no script of a group is monitored.
+                Some(rest) => rest,
+                None => monitored::split(carried::split(rest).map_or(rest, |(_, reply)| reply)).2,
+            };
         }
         let own = &elements[..elements.len() - rest.len()];
         *elements = rest;
@@ -130,7 +136,5 @@ pub(super) fn join(members: &mut [Member]) -> Option<OwnedCommand> {
             false => put_command(&mut commands, |out| command.encode(out)),
         }
     }
-    let (first, mut exec) = (members.first()?, Vec::with_capacity(commands.len() + 16));
-    CommandBody::encode(&mut exec, Command::Exec as u16, first.protocol, [&[][..], &commands].iter());
-    OwnedCommand::decode(first.command.as_ref()?.command().implied_tags, exec, first.ticket)
+    OwnedCommand::batch(&members.first()?.command.as_ref()?.command(), &commands)
 }

@@ -23,6 +23,7 @@ use ringfort_wire::distributed::{
 };
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
+use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, settings};
 use std::collections::BTreeMap;
@@ -411,7 +412,10 @@ impl Context {
 
     fn encode_try(&self, id: HoldId, batch: &Batch, effect: Effect) -> (PartitionId, TryOptions, Vec<u8>) {
         let hold = &self.holds[&id.partition][id.index];
-        let exec = self.encode(Command::Exec, 0, &[&batch.watched_keys, &batch.commands]);
+        let mut exec = self.encode(Command::Exec, 0, &[&batch.watched_keys, &batch.commands]);
+        if self.strategy.is_of_pipelines || !self.strategy.members.is_empty() {
+            CommandBody::mark_batch(&mut exec);
+        }
         let mut options = TryOptions::new(self.last_try, hold.number, hold.draft);
         options.moves_within_nodes = self.moves_within_nodes == Some(true);
         options.moves_between_nodes = self.moves_within_nodes == Some(false);

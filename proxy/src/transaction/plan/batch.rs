@@ -6,14 +6,12 @@ use super::{
 use crate::gather::{Gather, Join};
 use crate::route::{self, Route};
 use ringfort_resp::{Command, ReplyWriter, reply};
-use ringfort_ring::slot::crc16;
-use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot};
+use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, SLOTS, Slot};
 use ringfort_session::{ClientCommand, QueuedCommands, Slots};
 use ringfort_wire::distributed::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::transaction::WatchedKey;
 use ringfort_wire::{carried, monitored};
-use std::collections::BTreeMap;
 
 /// Where the reply to one command comes from.
 #[derive(Debug)]
@@ -30,7 +28,7 @@ impl Plan {
         while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
             let slot = exec.implied_tags.slot_in(watched_key.database, watched_key.key);
             let part = parts.of(partitions.of(slot));
-            part.add_key(slot, watched_key.key);
+            part.add_key(slot, watched_key.key, exec.implied_tags);
             watched_key.encode(&mut part.watched_keys);
         }
         let (mut queued, mut has_scripts, mut needs_all) = (QueuedCommands::of(exec), false, false);
@@ -41,6 +39,10 @@ impl Plan {
             let is_script = command.spec.command.is_script();
             has_scripts |= is_script;
             self.has_import_place |= command.spec.command == Command::ImportPlace;
+            if is_about_all_keys(&command) && self.is_plain {
+                self.sources.push(parts.add_everywhere(&command, encoded, partitions));
+                continue;
+            }
             if is_about_all_keys(&command) {
                 let slot = slot_of_pattern(&command);
                 (self.is_interactive, needs_all) = (true, needs_all || slot.is_none());
@@ -68,7 +70,9 @@ impl Plan {
         let elements = |array: &'a [u8]| reply::item(array, 0).ok()?.map(|(_, head)| &array[head..]);
         let mut rests = arrays.map(elements).collect::<Option<Vec<_>>>()?;
         let (mut out, mut published) = (Vec::new(), Vec::new());
-        ReplyWriter::new(&mut out, self.protocol).array(self.sources.len());
+        if !self.is_plain {
+            ReplyWriter::new(&mut out, self.protocol).array(self.sources.len());
+        }
         out.reserve(rests.iter().map(|rest| rest.len()).sum());
         // Takes a partition's next reply, together with the list that follows a monitored script.
         let mut take = |partition| {
@@ -77,7 +81,8 @@ impl Plan {
                 published.extend_from_slice(messages);
                 *rest = reply;
             }
-            let len = rest.len() - monitored::split(rest).2.len();
+            // A part of a plain command has one reply, which need not be parsed for its end.
+            let len = rest.len() - if self.is_plain { 0 } else { monitored::split(rest).2.len() };
             rest.split_off(..len).filter(|reply| !reply.is_empty())
         };
         for source in &self.sources {
@@ -98,9 +103,9 @@ impl Plan {
 }
 
 impl Part {
-    fn add_key(&mut self, slot: Slot, key: &[u8]) {
+    fn add_key(&mut self, slot: Slot, key: &[u8], tags: &ImpliedTags) {
         // Keys with one tag are mostly used together, so their slot is as good a name as they are, and cheaper.
-        let has_tag = crc16(key) % SLOTS != slot.0;
+        let has_tag = tags.is_tagged(key);
         self.names.push(if has_tag { HoldName::of_slot(slot.0) } else { HoldName::of_key(slot, key) });
         self.slots.push(slot);
     }
@@ -109,24 +114,29 @@ impl Part {
 /// The parts of a plan that is being made.
 #[derive(Default)]
 pub(super) struct Parts {
-    by_partition: BTreeMap<PartitionId, Part>,
+    parts: Vec<Part>,
+    /// The position of each partition in `parts`, counted from 1; 0 if it has no part. It grows on demand.
+    positions: Vec<u16>,
     of_first_key: Option<PartitionId>,
 }
 
 impl From<Vec<Part>> for Parts {
     fn from(parts: Vec<Part>) -> Self {
-        Self {
-            by_partition: parts.into_iter().map(|part| (part.partition, part)).collect(),
-            of_first_key: None,
+        let mut all = Self::default();
+        for part in parts {
+            let place = all.of(part.partition);
+            *place = part;
         }
+        all
     }
 }
 
 impl Parts {
     /// The parts by ascending partition, each with its slots and names in order.
     pub(super) fn finish(self) -> Vec<Part> {
-        let mut parts: Vec<Part> =
-            self.by_partition.into_values().filter(|part| !part.slots.is_empty()).collect();
+        let mut parts = self.parts;
+        parts.retain(|part| !part.slots.is_empty());
+        parts.sort_unstable_by_key(|part| part.partition);
         for part in &mut parts {
             part.slots.sort_unstable();
             part.slots.dedup();
@@ -139,7 +149,15 @@ impl Parts {
     }
 
     pub(super) fn of(&mut self, partition: PartitionId) -> &mut Part {
-        self.by_partition.entry(partition).or_insert_with(|| Part::new(partition))
+        let p = usize::from(partition.0);
+        if self.positions.len() <= p {
+            self.positions.resize((p + 1).next_power_of_two(), 0);
+        }
+        if self.positions[p] == 0 {
+            self.parts.push(Part::new(partition));
+            self.positions[p] = self.parts.len() as u16;
+        }
+        &mut self.parts[usize::from(self.positions[p]) - 1]
     }
 
     /// Adds the keys and slots of a command to their parts. Returns whether it has keys.
@@ -148,7 +166,7 @@ impl Parts {
         for key in command.args.keys(command.spec) {
             let slot =
                 if let Slots::One(slot) = command.slots { slot } else { command.implied_tags.slot_of(key) };
-            self.of(partitions.of(slot)).add_key(slot, key);
+            self.of(partitions.of(slot)).add_key(slot, key, command.implied_tags);
             has_keys = true;
         }
         if !has_keys && let Slots::One(slot) = command.slots {
@@ -183,6 +201,21 @@ impl Parts {
         Some(Source::Whole(partition))
     }
 
+    /// Adds a read of all keys to every partition, together with all slots.
+    fn add_everywhere(
+        &mut self,
+        command: &ClientCommand<'_>,
+        encoded: &[u8],
+        partitions: PartitionCount,
+    ) -> Source {
+        (0..SLOTS).map(Slot).for_each(|slot| self.of(partitions.of(slot)).slots.push(slot));
+        partitions.iter().for_each(|partition| self.of(partition).add(command, encoded));
+        Source::Split(Box::new((
+            Join::everywhere(command.spec.command, 0, false),
+            partitions.iter().collect(),
+        )))
+    }
+
     /// The partition in which a script without keys runs: that of the transaction's first key, or else of a watched key.
     fn of_first_key(&mut self, exec: &ClientCommand<'_>, partitions: PartitionCount) -> Option<PartitionId> {
         let mut queued = QueuedCommands::of(exec);
@@ -191,7 +224,7 @@ impl Parts {
         {
             self.of_first_key = key_slots(&command).next().map(|slot| partitions.of(slot));
         }
-        self.of_first_key = self.of_first_key.or_else(|| self.by_partition.keys().next().copied());
+        self.of_first_key = self.of_first_key.or_else(|| self.parts.iter().map(|part| part.partition).min());
         self.of_first_key
     }
 }

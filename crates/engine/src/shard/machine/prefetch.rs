@@ -3,10 +3,12 @@
 
 use super::script::is_script;
 use super::{PartitionMachine, Turns, locate_key, parse};
+use core::ops::Range;
 use ringfort_resp::{Command, parse_i64};
 use ringfort_store::{KeyLocation, Name, PrefetchStage, Store, prefetch};
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::CommandBody;
+use smallvec::SmallVec;
 
 /// Number of operations whose records are prefetched together.
 const PREFETCH_OPS: usize = 16;
@@ -121,6 +123,53 @@ impl PrefetchedKeys {
         }
         if !self.further.is_empty() {
             fetch_records(self.further.iter().map(|location| (store, *location)));
+        }
+    }
+}
+
+/// The key locations of the next commands of a transaction.
+#[derive(Debug, Default)]
+pub(super) struct PrefetchedCommands {
+    locations: [Option<KeyLocation>; PREFETCH_OPS],
+    /// The indexes of the `locations` that have not been taken.
+    left: Range<usize>,
+}
+
+impl PrefetchedCommands {
+    /// The key location of the first of `commands`. Must be called once for each command, in their order.
+    #[inline]
+    pub(super) fn take<'a>(
+        &mut self,
+        store: &Store,
+        commands: impl Iterator<Item = &'a [u8]>,
+    ) -> Option<KeyLocation> {
+        if self.left.is_empty() {
+            self.refill(store, commands);
+        }
+        self.locations[self.left.next()?]
+    }
+
+    #[inline(never)]
+    fn refill<'a>(&mut self, store: &Store, commands: impl Iterator<Item = &'a [u8]>) {
+        let mut keys = SmallVec::<[KeyLocation; 4 * PREFETCH_OPS]>::new();
+        self.left = 0..0;
+        for (location, command) in self.locations.iter_mut().zip(commands) {
+            *location = locate_key(store, command);
+            self.left.end += 1;
+            if let Some(first) = *location {
+                store.prefetch(first, PrefetchStage::Slot);
+                keys.push(first);
+            }
+            if has_further_keys(command) {
+                prefetch_further_keys(store, command, &mut |location| keys.push(location));
+            }
+            if keys.len() >= PREFETCH_OPS {
+                break;
+            }
+        }
+        // A single lookup has nothing to overlap with.
+        if keys.len() > 1 {
+            fetch_records(keys.iter().map(|location| (store, *location)));
         }
     }
 }

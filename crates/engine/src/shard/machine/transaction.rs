@@ -10,10 +10,7 @@ pub(super) mod watch;
 
 use super::out_of_memory::GrowthLimit;
 use super::script::{Keyspace, OUTDATED, hiding_expired};
-use super::{
-    LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, apply_fast_set, fetch_records,
-    locate_key, parse,
-};
+use super::{LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, apply_fast_set, parse};
 pub(in crate::shard) use dry_run::{LongTry, TryRequest};
 use ringfort_resp::{Command, DISCARDED, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
@@ -28,9 +25,6 @@ use ringfort_wire::script::NO_SCRIPT;
 use ringfort_wire::transaction::Commands;
 pub(super) use run::COMMAND_STEPS;
 use run::Run;
-
-/// Number of a transaction's first commands whose records are prefetched.
-const FETCHED_COMMANDS: usize = 8;
 
 const NO_USAGE: &str =
     "ERR OBJECT FREQ and IDLETIME are not known in a transaction that writes; ask outside of it";
@@ -50,7 +44,6 @@ impl PartitionMachine {
         // Scramble the seed, or these commands would draw the same sequence as the entry's next operations.
         let context = ApplyContext { seed: context.seed.swap_bytes(), ..context };
         let mut run = Run::new(self, args[1], context, self.rules, growth, start, steps);
-        run.locations = fetch(&self.store, args[1]).into_iter();
         if let Some(publishes) =
             publishes.filter(|publishes| *publishes == Publishes::Ordered || publishes.is_stamped(self.rules))
             && let Some(sequence) = self.sequence_of(args[1])
@@ -233,18 +226,6 @@ impl PartitionMachine {
             self.store.set_lookups(lookups);
         }
     }
-}
-
-/// Prefetches the records of a transaction's first commands, and returns their key locations.
-#[inline(always)]
-fn fetch(store: &Store, commands: &[u8]) -> [Option<KeyLocation>; FETCHED_COMMANDS] {
-    let mut locations = [None; FETCHED_COMMANDS];
-    locations
-        .iter_mut()
-        .zip(Commands(commands))
-        .for_each(|(location, command)| *location = locate_key(store, command));
-    fetch_records(locations.iter().map_while(|location| Some((store, (*location)?))));
-    locations
 }
 
 /// Applies one command of a transaction, or starts it if it is long.

@@ -8,23 +8,60 @@ use super::OpId;
 use ringfort_wire::distributed::HoldName;
 use std::collections::BTreeSet;
 
-/// The queues of a partition, one after the other.
+/// Number of slots whose queues are allocated together.
+const PAGE_SLOTS: usize = 64;
+
+type Entry = (HoldName, OpId);
+
+/// The queue of one slot. Most have at most one entry, because batches hold many keys for a short time.
 #[derive(Debug, Default)]
-pub(super) struct NameIndex(BTreeSet<(HoldName, OpId)>);
+enum Queue {
+    #[default]
+    Empty,
+    One(Entry),
+    Several(BTreeSet<Entry>),
+}
+
+/// The queues of a partition, by slot.
+#[derive(Debug, Default)]
+pub(super) struct NameIndex {
+    pages: Vec<Option<Box<[Queue; PAGE_SLOTS]>>>,
+}
 
 impl NameIndex {
     pub(super) fn insert(&mut self, name: HoldName, id: OpId) {
         debug_assert!(!name.is_key() || self.first_conflict(name).is_none(), "nobody waits under a key");
-        self.0.insert((name, id));
+        let queue = self.queue_mut(name.slot());
+        match queue {
+            Queue::Empty => *queue = Queue::One((name, id)),
+            Queue::One(other) => *queue = Queue::Several([*other, (name, id)].into()),
+            Queue::Several(entries) => drop(entries.insert((name, id))),
+        }
     }
 
     pub(super) fn remove(&mut self, name: HoldName, id: OpId) {
-        let was_queued = self.0.remove(&(name, id));
+        let queue = self.queue_mut(name.slot());
+        let (was_queued, is_empty) = match queue {
+            Queue::Empty => (false, true),
+            Queue::One(entry) => (*entry == (name, id), *entry == (name, id)),
+            Queue::Several(entries) => (entries.remove(&(name, id)), entries.is_empty()),
+        };
         debug_assert!(was_queued, "a member stands in the queues under all its names");
+        if is_empty {
+            *queue = Queue::Empty;
+        }
     }
 
     /// The first entry that conflicts with `name`.
-    pub(super) fn first_conflict(&self, name: HoldName) -> Option<(HoldName, OpId)> {
+    #[inline]
+    pub(super) fn first_conflict(&self, name: HoldName) -> Option<Entry> {
+        match self.queue(name.slot()) {
+            Queue::Empty => None,
+            _ => self.first_conflict_in_queue(name),
+        }
+    }
+
+    fn first_conflict_in_queue(&self, name: HoldName) -> Option<Entry> {
         if !name.is_key() {
             return self.rest_of_slot(HoldName::first_in(name.slot())).next();
         }
@@ -37,7 +74,7 @@ impl NameIndex {
 
     /// The entries that conflict with `name`, and have no other such entry ahead of them. The earliest conflicting member is
     /// among them, and so is every conflicting hold that is granted.
-    pub(super) fn front(&self, name: HoldName) -> impl Iterator<Item = (HoldName, OpId)> {
+    pub(super) fn front(&self, name: HoldName) -> impl Iterator<Item = Entry> {
         let first = self.first_conflict(name);
         let first_key = first.filter(|(first, _)| first.is_key() && !name.is_key());
         let others = first_key.into_iter().flat_map(|(first, _)| self.rest_of_slot(first).skip(1));
@@ -49,7 +86,29 @@ impl NameIndex {
         self.rest_of_slot(HoldName::of_slot(slot)).map(|(_, id)| id)
     }
 
-    fn rest_of_slot(&self, from: HoldName) -> impl Iterator<Item = (HoldName, OpId)> {
-        self.0.range((from, OpId::MIN)..).copied().take_while(move |(name, _)| name.slot() == from.slot())
+    /// The entries of a slot's queue from the name `from` on.
+    fn rest_of_slot(&self, from: HoldName) -> impl Iterator<Item = Entry> {
+        let (one, several) = match self.queue(from.slot()) {
+            Queue::Empty => (None, None),
+            Queue::One(entry) => (Some(*entry).filter(|(name, _)| from <= *name), None),
+            Queue::Several(entries) => (None, Some(entries.range((from, OpId::MIN)..).copied())),
+        };
+        one.into_iter().chain(several.into_iter().flatten())
+    }
+
+    #[inline]
+    fn queue(&self, slot: u16) -> &Queue {
+        let page = self.pages.get(usize::from(slot) / PAGE_SLOTS).and_then(Option::as_ref);
+        page.map_or(const { &Queue::Empty }, |page| &page[usize::from(slot) % PAGE_SLOTS])
+    }
+
+    #[inline]
+    fn queue_mut(&mut self, slot: u16) -> &mut Queue {
+        let number = usize::from(slot) / PAGE_SLOTS;
+        if self.pages.len() <= number {
+            self.pages.resize_with(number + 1, || None);
+        }
+        let page = self.pages[number].get_or_insert_with(|| Box::new([const { Queue::Empty }; PAGE_SLOTS]));
+        &mut page[usize::from(slot) % PAGE_SLOTS]
     }
 }

@@ -5,15 +5,17 @@
 
 use super::Conditions;
 use super::queues::Grant;
+use crate::shard::machine::prefetch::PrefetchedCommands;
 use crate::shard::machine::script::Scripts;
 use crate::shard::machine::transaction::{COMMAND_STEPS, apply_one};
-use crate::shard::machine::{PartitionMachine, SLICES_PER_TURN, locate_key, parse};
+use crate::shard::machine::{PartitionMachine, SLICES_PER_TURN, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, Store, Task};
+use ringfort_store::{ApplyContext, KeyLocation, Store, Task};
 use ringfort_wire::distributed::{StepAnswer, Write, WriteSource, Writes};
 use ringfort_wire::request::CommandBody;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The conditions of an attempt's granted holds.
 pub(super) struct Grants {
@@ -48,6 +50,7 @@ struct Progress {
     done_bytes: usize,
     /// The next write, if it has started and needs more turns.
     running: Option<Task>,
+    prefetched: PrefetchedCommands,
     /// Reusable buffer for replies, which nobody receives.
     reply: Vec<u8>,
 }
@@ -70,6 +73,7 @@ impl PartitionMachine {
             steps,
             done_bytes: 0,
             running: None,
+            prefetched: PrefetchedCommands::default(),
             reply: Vec::new(),
         };
         if progress.resume(&mut self.store, writes.as_bytes(), steps.saturating_mul(SLICES_PER_TURN)) {
@@ -103,12 +107,13 @@ impl Progress {
         let (mut left, mut spent) = (Writes::new(&writes[self.done_bytes..]), 0);
         let mut conditions = None;
         let is_done = loop {
+            let from_here = left;
             let Some(write) = left.next() else { break true };
             let granted = self.granted.of_write(&write);
             if conditions.replace(granted) != Some(granted) {
                 granted.set(store);
             }
-            if spent > steps || !self.execute(store, granted, &write) {
+            if spent > steps || !self.execute(store, granted, &write, from_here) {
                 break false;
             }
             if !write.has_replied(&self.reply) {
@@ -125,11 +130,22 @@ impl Progress {
         is_done
     }
 
-    /// Starts or resumes one write. Returns whether it is finished, and has left its reply.
-    fn execute(&mut self, store: &mut Store, granted: Conditions, write: &Write<'_>) -> bool {
+    /// Starts or resumes one write, which is the first of `upcoming`. Returns whether it is finished, and has left its reply.
+    fn execute(
+        &mut self,
+        store: &mut Store,
+        granted: Conditions,
+        write: &Write<'_>,
+        upcoming: Writes<'_>,
+    ) -> bool {
         if self.running.is_none() {
             self.reply.clear();
-            self.running = self.begin(store, granted, write);
+            let commands = upcoming.map(|write| match write.source {
+                WriteSource::Command(command) => command,
+                WriteSource::Offset(_) => &[],
+            });
+            let location = self.prefetched.take(store, commands);
+            self.running = self.begin(store, granted, write, location);
         }
         let Some(task) = &mut self.running else { return true };
         let Some(reply) = task.resume(store) else { return false };
@@ -137,7 +153,13 @@ impl Progress {
         true
     }
 
-    fn begin(&mut self, store: &mut Store, granted: Conditions, write: &Write<'_>) -> Option<Task> {
+    fn begin(
+        &mut self,
+        store: &mut Store,
+        granted: Conditions,
+        write: &Write<'_>,
+        location: Option<KeyLocation>,
+    ) -> Option<Task> {
         let WriteSource::Command(command) = write.source else { return None };
         let body = CommandBody::decode(command).ok()?;
         // What a script has done to the partition's scripts travels among its writes.
@@ -148,8 +170,7 @@ impl Progress {
             return None;
         }
         let context = ApplyContext { log_time_ms: granted.time_ms, seed: write.seed };
-        let (location, reply) =
-            (locate_key(store, command), &mut ReplyWriter::new(&mut self.reply, body.protocol));
+        let reply = &mut ReplyWriter::new(&mut self.reply, body.protocol);
         apply_one(store, &context, u64::MAX, (command, location), self.steps, reply)
     }
 }

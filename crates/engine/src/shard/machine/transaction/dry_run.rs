@@ -15,21 +15,23 @@
 //! - A draft has the writes of exactly the kept `Try` steps up to its number. One that cannot take all writes of a `Try` is
 //!   dropped, so that later steps are `Lost`.
 
+use super::DISCARDED;
 use super::expiry::TryExpiry;
 use super::install::{Install, can_be_drafted};
 use super::run::Run;
 use super::tried_writes::under_hold;
-use super::{DISCARDED, fetch};
 use crate::shard::machine::distributed::{Conditions, DRAFT_BYTES_MAX, DraftAccount, HoldDraft, OpId};
 use crate::shard::machine::out_of_memory::{GrowthLimit, name_node};
 use crate::shard::machine::script::Keyspace;
 use crate::shard::machine::undo::{Abort, Limit};
 use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Command, Protocol, ReplyWriter, Scope};
 use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, REPLY_BYTES_MAX, Store};
 use ringfort_wire::distributed::{
     AttemptId, REPLIES_TOO_LARGE, StepAnswer, TryOptions, Writes, put_first_expiry,
 };
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::transaction::Commands;
 
 /// Bytes by which a draft may exceed its limit while it is captured.
 const CAPTURE_MARGIN_BYTES: u64 = 64 << 20;
@@ -211,7 +213,9 @@ impl PartitionMachine {
             return None;
         }
         run.make_dry();
-        run.locations = fetch(&self.store, args[1]).into_iter();
+        if body.is_batch() && is_plain_part(args[1]) {
+            run.lift_budget();
+        }
         let phase = Phase::Installing(Install::Marks);
         Some((
             DryRun {
@@ -361,6 +365,18 @@ impl DryRun {
         };
         Phase::RollingBack { answer }
     }
+}
+
+/// Whether `commands` is only this partition's part of an MSET, a DEL, KEYS or the like, which has no budget outside a
+/// transaction.
+fn is_plain_part(commands: &[u8]) -> bool {
+    let mut commands = Commands(commands);
+    let only =
+        commands.next().filter(|_| commands.0.is_empty()).and_then(|only| CommandBody::decode(only).ok());
+    only.and_then(|body| Command::from_u16(body.command)).is_some_and(|command| {
+        command.spec().scope == Scope::Split
+            || matches!(command, Command::MSetEx | Command::Keys | Command::DbSize)
+    })
 }
 
 /// Counts a draft in its worker's account.

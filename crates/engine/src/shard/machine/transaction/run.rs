@@ -5,8 +5,9 @@ use super::super::script::{Begun, Ended, InTransaction, Keyspace, Suspended, hid
 use super::super::undo::{self, Abort, Limit};
 use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
 use super::tried_writes::TriedWrites;
-use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
+use super::{DISCARDED, apply_one, read_one};
 use crate::shard::machine::legacy;
+use crate::shard::machine::prefetch::PrefetchedCommands;
 use ringfort_lua::{Exceeded, Limits};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 use ringfort_store::{ApplyContext, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
@@ -28,8 +29,7 @@ const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
 pub(super) struct Run {
     /// The seed is that of the last started command.
     context: ApplyContext,
-    /// The key locations of the first commands that have not started.
-    pub(super) locations: std::array::IntoIter<Option<KeyLocation>, FETCHED_COMMANDS>,
+    prefetched: PrefetchedCommands,
     scripts: Option<InTransaction>,
     growth: GrowthLimit,
     /// The budget, which the transaction's scripts share. `None` below level 7, where no limit aborts it.
@@ -75,7 +75,7 @@ impl Run {
     ) -> Self {
         Self {
             context,
-            locations: [None; FETCHED_COMMANDS].into_iter(),
+            prefetched: PrefetchedCommands::default(),
             scripts: machine.scripts_among(commands, context.log_time_ms, rules, growth, steps),
             growth,
             limits: rules.undoes_runs().then(|| machine.script_budget().limits(rules)),
@@ -96,6 +96,13 @@ impl Run {
     pub(super) fn make_dry(&mut self) {
         self.tried = Some(Box::default());
         self.scripts.iter_mut().for_each(InTransaction::make_dry);
+    }
+
+    /// Lets a dry run without scripts do any amount of work.
+    pub(super) fn lift_budget(&mut self) {
+        if let Some(limits) = &mut self.limits {
+            (limits.units, limits.bytes) = (u64::MAX, usize::MAX);
+        }
     }
 
     /// Lets the reply get a stamp even if no script publishes.
@@ -229,6 +236,7 @@ impl Run {
                 // Without an undo log a transaction must not stop halfway, so it goes on and discards its output.
                 reply.truncate(self.start);
             }
+            let from_here = left.clone();
             let Some(command) = left.next() else {
                 if self.is_too_large {
                     reply.error(legacy::REPLIES_LOST);
@@ -240,7 +248,8 @@ impl Run {
                 break;
             }
             let before = reply.len();
-            self.execute(keyspace, command, reply)?;
+            let location = self.prefetched.take(keyspace.store(), from_here);
+            self.execute(keyspace, (command, location), reply)?;
             self.spent +=
                 COMMAND_STEPS + keyspace.store().take_spent() + (reply.len() - before) / REPLY_BYTES_PER_STEP;
             self.start_bytes = commands.len() - left.0.len();
@@ -253,11 +262,11 @@ impl Run {
     fn execute(
         &mut self,
         keyspace: &mut Keyspace<'_>,
-        command: &[u8],
+        (command, location): (&[u8], Option<KeyLocation>),
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), Box<Abort>> {
         self.context.seed = next_seed(self.context.seed);
-        let (location, before) = (self.locations.next().flatten(), reply.len());
+        let before = reply.len();
         if let Some(tried) = &mut self.tried {
             tried.begin(command);
         }
