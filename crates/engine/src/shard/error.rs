@@ -57,3 +57,12 @@ pub enum SnapshotError {
     #[error(transparent)]
     Keys(#[from] RestoreError),
 }
+
+/// Why a replica cannot start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error("committed index {commit} lies after the log's last index {last}")]
+    CommitAfterLog { commit: u64, last: u64 },
+    #[error(transparent)]
+    Raft(#[from] ::raft::Error),
+}

@@ -39,7 +39,7 @@ use room::Reports;
 use std::collections::BTreeMap;
 
 /// Most writes per entry under an evicting policy, so that the leader looks at the room again in time.
-const WRITES_MAX: usize = (OPS_MAX - 256) / 3;
+const WRITES_MAX: usize = OPS_MAX / 3;
 /// Under an evicting policy, an entry's writes are limited to the quota divided by this.
 const ENTRIES_PER_QUOTA: u64 = 16;
 /// Lower bound of that per-entry limit, for tiny quotas.

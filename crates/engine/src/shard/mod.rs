@@ -388,7 +388,7 @@ impl Group {
     ///
     /// # Errors
     /// The log and the snapshot contradict each other.
-    pub(crate) fn new(start: GroupStart, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
+    pub(crate) fn new(start: GroupStart, reader: Rc<dyn EntryReader>) -> Result<Self, error::StartError> {
         let (seed, limits, rank) = (start.raft.seed, start.raft.limits, start.raft.rank);
         let mut raft = Raft::new(start.raft, reader)?;
         raft.set_rank_among(rank, start.seats.wanted.len());

@@ -26,6 +26,7 @@ mod state;
 mod storage;
 mod timing;
 
+use super::error::StartError;
 use super::fitness::Fitness;
 use super::limits::Limits;
 use super::membership::{Change, Membership};
@@ -78,8 +79,8 @@ pub(crate) trait EntryReader {
     /// Reads entries `lo..hi` (at least one) of a group, about `bytes_max` bytes.
     ///
     /// # Errors
-    /// The entries cannot be read; the message says why.
-    fn read(&self, group: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String>;
+    /// The entries cannot be read.
+    fn read(&self, group: u16, lo: u64, hi: u64, bytes_max: usize) -> std::io::Result<Vec<LogEntry>>;
 
     /// Bytes of all entries of a group.
     fn bytes(&self, group: u16) -> u64;
@@ -191,7 +192,7 @@ impl Raft {
     ///
     /// # Errors
     /// The log and the hard state contradict each other; the message says how.
-    pub(crate) fn new(start: Start, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
+    pub(crate) fn new(start: Start, reader: Rc<dyn EntryReader>) -> Result<Self, StartError> {
         let config = Config {
             id: start.replica,
             election_tick: ELECTION_TICKS_MIN,
@@ -215,10 +216,7 @@ impl Raft {
         // The stored commit index may lag, but everything in the snapshot is committed.
         let commit = start.hard_state.commit.max(start.applied).max(start.mark_index);
         if commit > start.last_index {
-            return Err(format!(
-                "committed index {commit} lies after the log's last index {}",
-                start.last_index
-            ));
+            return Err(StartError::CommitAfterLog { commit, last: start.last_index });
         }
         let mut hard_state = eraftpb::HardState::default();
         hard_state.term = start.hard_state.term;
@@ -249,7 +247,7 @@ impl Raft {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         assert_ne!(config.id, raft::INVALID_ID, "a replica has an id");
-        let engine = raft::Raft::new(&config, storage, &logger).map_err(|e| e.to_string())?;
+        let engine = raft::Raft::new(&config, storage, &logger)?;
         let silent_ticks = if start.is_restart { ELECTION_TICKS_MIN } else { 0 };
         let mut raft = Self {
             rounds: Rounds::new(&engine, start.applied, start.limits.committed_bytes),

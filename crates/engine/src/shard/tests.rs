@@ -110,9 +110,13 @@ impl Ports for Captured {
 struct Written(RefCell<BTreeMap<u64, LogEntry>>);
 
 impl EntryReader for Written {
-    fn read(&self, _: u16, lo: u64, hi: u64, _: usize) -> Result<Vec<LogEntry>, String> {
+    fn read(&self, _: u16, lo: u64, hi: u64, _: usize) -> std::io::Result<Vec<LogEntry>> {
         let entry = |index| {
-            self.0.borrow().get(&index).cloned().ok_or_else(|| format!("entry {index} is not written"))
+            self.0
+                .borrow()
+                .get(&index)
+                .cloned()
+                .ok_or_else(|| std::io::Error::other(format!("entry {index} is not written")))
         };
         (lo..hi).map(entry).collect()
     }

@@ -6,8 +6,8 @@ use crate::connection::{Connection, NOT_INTEGER, Outcome, integer, text};
 use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 
-const NO_SYNC_REPORTS: &str = "ERR WAITAOF cannot be used when numlocal is set, except on a proxy from feature level 9 on, \
-                               or under durability = \"fsync\"";
+const NO_SYNC_REPORTS: &str =
+    "ERR WAITAOF cannot be used when numlocal is set, except on a proxy or under durability = \"fsync\"";
 
 /// Executes one of this module's commands.
 pub(crate) fn execute(

@@ -300,7 +300,7 @@ impl Group {
                 && (is_reserved || is_ordinary(&batch))
                 && logged.quota_bytes.abs_diff(wanted) <= wanted.saturating_sub(after) / TOLERANCE_RATIO
         };
-        // A limit that was queued for equal shares may still replace the one that was proposed here.
+        // A limit that is still in the queue of writes may replace the one that was proposed here.
         let logged =
             self.memory.admission.logged.filter(|_| self.is_batch_done(self.memory.limit_after_batch));
         match !may_refuse && logged.is_some_and(is_close) {

@@ -217,11 +217,11 @@ impl GroupStorage {
     ///
     /// With a `bytes_max`, the crate wants entries to apply, and gets none for now. Without one, it is scanning for
     /// membership changes before a campaign. It gets a placeholder change, since the unreadable entries may hold one.
-    fn stop_applying(&self, low: u64, error: &str, bytes_max: Option<u64>) -> Vec<eraftpb::Entry> {
+    fn stop_applying(&self, low: u64, error: &std::io::Error, bytes_max: Option<u64>) -> Vec<eraftpb::Entry> {
         if self.applied < low && self.stuck.replace(low) == 0 {
             let group = ringfort_wire::GroupId(self.group);
             ringfort_net::event!(ERROR,
-                %group, index = low, error,
+                %group, index = low, %error,
                 "committed entries cannot be read back from the log: this replica applies nothing more, leads no more, and asks \
                  the leader for a snapshot"
             );

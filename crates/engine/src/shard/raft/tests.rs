@@ -5,8 +5,8 @@ use super::*;
 pub(in crate::shard) struct NoDisk;
 
 impl EntryReader for NoDisk {
-    fn read(&self, _: u16, lo: u64, _: u64, _: usize) -> Result<Vec<LogEntry>, String> {
-        Err(format!("entry {lo} was asked of the disk"))
+    fn read(&self, _: u16, lo: u64, _: u64, _: usize) -> std::io::Result<Vec<LogEntry>> {
+        Err(std::io::Error::other(format!("entry {lo} was asked of the disk")))
     }
 
     fn bytes(&self, _: u16) -> u64 {
@@ -444,7 +444,7 @@ fn messages_round_trip_and_proposals_do_not_travel() {
 struct OfBytes(u64);
 
 impl EntryReader for OfBytes {
-    fn read(&self, group: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String> {
+    fn read(&self, group: u16, lo: u64, hi: u64, bytes_max: usize) -> std::io::Result<Vec<LogEntry>> {
         NoDisk.read(group, lo, hi, bytes_max)
     }
 

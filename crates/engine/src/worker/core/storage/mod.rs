@@ -134,9 +134,9 @@ struct LogReader {
 }
 
 impl EntryReader for LogReader {
-    fn read(&self, _: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String> {
+    fn read(&self, _: u16, lo: u64, hi: u64, bytes_max: usize) -> std::io::Result<Vec<LogEntry>> {
         let read = self.log.borrow().read(self.stored_id, lo, hi, bytes_max);
-        read.map_err(|error| snapshots::cause(&error))
+        read.map_err(|error| std::io::Error::other(snapshots::cause(&error)))
     }
 
     fn bytes(&self, _: u16) -> u64 {
