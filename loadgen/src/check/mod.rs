@@ -18,6 +18,7 @@
 //! transfers between accounts (see `bank.rs`), and transactions on lists in several slots (see `appends/`).
 //! They can also add queues, channels and streams with blocked or subscribed clients (see `delivery/`), and
 //! contending holders of locks (see `locks/`), and writes that only a leader acknowledges (see `leader_writes.rs`).
+//! `appends/order.rs` checks the order of pipelines over all keys, and commands with several keys.
 //!
 //! Three quarters of the keys have a single writer, and the rest are written by all clients. Every client reads every
 //! key, and half of its reads go to a recently written one. Each client has one batch of up to `pipeline` commands in
@@ -87,6 +88,7 @@ use history::{History, Kind, ObjectId, Operation, Outcome, Phase};
 use outage::Outages;
 use plan::Plan;
 
+pub use appends::Order;
 pub use bank::{CrossSlot, Transactions};
 pub use delivery::{Deliveries, Delivery};
 pub use leader_writes::LeaderWrites;
@@ -138,6 +140,9 @@ pub struct Options {
     /// Whether a transaction replaces every fourth batch. A clean report covers transactions only if
     /// [`Transactions::is_conclusive`].
     pub has_transactions: bool,
+    /// Whether further clients check the order of pipelines, and commands with several keys. They need targets that serve
+    /// every key.
+    pub checks_order: bool,
     /// The deliveries to check. They have their own clients and rate, and need targets that serve every key.
     pub deliveries: Vec<Delivery>,
     /// The way to lock that is checked, if any. Its clients need targets that serve every key.
@@ -166,6 +171,7 @@ impl Options {
             progress: false,
             nemesis: None,
             has_transactions: false,
+            checks_order: false,
             deliveries: Vec::new(),
             locking: None,
             has_leader_writes: false,
@@ -252,6 +258,9 @@ pub struct Report {
     /// Counts of transactions; `None` if they were not enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transactions: Option<Transactions>,
+    /// Counts for the order of pipelines; `None` if it was not checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order: Option<Order>,
     /// Counts for the deliveries that were enabled.
     #[serde(skip_serializing_if = "Deliveries::is_empty")]
     pub deliveries: Deliveries,

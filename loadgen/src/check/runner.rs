@@ -13,8 +13,8 @@ use super::history::{History, Violations};
 use super::outage::{BUCKETS, Outages};
 use super::plan::Plan;
 use super::{
-    CheckError, FIRST_CONNECT_MAX, KINDS, Locks, Options, RECORDED_MAX, Report, Shared, appends, bank_client,
-    cache, client, delivery, join, leader_writes, locks, probe, verify,
+    CheckError, FIRST_CONNECT_MAX, KINDS, Locks, Options, Order, RECORDED_MAX, Report, Shared, appends,
+    bank_client, cache, client, delivery, join, leader_writes, locks, probe, verify,
 };
 use crate::conn::Conn;
 use crate::nemesis::Nemesis;
@@ -63,6 +63,9 @@ fn validate(options: &Options) -> Result<(), CheckError> {
             .to_owned()
     } else if options.is_cluster && options.locking.is_some() {
         "--locks fences keys in other slots: use a proxy as the target, and leave out --cluster".to_owned()
+    } else if options.is_cluster && options.checks_order {
+        "--order uses keys in several slots together: use a proxy as the target, and leave out --cluster"
+            .to_owned()
     } else {
         return Ok(());
     };
@@ -81,7 +84,8 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Repor
     let mut history = History::default();
     let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
     let banks = layout.map(|widest| Banks::new(&run, widest, &mut history)).unwrap_or_default();
-    let report = Report { run, seed: options.seed, left_out, ..Report::default() };
+    let order = options.checks_order.then(Order::default);
+    let report = Report { run, seed: options.seed, left_out, order, ..Report::default() };
     let shared = Rc::new(RefCell::new(Shared {
         options: options.clone(),
         start: Instant::now(),
@@ -103,7 +107,8 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Repor
         None => None,
         Some(nemesis) => {
             let (target, start) = (&options.targets[0], shared.borrow().start);
-            let has_transactions = options.has_transactions || options.locking.is_some();
+            let has_transactions =
+                options.has_transactions || options.checks_order || options.locking.is_some();
             let started =
                 Nemesis::start(target, nemesis, has_transactions, options.seed, start, options.progress)
                     .await;
@@ -123,6 +128,9 @@ async fn drive(options: &Options, end: impl Future<Output = ()>) -> Result<Repor
     }
     if layout == Some(Layout::AnySlots) {
         rounds.push(tokio::task::spawn_local(appends::run_rounds(Rc::clone(&shared))));
+    }
+    if options.checks_order {
+        rounds.push(tokio::task::spawn_local(appends::check_order(Rc::clone(&shared))));
     }
     let mut all = core::pin::pin!(join(clients));
     tokio::select! {

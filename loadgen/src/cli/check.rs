@@ -69,6 +69,11 @@ pub(super) struct Args {
     /// transaction was committed
     #[arg(long)]
     transactions: bool,
+    /// Also check that the server has the order of one Redis: pipelines keep their order over all keys, no write takes
+    /// effect behind a failed one, and MSET, MGET, DEL and EXISTS are atomic. Needs a proxy or a single server. Fails under
+    /// 'pipeline-order key' or 'atomic-multikey no'. Exits with 1 unless each kind of request succeeded
+    #[arg(long)]
+    order: bool,
     /// Also send numbered items to blocked or subscribed clients, and check that none is lost, duplicated or reordered
     /// and that no client hangs. Needs a proxy or a single server. Exits with 1 unless each kind delivered something
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
@@ -83,7 +88,7 @@ pub(super) struct Args {
     leader_writes: bool,
     /// Check a cache that may lose keys, with SET, DEL and GET alone: a read may miss, but must not return a value that was
     /// overwritten or deleted. Exits with 1 unless some read found a value
-    #[arg(long, conflicts_with_all = ["transactions", "deliveries", "locks", "leader_writes", "pipeline"])]
+    #[arg(long, conflicts_with_all = ["transactions", "order", "deliveries", "locks", "leader_writes", "pipeline"])]
     cache: bool,
     /// Inject faults into a cluster started with 'ringfort up' on this machine: kill, pause, stop, transfer, partition,
     /// disk-full, disk-slow, disk-lag, starve, packet-loss; on all nodes at once: kill-all, pause-all, disk-full-all;
@@ -147,6 +152,10 @@ fn print_workloads(report: &Report) -> bool {
         let problem = "not every kind of transaction was committed: see the errors, or run longer";
         print(format!("{counts}\n{cross_slot}"), counts.is_conclusive(), problem);
     }
+    if let Some(counts) = report.order {
+        let problem = "not every kind of request of --order succeeded: see the errors, or run longer";
+        print(format!("{counts}\n"), counts.is_conclusive(), problem);
+    }
     let problem = "not every kind of delivery took place: see the errors, or run longer";
     print(report.deliveries.to_string(), report.deliveries.is_conclusive(), problem);
     if let Some(counts) = report.locks {
@@ -204,6 +213,7 @@ impl Args {
             nemesis: (!self.nemesis.is_empty())
                 .then_some(nemesis::Options { kinds: self.nemesis, every: self.fault_every }),
             has_transactions: self.transactions,
+            checks_order: self.order,
             deliveries: self.deliveries,
             locking: self.locks,
             has_leader_writes: self.leader_writes,

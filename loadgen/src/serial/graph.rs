@@ -18,6 +18,8 @@ pub(super) enum Reason<'a> {
     RealTime,
     /// One connection sent both, and both use this key.
     Connection(&'a str),
+    /// Both are in one pipeline.
+    Pipeline,
     Key(&'a Order<'a>),
 }
 

@@ -133,6 +133,11 @@ impl<'a> Key<'a> {
         Ok(order)
     }
 
+    /// Whether a read that was sent after this time has been answered.
+    pub(super) fn is_read_after(&self, time: u64) -> bool {
+        self.reads.iter().any(|read| time < self.history[read.operation].invoked)
+    }
+
     /// Checks the values of the longest read, and that all other reads are its prefixes. Returns each value's index.
     fn positions(&self, longest: Read<'_>) -> Result<BTreeMap<u64, usize>, Violation> {
         let positions = self.check_values(longest)?;

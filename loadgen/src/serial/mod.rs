@@ -5,14 +5,16 @@
 //! length that RPUSH returns as the position of an append.
 //!
 //! 1. `key.rs` derives the order of the operations on each key, and finds the anomalies that one key shows.
-//! 2. If there are none, `graph.rs` looks for a cycle in the union of these orders, real time, and the order in which
-//!    each connection sent its operations on one key.
+//! 2. If there are none, `pipeline.rs` looks for a write that took effect behind a failed one.
+//! 3. Then `graph.rs` looks for a cycle in the union of these orders, real time, the order in which each connection sent its
+//!    operations on one key, and the order of each pipeline.
 //!
 //! An operation with an unknown outcome counts as executed if a read shows one of its appends, and is ignored otherwise.
 //! So end a history with a read of every key. The time is O(n log n) in the steps, plus the lengths of the lists read.
 
 mod graph;
 mod key;
+mod pipeline;
 
 #[cfg(test)]
 mod tests;
@@ -22,6 +24,7 @@ use std::fmt;
 
 use graph::{Graph, Reason};
 use key::Order;
+use pipeline::Pipeline;
 
 /// A list is printed with at most this many of its last values.
 const PRINTED_VALUES_MAX: usize = 6;
@@ -37,6 +40,10 @@ pub struct Operation {
     pub steps: Vec<Step>,
     /// The connection that sent the operation, if its order is to be checked; see [`Operation::on_connection`].
     pub connection: Option<u64>,
+    /// The pipeline that contains the operation, if its order is to be checked; see [`Operation::in_pipeline`].
+    pub pipeline: Option<u64>,
+    /// What a violation prints in place of the steps, if these only stand for other commands.
+    pub description: Option<String>,
 }
 
 /// How an operation ended.
@@ -88,6 +95,8 @@ pub enum Anomaly {
     HalfApplied,
     /// The replies within one transaction contradict each other.
     Internal,
+    /// A write took effect, and an earlier one of its pipeline did not.
+    Gap,
     /// Each of several operations must precede the next, and the last one the first.
     Cycle,
 }
@@ -103,8 +112,8 @@ pub struct Violation {
     text: String,
 }
 
-/// Checks a history. Returns the first violation of each key or, if there is none, at most one cycle. The result is
-/// empty if the history passes.
+/// Checks a history. Returns the first violation of each key or, if there is none, at most one gap or cycle. The
+/// result is empty if the history passes.
 pub fn check(history: &[Operation]) -> Vec<Violation> {
     let keys = key::index(history);
     let seen_at = key::seen_at(history, keys.values());
@@ -116,17 +125,27 @@ pub fn check(history: &[Operation]) -> Vec<Violation> {
         }
     }
     if violations.is_empty() {
-        violations.extend(find_cycle(history, &orders));
+        let pipelines = pipeline::index(history);
+        let gap = pipelines.iter().find_map(|pipeline| pipeline.find_gap(&keys, &seen_at));
+        violations.extend(gap.or_else(|| find_cycle(history, &orders, &pipelines, &seen_at)));
     }
     violations
 }
 
-fn find_cycle(history: &[Operation], orders: &[Order<'_>]) -> Option<Violation> {
+fn find_cycle(
+    history: &[Operation],
+    orders: &[Order<'_>],
+    pipelines: &[Pipeline<'_>],
+    seen_at: &[Option<u64>],
+) -> Option<Violation> {
     let mut graph = Graph::new(history.len());
     graph.add_real_time(history);
     for order in orders {
         graph.add_key(order);
         add_connection_order(&mut graph, history, order);
+    }
+    for pipeline in pipelines {
+        pipeline.add_order(&mut graph, seen_at);
     }
     let cycle = graph.find_cycle()?;
     let mut text = format!("a cycle of {} operations", cycle.len());
@@ -135,6 +154,7 @@ fn find_cycle(history: &[Operation], orders: &[Order<'_>]) -> Option<Violation> 
         let why = match reason {
             Reason::RealTime => format!("real time: it was answered before #{to} was sent"),
             Reason::Connection(key) => format!("its connection sent it before #{to}, and both use {key}"),
+            Reason::Pipeline => format!("it stands before #{to} in their pipeline"),
             Reason::Key(order) => order.explain(from, to),
         };
         text += &format!("\n  #{from} {}\n    precedes #{to}, {why}", history[from]);
@@ -159,7 +179,7 @@ fn add_connection_order<'a>(graph: &mut Graph<'a>, history: &[Operation], order:
 impl Operation {
     /// Creates an operation that is ordered by real time and by its keys alone.
     pub fn new(invoked: u64, outcome: Outcome, steps: Vec<Step>) -> Self {
-        Self { invoked, outcome, steps, connection: None }
+        Self { invoked, outcome, steps, connection: None, pipeline: None, description: None }
     }
 
     /// Also demands that the operations of this connection on one key take effect in their order in the history, even
@@ -167,6 +187,21 @@ impl Operation {
     #[must_use]
     pub fn on_connection(self, connection: u64) -> Self {
         Self { connection: Some(connection), ..self }
+    }
+
+    /// Also demands that the operations of this pipeline take effect in their order in the history, whatever their keys,
+    /// and that none of its writes takes effect without the earlier ones.
+    #[must_use]
+    pub fn in_pipeline(self, pipeline: u64) -> Self {
+        Self { pipeline: Some(pipeline), ..self }
+    }
+
+    fn is_write(&self) -> bool {
+        self.written_keys().next().is_some()
+    }
+
+    fn written_keys(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().filter(|step| matches!(step, Step::Append { .. })).map(Step::key)
     }
 
     fn completed(&self) -> Option<u64> {
@@ -209,6 +244,9 @@ impl fmt::Display for Operation {
             Outcome::Done(at) => write!(f, "(sent {}, answered {at})", self.invoked)?,
             Outcome::NotExecuted => write!(f, "(sent {}, not executed)", self.invoked)?,
             Outcome::Unknown => write!(f, "(sent {}, outcome unknown)", self.invoked)?,
+        }
+        if let Some(description) = &self.description {
+            return write!(f, " {description}");
         }
         let is_done = self.completed().is_some();
         for (n, step) in self.steps.iter().enumerate() {

@@ -232,3 +232,62 @@ fn a_long_history_yields_a_short_cycle() {
     history[0] = done(50_000, 50_001, &[append_at("x", 0, 1)]);
     assert_eq!(check(&history)[0].operations.len(), 2);
 }
+
+/// Puts the first `count` operations of a history into one pipeline.
+fn pipelined(count: usize, history: &[Operation]) -> Vec<Operation> {
+    let (pipeline, others) = history.split_at(count);
+    pipeline.iter().map(|operation| operation.clone().in_pipeline(1)).chain(others.to_vec()).collect()
+}
+
+#[test]
+fn no_command_of_a_pipeline_passes_an_earlier_one() {
+    let [write_x, write_y] = ["x", "y"].map(|key| concurrent(&[append_at(key, 1, 1)]));
+    let [new_x, old_y] = [read("x", &[1]), read("y", &[])].map(|step| concurrent(&[step]));
+    let write_both = concurrent(&[append_at("x", 1, 1), append_at("y", 1, 1)]);
+    let histories = [
+        [write_x.clone(), write_y.clone(), concurrent(&[read("x", &[]), read("y", &[1])])],
+        [write_x, old_y.clone(), concurrent(&[read("x", &[]), append_at("y", 1, 1)])],
+        [new_x.clone(), write_y, concurrent(&[append_at("x", 1, 1), read("y", &[1])])],
+        [new_x, old_y, write_both],
+    ];
+    for mut history in histories {
+        assert_finds(&history, &[]);
+        assert_finds(&pipelined(2, &history), &[Anomaly::Cycle]);
+        history.swap(0, 1);
+        assert_finds(&pipelined(2, &history), &[]);
+    }
+}
+
+#[test]
+fn an_unknown_write_may_be_passed_by_a_read_but_not_by_a_write() {
+    let (first, last_read) = (unknown(&[append("x", 1)]), done(20, 21, &[read("x", &[1])]));
+    assert_finds(&pipelined(2, &[first.clone(), concurrent(&[read("x", &[])]), last_read.clone()]), &[]);
+    let between = concurrent(&[read("x", &[]), read("y", &[1])]);
+    assert_finds(&pipelined(2, &[first, unknown(&[append("y", 1)]), between, last_read]), &[Anomaly::Cycle]);
+}
+
+#[test]
+fn a_read_does_not_show_a_later_write_whose_outcome_is_unknown() {
+    let history = [concurrent(&[read("x", &[1])]), unknown(&[append("x", 1)])];
+    assert_finds(&pipelined(2, &history), &[Anomaly::Cycle]);
+}
+
+#[test]
+fn no_write_takes_effect_behind_a_failed_one() {
+    let refused = |step| Operation::new(0, Outcome::NotExecuted, vec![step]);
+    let later = concurrent(&[append_at("y", 1, 1)]);
+    assert_finds(&pipelined(2, &[refused(append("x", 1)), later.clone()]), &[Anomaly::Gap]);
+    assert_finds(&pipelined(2, &[refused(read("x", &[])), later.clone()]), &[]);
+    assert_finds(&pipelined(2, &[later, refused(append("x", 1))]), &[]);
+    assert_finds(&pipelined(2, &[refused(append("x", 1)), concurrent(&[read("y", &[])])]), &[]);
+}
+
+#[test]
+fn an_unknown_write_is_missing_only_if_its_key_was_read_after_its_successor_took_effect() {
+    let history = |x_read_at| {
+        let reads = [done(x_read_at, 30, &[read("x", &[])]), done(10, 11, &[read("y", &[1])])];
+        pipelined(2, &[[unknown(&[append("x", 1)]), unknown(&[append("y", 1)])], reads].concat())
+    };
+    assert_finds(&history(10), &[]);
+    assert_finds(&history(12), &[Anomaly::Gap]);
+}

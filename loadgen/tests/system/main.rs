@@ -7,6 +7,7 @@ mod cross_slot;
 mod deliveries;
 mod load;
 mod manual;
+mod order;
 mod replay;
 mod server;
 mod transactions;

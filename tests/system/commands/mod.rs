@@ -16,6 +16,7 @@ mod locks;
 mod long;
 mod memory;
 mod order;
+mod order_check;
 mod resident;
 mod roaming;
 mod scan;

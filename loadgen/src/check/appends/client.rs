@@ -4,13 +4,15 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_resp::ErrorClass;
+use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
 use super::request::Request;
 use super::{LISTS, OPERATIONS_WANTED, Round, SharedRound};
 use crate::check::client::{CONNECT_MAX, call};
 use crate::check::history::Violations;
-use crate::check::{Shared, VERIFY_MAX};
+use crate::check::{Report, Shared, VERIFY_MAX};
 use crate::conn::Conn;
 use crate::rng::Rng;
 use crate::serial::Outcome;
@@ -32,7 +34,18 @@ pub(in crate::check) async fn run_batch(
     let requests: Vec<_> = (0..count).map(|_| Request::draw(&mut round.borrow_mut(), rng)).collect();
     let outcomes = exchange(shared, conn, &round, &requests).await;
     let Shared { report, banks, .. } = &mut *shared.borrow_mut();
+    count_outcomes(report, &requests, &outcomes);
     for (request, outcome) in requests.iter().zip(&outcomes) {
+        if let (Outcome::Done(_), Some(counts)) = (outcome, &mut banks.answered.cross_slot) {
+            counts.list_transactions += u64::from(request.is_transaction);
+            counts.list_commands += u64::from(!request.is_transaction);
+        }
+    }
+    are_done(&outcomes)
+}
+
+pub(super) fn count_outcomes(report: &mut Report, requests: &[Request], outcomes: &[Outcome]) {
+    for (request, outcome) in requests.iter().zip(outcomes) {
         *match (request.is_write(), outcome) {
             (true, Outcome::Done(_)) => &mut report.acknowledged,
             (true, Outcome::NotExecuted) => &mut report.failed,
@@ -40,12 +53,7 @@ pub(in crate::check) async fn run_batch(
             (false, Outcome::Done(_)) => &mut report.reads,
             (false, _) => &mut report.reads_failed,
         } += 1;
-        if let (Outcome::Done(_), Some(counts)) = (outcome, &mut banks.answered.cross_slot) {
-            counts.list_transactions += u64::from(request.is_transaction);
-            counts.list_commands += u64::from(!request.is_transaction);
-        }
     }
-    are_done(&outcomes)
 }
 
 /// Starts and checks one round after the other, until the run is over.
@@ -67,8 +75,8 @@ pub(in crate::check) async fn run_rounds(shared: Rc<RefCell<Shared>>) {
     }
 }
 
-/// Reads the lists of a round a final time, checks its history, and deletes the lists unless they are to be kept.
-async fn close(shared: &RefCell<Shared>, round: &SharedRound) {
+/// Reads the keys of a round a final time, checks its history, and deletes the keys unless they are to be kept.
+pub(super) async fn close(shared: &RefCell<Shared>, round: &SharedRound) {
     let conn = read_all(shared, round).await;
     let (violations, complaints) = round.borrow().check();
     {
@@ -78,14 +86,14 @@ async fn close(shared: &RefCell<Shared>, round: &SharedRound) {
     }
     if let Some(mut conn) = conn.filter(|_| !shared.borrow().options.keep) {
         // Cleanup is best effort.
-        let deletions: Vec<_> = (0..LISTS.len()).map(Request::delete).collect();
+        let deletions = Request::delete_all(&round.borrow());
         exchange(shared, &mut conn, round, &deletions).await;
     }
 }
 
-/// Retries until all lists were read. Returns the connection that succeeded, or `None` after [`VERIFY_MAX`].
+/// Retries until all keys were read. Returns the connection that succeeded, or `None` after [`VERIFY_MAX`].
 async fn read_all(shared: &RefCell<Shared>, round: &SharedRound) -> Option<Conn> {
-    let reads: Vec<_> = (0..LISTS.len()).map(Request::read).collect();
+    let reads = Request::read_all(&round.borrow());
     let (targets, deadline) = (shared.borrow().options.targets.clone(), Instant::now() + VERIFY_MAX);
     for target in targets.iter().cycle().take_while(|_| Instant::now() < deadline) {
         if let Ok(mut conn) = Conn::connect(target, CONNECT_MAX).await
@@ -99,7 +107,7 @@ async fn read_all(shared: &RefCell<Shared>, round: &SharedRound) -> Option<Conn>
 }
 
 /// Sends requests as one pipeline, adds them to the round's history, and returns their outcomes.
-async fn exchange(
+pub(super) async fn exchange(
     shared: &RefCell<Shared>,
     conn: &mut Conn,
     round: &SharedRound,
@@ -117,17 +125,28 @@ async fn exchange(
         let replies =
             if is_broken { Vec::new() } else { call(shared, conn, &unsent, request.replies()).await };
         is_broken = replies.is_empty();
-        let operation = request.decode(&replies, invoked, now_us()).unwrap_or_else(|complaint| {
+        let decoded = request.decode(&mut round.borrow_mut(), &replies, invoked, now_us());
+        let mut operation = decoded.unwrap_or_else(|complaint| {
             let stale = Violations { stale: 1, ..Violations::default() };
             shared.borrow_mut().history.add_violations(&round.borrow().prefix, stale, &[complaint]);
-            request.unanswered(invoked, Outcome::Unknown)
+            // A read counts as done, or the final reads would be repeated for a key that stays wrong.
+            let outcome = if request.is_write() { Outcome::Unknown } else { Outcome::Done(now_us()) };
+            request.unanswered(invoked, outcome)
         });
         outcomes.push(operation.outcome);
+        // One Redis too goes on after a write for which it has no memory.
+        if round.borrow().is_ordered && !replies.iter().any(is_out_of_memory) {
+            operation = operation.in_pipeline(batch);
+        }
         round.borrow_mut().history.push(operation.on_connection(batch));
     }
     outcomes
 }
 
-fn are_done(outcomes: &[Outcome]) -> bool {
+fn is_out_of_memory(reply: &Value) -> bool {
+    matches!(reply.as_error().map(ErrorClass::of_text), Some(ErrorClass::OutOfMemory { .. }))
+}
+
+pub(super) fn are_done(outcomes: &[Outcome]) -> bool {
     outcomes.iter().all(|outcome| matches!(outcome, Outcome::Done(_)))
 }

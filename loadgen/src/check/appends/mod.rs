@@ -3,8 +3,12 @@
 //!
 //! All clients work on the few lists of one *round*. A full round is replaced, read a final time, checked and deleted.
 //! So the lists stay short, and at most two rounds are in memory.
+//!
+//! The check of the [`order`] has rounds of its own. It adds [`groups`] of strings, and demands more of a pipeline.
 
 mod client;
+mod groups;
+mod order;
 mod request;
 
 use std::cell::RefCell;
@@ -12,12 +16,17 @@ use std::rc::Rc;
 
 use super::history::Violations;
 use crate::serial::{self, Anomaly, Operation};
+use groups::Groups;
 
 pub(super) use client::{run_batch, run_rounds};
+pub use order::Order;
+pub(super) use order::check_order;
 
 /// The database and the name of each list of a round. Lists with the same name share a slot.
 const LISTS: [(u8, char); 8] =
     [(0, 'a'), (0, 'b'), (0, 'c'), (0, 'd'), (0, 'e'), (1, 'a'), (1, 'f'), (DATABASE_MAX, 'g')];
+/// The number of leading [`LISTS`] that need no SELECT.
+const LISTS_IN_FIRST_DATABASE: usize = 5;
 /// The highest database that the workload uses. Redis has 16 by default.
 pub(super) const DATABASE_MAX: u8 = 15;
 /// A round is replaced after this many operations. A list has about 50 values then.
@@ -29,12 +38,15 @@ const OPERATIONS_MAX: usize = 4 * OPERATIONS_WANTED;
 pub(super) type SharedRound = Rc<RefCell<Round>>;
 
 /// A set of lists, and the operations on them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Round {
     /// The start of the lists' keys. It has no hash tag.
     prefix: String,
     /// The last value that was given to an append.
     last_value: u64,
+    groups: Groups,
+    /// Whether a pipeline must keep its order over all keys, and not only for each one.
+    is_ordered: bool,
     /// The operations that have ended. Times are in microseconds from the start of the run.
     history: Vec<Operation>,
 }
@@ -42,7 +54,12 @@ pub(super) struct Round {
 impl Round {
     fn new(run: &str, number: u64) -> SharedRound {
         let prefix = format!("rfcheck:{run}:appends{number}");
-        Rc::new(RefCell::new(Self { prefix, last_value: 0, history: Vec::new() }))
+        Rc::new(RefCell::new(Self { prefix, ..Self::default() }))
+    }
+
+    fn ordered(run: &str, number: u64) -> SharedRound {
+        let prefix = format!("rfcheck:{run}:order{number}");
+        Rc::new(RefCell::new(Self { prefix, is_ordered: true, ..Self::default() }))
     }
 
     /// Whether the round takes more operations.

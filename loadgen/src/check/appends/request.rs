@@ -1,14 +1,17 @@
 //! Draws and encodes the operations of the list-append workload, and decodes their replies. It does no I/O.
 
-use ringfort_resp::reply::Value;
-use ringfort_resp::write_command;
+use std::fmt;
 
+use ringfort_resp::reply::Value;
+use ringfort_resp::{counted, write_command};
+
+use super::groups::{self, CREATED, DELETED, Verb};
 use super::{LISTS, Round};
 use crate::check::client::is_refusal;
 use crate::rng::Rng;
 use crate::serial::{Operation, Outcome, Step};
 
-/// Maximum number of commands on lists in one transaction.
+/// Maximum number of commands on keys in one transaction.
 const COMMANDS_MAX: usize = 5;
 
 /// A transaction, or one plain command.
@@ -25,46 +28,65 @@ enum Command {
     Append(usize, u64),
     Read(usize),
     Delete(usize),
+    /// A command on the group with this index.
+    Group(Verb, usize),
+    /// DEL of whatever is left of a group after its round.
+    DeleteGroup(usize),
+}
+
+/// What the commands of a request are drawn from.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Mix {
+    pub(super) writes_percent: u64,
+    /// Share of commands on groups. The others are on lists.
+    pub(super) groups_percent: u64,
+    /// The number of leading [`LISTS`] to use.
+    pub(super) lists: usize,
 }
 
 impl Request {
     /// Draws a plain RPUSH or LRANGE, a transaction that only reads, or a transaction that mixes both commands.
     pub(super) fn draw(round: &mut Round, rng: &mut Rng) -> Self {
-        let (is_transaction, appends_percent) = match rng.below(6) {
+        let (is_transaction, writes_percent) = match rng.below(6) {
             0 | 1 => (false, 50),
             2 => (true, 0),
             _ => (true, 60),
         };
+        Self::draw_from(
+            Mix { writes_percent, groups_percent: 0, lists: LISTS.len() },
+            is_transaction,
+            round,
+            rng,
+        )
+    }
+
+    pub(super) fn draw_from(mix: Mix, is_transaction: bool, round: &mut Round, rng: &mut Rng) -> Self {
         let count = if is_transaction { 2 + rng.index(COMMANDS_MAX - 1) } else { 1 };
-        let commands = (0..count).map(|_| {
-            let list = rng.index(LISTS.len());
-            if rng.below(100) >= appends_percent {
-                return Command::Read(list);
-            }
-            round.last_value += 1;
-            Command::Append(list, round.last_value)
-        });
-        Self::new(is_transaction, commands)
+        Self::new(is_transaction, (0..count).map(|_| Command::draw(mix, round, rng)))
     }
 
-    /// A plain LRANGE of the list with this index in [`LISTS`].
-    pub(super) fn read(list: usize) -> Self {
-        Self::new(false, [Command::Read(list)].into_iter())
+    /// A plain read of each list and group.
+    pub(super) fn read_all(round: &Round) -> Vec<Self> {
+        let groups = (0..round.groups.count()).map(|group| Command::Group(Verb::MGet, group));
+        (0..LISTS.len()).map(Command::Read).chain(groups).map(Self::plain).collect()
     }
 
-    /// A plain DEL of the list with this index in [`LISTS`].
-    pub(super) fn delete(list: usize) -> Self {
-        Self::new(false, [Command::Delete(list)].into_iter())
+    /// A plain DEL of each list and group.
+    pub(super) fn delete_all(round: &Round) -> Vec<Self> {
+        let groups = (0..round.groups.count()).map(Command::DeleteGroup);
+        (0..LISTS.len()).map(Command::Delete).chain(groups).map(Self::plain).collect()
+    }
+
+    fn plain(command: Command) -> Self {
+        Self::new(false, [command].into_iter())
     }
 
     /// Adds the SELECTs that the commands need. The request ends in database 0, where the other workloads run.
-    fn new(is_transaction: bool, on_lists: impl Iterator<Item = Command>) -> Self {
+    fn new(is_transaction: bool, on_keys: impl Iterator<Item = Command>) -> Self {
         let (mut commands, mut selected) = (Vec::new(), 0);
-        for command in on_lists {
-            if let Command::Append(list, _) | Command::Read(list) | Command::Delete(list) = command
-                && LISTS[list].0 != selected
-            {
-                selected = LISTS[list].0;
+        for command in on_keys {
+            if command.database() != selected {
+                selected = command.database();
                 commands.push(Command::Select(selected));
             }
             commands.push(command);
@@ -74,7 +96,11 @@ impl Request {
     }
 
     pub(super) fn is_write(&self) -> bool {
-        self.commands.iter().any(|command| matches!(command, Command::Append(..)))
+        self.commands.iter().any(|command| command.unanswered().is_some())
+    }
+
+    pub(super) fn has_group(&self) -> bool {
+        self.commands.iter().any(|command| matches!(command, Command::Group(..)))
     }
 
     /// Number of replies that the request gets.
@@ -95,6 +121,8 @@ impl Request {
                 }
                 Command::Read(list) => write_command(&[b"LRANGE".as_slice(), &key(list), b"0", b"-1"], out),
                 Command::Delete(list) => write_command(&[b"DEL".as_slice(), &key(list)], out),
+                Command::Group(verb, group) => encode_on_group(verb, group, round, out),
+                Command::DeleteGroup(group) => encode_on_group(Verb::Del, group, round, out),
             }
         }
         if self.is_transaction {
@@ -105,8 +133,14 @@ impl Request {
     /// Turns the replies into an operation of the history. `replies` is empty if the connection broke.
     ///
     /// # Errors
-    /// The replies do not fit the commands. The text describes them.
-    pub(super) fn decode(&self, replies: &[Value], invoked: u64, now: u64) -> Result<Operation, String> {
+    /// The replies do not fit the commands, or show a part of a group. The text describes them.
+    pub(super) fn decode(
+        &self,
+        round: &mut Round,
+        replies: &[Value],
+        invoked: u64,
+        now: u64,
+    ) -> Result<Operation, String> {
         let deciding = if self.is_transaction {
             replies.last()
         } else {
@@ -123,38 +157,156 @@ impl Request {
             Some(exec) => exec.elements().unwrap_or_default(),
             None => replies,
         };
-        let steps = self.steps(results).ok_or_else(|| format!("{:?} got {results:?}", self.commands))?;
-        Ok(Operation::new(invoked, Outcome::Done(now), steps))
+        let steps = self.steps(round, results, invoked).map_err(|problem| {
+            format!("{problem}\n  (sent {invoked}, answered {now}) {}", self.describe(results))
+        })?;
+        for command in &self.commands {
+            if let Command::Group(Verb::MSet, group) = *command {
+                round.groups.acknowledge(group, now);
+            }
+        }
+        Ok(self.described(Operation::new(invoked, Outcome::Done(now), steps), results))
     }
 
-    /// The operation of a request that has no results. Only its appends matter.
+    /// The operation of a request that has no results. Only its writes matter.
     pub(super) fn unanswered(&self, invoked: u64, outcome: Outcome) -> Operation {
-        let appends = self.commands.iter().filter_map(|command| match *command {
-            Command::Append(list, value) => Some(Step::Append { key: name(list), value, length: None }),
-            _ => None,
-        });
-        Operation::new(invoked, outcome, appends.collect())
+        let steps = self.commands.iter().filter_map(|command| command.unanswered());
+        self.described(Operation::new(invoked, outcome, steps.collect()), &[])
     }
 
-    fn steps(&self, results: &[Value]) -> Option<Vec<Step>> {
+    /// Lets an operation name its real commands, if its steps only stand for them.
+    fn described(&self, operation: Operation, results: &[Value]) -> Operation {
+        Operation { description: self.has_group().then(|| self.describe(results)), ..operation }
+    }
+
+    fn describe(&self, results: &[Value]) -> String {
+        let describe = |(index, command): (usize, &Command)| match results.get(index) {
+            None | Some(Value::Simple(_)) => command.to_string(),
+            Some(Value::Integer(number)) => format!("{command} -> {number}"),
+            Some(Value::Array(values)) => format!("{command} -> {}", counted(present(values), "value")),
+            Some(other) => format!("{command} -> {other:?}"),
+        };
+        self.commands.iter().enumerate().map(describe).collect::<Vec<_>>().join("; ")
+    }
+
+    fn steps(&self, round: &Round, results: &[Value], invoked: u64) -> Result<Vec<Step>, &'static str> {
+        const UNFIT: &str = "the replies do not fit the commands";
         let number = |value: &Value| std::str::from_utf8(value.as_bytes()?).ok()?.parse().ok();
         let mut steps = Vec::new();
         for (&command, result) in self.commands.iter().zip(results) {
             match (command, result) {
-                (Command::Select(_), Value::Simple(_)) | (Command::Delete(_), Value::Integer(_)) => {}
+                (Command::Select(_), Value::Simple(_))
+                | (Command::Delete(_) | Command::DeleteGroup(_), Value::Integer(_)) => {}
                 (Command::Append(list, value), Value::Integer(length)) => {
-                    let length = Some(usize::try_from(*length).ok()?);
+                    let length = Some(usize::try_from(*length).map_err(|_| UNFIT)?);
                     steps.push(Step::Append { key: name(list), value, length });
                 }
                 (Command::Read(list), Value::Array(values)) => {
-                    let values = values.iter().map(number).collect::<Option<_>>()?;
+                    let values = values.iter().map(number).collect::<Option<_>>().ok_or(UNFIT)?;
                     steps.push(Step::Read { key: name(list), values });
                 }
-                _ => return None,
+                (Command::Group(Verb::MSet, group), Value::Simple(_)) => {
+                    steps.push(group_write(group, CREATED))
+                }
+                (Command::Group(Verb::Del, group), Value::Integer(deleted)) => {
+                    if usize::try_from(*deleted) != Ok(groups::KEYS) {
+                        return Err("a DEL did not find all keys of an acknowledged MSET");
+                    }
+                    steps.push(group_write(group, DELETED));
+                }
+                (Command::Group(Verb::MGet, group), Value::Array(values)) if values.len() == groups::KEYS => {
+                    steps.extend(group_read(round, group, present(values), invoked)?);
+                }
+                (Command::Group(Verb::Exists, group), Value::Integer(found @ 0..)) => {
+                    steps.extend(group_read(round, group, *found as usize, invoked)?);
+                }
+                _ => return Err(UNFIT),
             }
         }
-        (results.len() == self.commands.len()).then_some(steps)
+        if results.len() == self.commands.len() { Ok(steps) } else { Err(UNFIT) }
     }
+}
+
+impl Command {
+    fn draw(mix: Mix, round: &mut Round, rng: &mut Rng) -> Self {
+        let is_write = rng.below(100) < mix.writes_percent;
+        if rng.below(100) < mix.groups_percent {
+            let drawn =
+                if is_write { Some(round.groups.draw_write(rng)) } else { round.groups.draw_read(rng) };
+            if let Some((verb, group)) = drawn {
+                return Self::Group(verb, group);
+            }
+        }
+        let list = rng.index(mix.lists);
+        if !is_write {
+            return Self::Read(list);
+        }
+        round.last_value += 1;
+        Self::Append(list, round.last_value)
+    }
+
+    fn database(self) -> u8 {
+        match self {
+            Self::Select(database) => database,
+            Self::Append(list, _) | Self::Read(list) | Self::Delete(list) => LISTS[list].0,
+            Self::Group(..) | Self::DeleteGroup(_) => 0,
+        }
+    }
+
+    /// The step of a write that has no reply. `None` for any other command.
+    fn unanswered(self) -> Option<Step> {
+        match self {
+            Self::Append(list, value) => Some(Step::Append { key: name(list), value, length: None }),
+            Self::Group(Verb::MSet, group) => Some(group_write(group, CREATED)),
+            Self::Group(Verb::Del, group) => Some(group_write(group, DELETED)),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Select(database) => write!(f, "SELECT {database}"),
+            Self::Append(list, value) => write!(f, "RPUSH {} {value}", name(list)),
+            Self::Read(list) => write!(f, "LRANGE {}", name(list)),
+            Self::Delete(list) => write!(f, "DEL {}", name(list)),
+            Self::Group(verb, group) => write!(f, "{} {}", verb.name(), group_name(group)),
+            Self::DeleteGroup(group) => write!(f, "DEL {}", group_name(group)),
+        }
+    }
+}
+
+fn encode_on_group(verb: Verb, group: usize, round: &Round, out: &mut Vec<u8>) {
+    let mut words = vec![verb.name().to_owned()];
+    for key in 0..groups::KEYS {
+        words.push(format!("{}:group{group}:{key}", round.prefix));
+        words.extend((verb == Verb::MSet).then(|| CREATED.to_string()));
+    }
+    write_command(&words, out);
+}
+
+fn group_write(group: usize, value: u64) -> Step {
+    Step::Append { key: group_name(group), value, length: Some(value as usize) }
+}
+
+/// The step of a read that has found so many keys of a group. `None` if that does not tell when the read ran.
+fn group_read(round: &Round, group: usize, found: usize, invoked: u64) -> Result<Option<Step>, &'static str> {
+    let values = match found {
+        0 => round.groups.list_if_absent(group, invoked),
+        groups::KEYS => Some(vec![CREATED]),
+        _ => return Err("a read found only some keys of an MSET or DEL"),
+    };
+    Ok(values.map(|values| Step::Read { key: group_name(group), values }))
+}
+
+fn present(values: &[Value]) -> usize {
+    values.iter().filter(|value| value.as_bytes().is_some()).count()
+}
+
+/// The name of a group in the history, which is also a pattern for the ends of its keys.
+fn group_name(group: usize) -> String {
+    format!("group{group}:*")
 }
 
 /// The name of a list in the history, such as `db1:a`.

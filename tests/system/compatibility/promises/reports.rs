@@ -86,6 +86,7 @@ fn checked() -> check::Report {
     let kind = nemesis::Row { kind: Kind::Kill, count: 1, p50_ms: 1.0, p99_ms: 1.0, longest_ms: 1.0 };
     check::Report {
         left_out: vec!["sets".to_owned()],
+        order: Some(check::Order::default()),
         errors: [("ERR".to_owned(), 1)].into(),
         violations: vec!["lost".to_owned()],
         nemesis: Some(nemesis::Report {
