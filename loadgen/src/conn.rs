@@ -68,7 +68,7 @@ async fn authenticate(stream: &Stream, login: &Login) -> io::Result<()> {
 }
 
 /// Sends a command, and fails unless its reply is a simple string.
-async fn demand_ok(stream: &Stream, words: &[&str]) -> io::Result<()> {
+pub(crate) async fn demand_ok(stream: &Stream, words: &[&str]) -> io::Result<()> {
     let mut command = Vec::new();
     write_command(words, &mut command);
     stream.write_all(&command).await?;

@@ -9,6 +9,8 @@ use tokio::time::Instant;
 
 use crate::conn::{self, Conn};
 
+/// Lets the commands of a pipeline on different keys overtake each other, which is cheaper for a proxy of Ringfort.
+pub(crate) const ORDER_BY_KEY: [&str; 3] = ["CLIENT", "ORDER", "KEY"];
 /// Timeout for connecting, and again for the reply.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The fields of INFO that hold a version. Redis comes last, because the others state a version of Redis too.
@@ -32,6 +34,11 @@ pub(crate) fn needs_password(endpoint: &Endpoint) -> bool {
 /// Whether the server says that it has keys.
 pub(crate) fn has_keys(endpoint: &Endpoint) -> bool {
     matches!(call(endpoint, &["DBSIZE"]), Some(Value::Integer(1..)))
+}
+
+/// Whether the server lets a connection choose to have its commands in order only for each key, as Ringfort does.
+pub(crate) fn has_key_order(endpoint: &Endpoint) -> bool {
+    matches!(call(endpoint, &ORDER_BY_KEY), Some(Value::Simple(_)))
 }
 
 fn version_in(info: &str) -> Option<String> {

@@ -12,13 +12,14 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use ringfort_client::Endpoint;
 use tokio::task::{AbortHandle, spawn_local, yield_now};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::traffic::{Link, Traffic};
 use super::{CONNECT_MAX, DRAIN_MAX, LoadError, Options};
 use crate::conn::{self, Stream};
 use crate::platform::Timer;
 use crate::routes::Routes;
+use crate::server::ORDER_BY_KEY;
 
 /// Pause before connecting again, fetching the slot map again, or repeating the failed writes of a fill.
 const BACK_OFF: Duration = Duration::from_millis(50);
@@ -37,6 +38,8 @@ const READ_BYTES: usize = 64 * 1024;
 pub(super) struct Sockets {
     traffic: Arc<Mutex<Traffic>>,
     endpoint: Endpoint,
+    /// Whether each connection starts with [`ORDER_BY_KEY`].
+    orders_by_key: bool,
     /// By node and client. `None` while a link has no connection.
     sockets: RefCell<Vec<Vec<Option<Socket>>>>,
     start: Cell<Instant>,
@@ -50,10 +53,15 @@ struct Socket {
 
 impl Sockets {
     /// Connects all links before the clock starts, so that connecting does not count as latency.
-    pub(super) async fn connect(traffic: Arc<Mutex<Traffic>>, endpoint: Endpoint) -> Rc<Self> {
+    pub(super) async fn connect(
+        traffic: Arc<Mutex<Traffic>>,
+        endpoint: Endpoint,
+        orders_by_key: bool,
+    ) -> Rc<Self> {
         let this = Rc::new(Self {
             traffic,
             endpoint,
+            orders_by_key,
             sockets: RefCell::default(),
             start: Cell::new(Instant::now()),
         });
@@ -240,6 +248,9 @@ impl Sockets {
 
     async fn open(&self, link: Link) -> io::Result<()> {
         let stream = Rc::new(conn::open(&self.endpoint_of(link), CONNECT_MAX).await?);
+        if self.orders_by_key {
+            timeout(CONNECT_MAX, conn::demand_ok(&stream, &ORDER_BY_KEY)).await??;
+        }
         self.sockets.borrow_mut()[link.node][link.client] = Some(Socket { stream, writer: None });
         Ok(())
     }

@@ -18,8 +18,8 @@ use super::stats::Sample;
 use super::timeline::{Row, RowBuilder};
 use super::traffic::Traffic;
 use super::{LoadError, Options, Summary, Target};
-use crate::platform;
 use crate::routes::Routes;
+use crate::{platform, server};
 
 /// Time between progress lines.
 const PROGRESS: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ pub(super) fn drive(
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
 
+    // The writes of a fill do not depend on each other. A measured load must meet the server's own default.
+    let orders_by_key = program.is_fill && server::has_key_order(&target.endpoint);
     let threads = options.threads.min(options.clients);
     let records = Arc::new(Records::new(options.workload.keys));
     let traffic_of = |thread: usize| {
@@ -57,7 +59,7 @@ pub(super) fn drive(
             let (running, start) = (running.clone(), &start);
             scope.spawn(move || {
                 let _running = running;
-                work(options, target, program.is_fill, traffic, start)
+                work(options, target, program, orders_by_key, traffic, start)
             })
         };
         let handles: Vec<_> = traffics.iter().cloned().map(spawn).collect();
@@ -74,7 +76,8 @@ pub(super) fn drive(
 fn work(
     options: &Options,
     target: &Target,
-    is_fill: bool,
+    program: &Program,
+    orders_by_key: bool,
     traffic: Arc<Mutex<Traffic>>,
     start: impl Fn() -> Instant,
 ) -> Result<(), LoadError> {
@@ -83,8 +86,8 @@ fn work(
         LoadError::Start(error)
     })?;
     LocalSet::new().block_on(&runtime, async {
-        let sockets = Sockets::connect(traffic, target.endpoint.clone()).await;
-        if is_fill { sockets.fill(start()).await } else { sockets.run(options, start()).await }
+        let sockets = Sockets::connect(traffic, target.endpoint.clone(), orders_by_key).await;
+        if program.is_fill { sockets.fill(start()).await } else { sockets.run(options, start()).await }
     })
 }
 

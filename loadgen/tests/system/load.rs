@@ -1,5 +1,6 @@
 //! Tests `fill` and `run` against mock servers.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -51,6 +52,25 @@ fn fill_writes_every_key_once() {
     assert_eq!((summary.operations, summary.errors, summary.broken), (KEYS, 0, 0), "{summary:?}");
     assert_filled(&data);
     assert_eq!(data.lock().expect("no thread panicked").count, KEYS);
+}
+
+#[test]
+fn a_fill_chooses_the_order_by_key_and_a_run_keeps_the_default() {
+    // Whether the connection of each SET had chosen that order.
+    let orders = Arc::new(Mutex::new(BTreeSet::new()));
+    let seen = Arc::clone(&orders);
+    let target = server(&serve_with(move |is_by_key: &mut bool, args| {
+        if args[0] == b"SET" {
+            seen.lock().expect("no thread panicked").insert(*is_by_key);
+        }
+        *is_by_key |= args.join(&b' ') == b"CLIENT ORDER KEY";
+        Answer::Reply(b"+OK\r\n".to_vec())
+    }));
+    let take_orders = || std::mem::take(&mut *orders.lock().expect("no thread panicked"));
+    load::fill(&options("set"), &target).expect("the server runs");
+    assert_eq!(take_orders(), [true].into());
+    load::run(&options("set"), &target).expect("the server runs");
+    assert_eq!(take_orders(), [false].into());
 }
 
 #[test]

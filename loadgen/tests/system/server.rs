@@ -201,6 +201,9 @@ impl Data {
                 error.into_bytes()
             });
         }
+        if args[0] == b"CLIENT" {
+            return Answer::Reply(b"-ERR unknown subcommand\r\n".to_vec());
+        }
         if args[0] == b"DBSIZE" {
             return Answer::Reply(format!(":{}\r\n", self.values.len()).into_bytes());
         }

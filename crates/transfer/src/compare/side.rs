@@ -439,6 +439,10 @@ impl<'a> Side<'a> {
             }
             self.infos.insert(server, info);
         }
+        if self.may_be_proxy() {
+            // Each key is judged by itself, so a proxy need not repeat reads to keep those of different keys in order.
+            drop(client.try_call(&["CLIENT", "ORDER", "KEY"])?);
+        }
         Ok(client)
     }
 
