@@ -286,7 +286,7 @@ fn write_groups(groups: &[GroupStatus], totals: &Totals, out: &mut Exposition) {
     for (name, help, count) in [
         (
             "ringfort_keyspace_hits_total",
-            "Keys that were found by the reads that this node answered.",
+            "Keys that were found by the reads that this node answered. A read that a proxy repeats counts again.",
             totals.events.hits,
         ),
         (

@@ -232,7 +232,7 @@ fn write_transactions(ports: &[(&str, &Clients)], out: &mut Exposition) {
     out.family(
         "ringfort_transactions_total",
         Kind::Counter,
-        "Transactions over several slots: committed, aborted by a watched key or an error, or unknown.",
+        "Transactions over several slots, including a pipeline's writes that travel as one: committed, aborted by a watched key or an error, or unknown.",
     );
     for (port, clients) in proxies() {
         for (outcome, event) in [

@@ -75,8 +75,6 @@ const PARTLY: &[(&str, &str)] = &[
         "changes the [settings](configuration.md#settings-of-the-cluster) of the whole cluster, because all replicas must follow the same ones",
     ),
     ("copy", "another database through a proxy only"),
-    ("dbsize", "the sum over all partitions; not atomic across partitions"),
-    ("del", "not atomic across partitions"),
     ("dump", "uncompressed, up to the largest reply; see [DUMP and RESTORE](#dump-and-restore)"),
     (
         "eval",
@@ -89,14 +87,11 @@ const PARTLY: &[(&str, &str)] = &[
         "exec",
         "refuses [a few commands](../use/transactions.md#differences-from-redis), because they concern the whole cluster or change how replies are sent",
     ),
-    ("exists", "not atomic across partitions"),
     (
         "fcall",
         "as EVAL; a write to a library's variables is an error, because they are not replicated; see [functions](../use/scripts.md#functions)",
     ),
     ("fcall_ro", "as FCALL"),
-    ("flushall", "not atomic across partitions without a feed"),
-    ("flushdb", "as FLUSHALL"),
     ("function|kill", "as SCRIPT KILL"),
     (
         "function|load",
@@ -121,7 +116,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "keys",
-        "a proxy searches the whole cluster, not atomic across partitions; a node searches the partitions that it leads; patterns as for SCAN",
+        "a proxy searches the whole cluster; a node searches only the partitions that it leads, because it is a master of Redis Cluster; patterns as for SCAN",
     ),
     (
         "lastsave",
@@ -150,14 +145,11 @@ const PARTLY: &[(&str, &str)] = &[
         "memory|usage",
         "the [logical bytes](configuration.md#memory) of key, value and expiry, because `maxmemory` counts those; they are exact, so SAMPLES has no effect",
     ),
-    ("mget", "not atomic across partitions"),
     (
         "monitor",
         "shows only commands sent to the same port; of the commands of one script or transaction the first MiB, because they travel with the reply",
     ),
     ("move", "through a proxy only"),
-    ("mset", "not atomic across partitions"),
-    ("msetex", "not atomic across partitions, unless it has NX or XX"),
     (
         "object|encoding",
         "follows from the value as it is now, because a key stores no history: a string is not `raw` after APPEND, a list may return to `listpack` sooner, and SORT leaves a sorted set as it is",
@@ -212,8 +204,6 @@ const PARTLY: &[(&str, &str)] = &[
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
     ("swapdb", "through a proxy only"),
-    ("touch", "not atomic across partitions"),
-    ("unlink", "not atomic across partitions"),
     (
         "wait",
         "returns at once for up to half of the replicas, because a majority has every write; for more, or under `acknowledge leader`, it [waits](../use/weaker-modes.md#wait)",
@@ -234,7 +224,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "xread",
-        "[not atomic across partitions](../use/queues.md#blocking-commands); a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller",
+        "a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller",
     ),
     (
         "xreadgroup",
@@ -252,10 +242,6 @@ const PARTLY: &[(&str, &str)] = &[
 
 /// Phrases that many notes share, each with its reason. The page gives these reasons once, above the tables.
 const SHARED_REASONS: &[(&str, &str)] = &[
-    (
-        "not atomic across partitions",
-        "Each partition executes its part of the command on its own, except in a transaction or a script. The setting [`atomic-multikey`](../use/transactions.md#atomic-mset-mget-and-del) makes commands with keys atomic.",
-    ),
     ("through a proxy only", "A cluster port behaves like Redis Cluster, which has only database 0."),
     ("the same port", "Each proxy and each cluster port knows only its own connections."),
     (
@@ -403,7 +389,7 @@ fn page() -> String {
                 "client|acknowledge" => {
                     "[Ringfort](../use/weaker-modes.md#acknowledgement-by-the-leader)".to_owned()
                 }
-                "client|order" => "[Ringfort](../use/databases.md#the-order-of-a-pipeline)".to_owned(),
+                "client|order" => "[Ringfort](../use/weaker-modes.md#the-weaker-order)".to_owned(),
                 _ if spec.command.is_of_module() => "[Redis 8.0](../use/json.md)".to_owned(),
                 name if name.starts_with("lock.") => "[Ringfort](../use/locks.md)".to_owned(),
                 name if name.starts_with("ringfort") => "Ringfort".to_owned(),

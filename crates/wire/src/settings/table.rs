@@ -98,7 +98,7 @@ pub static ALL: &[Setting] = &[
             "atomic-multikey",
             Kind::Bool,
             "no",
-            "Whether MSET, MSETEX, MGET, DEL, UNLINK, EXISTS and TOUCH over several slots are transactions.",
+            "Whether MSET, MGET, DEL, KEYS, flushes and the like are atomic over several slots.",
         )
     },
     fixed("auto-aof-rewrite-min-size", "67108864", LOG),
