@@ -28,11 +28,7 @@ impl Proxy {
 
     #[inline(never)]
     pub(super) fn start_transactions(&mut self) {
-        // The reply to a write cannot be dropped, so a pipeline of transactions goes no faster than its client reads.
-        self.coordinator.start_groups(self.upstream.now_us(), |id, ticket| {
-            let session = self.clients.get(id).map(|client| &client.session);
-            session.is_none_or(|session| session.is_over() || session.reply_room(ticket) == usize::MAX)
-        });
+        self.coordinator.start_groups(self.upstream.now_us());
         self.follow_coordinator();
     }
 

@@ -68,7 +68,7 @@ impl Proxy {
                 self.process_departed_clients();
             }
             // Only now, so that the transactions of all clients of this turn can start together.
-            if self.coordinator.has_waiters() {
+            if self.coordinator.may_start_group() {
                 self.start_transactions();
             }
             // The hub runs before `send`, so that its internal commands leave in this turn.

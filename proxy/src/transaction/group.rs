@@ -23,7 +23,7 @@ use crate::limits::Limits;
 use member::{Kind, Member};
 use ringfort_resp::reply;
 use ringfort_ring::PartitionId;
-use ringfort_session::{OwnedCommand, Ticket};
+use ringfort_session::OwnedCommand;
 use ringfort_wire::ClusterMap;
 
 /// Age from which a group dissolves if it still waits for holds or runs scripts, in µs. It may be behind a long script, or
@@ -37,17 +37,10 @@ impl Coordinator {
         self.groups.set_limits(limits);
     }
 
-    /// Queues a client's EXEC, script or command that needs several slots. The client's unanswered commands must all have been
-    /// queued here too. [`Self::start_groups`] starts them in their order.
+    /// Queues a client's EXEC, script or command that needs several slots. The client must have no other unanswered one.
     pub(crate) fn submit(&mut self, client: u64, command: OwnedCommand, may_join: bool, map: &ClusterMap) {
         self.follow_map(map);
         self.groups.push(Member::new(client, command, may_join));
-    }
-
-    /// Whether [`Self::start_groups`] should be called in each turn.
-    #[inline]
-    pub(crate) fn has_waiters(&self) -> bool {
-        self.groups.has_waiters()
     }
 
     /// Whether [`Self::start_groups`] should be called at once.
@@ -56,8 +49,8 @@ impl Coordinator {
         self.groups.has_changed()
     }
 
-    /// Starts the queued transactions that need not wait. `has_room` tells whether a client is ready for a reply.
-    pub(crate) fn start_groups(&mut self, now_us: u64, has_room: impl Fn(u64, Ticket) -> bool) {
+    /// Starts the queued transactions that need not wait.
+    pub(crate) fn start_groups(&mut self, now_us: u64) {
         let Some(map) = self.environment.map.clone() else { return };
         self.environment.now_us = now_us;
         let has_suspects = self.partitions.iter().any(|partition| partition.is_suspect);
@@ -67,7 +60,7 @@ impl Coordinator {
             has_suspects && member.slots.iter().any(|slot| is_suspect(map.partitions.of(*slot)))
                 || self.held_slots.first_of(member.slots.iter().copied()).is_some()
         };
-        let started = self.groups.start(map.partitions, now_us, has_room, needs_suspect);
+        let started = self.groups.start(map.partitions, now_us, needs_suspect);
         for client in started {
             let members = self.groups.members_mut(client);
             let Some(owned) = member::join(members) else { continue };

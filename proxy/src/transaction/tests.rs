@@ -7,7 +7,6 @@ mod ending;
 mod groups;
 mod holds;
 mod interactive;
-mod joined;
 mod long_holds;
 mod moment;
 mod plans;

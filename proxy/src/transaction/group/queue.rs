@@ -8,13 +8,12 @@
 //! group, or for the slots of a transaction that runs alone.
 //!
 //! # Invariants
-//! - A client has members in at most one running group, and they are its oldest transactions, in their order.
+//! - A client has at most one transaction here, because its session starts no further step meanwhile.
 
 use super::member::{BYTES_MAX, COMMANDS_MAX, Kind, Member};
 use super::slot_set::SlotSet;
 use crate::limits::Limits;
 use ringfort_ring::PartitionCount;
-use ringfort_session::Ticket;
 use ringfort_session::clients::{HeldBytes, WorkerClients};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -49,6 +48,12 @@ struct Group {
 }
 
 impl Group {
+    fn of(member: Member) -> Self {
+        let mut lone = Self::default();
+        lone.push(member);
+        lone
+    }
+
     fn admits(&self, member: &Member, bounds: Bounds) -> bool {
         self.members.first().is_none_or(|first| {
             first.kind != Kind::Alone
@@ -105,18 +110,14 @@ impl InUse {
 /// The transactions of a worker's clients, from their arrival to their reply.
 #[derive(Debug, Default)]
 pub(in crate::transaction) struct Queue {
-    /// The transactions that have not started, for each client that has an unanswered one.
-    waiting: BTreeMap<u64, VecDeque<Member>>,
-    /// The clients that have waiting transactions and no running one, the longest waiting first.
-    ready: VecDeque<u64>,
+    /// The transactions that have not started, the longest waiting first.
+    waiting: VecDeque<Member>,
     /// The running groups, by the client of their first member.
     running: BTreeMap<u64, Group>,
     in_use: InUse,
     bounds: Bounds,
     /// Whether a transaction has arrived, ended or become slow since the last [`Self::start`].
     has_changed: bool,
-    /// Whether a transaction waits for its client to read earlier replies.
-    has_full_client: bool,
     waiting_bytes: usize,
     held: HeldBytes,
 }
@@ -128,25 +129,17 @@ impl Queue {
     }
 
     pub(in crate::transaction) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.waiting.is_empty() && self.running.is_empty()
     }
 
     pub(super) fn has_changed(&self) -> bool {
         self.has_changed
     }
 
-    pub(super) fn has_waiters(&self) -> bool {
-        self.has_changed | self.has_full_client
-    }
-
     pub(super) fn push(&mut self, member: Member) {
         self.waiting_bytes += member.bytes;
         self.has_changed = true;
-        let own = self.waiting.entry(member.client).or_insert_with(|| {
-            self.ready.push_back(member.client);
-            VecDeque::new()
-        });
-        own.push_back(member);
+        self.waiting.push_back(member);
     }
 
     /// Counts the waiting commands towards the memory of all clients. A running transaction counts its own.
@@ -161,64 +154,54 @@ impl Queue {
         &mut self,
         partitions: PartitionCount,
         now_us: u64,
-        has_room: impl Fn(u64, Ticket) -> bool,
         needs_suspect: impl Fn(&Member) -> bool,
     ) -> Vec<u64> {
-        (self.has_changed, self.has_full_client) = (false, false);
+        self.has_changed = false;
         let mut started = Vec::new();
-        let mut run = |group: Group| {
-            self.waiting_bytes -= group.bytes;
-            started.push(group.members[0].client);
-            self.running.insert(group.members[0].client, Group { started_us: now_us, ..group });
-        };
         // Each pass forms one group, and starts the transactions that run alone.
-        while !self.ready.is_empty() {
+        while !self.waiting.is_empty() {
             let (mut group, mut taken) = (Group::default(), self.in_use.slots.clone());
-            self.ready.retain(|client| {
-                let Some(own) = self.waiting.get_mut(client) else { return false };
-                if !has_room(*client, own[0].ticket) {
-                    self.has_full_client = true;
-                    return true;
-                }
-                let is_suspect = needs_suspect(&own[0]);
-                if is_suspect || own[0].kind == Kind::Alone {
-                    let Some(member) =
-                        own.pop_front_if(|_| is_suspect || self.in_use.lone_parts < self.bounds.parts)
-                    else {
-                        return true;
-                    };
-                    let mut lone = Group::default();
-                    lone.push(member);
-                    if !is_suspect {
-                        self.in_use.add(&mut lone, partitions);
+            for _ in 0..self.waiting.len() {
+                let Some(mut member) = self.waiting.pop_front() else { break };
+                if needs_suspect(&member) {
+                    started.push(self.run(Group::of(member), now_us));
+                } else if member.kind != Kind::Alone {
+                    let awaited = taken.first_of(&member.slots);
+                    if awaited.is_none()
+                        && self.in_use.parts < self.bounds.parts
+                        && group.admits(&member, self.bounds)
+                    {
+                        group.push(member);
+                        continue;
                     }
-                    run(lone);
-                    return false;
+                    // Later transactions must not keep taking the slots of one that stays behind.
+                    member.awaited = member.awaited.or(awaited);
+                    taken.insert(&member.slots);
+                    self.waiting.push_back(member);
+                } else if self.in_use.lone_parts < self.bounds.parts {
+                    let mut lone = Group::of(member);
+                    self.in_use.add(&mut lone, partitions);
+                    started.push(self.run(lone, now_us));
+                } else {
+                    self.waiting.push_back(member);
                 }
-                let before = own.len();
-                while let Some(member) = own.pop_front_if(|member| {
-                    self.in_use.parts < self.bounds.parts
-                        && group.admits(member, self.bounds)
-                        && taken.first_of(&member.slots).is_none()
-                        && !needs_suspect(member)
-                }) {
-                    group.push(member);
-                }
-                // Later transactions must not keep taking the slots of one that stays behind.
-                if own.len() == before {
-                    let waiter = &mut own[0];
-                    waiter.awaited = waiter.awaited.or_else(|| taken.first_of(&waiter.slots));
-                    taken.insert(&waiter.slots);
-                }
-                own.len() == before
-            });
+            }
             if group.members.is_empty() {
                 break;
             }
             self.in_use.add(&mut group, partitions);
-            run(group);
+            started.push(self.run(group, now_us));
         }
         started
+    }
+
+    /// Records that a group runs, and returns its first client.
+    fn run(&mut self, group: Group, now_us: u64) -> u64 {
+        let first = group.members[0].client;
+        self.waiting_bytes -= group.bytes;
+        let other = self.running.insert(first, Group { started_us: now_us, ..group });
+        debug_assert!(other.is_none(), "a client has one transaction at a time");
+        first
     }
 
     /// The members of the running group that begins with a client. There are none for a claim of the hub.
@@ -257,25 +240,10 @@ impl Queue {
     pub(super) fn end(&mut self, first: u64, answered: usize) {
         let Some(mut group) = self.running.remove(&first) else { return };
         self.in_use.remove(&mut group);
-        while let Some(member) = group.members.pop() {
-            let (client, is_answered) = (member.client, group.members.len() < answered);
-            let own = self.waiting.entry(client).or_default();
-            if !is_answered {
-                self.waiting_bytes += member.bytes;
-                own.push_front(member);
-            }
-            // The members of one client are adjacent.
-            if group.members.last().is_some_and(|earlier| earlier.client == client) {
-                continue;
-            }
-            if own.is_empty() {
-                self.waiting.remove(&client);
-            } else if is_answered {
-                self.ready.push_back(client);
-            } else {
-                self.ready.push_front(client);
-            }
+        for member in group.members.into_iter().skip(answered).rev() {
+            self.waiting_bytes += member.bytes;
+            self.waiting.push_front(member);
         }
-        self.has_changed |= !self.ready.is_empty();
+        self.has_changed |= !self.waiting.is_empty();
     }
 }

@@ -10,8 +10,8 @@ const RELEASES: &str = "Release 1, Release 2";
 const AT_LIMIT: StepAnswer<'static> = StepAnswer::Error(b"-EXECABORT limit\r\n");
 
 impl Bench {
-    /// Submits the transactions that a session hands on of a client's pipeline, and returns their number.
-    fn submit(&mut self, client: u64, commands: &str) -> usize {
+    /// Submits the transaction that a session makes of a client's commands.
+    fn submit(&mut self, client: u64, commands: &str) {
         let clients = Clients::new(1, Default::default());
         let mut session =
             Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
@@ -19,7 +19,6 @@ impl Bench {
             let words: Vec<_> = command.split(' ').map(with_keys).collect();
             session.push_input(format!("{}\r\n", words.join(" ")).as_bytes());
         }
-        let mut count = 0;
         while let Some(command) = session.next(&self.host) {
             let ticket = command.ticket;
             if command.spec.command == Command::Watch {
@@ -28,20 +27,18 @@ impl Bench {
             }
             assert!(command.is_distributed(&self.host), "{} overtakes a transaction", command.spec.name);
             self.coordinator.submit(client, OwnedCommand::copy(&command), true, self.host.map().unwrap());
-            count += 1;
         }
-        count
     }
 
     fn start_groups(&mut self) -> String {
-        self.coordinator.start_groups(self.now_us, |_, _| true);
+        self.coordinator.start_groups(self.now_us);
         self.output()
     }
 
-    /// One group with a pipeline of each client, whose holds in partitions 1 and 2 are granted.
-    fn group(pipelines: &[&str]) -> Self {
+    /// One group with a transaction of each client, whose holds in partitions 1 and 2 are granted.
+    fn group(transactions: &[&str]) -> Self {
         let mut bench = Self::new();
-        for (client, commands) in (1..).zip(pipelines) {
+        for (client, commands) in (1..).zip(transactions) {
             bench.submit(client, commands);
         }
         assert_eq!(bench.start_groups(), HOLDS);
@@ -53,24 +50,6 @@ impl Bench {
         assert_eq!(self.answer(Commit, 1, Committed), "Run 2");
         self.answer(Run, 2, Done)
     }
-}
-
-#[test]
-fn a_pipeline_goes_on_only_with_further_transactions() {
-    for (next, count) in [
-        (PAIR, 3),
-        ("RENAME @1a @2a", 3),
-        ("EVAL return(1) 2 @1a @2a", 3),
-        ("MULTI;INCR @1a;INCR @2a;SELECT 1;EXEC", 1),
-        ("MULTI;INCR @1a;EXEC", 1),
-        ("EVAL return(1) 1 @1a", 1),
-        ("GET @1a", 1),
-        ("SET @1a 1", 1),
-        ("BLMOVE @1a @2a LEFT LEFT 0", 1),
-    ] {
-        assert_eq!(Bench::new().submit(1, &format!("{PAIR};{next};{PAIR}")), count, "{next}");
-    }
-    assert_eq!(Bench::new().submit(1, &format!("MULTI;INCR @1a;INCR @2a;SELECT 1;EXEC;{PAIR}")), 1);
 }
 
 #[test]
@@ -101,16 +80,11 @@ fn watched_keys_and_fences_join_no_group() {
 }
 
 #[test]
-fn a_limit_dissolves_a_group_and_each_client_keeps_its_order() {
-    let mut bench = Bench::group(&[&format!("{PAIR};MULTI;GET @1b;GET @2b;EXEC")]);
+fn a_limit_dissolves_a_group_and_its_members_run_alone() {
+    let mut bench = Bench::group(&[PAIR, "MULTI;GET @1b;GET @2b;EXEC"]);
     assert_eq!(bench.answer(Try, 1, AT_LIMIT), RELEASES);
-    for command in [format!("Incr {}", key(1, 'a')), format!("Get {}", key(1, 'b'))] {
-        assert_eq!(bench.start_groups(), HOLDS);
-        bench.answer_all(Hold, &[1, 2], GRANTED);
-        assert_eq!(bench.try_of(1).1, command);
-        assert_eq!(bench.answer(Try, 1, AT_LIMIT), format!("{RELEASES}, -EXECABORT limit"));
-    }
-    assert!(bench.coordinator.is_idle());
+    assert_eq!(bench.start_groups(), [HOLDS; 2].join(", "));
+    assert!(bench.coordinator.attempts.values().all(|entry| !entry.0.plan.is_group()));
 }
 
 #[test]
@@ -152,17 +126,6 @@ fn a_burst_becomes_groups_of_a_bounded_size() {
     bench.start_groups();
     let (_, newest) = bench.coordinator.attempts.last_key_value().unwrap();
     assert_eq!(newest.0.plan.strategy.members.len(), MEMBERS_MAX);
-}
-
-#[test]
-fn a_client_that_does_not_read_gets_no_further_transaction_executed() {
-    let mut bench = Bench::new();
-    bench.submit(1, PAIR);
-    bench.coordinator.start_groups(0, |_, _| false);
-    assert!(
-        bench.output().is_empty() && bench.coordinator.has_waiters() && !bench.coordinator.may_start_group()
-    );
-    assert_eq!(bench.start_groups(), HOLDS);
 }
 
 #[test]
