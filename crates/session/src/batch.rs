@@ -28,6 +28,8 @@ use ringfort_wire::transaction::put_command;
 
 /// Bytes of commands at which a batch ends. A session reads that much ahead while it waits for one.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Under the order `key`, a batch ends after so many commands in a row that do not need it. They are faster without.
+const NEEDLESS_MAX: usize = 16;
 /// Capacity for commands that is kept from one batch to the next, bytes.
 const KEPT_BYTES: usize = 64 << 10;
 
@@ -97,6 +99,8 @@ pub(crate) struct Batch {
     is_closed: bool,
     /// Whether the next commands join the batch even if the connection has the order `key`.
     is_needed: bool,
+    /// The number of commands since the last one that has [needed](Self::require) the batch.
+    needless: usize,
     reads: reads::Run,
     writes: writes::Limit,
     pub(crate) gap: gap::Gap,
@@ -119,10 +123,11 @@ impl Batch {
         self.entries.get(self.sent).is_some_and(|first| first.ticket <= ticket)
     }
 
-    /// Keeps the next command, and those that are decoded with it, in order under either order of the connection.
+    /// Keeps the next command in order under either order of the connection.
     #[inline]
     pub(crate) fn require(&mut self) {
         self.is_needed = true;
+        self.needless = 0;
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
@@ -272,8 +277,9 @@ impl Session {
         }
         let unsharded = unsharded_slot(self.connection.database).map_or(0, |_| self.connection.database);
         let entry = Entry { ticket, spec, slots, kind, unsharded, tears: 0, bytes: start..bytes.len() };
-        let batch = &mut self.batch;
-        batch.is_closed |= goes_alone || bytes.len() >= BATCH_BYTES_MAX;
+        let (batch, is_batched) = (&mut self.batch, self.connection.is_batched());
+        batch.needless = if is_batched { 0 } else { batch.needless + 1 };
+        batch.is_closed |= goes_alone || bytes.len() >= BATCH_BYTES_MAX || batch.needless > NEEDLESS_MAX;
         // If the setting changes to `key` now, later commands must still not overtake this one.
         batch.is_needed = true;
         batch.bytes = bytes;
@@ -281,7 +287,7 @@ impl Session {
             return Some(handed);
         }
         if is_first && kind.is_read() {
-            batch.reads.begin(&entry, batch.entries.len(), host);
+            batch.reads.begin(&entry, batch.entries.len(), is_batched, host);
         }
         let is_next = batch.sent == batch.entries.len();
         batch.entries.push(entry);
@@ -345,7 +351,7 @@ impl Session {
             }
             batch.reads.end();
             if entry.kind.is_read() {
-                batch.reads.begin(entry, index, host);
+                batch.reads.begin(entry, index, self.connection.is_batched(), host);
             }
         }
         if batch.continues_run() {

@@ -34,6 +34,17 @@ pub enum Freshness {
     Torn,
 }
 
+/// Which reads may share a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Members {
+    /// All reads, which ask for their versions.
+    Any,
+    /// Below the feature level that has versions: those of one slot, as [`Entry`] names it.
+    InSlot { slots: Slots, unsharded: u8 },
+    /// Below that level and under the order `key`: those that are not split.
+    Unsplit,
+}
+
 /// The reads that the host has.
 #[derive(Debug)]
 pub(super) struct Run {
@@ -43,11 +54,7 @@ pub(super) struct Run {
     limit: usize,
     /// The position of the run's first entry.
     first: usize,
-    /// Whether the cluster's feature level lets reads ask for their versions. If not, only reads of one slot share a run.
-    has_versions: bool,
-    /// The slots and the unsharded database of the run's first read.
-    slots: Slots,
-    unsharded: u8,
+    members: Members,
     /// Whether the parts of a split read must fit together.
     is_atomic: bool,
     /// The number of reads behind a cut whose replies have yet to arrive.
@@ -62,9 +69,7 @@ impl Default for Run {
             room: 0,
             limit: PIPELINE_MAX,
             first: 0,
-            has_versions: false,
-            slots: Slots::None,
-            unsharded: 0,
+            members: Members::Any,
             is_atomic: false,
             stale: 0,
             timeouts: BTreeMap::new(),
@@ -74,13 +79,16 @@ impl Default for Run {
 
 impl Run {
     /// Starts a run with the read at `position`. The run admits nothing if that read must go alone.
-    pub(super) fn begin(&mut self, first: &Entry, position: usize, host: &dyn Host) {
+    pub(super) fn begin(&mut self, first: &Entry, position: usize, is_ordered: bool, host: &dyn Host) {
+        let has_versions = host.map().is_some_and(|map| map.feature_level >= level::ONE_ORDER);
+        self.members = match (has_versions, is_ordered) {
+            (true, _) => Members::Any,
+            (false, true) => Members::InSlot { slots: first.slots, unsharded: first.unsharded },
+            (false, false) => Members::Unsplit,
+        };
         self.first = position;
-        self.has_versions = host.map().is_some_and(|map| map.feature_level >= level::ONE_ORDER);
-        self.slots = first.slots;
-        self.unsharded = first.unsharded;
         self.is_atomic = host.is_multikey_atomic();
-        self.room = if self.has_versions || matches!(first.slots, Slots::One(_)) { self.limit } else { 0 };
+        self.room = if has_versions || matches!(first.slots, Slots::One(_)) { self.limit } else { 0 };
     }
 
     /// Whether a command may be sent beside the reads of this run.
@@ -88,7 +96,11 @@ impl Run {
     pub(super) fn admits(&self, next: &Entry) -> bool {
         self.room != 0
             && next.kind.is_read()
-            && (self.has_versions || next.slots == self.slots && next.unsharded == self.unsharded)
+            && match self.members {
+                Members::Any => true,
+                Members::InSlot { slots, unsharded } => next.slots == slots && next.unsharded == unsharded,
+                Members::Unsplit => matches!(next.slots, Slots::One(_)),
+            }
     }
 
     /// Whether the host has no read that must be sent again.
@@ -128,7 +140,7 @@ impl Session {
             batch.reads.widen();
             batch.is_closed = true;
         }
-        handed.with_version(batch.reads.has_versions)
+        handed.with_version(batch.reads.members == Members::Any)
     }
 
     /// Whether the host still has the read with this ticket, although it will be sent again.
