@@ -45,3 +45,28 @@ impl Version {
         Some((Self { changed: u64::from_le_bytes(*changed), index: u64::from_le_bytes(*index) }, rest))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_split_from_its_reply() {
+        let (version, mut bytes) = (Version { changed: 7, index: u64::MAX - 1 }, Vec::new());
+        version.put(&mut bytes);
+        assert_eq!(bytes.len(), Version::BYTES);
+        assert!((0..Version::BYTES).all(|len| Version::split(&bytes[..len]).is_none()));
+        bytes.extend_from_slice(b":1\r\n");
+        assert_eq!(Version::split(&bytes), Some((version, &b":1\r\n"[..])));
+        assert_eq!(Version::split(b"-TRYAGAIN a refusal has no version\r\n"), None);
+    }
+
+    #[test]
+    fn a_reply_is_quiet_since_the_indexes_from_its_last_change_to_its_own() {
+        let quiet_since =
+            |version: Version| Vec::from_iter((0..10).filter(|heard| version.is_quiet_since(*heard)));
+        assert_eq!(quiet_since(Version { changed: 3, index: 5 }), [3, 4, 5]);
+        assert!(quiet_since(Version { changed: 6, index: 5 }).is_empty());
+        assert!(quiet_since(Version::AHEAD_OF_HOLD).is_empty());
+    }
+}

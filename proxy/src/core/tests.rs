@@ -4,6 +4,7 @@
 //! sessions that execute only `seq = last + 1`. Links are FIFO until they break. Every APPEND writes a unique token, so
 //! the model can count how often it was executed, and GET shows all tokens.
 
+mod batches;
 mod changes;
 mod chaos;
 mod credit;
@@ -26,7 +27,8 @@ use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::map::MapSeat;
 use ringfort_wire::map::split::{splits_of, without_splits};
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
-use ringfort_wire::{FrameKind, Reply, Request, RequestKind, Status, frame};
+use ringfort_wire::transaction::Commands;
+use ringfort_wire::{FrameKind, Reply, Request, RequestKind, Status, Version, frame};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -475,8 +477,18 @@ impl Sim {
                 "a key is in another partition"
             );
         }
-        let data = &mut self.groups[p].data;
         let mut out = Vec::new();
+        if body.wants_version() {
+            // All partitions count their indexes in the appends of the whole model.
+            let is_read = |(key, _): &(String, String)| args.is_empty() || args.contains(&key.as_bytes());
+            let changed = self.appends.iter().rposition(is_read).map_or(0, |i| i + 1);
+            Version { changed: changed as u64, index: self.appends.len() as u64 }.put(&mut out);
+        }
+        if command == Command::Exec {
+            let replies: Vec<_> = Commands(args[1]).map(|command| self.run(p, command)).collect();
+            return [format!("*{}\r\n", replies.len()).into_bytes(), replies.concat()].concat();
+        }
+        let data = &mut self.groups[p].data;
         let writer = &mut ReplyWriter::new(&mut out, body.protocol);
         match command {
             Command::Append => {
@@ -512,6 +524,8 @@ impl Sim {
                 writer.ok();
             }
             Command::DbSize => writer.integer(data.len() as i64),
+            // The model has no holds, so the writes of a batch over several slots go one by one.
+            Command::Hold | Command::Release => writer.error("ERR the model has no transactions"),
             other => panic!("the model does not know {other:?}"),
         }
         out

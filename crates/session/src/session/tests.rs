@@ -1,6 +1,7 @@
 //! A fake host and helpers for the tests of a session.
 
 mod admissions;
+mod batches;
 mod clients;
 mod commands;
 mod databases;
@@ -19,7 +20,7 @@ mod users;
 
 use super::*;
 use crate::clients::{Address, Clients};
-use crate::{Answer, ClientCommand, Keyspace, PendingReads, ProcessInfo, testing};
+use crate::{Answer, ClientCommand, Keyspace, OwnedCommand, PendingReads, ProcessInfo, testing};
 use ringfort_resp::reply::{self as resp_reply, Value};
 use ringfort_resp::{Command, level};
 use ringfort_ring::{NodeId, PartitionId, Slot};
@@ -117,6 +118,16 @@ fn talk(mode: Mode, host: &Fake, input: &[u8], piece: usize) -> (String, bool) {
         session.sent(sent);
     }
     (String::from_utf8(output).unwrap(), session.is_over())
+}
+
+/// Takes the next command. Unless that is a step of a batch, it is put back once, which must not change it.
+fn next_after_put_back(session: &mut Session, host: &Fake) -> Option<OwnedCommand> {
+    let command = OwnedCommand::copy(&session.next(host)?);
+    if session.is_ordered() {
+        return Some(command);
+    }
+    session.put_back();
+    Some(OwnedCommand::copy(&session.next(host).unwrap()))
 }
 
 fn reply(host: &Fake, command: &str) -> String {

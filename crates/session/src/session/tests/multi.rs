@@ -22,7 +22,7 @@ fn run(commands: &str, answers: &[&str]) -> (Vec<String>, String) {
             if command.spec.is_write { "!" } else { "" },
             command.database()
         ));
-        if command.spec.is_write {
+        if command.spec.is_write && !session.is_ordered() {
             session.put_back();
             assert!(session.wants_next());
             assert_eq!(session.next(&host).unwrap().ticket, ticket);

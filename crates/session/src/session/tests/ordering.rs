@@ -139,19 +139,36 @@ fn batches(session: &mut Session, commands: &str) -> Vec<usize> {
 }
 
 #[test]
-fn under_connection_order_only_commands_of_one_slot_are_in_flight() {
+fn under_connection_order_a_cluster_port_has_only_commands_of_one_slot_in_flight() {
     for (commands, sizes) in [
         ("SET a 1;SET b 1;GET a;GET b", &[1, 1, 1, 1][..]),
         ("SET {t}a 1;PING;SET {t}b 1;GET {t}a;GET {t}c;SET {t}d 1", &[4, 1]),
         ("SELECT 16;SET a 1;MULTI;SET b 1;EXEC;MGET a b;SCAN 0;SET c 1", &[4, 1]),
         ("SET a 1;MULTI;SET b 1;EXEC;SET b 2", &[1, 2]),
-        ("MGET a b;MGET a b;SCAN 0;SCAN 0", &[1, 1, 1, 1]),
-        ("PUBLISH a 1;PUBLISH b 1;SPUBLISH a 1;SPUBLISH a 2;SPUBLISH b 1;SET b 1", &[2, 2, 1, 1]),
+        ("DBSIZE;DBSIZE;SCAN 0;SCAN 0", &[1, 1, 1, 1]),
         ("GET a;CLIENT ORDER KEY;GET b;CLIENT ORDER CONNECTION;GET a", &[2, 1]),
         ("RESET;GET a;GET b", &[2]),
     ] {
         let commands = format!("CLIENT ORDER CONNECTION;{commands}");
-        assert_eq!(batches(&mut session(Mode::Proxy), &commands), sizes, "{commands}");
+        assert_eq!(batches(&mut session(Mode::Node), &commands), sizes, "{commands}");
+    }
+}
+
+#[test]
+fn under_connection_order_only_publications_of_one_partition_are_in_flight() {
+    let commands =
+        "CLIENT ORDER CONNECTION;PUBLISH a 1;PUBLISH b 1;SPUBLISH a 1;SPUBLISH a 2;SPUBLISH b 1;SET b 1";
+    assert_eq!(batches(&mut session(Mode::Proxy), commands), [2, 2, 1, 1]);
+}
+
+#[test]
+fn a_cluster_port_keeps_the_order_of_a_connection_only_if_the_setting_is_stored() {
+    let mut map = ClusterMap { feature_level: level::NEWEST, ..testing::map(3, 16) };
+    for sizes in [&[2][..], &[1, 1]] {
+        let mut session = session(Mode::Node);
+        session.connection.clients.all().follow(&map);
+        assert_eq!(batches(&mut session, "GET a;GET b"), sizes);
+        map.settings.insert("pipeline-order".to_owned(), "connection".to_owned());
     }
 }
 
@@ -173,7 +190,7 @@ fn an_unsharded_database_does_not_overtake_the_sharded_keys_of_its_slot() {
     let key = (0..).map(|n| n.to_string()).find(is_there).unwrap();
     for next in ["SET a 1", "GET a"] {
         let commands = format!("CLIENT ORDER CONNECTION;SET {key} 1;SELECT 1;SET {key} 1;SELECT 16;{next}");
-        assert_eq!(batches(&mut session(Mode::Proxy), &commands), [2, 1], "{next}");
+        assert_eq!(batches(&mut session(Mode::Node), &commands), [2, 1], "{next}");
     }
 }
 

@@ -46,9 +46,8 @@ impl Client {
     /// Lists the commands that the host gets now. A distributed one ends with `+`.
     fn take(&mut self) -> String {
         let mut names = Vec::new();
-        while self.session.next(&self.host).is_some() {
-            self.session.put_back();
-            let (command, mut body) = (self.session.next(&self.host).unwrap(), Vec::new());
+        while let Some(taken) = next_after_put_back(&mut self.session, &self.host) {
+            let (command, mut body) = (taken.command(), Vec::new());
             command.encode(&mut body);
             names.push(format!(
                 "{:?}{}",
@@ -137,8 +136,8 @@ fn a_script_that_roams_is_sent_again_between_the_earlier_and_the_later_commands(
 #[test]
 fn a_transaction_whose_script_roams_is_sent_again_as_a_whole() {
     let client = &mut Client::trusting();
-    assert_eq!(client.send("GET a;MULTI;INCR k;EVAL $ 1 k;EXEC;GET c"), "Get Exec");
-    assert_eq!([client.answer(1, ROAMS), client.answer(0, ONE)], ["", "Exec+"]);
+    assert_eq!(client.send("GET a;MULTI;INCR k;EVAL $ 1 k;EXEC;GET c"), "Get");
+    assert_eq!([client.answer(0, ONE), client.answer(1, ROAMS)], ["Exec", "Exec+"]);
     assert_eq!(client.taken[2], client.taken[1]);
     assert_eq!(client.answer(2, b"*2\r\n:2\r\n:3\r\n"), "Get");
     assert_eq!(client.output(), ":1 +OK +QUEUED +QUEUED *2 :2 :3");
@@ -204,6 +203,8 @@ fn a_script_that_was_overtaken_must_be_tried_again_and_is_then_awaited() {
     }
     // The script still starts in its partition, and its use with a hash tag is another matter.
     assert_eq!(client.send("EVAL $ 1 {t}k;GET a"), "Eval Get");
+    client.answer(client.taken.len() - 2, ONE);
+    client.answer_last(ONE);
     let sha = ringfort_lua::Sha::of(OPAQUE.as_bytes());
     assert_eq!(client.send(&format!("EVALSHA {sha} 1 k;EVALSHA {sha} 1 k;GET a")), "ScriptCount");
     assert_eq!([client.answer_last(LOADED), client.answer_last(ONE)], ["EvalSha", "EvalSha"]);

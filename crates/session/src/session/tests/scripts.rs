@@ -12,9 +12,8 @@ fn run(session: &mut Session, commands: &str, steps: &[(&str, &str)]) -> String 
     session.push_input(format!("{commands};").replace(';', "\r\n").replace('#', &"a".repeat(40)).as_bytes());
     for (expected, answer) in steps {
         let (mut asked, mut tickets) = (Vec::new(), Vec::new());
-        while session.next(&host).is_some() {
-            session.put_back();
-            let ClientCommand { spec, slots, ticket, .. } = session.next(&host).unwrap();
+        while let Some(taken) = next_after_put_back(session, &host) {
+            let ClientCommand { spec, slots, ticket, .. } = taken.command();
             let marks = [(spec.is_write, "!"), (slots == Slots::None, "*")]
                 .map(|(is, mark)| if is { mark } else { "" });
             asked.push(format!("{:?}{}", spec.command, marks.concat()));

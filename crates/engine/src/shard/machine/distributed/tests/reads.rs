@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::shard::machine::ReadOutcome;
+use ringfort_wire::Version;
+use ringfort_wire::request::CommandBody;
 
 impl Partition {
     pub(super) fn turn_of(&self, read: &QueuedRead) -> ReadTurn {
@@ -13,6 +15,37 @@ impl Partition {
         let (outcome, _) = self.leader.read_beside_holds(now_ms, false, usize::MAX, &command(text), &mut out);
         (outcome, shown(&out))
     }
+
+    /// Whether a read's reply has been true since the index `heard`.
+    fn is_quiet(&self, text: &str, heard: u64) -> bool {
+        let (mut read, mut out) = (command(text), Vec::new());
+        CommandBody::mark_for_version(&mut read);
+        self.leader.put_version(&read, self.now_ms, false, &mut out);
+        Version::split(&out).unwrap().0.is_quiet_since(heard)
+    }
+}
+
+#[test]
+fn a_read_is_quiet_until_one_of_its_keys_changes() {
+    let mut p = Partition::new();
+    for text in ["SET b 1", "HSET {b}h x 1", "HPEXPIRE {b}h 50 FIELDS 1 x"] {
+        p.write(text);
+    }
+    let (heard, reads) = (p.leader.index(), ["GET b", "GET f", "MGET b f", "DBSIZE", "HLEN {b}h"]);
+    assert_eq!(reads.map(|read| p.is_quiet(read, heard)), [true; 5]);
+    p.write("SET f 1");
+    assert_eq!(reads.map(|read| p.is_quiet(read, heard)), [true, false, false, false, true]);
+    p.now_ms += 100;
+    assert!(!p.is_quiet("HLEN {b}h", heard), "a field has expired, though no entry says so");
+}
+
+#[test]
+fn a_read_of_all_keys_is_not_quiet_beside_a_hold() {
+    let mut p = Partition::new();
+    p.send(&hold(1, "b"));
+    assert!(!p.is_quiet("DBSIZE", p.leader.index()));
+    p.send(&run(1, &[]));
+    assert!(p.is_quiet("DBSIZE", p.leader.index()));
 }
 
 #[test]
