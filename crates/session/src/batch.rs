@@ -267,7 +267,9 @@ impl Session {
                 Kind::Read | Kind::ReadOfAll => false,
                 Kind::Alone => true,
                 Kind::Write if writes::may_be_split_later(spec, slots, host) => false,
-                Kind::Write | Kind::Exec(_) => is_last || slots != Slots::Many && self.has_few_writes_ahead(),
+                Kind::Write | Kind::Exec(_) => {
+                    is_last || matches!(slots, Slots::One(slot) if self.has_few_writes_ahead(slot))
+                }
             };
         match (kind, handed) {
             _ if goes_alone => {}

@@ -53,6 +53,9 @@ pub const UNSHARDED_SLOT: Slot = Slot(ringfort_ring::SLOTS);
 pub const REPLIES_TOO_LARGE: &[u8] =
     b"ERR the replies of the transaction are too large; ask for less at once";
 
+/// Logical bytes that a write is expected to add for each argument, besides the argument itself.
+pub const ARG_BYTES: usize = 32;
+
 /// Size of a step's header, in bytes.
 const HEADER_BYTES: usize = 7;
 /// The flag of a `Hold` that may wait.

@@ -16,7 +16,7 @@ use ringfort_resp::{Command, DISCARDED, ErrorClass, Protocol, ReplyWriter, disca
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, encode_command};
 use ringfort_wire::carried::reports;
-use ringfort_wire::distributed::{HoldName, WRITES_BYTES_MAX, WriteSource, Writes};
+use ringfort_wire::distributed::{ARG_BYTES, HoldName, WRITES_BYTES_MAX, WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, put_command};
@@ -24,8 +24,6 @@ use ringfort_wire::{ClusterMap, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Logical bytes that a write is expected to add for each argument, besides the argument itself.
-const ARG_BYTES: usize = 32;
 /// The most growth that a first attempt announces for one partition. Large writes often replace what is there, and nodes would
 /// evict or refuse other writes for all that is announced. A `Try` finds the real growth.
 const FIRST_GROWTH_BYTES_MAX: u64 = 16 << 10;

@@ -8,6 +8,7 @@
 //! - Log time goes back only by [`OpKind::TimeReturn`]. The ages of sessions and holds never do.
 //! - A session's commands run at most once each, in sequence-number order (RIFL, Lee et al. 2015).
 
+pub(super) mod always_ok;
 mod deferred;
 pub(crate) mod distributed;
 mod following;

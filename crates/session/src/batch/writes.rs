@@ -13,11 +13,14 @@ use crate::{Answer, Args, ClientCommand, Host, PIPELINE_MAX, Session, Slots, Tic
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, ErrorClass, ReplyWriter, discard_cause, reply};
+use ringfort_ring::Slot;
 use ringfort_wire::monitored;
 use ringfort_wire::script::ROAMS;
 
 /// The commits that a transaction over several slots takes one after the other. Writes that need no more go one by one.
 const TRANSACTION_COMMITS: usize = 3;
+/// Most writes that go one by one if reads stand between them.
+const SINGLE_WRITES_MAX: usize = 8;
 /// Most reads in a row inside an EXEC. More are cheaper as a run of their own, which holds no keys.
 const READS_BETWEEN_MAX: usize = 32;
 /// Most commands of one EXEC, so that it can join a commit group.
@@ -67,13 +70,19 @@ pub(super) fn may_be_split_later(spec: &CommandSpec, slots: Slots, host: &dyn Ho
         && host.map().is_some_and(|map| map.empties_lost_partitions())
 }
 
+/// Most commits for which writes go one by one, if so many reads stand among them. A transaction would hold the keys of those
+/// reads too, and costs more than a few writes in any case.
+fn commits_max(reads: usize) -> usize {
+    SINGLE_WRITES_MAX.min(TRANSACTION_COMMITS + reads)
+}
+
 /// Chooses between sending all `writes` as a transaction, and sending only the first ones, which share a slot.
 fn cheapest_step(writes: &[Entry]) -> (&[Entry], Slots) {
     let is_write = |entry: &Entry| entry.kind != Kind::Read;
     let by_slot = || writes.chunk_by(Entry::shares_slot_with);
     let commits_of = |step: &[Entry]| if step[0].slots == Slots::Many { TRANSACTION_COMMITS } else { 1 };
     let commits: usize = by_slot().filter(|step| step.iter().any(is_write)).map(commits_of).sum();
-    if commits > TRANSACTION_COMMITS {
+    if commits > commits_max(writes.iter().filter(|entry| !is_write(entry)).count()) {
         return (writes, Slots::Many);
     }
     let last = by_slot().next().and_then(|step| step.iter().rposition(is_write)).unwrap_or(0);
@@ -81,21 +90,23 @@ fn cheapest_step(writes: &[Entry]) -> (&[Entry], Slots) {
 }
 
 impl Session {
-    /// Whether the write just decoded is followed by a read, and by so few writes that each can go alone. The reads then
-    /// stay in the input, where a node's proxy port answers them from its replicas.
-    pub(super) fn has_few_writes_ahead(&self) -> bool {
-        let (mut start, mut ranges) = (self.start, Vec::new());
-        let (mut writes, mut reads_in_a_row) = (1, 0);
+    /// Whether the write just decoded, which is in `slot`, is followed by reads and by so few writes that each goes alone. The
+    /// reads then stay in the input, where a node's proxy port answers them from its replicas.
+    pub(super) fn has_few_writes_ahead(&self, slot: Slot) -> bool {
+        let (mut start, mut ranges) = (self.start, Vec::with_capacity(8));
+        let (mut writes, mut reads, mut reads_in_a_row) = (1, 0, 0);
         while reads_in_a_row <= READS_BETWEEN_MAX
             && let Some(end) = split_whole(&self.input, start, &mut ranges)
         {
-            let name = ranges.first().map_or(&[][..], |name| &self.input[name.clone()]);
-            let is_read = matches!(name, b"GET" | b"get")
-                || ringfort_resp::commands::lookup(name)
+            let arg = |i: usize| ranges.get(i).map_or(&[][..], |arg| &self.input[arg.clone()]);
+            let is_read = matches!(arg(0), b"GET" | b"get")
+                || ringfort_resp::commands::lookup(arg(0))
                     .is_some_and(|spec| !spec.is_write && spec.keys.first == 1);
+            // A second write of the same slot can share the commit of the first.
+            let is_in_slot = || self.connection.tags.slot_in(self.connection.database, arg(1)) == slot;
             if is_read {
-                reads_in_a_row += 1;
-            } else if reads_in_a_row == 0 || writes == TRANSACTION_COMMITS {
+                (reads, reads_in_a_row) = (reads + 1, reads_in_a_row + 1);
+            } else if writes == commits_max(reads) || start == self.start && is_in_slot() {
                 return false;
             } else {
                 (writes, reads_in_a_row) = (writes + 1, 0);
@@ -103,7 +114,7 @@ impl Session {
             start = end;
             ranges.clear();
         }
-        start != self.start
+        reads != 0
     }
 
     /// Joins the next entries into an EXEC; `None` if the first one goes alone.

@@ -15,10 +15,11 @@
 //! Each doubt only makes a client wait for the commit.
 
 use crate::shard::backpressure::may_return_data;
+use crate::shard::machine::PartitionMachine;
+use crate::shard::machine::always_ok::is_always_ok;
 use crate::shard::machine::out_of_memory::{decode_limit, may_amplify};
-use crate::shard::machine::{PartitionMachine, parse};
 use ringfort_resp::{Command, Rules};
-use ringfort_store::{MemoryLimit, Name, SHORT_KEY_BYTES_MAX, Store, VALUE_BYTES_MAX};
+use ringfort_store::MemoryLimit;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::CommandBody;
@@ -26,8 +27,6 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Most bytes of an error or a number. A write that returns no data has at most one such reply for every few bytes of its own.
 const SMALL_REPLY_BYTES: usize = 256;
-/// Most digits of an expiry that cannot overflow in milliseconds.
-const EXPIRY_DIGITS_MAX: usize = 15;
 
 /// What the unapplied entries of a leader hold.
 #[derive(Debug)]
@@ -172,30 +171,5 @@ impl SessionState {
                 (op.seq, op.reply_bytes.map_or(0, |bytes| self.room.saturating_sub(bytes)));
         }
         is_executed
-    }
-}
-
-/// Whether an encoded command answers OK whatever its keys hold. Rare spellings that would, such as a repeated option, do
-/// not count.
-fn is_always_ok(command: &[u8], store: &Store) -> bool {
-    let Some((body, command, args)) = parse(command) else { return false };
-    let fits = |key: &[u8], value: &[u8]| key.len() <= SHORT_KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX;
-    let is = |arg: &[u8], option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
-    let is_expiry = |number: &[u8]| matches!(number, [b'1'..=b'9', rest @ ..] if rest.len() < EXPIRY_DIGITS_MAX && rest.iter().all(u8::is_ascii_digit));
-    match (command, &args[..]) {
-        (Command::Set, [key, value]) => fits(key, value),
-        (Command::Set, [key, value, option]) => fits(key, value) && is(option, "keepttl"),
-        (Command::Set, [key, value, unit, number]) => {
-            fits(key, value)
-                && ["ex", "px", "exat", "pxat"].iter().any(|name| is(unit, name))
-                && is_expiry(number)
-        }
-        (Command::SetEx | Command::PSetEx, [key, number, value]) => fits(key, value) && is_expiry(number),
-        (Command::MSet, [_, ..]) => {
-            // After RINGFORT SELECT, an MSET from before a split may have keys of another child.
-            let is_here = |key: &[u8]| store.key_location(Name { key, database: body.database() }).is_some();
-            args.chunks(2).all(|pair| matches!(pair, [key, value] if fits(key, value) && is_here(key)))
-        }
-        _ => false,
     }
 }

@@ -9,7 +9,7 @@ use ringfort_wire::distributed::HoldName;
 use std::collections::BTreeSet;
 
 /// Number of slots whose queues are allocated together.
-const PAGE_SLOTS: usize = 64;
+const PAGE_SLOTS: usize = u64::BITS as usize;
 
 type Entry = (HoldName, OpId);
 
@@ -26,6 +26,8 @@ enum Queue {
 #[derive(Debug, Default)]
 pub(super) struct NameIndex {
     pages: Vec<Option<Box<[Queue; PAGE_SLOTS]>>>,
+    /// For each page, a bit for each queue that is not empty. Every read and write asks, and the pages are rarely cached.
+    occupied: Vec<u64>,
 }
 
 impl NameIndex {
@@ -37,6 +39,8 @@ impl NameIndex {
             Queue::One(other) => *queue = Queue::Several([*other, (name, id)].into()),
             Queue::Several(entries) => drop(entries.insert((name, id))),
         }
+        let (page, bit) = place_of(name.slot());
+        self.occupied[page] |= 1 << bit;
     }
 
     pub(super) fn remove(&mut self, name: HoldName, id: OpId) {
@@ -49,6 +53,8 @@ impl NameIndex {
         debug_assert!(was_queued, "a member stands in the queues under all its names");
         if is_empty {
             *queue = Queue::Empty;
+            let (page, bit) = place_of(name.slot());
+            self.occupied[page] &= !(1 << bit);
         }
     }
 
@@ -98,17 +104,31 @@ impl NameIndex {
 
     #[inline]
     fn queue(&self, slot: u16) -> &Queue {
-        let page = self.pages.get(usize::from(slot) / PAGE_SLOTS).and_then(Option::as_ref);
-        page.map_or(const { &Queue::Empty }, |page| &page[usize::from(slot) % PAGE_SLOTS])
+        let (page, bit) = place_of(slot);
+        match self.occupied.get(page) {
+            Some(bits)
+                if bits >> bit & 1 == 1
+                    && let Some(queues) = &self.pages[page] =>
+            {
+                &queues[bit]
+            }
+            _ => const { &Queue::Empty },
+        }
     }
 
     #[inline]
     fn queue_mut(&mut self, slot: u16) -> &mut Queue {
-        let number = usize::from(slot) / PAGE_SLOTS;
-        if self.pages.len() <= number {
-            self.pages.resize_with(number + 1, || None);
+        let (page, bit) = place_of(slot);
+        if self.pages.len() <= page {
+            self.pages.resize_with(page + 1, || None);
+            self.occupied.resize(page + 1, 0);
         }
-        let page = self.pages[number].get_or_insert_with(|| Box::new([const { Queue::Empty }; PAGE_SLOTS]));
-        &mut page[usize::from(slot) % PAGE_SLOTS]
+        &mut self.pages[page].get_or_insert_with(|| Box::new([const { Queue::Empty }; PAGE_SLOTS]))[bit]
     }
+}
+
+/// The page of a slot, and its position there.
+#[inline]
+fn place_of(slot: u16) -> (usize, usize) {
+    (usize::from(slot) / PAGE_SLOTS, usize::from(slot) % PAGE_SLOTS)
 }

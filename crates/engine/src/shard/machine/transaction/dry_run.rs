@@ -19,22 +19,27 @@ use super::DISCARDED;
 use super::expiry::TryExpiry;
 use super::install::{Install, can_be_drafted};
 use super::run::Run;
-use super::tried_writes::under_hold;
+use super::tried_writes::{TriedWrites, under_hold};
+use crate::shard::machine::always_ok::is_always_ok;
 use crate::shard::machine::distributed::{Conditions, DRAFT_BYTES_MAX, DraftAccount, HoldDraft, OpId};
 use crate::shard::machine::out_of_memory::{GrowthLimit, name_node};
 use crate::shard::machine::script::Keyspace;
+use crate::shard::machine::sessions::OK;
 use crate::shard::machine::undo::{Abort, Limit};
 use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter, Scope};
 use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, REPLY_BYTES_MAX, Store};
 use ringfort_wire::distributed::{
-    AttemptId, REPLIES_TOO_LARGE, StepAnswer, TryOptions, Writes, put_first_expiry,
+    ARG_BYTES, AttemptId, REPLIES_TOO_LARGE, StepAnswer, TryOptions, Writes, put_first_expiry,
 };
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 
 /// Bytes by which a draft may exceed its limit while it is captured.
 const CAPTURE_MARGIN_BYTES: u64 = 64 << 20;
+
+/// Most bytes of commands whose replies are foreseen. That is done in one piece, while an execution can pause.
+const FORESEEN_BYTES_MAX: usize = 1 << 20;
 
 const DRAFT_TOO_LARGE: &[u8] = b"ERR the transaction changes too much for one over several slots";
 const NO_ROOM_FOR_DRAFT: &[u8] =
@@ -207,6 +212,18 @@ impl PartitionMachine {
                 .encode(answer);
             return None;
         };
+        let header_bytes = out.len();
+        // A batch has one `Try` and no watched keys, so nothing else rests on the keys that it overwrites.
+        if body.is_batch()
+            && options.number == 0
+            && let Some((writes, bytes)) = foresee(&self.store, args[1], &mut out)
+            && bytes <= growth.bytes_max.min(growth.stopped_at)
+        {
+            self.queues.set_growth(hold, bytes);
+            StepAnswer::Tried { reply: &out, writes: Writes::new(&writes), work: 0 }.encode(answer);
+            return None;
+        }
+        out.truncate(header_bytes);
         let expiry = TryExpiry::new(&self.store, options, granted);
         if expiry.changes_watched_key(&self.store, args[0]) {
             StepAnswer::WatchedKeyChanged.encode(answer);
@@ -365,6 +382,23 @@ impl DryRun {
         };
         Phase::RollingBack { answer }
     }
+}
+
+/// If all `commands` are [always OK](is_always_ok), appends their replies, and returns their encoded writes and the most
+/// that they add to the store. That spares executing and undoing them.
+fn foresee(store: &Store, commands: &[u8], replies: &mut Vec<u8>) -> Option<(Vec<u8>, u64)> {
+    if FORESEEN_BYTES_MAX < commands.len() {
+        return None;
+    }
+    let (mut tried, mut growth) = (TriedWrites::default(), commands.len());
+    for command in Commands(commands) {
+        let body = CommandBody::decode(command).ok().filter(|_| is_always_ok(command, store))?;
+        growth += ARG_BYTES * body.args_len();
+        tried.begin(command);
+        tried.end(0, OK);
+        replies.extend_from_slice(OK);
+    }
+    Some((tried.bytes, growth as u64))
 }
 
 /// Whether `commands` is only this partition's part of an MSET, a DEL, KEYS or the like, which has no budget outside a
