@@ -162,6 +162,7 @@ pub(crate) struct Coordinator {
     stop_us: u64,
     environment: Environment,
     groups: group::Queue,
+    arrivals: group::Arrivals,
     last_attempt: u64,
     /// The attempts under way, by number, and so the oldest first.
     attempts: BTreeMap<u64, Box<(Transaction, Attempt)>>,
@@ -207,6 +208,7 @@ impl Coordinator {
             clients: clients.clone(),
             environment: Environment { now_us: 0, map: None, shared: Arc::new(Shared::new(clients)) },
             groups: group::Queue::default(),
+            arrivals: group::Arrivals::default(),
             last_attempt: 0,
             attempts: BTreeMap::new(),
             late_commits: BTreeMap::new(),

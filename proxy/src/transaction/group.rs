@@ -9,9 +9,11 @@
 //! - A group that may be committed never dissolves.
 
 mod member;
+mod pace;
 mod queue;
 mod slot_set;
 
+pub(super) use pace::Arrivals;
 pub(super) use queue::Queue;
 #[cfg(test)]
 pub(super) use queue::{MEMBERS_MAX, PARTS_MAX};
@@ -40,19 +42,25 @@ impl Coordinator {
     /// Queues a client's EXEC, script or command that needs several slots. The client must have no other unanswered one.
     pub(crate) fn submit(&mut self, client: u64, command: OwnedCommand, may_join: bool, map: &ClusterMap) {
         self.follow_map(map);
-        self.groups.push(Member::new(client, command, may_join));
+        let member = Member::new(client, command, may_join);
+        self.arrivals.add(&member);
+        self.groups.push(member);
     }
 
     /// Whether [`Self::start_groups`] should be called at once.
     #[inline]
     pub(crate) fn may_start_group(&self) -> bool {
-        self.groups.has_changed()
+        self.groups.has_changed() && !self.is_collecting()
     }
 
     /// Starts the queued transactions that need not wait.
     pub(crate) fn start_groups(&mut self, now_us: u64) {
         let Some(map) = self.environment.map.clone() else { return };
         self.environment.now_us = now_us;
+        if self.is_collecting() {
+            return;
+        }
+        self.arrivals = Arrivals::default();
         let has_suspects = self.partitions.iter().any(|partition| partition.is_suspect);
         // A member whose slot a long transaction holds would dissolve its group too.
         let needs_suspect = |member: &Member| {
