@@ -29,6 +29,7 @@ mod net;
 mod node;
 mod options;
 mod order;
+mod pipelines;
 mod recorded;
 mod settings;
 mod trace;
@@ -214,7 +215,7 @@ fn seeds() {
         ("both outcomes of WATCH", |report| report.watched_commits.min(report.conflicts)),
         ("an EXEC that watched keys which nobody writes", |report| report.unwritten_commits),
         ("a write to an unsharded database", |report| report.unsharded_writes),
-        ("a pipeline that kept its order", |report| report.ordered),
+        ("a pipeline that kept its order", |report| report.pipelines.answered),
         ("a script or transaction that a limit ended", |report| report.undone_runs),
         ("a snapshot with holds that was sent", |report| report.distributed.snapshots),
         ("a draft that was lost", |report| report.distributed.lost_drafts),
@@ -328,6 +329,38 @@ fn distributed_transactions() {
     ];
     let seeds = (variable("FIRST").unwrap_or(SEEDS)..).filter(|seed| distributed::is_in(*seed));
     run_until_seen(seeds, 2, &events);
+}
+
+/// Runs only seeds with [`pipelines`], in each mode in turn.
+#[test]
+fn pipelines() {
+    use options::{CRASH_SEEDS, LEADERS_BIT, LIVENESS_SEEDS, MOVING_SEEDS, SPLIT_BIT, UPGRADE_SEEDS};
+    let modes = [
+        0,
+        SPLIT_BIT,
+        0,
+        MOVING_SEEDS,
+        LEADERS_BIT,
+        0,
+        UPGRADE_SEEDS,
+        SPLIT_BIT,
+        CRASH_SEEDS,
+        0,
+        LIVENESS_SEEDS,
+    ];
+    let seeds = seeds_of_mode(0, 0)
+        .filter_map(|n| (modes[n as usize % modes.len()] + 13 * n..).find(|seed| pipelines::is_in(*seed)));
+    let events: [Event; 6] = [
+        ("a batch over several slots, and a cut run of reads", |report| {
+            report.pipelines.spread_batches.min(report.pipelines.cut_reads)
+        }),
+        ("a batch in one slot", |report| report.pipelines.slot_batches),
+        ("a quiet read", |report| report.pipelines.quiet_reads),
+        ("a torn MGET", |report| report.pipelines.torn_reads),
+        ("a write that was refused behind a gap", |report| report.pipelines.gaps),
+        ("a write that took effect unknown to its client", |report| report.pipelines.unknown_writes),
+    ];
+    run_until_seen(seeds, 11, &events);
 }
 
 /// Runs only seeds with backups; see `world/backups.rs`. FIRST may name a seed of any mode.

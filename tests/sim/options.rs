@@ -8,6 +8,7 @@ use ringfort_resp::level;
 use ringfort_ring::ImpliedTags;
 use ringfort_store::Policy;
 use ringfort_testing::Rng;
+use ringfort_wire::settings::{ATOMIC_MULTIKEY, PIPELINE_ORDER};
 
 /// One second of virtual time.
 pub(crate) const SECOND: u64 = 1_000_000;
@@ -276,7 +277,7 @@ impl Options {
             options.fault_every_us *= 3;
             options.replicas = options.replicas.max(3);
         }
-        if crate::world::has_pipelines(seed) || crate::distributed::is_in(seed) {
+        if crate::pipelines::is_in(seed) || crate::distributed::is_in(seed) {
             // These workloads replace a part of the usual load.
             options.think_us *= 2;
         }
@@ -647,6 +648,17 @@ impl Options {
         ImpliedTags::new(prefixes.into_iter().filter(|_| has_any && !rng.one_in(3))).unwrap()
     }
 
+    /// The stored settings that choose the order. Two seeds in three have none, and so the defaults of their feature level.
+    pub(crate) fn order_settings(&self) -> &'static [(&'static str, &'static str)] {
+        match Rng::new(self.seed ^ 0x006f_7264_6572).below(15) {
+            0 | 1 => &[(PIPELINE_ORDER, "key"), (ATOMIC_MULTIKEY, "no")],
+            2 => &[(PIPELINE_ORDER, "key")],
+            3 => &[(ATOMIC_MULTIKEY, "no")],
+            4 => &[(PIPELINE_ORDER, "connection"), (ATOMIC_MULTIKEY, "yes")],
+            _ => &[],
+        }
+    }
+
     /// Whether nodes join and leave during the run.
     pub(crate) fn changes_members(&self) -> bool {
         self.change_us > 0
@@ -743,6 +755,7 @@ impl std::fmt::Display for Options {
                 ms(self.change_us)
             )?;
         }
+        writeln!(f, "  order     {:?}", self.order_settings())?;
         if self.changes_durability() {
             writeln!(f, "  durability changes again and again, with power losses between its steps")?;
         }

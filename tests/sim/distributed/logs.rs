@@ -7,10 +7,12 @@
 pub(crate) mod splits;
 
 use crate::laws;
+use crate::pipelines::observer::Observer;
 use ringfort_engine::shard::backup::StoredCut;
 use ringfort_engine::shard::machine::{HoldView, PartitionMachine, Turns};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, Effects};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId, unsharded_slot};
+use ringfort_store::EffectLog;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::hello::Channel;
@@ -49,7 +51,7 @@ pub(crate) struct Counts {
 }
 
 /// Names a proxy's request: its connection, the connection's life, and its id.
-type RequestId = (usize, u64, u64);
+pub(crate) type RequestId = (usize, u64, u64);
 
 #[derive(Debug)]
 struct Partition {
@@ -97,6 +99,8 @@ pub(crate) struct Logs {
     /// The unanswered `Try` steps that need a draft.
     tries: BTreeMap<RequestId, (PartitionId, AttemptId)>,
     pub(crate) counts: Counts,
+    /// Set in a run with pipelines. A split hands it on to the children.
+    pub(crate) pipelines: Option<Observer>,
     /// Whether an entry has found no room, or has evicted a key, since this was last cleared.
     pub(crate) has_run_out: bool,
     /// The number of splits from which these partitions have come.
@@ -108,12 +112,11 @@ pub(crate) struct Logs {
 }
 
 impl Logs {
-    pub(crate) fn new(count: PartitionCount, tags: &ImpliedTags) -> Self {
+    pub(crate) fn new(count: PartitionCount, tags: &ImpliedTags, pipelines: Option<Observer>) -> Self {
         let slots = count.iter().map(|p| count.slots(p));
-        Self::of_machines(
-            slots.map(|(first, last)| PartitionMachine::new(first.0, last.0).with_implied_tags(tags)),
-            0,
-        )
+        let machines =
+            slots.map(|(first, last)| PartitionMachine::new(first.0, last.0).with_implied_tags(tags));
+        Self { pipelines, ..Self::of_machines(machines, 0) }
     }
 
     fn of_machines(machines: impl Iterator<Item = PartitionMachine>, index: u64) -> Self {
@@ -135,6 +138,7 @@ impl Logs {
             attempts: BTreeMap::new(),
             tries: BTreeMap::new(),
             counts: Counts::default(),
+            pipelines: None,
             has_run_out: false,
         }
     }
@@ -224,7 +228,17 @@ impl Logs {
         partition.entries.push((index, data.to_vec()));
         let before = partition.holds.clone();
         let seal = partition.seal();
+        if self.pipelines.is_some() {
+            let mut log = Box::<EffectLog>::default();
+            log.bytes_max = usize::MAX;
+            partition.machine.store_mut().begin_effects(log);
+        }
         let answers = partition.apply(index, data, &ops)?;
+        if let Some((observer, log)) =
+            self.pipelines.as_mut().zip(partition.machine.store_mut().end_effects())
+        {
+            observer.follow_entry(&partition.machine, &ops, Effects::new(&log.bytes));
+        }
         let has_room = partition.has_room(&ops);
         partition.follow_claims(if has_room { &ops } else { &[] }, &before);
         self.has_run_out |= !has_room || ops.iter().any(|op| op.kind == OpKind::Evict);
@@ -347,6 +361,21 @@ impl Logs {
         self.tries.extend((options.draft != 0).then_some((name, (request.partition, id))));
     }
 
+    /// Shows the observer of pipelines the parts of a proxy's read, each with the partition that it names.
+    pub(crate) fn follow_parts<'a>(
+        &mut self,
+        name: RequestId,
+        parts: impl Iterator<Item = (PartitionId, &'a [u8])>,
+    ) {
+        let Some(mut observer) = self.pipelines.take() else { return };
+        let read = |(named, command)| {
+            let partition = self.named(named);
+            Observer::read(command, &partition.machine, partition.index)
+        };
+        observer.follow_reads(name, parts.map(read).collect());
+        self.pipelines = Some(observer);
+    }
+
     /// Counts a lost draft if the reply to a proxy's request shows one.
     pub(crate) fn follow_reply(&mut self, name: RequestId, status: Status<'_>) {
         if let (Some((p, id)), Status::Done(answer)) = (self.tries.remove(&name), status)
@@ -371,8 +400,11 @@ impl Logs {
 
     /// Whether an attempt has a hold in the partition that a request names.
     fn has_hold(&self, named: PartitionId, id: AttemptId) -> bool {
-        let partition = &self.after(splits_of(named.0)).partitions[usize::from(without_splits(named.0))];
-        partition.holds.iter().any(|hold| hold.attempt == id)
+        self.named(named).holds.iter().any(|hold| hold.attempt == id)
+    }
+
+    fn named(&self, named: PartitionId) -> &Partition {
+        &self.after(splits_of(named.0)).partitions[usize::from(without_splits(named.0))]
     }
 
     /// Counts a snapshot that is sent, if it has holds.

@@ -1,4 +1,4 @@
-//! The invariants that clients can observe of transactions, scripts and pipelines.
+//! The invariants that clients can observe of transactions and scripts.
 
 use super::{CheckResult, require};
 
@@ -65,18 +65,6 @@ pub(crate) fn needless_abort(may_have_changed: bool) -> CheckResult {
     require("only a change of a watched key aborts EXEC", may_have_changed, || "nil".to_owned())
 }
 
-/// Under `pipeline-order connection`, one linearization keeps the order of every connection, over all keys. `position` is
-/// the place of a connection's next command among the commands on its key, and `least..=most` are the places that may come
-/// next there.
-///
-/// # Errors
-/// The command cannot come next. If that is so for every connection, some command overtook an earlier one.
-pub(crate) fn connection_order(position: u64, least: u64, most: u64) -> CheckResult {
-    require("a connection's commands take effect in its order", (least..=most).contains(&position), || {
-        format!("position {position} is outside {least}..={most}")
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::tests::refuses;
@@ -98,10 +86,5 @@ mod tests {
     #[test]
     fn needless_abort_refuses_an_abort_without_a_change() {
         refuses(needless_abort(true), &[needless_abort(false)]);
-    }
-
-    #[test]
-    fn connection_order_refuses_an_early_and_a_late_command() {
-        refuses(connection_order(5, 5, 5), &[connection_order(4, 5, 5), connection_order(6, 5, 5)]);
     }
 }

@@ -28,7 +28,8 @@
 //! | [`undone_runs`] | a script or EXEC that meets a limit changes nothing |
 //! | `busy_behind_a_script` | what Redis promises of `busy-reply-threshold` |
 //! | [`local_primary_order`], [`global_primary_order`], [`primary_integrity`] | ZAB (Junqueira, Reed and Serafini 2011) |
-//! | [`client_order`], [`connection_order`] | what Redis promises of a pipeline |
+//! | [`client_order`], `one_redis` | what Redis promises of a pipeline |
+//! | `no_write_after_a_gap`, `quiet_means_current` | our own: `docs/internals/order.md` |
 //! | `commit_order` | what Redis promises of PUBLISH in scripts and transactions: `docs/internals/message-order.md` |
 //! | `no_unnoticed_loss` | in Redis, a message is lost only with its subscriber's connection: `docs/internals/lost-messages.md` |
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
@@ -69,6 +70,7 @@ mod locks;
 mod lost;
 mod map;
 mod messages;
+pub(crate) mod one_redis;
 mod order;
 mod reads;
 mod replica;
@@ -81,8 +83,8 @@ pub(crate) use backups::{exact_backup, undivided_transactions};
 pub(crate) use bulk::{steady_terms, within_window};
 pub(crate) use clocks::{no_early_expiry, right_time, wrong_clock_leads_nothing};
 pub(crate) use commands::{
-    busy_behind_a_script, connection_order, current_functions, kept_scripts, needless_abort, unchanged_watch,
-    undone_runs, whole_transactions,
+    busy_behind_a_script, current_functions, kept_scripts, needless_abort, unchanged_watch, undone_runs,
+    whole_transactions,
 };
 pub(crate) use consensus::{
     Committed, commit_quorum, election_safety, equal_states, exclusive_lease, kept_promise,
@@ -105,7 +107,8 @@ pub(crate) use lost::{no_old_value, one_incarnation_serves, tokens_outlast_a_los
 pub(crate) use map::{growing_map, minted_once};
 pub(crate) use messages::{commit_order, no_unnoticed_loss};
 pub(crate) use order::{
-    Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,
+    Proposal, client_order, global_primary_order, leader_reads, local_primary_order, no_write_after_a_gap,
+    primary_integrity, quiet_means_current,
 };
 pub(crate) use reads::current_read;
 pub(crate) use replica::{

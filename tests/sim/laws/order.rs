@@ -85,6 +85,28 @@ pub(crate) fn client_order(earlier: usize, later: usize) -> CheckResult {
     })
 }
 
+/// The writes of a pipeline that take effect are a prefix of it. `executed` says of each whether it has.
+///
+/// # Errors
+/// A write has taken effect without an earlier one.
+pub(crate) fn no_write_after_a_gap(executed: &[bool]) -> CheckResult {
+    let is_prefix = executed.is_sorted_by(|earlier, later| *earlier || !*later);
+    require("no write takes effect behind one that has failed", is_prefix, || {
+        format!("executed: {executed:?}")
+    })
+}
+
+/// A reply that a proxy may take for quiet is the one that the committed state gave when its read arrived. Call this if the
+/// reply's version names no later change than the entries that were committed by then.
+///
+/// # Errors
+/// The version hides a change.
+pub(crate) fn quiet_means_current(reply: &[u8], committed_reply: &[u8]) -> CheckResult {
+    require("a quiet reply was true when its read was sent", reply == committed_reply, || {
+        format!("{} instead of {}", reply.escape_ascii(), committed_reply.escape_ascii())
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::{SEEN, refuses};
@@ -115,6 +137,16 @@ mod tests {
     fn primary_integrity_refuses_a_leader_that_lacks_an_entry() {
         let leader = View { applied: 5, ..SEEN };
         refuses(primary_integrity(&leader, 5), &[primary_integrity(&leader, 6)]);
+    }
+
+    #[test]
+    fn no_write_after_a_gap_refuses_all_but_a_prefix() {
+        refuses(no_write_after_a_gap(&[true, false, false]), &[no_write_after_a_gap(&[true, false, true])]);
+    }
+
+    #[test]
+    fn quiet_means_current_refuses_another_reply() {
+        refuses(quiet_means_current(b":1", b":1"), &[quiet_means_current(b":2", b":1")]);
     }
 
     #[test]

@@ -20,6 +20,8 @@ const DEPTH: u64 = 4;
 const STEP_US: u64 = 30_000;
 /// Most steps of transactions that the proxies send between two stops.
 const STEPS_BETWEEN_STOPS: u64 = 400;
+/// The same in a run with pipelines, which send many more.
+const PIPELINE_STEPS_BETWEEN_STOPS: u64 = 3_000;
 /// One in this many `Try` steps that need a draft is delayed until their partition has another leader.
 const TRIES_PER_LOST_DRAFT: u64 = 16;
 /// Time after the last fault within which every request and probe must be answered.
@@ -234,7 +236,11 @@ impl World {
 
     fn bytes_before_stop(&mut self, bytes: &[u8]) -> Option<(usize, Stop)> {
         let mut len = 0;
-        while distributed::is_in(self.options.seed) && !self.is_healed && !self.options.is_faultless {
+        let has_pipelines = crate::pipelines::is_in(self.options.seed);
+        while (has_pipelines || distributed::is_in(self.options.seed))
+            && !self.is_healed
+            && !self.options.is_faultless
+        {
             let f = frame::next(&bytes[len..], Channel::Requests).ok()??;
             let request =
                 ringfort_wire::request::Request::decode(f.body).ok().filter(|_| f.kind == FrameKind::Request);
@@ -246,7 +252,8 @@ impl World {
                     return Some((len, Stop::ProxyAndLeader));
                 }
                 let Some(left) = self.transactions.steps_to_stop.checked_sub(1) else {
-                    self.transactions.steps_to_stop = self.rng.below(STEPS_BETWEEN_STOPS);
+                    let most = if has_pipelines { PIPELINE_STEPS_BETWEEN_STOPS } else { STEPS_BETWEEN_STOPS };
+                    self.transactions.steps_to_stop = self.rng.below(most);
                     return Some((len, Stop::Proxy));
                 };
                 self.transactions.steps_to_stop = left;
@@ -285,7 +292,7 @@ impl World {
 
     /// Whether all transactions are answered and no replica has anything left of them. Fails once the deadline has passed.
     pub(super) fn are_transactions_finished(&mut self) -> Result<bool, String> {
-        if !self.transactions.is_done() {
+        if !self.transactions.is_done() || !self.pipelines.is_done() {
             return Ok(false);
         }
         let done_at = *self.transactions.done_at.get_or_insert(self.now);

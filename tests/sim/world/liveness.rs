@@ -228,7 +228,7 @@ impl World {
             self.after(PROGRESS_US, Event::FinalCheck);
             return Ok(());
         }
-        if !self.transactions.is_done() {
+        if !self.transactions.is_done() || !self.pipelines.is_done() {
             self.after(SECOND, Event::FinalCheck);
             return Ok(());
         }

@@ -3,21 +3,20 @@
 //! Any read may miss, so `no_old_value` takes the place of linearizability. `one_incarnation_serves` is checked after
 //! every turn. Most runs have a `down_after` below the length of a lease, because safety must not depend on it.
 
-use super::{Event, World, accepted, caches, channels, imports, locks, pipelines, queues, scripts};
+use super::{Event, World, accepted, caches, channels, imports, locks, queues, scripts};
 use crate::check::{NEVER, Span};
 use crate::client::Via;
 use crate::history::{Answer, Key, Outcome, Request};
 use crate::laws::{no_old_value, one_incarnation_serves, tokens_outlast_a_loss};
 use crate::node::Death;
 use crate::options::{FaultMix, LOST_BIT, Options, SECOND};
-use crate::{distributed, settings, transaction, unsharded};
+use crate::{distributed, pipelines, settings, transaction, unsharded};
 use ringfort_cluster::meta::replace::can_lose;
 use ringfort_engine::log::LastStop;
 use ringfort_engine::shard::Machine;
 use ringfort_loadgen::linear::Op;
 use ringfort_testing::{MemDisk, Rng};
 use ringfort_wire::map::LeaseStep;
-use ringfort_wire::settings::ATOMIC_MULTIKEY;
 use ringfort_wire::{ClusterMap, GroupId, MetaChange};
 use std::collections::BTreeMap;
 
@@ -88,9 +87,6 @@ pub(crate) fn adjust(options: Options, scenario: Scenario) -> Options {
 /// Sets what the config file cannot.
 pub(super) fn adjust_map(options: &Options, map: &mut ClusterMap) {
     map.moving.down_after_s = options.down_after_s.unwrap();
-    if options.seed.is_multiple_of(3) {
-        map.settings.insert(ATOMIC_MULTIKEY.to_owned(), "yes".to_owned());
-    }
 }
 
 #[derive(Default)]

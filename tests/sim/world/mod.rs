@@ -55,7 +55,6 @@ pub(crate) use channels::CHANNEL_SEEDS;
 pub(crate) use durability::{STEPS, Step};
 pub(crate) use imports::IMPORT_SEEDS;
 pub(crate) use locks::LOCK_SEEDS;
-pub(crate) use pipelines::is_in as has_pipelines;
 pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
 
@@ -66,6 +65,7 @@ use crate::invariants::Invariants;
 use crate::net::{Conn, Host, Use};
 use crate::node::{Clocks, Death, Node};
 use crate::options::{Options, PARTITIONS, SECOND};
+use crate::pipelines::observer::Observer;
 use crate::recorded::Recorder;
 use crate::settings::{self, Settings};
 use crate::trace::Trace;
@@ -163,6 +163,9 @@ impl World {
         let stores: Vec<_> = config.nodes.iter().zip(1u128..).map(|(n, i)| (n.id.clone(), i)).collect();
         let mut map = first_map(&config, 7, &stores).expect("the simulator's config allows a placement");
         map.feature_level = options.first_level();
+        map.settings.extend(
+            options.order_settings().iter().map(|&(name, value)| (name.to_owned(), value.to_owned())),
+        );
         if let Some(ms) = options.read_age_ms {
             map.settings.insert(REPLICA_MAX_STALENESS_MS.to_owned(), ms.to_string());
         }
@@ -203,10 +206,14 @@ impl World {
                 node
             })
             .collect();
-        let invariants = Invariants::new(
-            (workload::is_in(options.seed) || feed.is_some() || options.splits() && !options.is_cache())
-                .then(|| Logs::new(map.partitions, map.implied_tags())),
-        );
+        let observer = crate::pipelines::is_in(options.seed)
+            .then(|| Observer::new(crate::pipelines::database(options.seed)));
+        let needs_logs = workload::is_in(options.seed)
+            || observer.is_some()
+            || feed.is_some()
+            || options.splits() && !options.is_cache();
+        let invariants =
+            Invariants::new(needs_logs.then(|| Logs::new(map.partitions, map.implied_tags(), observer)));
         let hosts = options.nodes + options.proxies + options.direct_clients + 1;
         let mut world = Self {
             rng,
@@ -387,7 +394,7 @@ impl World {
         if channels::is_in(self.options.seed) {
             self.after(0, Event::Channels);
         }
-        if pipelines::is_in(self.options.seed) {
+        if crate::pipelines::is_in(self.options.seed) {
             self.after(0, Event::Pipelines);
         }
         if workload::is_in(self.options.seed) {
@@ -441,10 +448,11 @@ impl World {
             self.trace_event(event);
             self.handle(event)?;
         }
+        self.trace_pipeline_keys();
         self.losses.check()?;
         self.check_corrected_clocks()?;
         self.report.undecided = self.history.check()?;
-        self.report.ordered = self.pipelines.check()?;
+        self.report.pipelines = self.check_pipelines()?;
         self.report.numbered_messages = self.numbered.check()?;
         self.transactions.history.check()?;
         self.report.distributed = self.invariants.logs.as_ref().map(|logs| logs.counts).unwrap_or_default();

@@ -1,154 +1,163 @@
-//! Checks `connection_order` under all faults, through proxies and nodes' ports.
-//!
-//! Clients choose `CLIENT ORDER CONNECTION`, and pipeline INCR and GET of a few counters in different partitions. The
-//! replies show the order of the commands on each counter. One linearization of all counters must then keep that order,
-//! real time, and the order of every connection. Commands that were answered with an error may have no place in it.
+//! Drives the clients of the [workload of pipelines](crate::pipelines), through proxies and cluster ports.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
-use crate::client::classify_reply;
-use crate::laws;
-use crate::options::has_memory_limit;
-use ringfort_resp::reply::Value;
-use std::collections::VecDeque;
+use crate::options::SECOND;
+use crate::pipelines::history::History;
+use crate::pipelines::request::{Atomicity, Drawer, Request};
+use crate::pipelines::{self, PipelineCounts};
+use ringfort_resp::level;
+use ringfort_wire::settings::{ATOMIC_MULTIKEY, PIPELINE_ORDER};
 
-/// The counters. The first two share a slot, and the others lie in other partitions.
-const KEYS: [&str; 4] = ["{ordered:a}:1", "{ordered:a}:2", "ordered:b", "ordered:c"];
-const CLIENTS: usize = 4;
-/// Most commands that a client sends at once.
-const DEPTH: u64 = 6;
-
-/// Whether a seed runs this workload. One in thirteen does, except under a memory limit.
-pub(crate) fn is_in(seed: u64) -> bool {
-    seed % (1 << 31) % 13 == 1 && !has_memory_limit(seed)
-}
+const CLIENTS: usize = 5;
+/// So many of the clients only read. They wait for no commit, and so look at the others' writes while those are under way.
+const READERS: usize = 2;
+/// The clients pause after one in so many steps.
+const STEPS_PER_PAUSE: u64 = 100;
+/// Time after the last fault within which a proxy must have answered every pipeline.
+const ANSWERED_US: u64 = 40 * SECOND;
 
 #[derive(Debug, Clone, Copy)]
-struct Sent {
-    key: usize,
-    is_write: bool,
-    sent_us: u64,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Answered {
-    sent: Sent,
-    /// The command's position among those on its counter: 2n for the INCR that returned n, and 2n + 1 for a GET of n.
-    position: u64,
-    answered_us: u64,
-}
-
-struct OrderedClient {
+struct Client {
     local: LocalClient,
-    /// The client's index in [`Pipelines::connections`], once CLIENT ORDER has succeeded.
-    connection: Option<usize>,
-    unanswered: VecDeque<Sent>,
+    /// The connection's number in the history.
+    connection: usize,
+    /// Replies to SELECT and CLIENT ORDER that have yet to arrive.
+    setup_replies: usize,
 }
 
 #[derive(Default)]
 pub(super) struct Pipelines {
-    clients: [Option<OrderedClient>; CLIENTS],
-    /// The successful commands of each connection, in the order sent.
-    connections: Vec<VecDeque<Answered>>,
+    clients: [Option<Client>; CLIENTS],
+    history: History,
+    last_number: u64,
 }
 
 impl Pipelines {
-    /// Builds the linearization, and returns its length. A command that may come next never prevents another from
-    /// following, so no choice has to be undone.
-    pub(super) fn check(&mut self) -> Result<u64, String> {
-        let mut left: [Vec<u64>; KEYS.len()] = Default::default();
-        for command in self.connections.iter().flatten() {
-            left[command.sent.key].push(command.position);
-        }
-        for positions in &mut left {
-            positions.sort_unstable_by(|a, b| b.cmp(a));
-        }
-        let (mut least, mut len) = ([0; KEYS.len()], 0);
-        loop {
-            self.connections.retain(|commands| !commands.is_empty());
-            let firsts = || self.connections.iter().map(|commands| commands[0]);
-            let Some(oldest) = firsts().min_by_key(|command| command.answered_us) else { return Ok(len) };
-            let is_next = |Answered { sent, position, .. }: Answered| {
-                laws::connection_order(position, least[sent.key], *left[sent.key].last().unwrap())
-            };
-            let found = firsts().position(|c| c.sent.sent_us <= oldest.answered_us && is_next(c).is_ok());
-            let Some(connection) = found else {
-                let violation = is_next(oldest).unwrap_err();
-                return Err(format!(
-                    "{violation} for {oldest:?}; next are {:?}",
-                    firsts().collect::<Vec<_>>()
-                ));
-            };
-            let Answered { sent, position, .. } = self.connections[connection].pop_front().unwrap();
-            left[sent.key].pop();
-            // Only reads share a position.
-            least[sent.key] = position | 1;
-            len += 1;
-        }
+    pub(super) fn is_done(&self) -> bool {
+        self.clients.iter().all(Option::is_none)
     }
 }
 
 impl World {
-    /// Lets every client read its replies, and those that have all of them send a pipeline at the same moment.
+    /// Lets every client read its replies, and then lets some of them send.
     pub(super) fn use_pipelines(&mut self) -> Result<(), String> {
-        if !self.is_healed {
-            let after = self.rng.range(10_000, 500_000);
-            self.after(after, Event::Pipelines);
-        }
         for c in 0..CLIENTS {
-            self.pipelines.clients[c] = match self.pipelines.clients[c].take() {
-                Some(client) if self.is_local_client_paused(client.local) => Some(client),
-                Some(client) => self.send_pipeline(client)?,
-                None => self.open_local_client().map(|local| {
-                    self.send_as(local, "CLIENT ORDER CONNECTION");
-                    OrderedClient { local, connection: None, unanswered: VecDeque::new() }
-                }),
-            };
+            if let Some(client) = self.pipelines.clients[c] {
+                self.pipelines.clients[c] =
+                    self.read_pipeline(client).map_err(|why| format!("pipelines: {why}"))?;
+            }
         }
+        if self.is_healed && self.pipelines.is_done() {
+            return Ok(());
+        }
+        if self.now > self.options.faults_us + ANSWERED_US {
+            return Err(format!(
+                "liveness: pipelines wait: {:?}; {}",
+                self.pipelines.clients,
+                self.leaders()
+            ));
+        }
+        let senders = if self.is_healed { 0 } else { CLIENTS };
+        for c in 0..senders {
+            match self.pipelines.clients[c] {
+                Some(client) => self.send_pipeline(client, c >= READERS),
+                None => self.pipelines.clients[c] = self.open_pipeline_client(),
+            }
+        }
+        // Steps are shorter than a round trip, so that a pipeline arrives at any point of another.
+        let after = match self.rng.one_in(STEPS_PER_PAUSE) {
+            true => self.rng.range(100_000, SECOND),
+            false => self.rng.spread(100, self.options.latency_us.1),
+        };
+        self.after(after, Event::Pipelines);
         Ok(())
     }
 
-    fn send_pipeline(&mut self, mut client: OrderedClient) -> Result<Option<OrderedClient>, String> {
-        let local = client.local;
-        // A node redirects the commands for partitions that it does not lead, so its clients soon go elsewhere.
-        let mut goes = self.rng.one_in(if matches!(local, LocalClient::Node { .. }) { 5 } else { 50 });
+    /// Adds the values that each key has had to the trace.
+    pub(super) fn trace_pipeline_keys(&mut self) {
+        if let Some(observer) = self.invariants.logs.as_ref().and_then(|logs| logs.pipelines.as_ref()) {
+            for (key, values) in observer.histories.iter().enumerate() {
+                self.trace.line(self.now, || format!("key {key} of the pipelines has had {values:?}"));
+            }
+        }
+    }
+
+    /// Checks the whole run, if it has this workload.
+    pub(super) fn check_pipelines(&self) -> Result<PipelineCounts, String> {
+        let Some(observer) = self.invariants.logs.as_ref().and_then(|logs| logs.pipelines.as_ref()) else {
+            return Ok(PipelineCounts::default());
+        };
+        let mut counts = self.pipelines.history.check(&observer.histories)?;
+        counts.add(&observer.counts);
+        Ok(counts)
+    }
+
+    fn open_pipeline_client(&mut self) -> Option<Client> {
+        let database = pipelines::database(self.options.seed);
+        let proxy = self.rng.index(self.proxies.len());
+        self.proxies[proxy].core.map()?;
+        let local = if database == 0 { self.open_local_client() } else { self.open_proxy_client(proxy) }?;
+        let is_ordered = self.proxy_map(local).is_some_and(|map| map.setting(PIPELINE_ORDER) == "connection");
+        let mut setup = Vec::new();
+        setup.extend((!is_ordered).then(|| "CLIENT ORDER CONNECTION".to_owned()));
+        setup.extend((database != 0).then(|| format!("SELECT {database}")));
+        setup.iter().for_each(|line| self.send_as(local, line));
+        let connection = self.pipelines.history.connect(matches!(local, LocalClient::Proxy { .. }));
+        Some(Client { local, connection, setup_replies: setup.len() })
+    }
+
+    fn proxy_map(&self, local: LocalClient) -> Option<&ringfort_wire::ClusterMap> {
+        let LocalClient::Proxy { proxy, .. } = local else { return None };
+        self.proxies[proxy].core.map()
+    }
+
+    /// Records a client's replies. Returns the client, unless it is disconnected.
+    fn read_pipeline(&mut self, mut client: Client) -> Result<Option<Client>, String> {
+        let (local, mut is_refused) = (client.local, false);
         while let Some(reply) = self.local_clients.read(local)? {
             self.line(|| format!("{local:?} <- {reply:?}"));
-            classify_reply(&reply)?;
-            let Some(connection) = client.connection else {
-                // This is the reply to CLIENT ORDER CONNECTION.
-                goes |= reply.as_error().is_some();
-                client.connection = Some(self.pipelines.connections.len());
-                self.pipelines.connections.push(VecDeque::new());
-                continue;
-            };
-            let sent = client.unanswered.pop_front().ok_or("pipelines: a reply that nobody asked for")?;
-            let count: u64 = match &reply {
-                Value::Error(_) => continue,
-                Value::Null => 0,
-                Value::Integer(n) => n.cast_unsigned(),
-                _ => str::from_utf8(reply.as_bytes().unwrap()).unwrap().parse().unwrap(),
-            };
-            let position = 2 * count + u64::from(!sent.is_write);
-            self.pipelines.connections[connection].push_back(Answered {
-                sent,
-                position,
-                answered_us: self.now,
-            });
+            if client.setup_replies == 0 {
+                self.pipelines.history.receive(client.connection, &reply)?;
+            } else {
+                client.setup_replies -= 1;
+                is_refused |= reply.as_error().is_some();
+            }
         }
-        if goes || self.is_healed || self.is_local_client_closed(local) {
+        let is_idle = self.pipelines.history.unanswered(client.connection) == 0;
+        let goes = match local {
+            // A node redirects the commands for partitions that it does not lead, and in liveness mode it may stay broken.
+            LocalClient::Node { .. } => self.is_healed || self.rng.one_in(if is_idle { 10 } else { 300 }),
+            LocalClient::Proxy { .. } if self.is_healed => is_idle,
+            LocalClient::Proxy { .. } => self.rng.one_in(300),
+        };
+        if self.is_local_client_paused(local) {
+            return Ok((!is_refused && !self.is_healed).then_some(client));
+        }
+        if goes || is_refused || self.is_local_client_closed(local) {
             self.close_local_client(local);
             return Ok(None);
         }
-        if client.connection.is_some() && client.unanswered.is_empty() {
-            let mut lines = Vec::new();
-            for _ in 0..self.rng.range(2, DEPTH) {
-                let (key, is_write) = (self.rng.index(KEYS.len()), self.rng.one_in(2));
-                client.unanswered.push_back(Sent { key, is_write, sent_us: self.now });
-                lines.push(format!("{} {}", if is_write { "INCR" } else { "GET" }, KEYS[key]));
-            }
-            self.send_as(local, &lines.join("\r\n"));
-        }
         Ok(Some(client))
+    }
+
+    fn send_pipeline(&mut self, Client { local, connection, setup_replies }: Client, may_write: bool) {
+        let unanswered = self.pipelines.history.unanswered(connection);
+        // Now and then a pipeline arrives while the last one is under way.
+        let is_due = self.rng.one_in(if unanswered == 0 { 3 } else { 10 * unanswered as u64 });
+        if !is_due || setup_replies != 0 || self.is_local_client_paused(local) {
+            return;
+        }
+        let has_own_database = pipelines::database(self.options.seed) != 0;
+        let atomicity = match self.proxy_map(local) {
+            None => Atomicity::OneKey,
+            Some(map) if map.setting(ATOMIC_MULTIKEY) != "yes" => Atomicity::Transactions,
+            Some(map) if map.feature_level >= level::ONE_ORDER && has_own_database => Atomicity::AllKeys,
+            Some(_) => Atomicity::SeveralKeys,
+        };
+        let drawer = Drawer::new(&mut self.rng, &mut self.pipelines.last_number, atomicity);
+        let pipeline = drawer.pipeline(may_write, unanswered == 0);
+        self.send_as(local, &pipeline.iter().flat_map(Request::lines).collect::<Vec<_>>().join("\r\n"));
+        self.pipelines.history.send(connection, pipeline);
     }
 }

@@ -4,6 +4,7 @@ use super::Step;
 use super::splits::SplitCounts;
 use crate::distributed::logs::Counts;
 use crate::options::{Fault, SECOND};
+use crate::pipelines::PipelineCounts;
 use std::collections::BTreeMap;
 
 /// A host's role in a replica move.
@@ -167,8 +168,7 @@ pub(crate) struct Report {
     pub(crate) undone_runs: u64,
     /// Acknowledged writes to registers of unsharded databases.
     pub(crate) unsharded_writes: u64,
-    /// Successful commands of connections with `CLIENT ORDER CONNECTION`.
-    pub(crate) ordered: u64,
+    pub(crate) pipelines: PipelineCounts,
     /// Checks of a full node's budget. The next field counts those for which the law was suspended.
     pub(crate) budget_checks: u64,
     pub(crate) budget_checks_suspended: u64,
@@ -270,7 +270,6 @@ impl Report {
             ("exec_unwritten_commits", self.unwritten_commits),
             ("undone_runs", self.undone_runs),
             ("unsharded_writes", self.unsharded_writes),
-            ("ordered", self.ordered),
             ("budget_checks", self.budget_checks),
             ("budget_checks_suspended", self.budget_checks_suspended),
             ("shares_exceeded", self.shares_exceeded),
@@ -295,6 +294,7 @@ impl Report {
             .chain(resizes)
             .chain(power_losses)
             .chain(self.splits.sums())
+            .chain(self.pipelines.sums())
             .collect()
     }
 
@@ -403,7 +403,7 @@ impl Report {
         self.unwritten_commits += other.unwritten_commits;
         self.undone_runs += other.undone_runs;
         self.unsharded_writes += other.unsharded_writes;
-        self.ordered += other.ordered;
+        self.pipelines.add(&other.pipelines);
         self.budget_checks += other.budget_checks;
         self.budget_checks_suspended += other.budget_checks_suspended;
         self.shares_exceeded += other.shares_exceeded;

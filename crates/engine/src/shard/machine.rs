@@ -279,6 +279,11 @@ impl PartitionMachine {
         &self.store
     }
 
+    /// Lets the simulator record the effects of entries in its own copy of a partition.
+    pub fn store_mut(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
     pub(super) fn record_changes(&mut self, classes: u16) {
         self.store.record_changes(classes);
     }

@@ -61,7 +61,9 @@ impl Logs {
         }
         self.divided_by = Some(number);
         let children = Self::of_machines(machines.into_iter(), first_index(incarnation));
-        let parents = std::mem::replace(self, Self { splits: map.splits(), counts: self.counts, ..children });
+        let children =
+            Self { splits: map.splits(), counts: self.counts, pipelines: self.pipelines.take(), ..children };
+        let parents = std::mem::replace(self, children);
         self.parents = Some(Box::new(parents));
         Ok(())
     }
