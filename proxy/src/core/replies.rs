@@ -54,13 +54,11 @@ impl Proxy {
             return Ok(None);
         }
         let whole = self.upstream.take_part(link, part)?;
-        if let Some(pieces) = &whole {
-            self.handle_large_reply(
-                link,
-                &Reply { id: part.id, status: Status::Done(&[]) },
-                Some(pieces),
-                now_us,
-            );
+        if let Some(pieces) = whole.as_deref() {
+            // A session looks for errors only in whole replies, and would let later writes pass one in pieces.
+            let error = pieces.first().is_some_and(|first| first.starts_with(b"-")).then(|| pieces.concat());
+            let reply = Reply { id: part.id, status: Status::Done(error.as_deref().unwrap_or_default()) };
+            self.handle_large_reply(link, &reply, error.is_none().then_some(pieces), now_us);
         }
         Ok(whole)
     }
