@@ -9,7 +9,7 @@ use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
 use super::request::Request;
-use super::{LISTS, OPERATIONS_WANTED, Round, SharedRound};
+use super::{OPERATIONS_WANTED, Round, SharedRound};
 use crate::check::client::{CONNECT_MAX, call};
 use crate::check::history::Violations;
 use crate::check::{Report, Shared, VERIFY_MAX};
@@ -19,8 +19,8 @@ use crate::serial::Outcome;
 
 /// How often [`run_rounds`] checks whether a round is full, and whether its last operations have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Pause between two attempts at the final reads.
-const READ_AGAIN: Duration = Duration::from_millis(200);
+/// Pause between two attempts at the final reads or deletions.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Sends `count` random operations as one pipeline. After `false` the connection must be closed: it is broken, or may
 /// have another database selected.
@@ -77,31 +77,36 @@ pub(in crate::check) async fn run_rounds(shared: Rc<RefCell<Shared>>) {
 
 /// Reads the keys of a round a final time, checks its history, and deletes the keys unless they are to be kept.
 pub(super) async fn close(shared: &RefCell<Shared>, round: &SharedRound) {
-    let conn = read_all(shared, round).await;
+    let reads = Request::read_all(&round.borrow());
+    let conn = repeat_until_done(shared, round, &reads).await;
     let (violations, complaints) = round.borrow().check();
     {
         let shared = &mut *shared.borrow_mut();
         shared.history.add_violations(&round.borrow().prefix, violations, &complaints);
-        shared.report.keys_unread += if conn.is_none() { LISTS.len() as u64 } else { 0 };
+        shared.report.keys_unread += if conn.is_none() { reads.len() as u64 } else { 0 };
     }
     if let Some(mut conn) = conn.filter(|_| !shared.borrow().options.keep) {
-        // Cleanup is best effort.
         let deletions = Request::delete_all(&round.borrow());
-        exchange(shared, &mut conn, round, &deletions).await;
+        if !are_done(&exchange(shared, &mut conn, round, &deletions).await) {
+            repeat_until_done(shared, round, &deletions).await;
+        }
     }
 }
 
-/// Retries until all keys were read. Returns the connection that succeeded, or `None` after [`VERIFY_MAX`].
-async fn read_all(shared: &RefCell<Shared>, round: &SharedRound) -> Option<Conn> {
-    let reads = Request::read_all(&round.borrow());
+/// Sends a pipeline until all its requests succeed. Returns the connection on which they did, or `None` after [`VERIFY_MAX`].
+async fn repeat_until_done(
+    shared: &RefCell<Shared>,
+    round: &SharedRound,
+    requests: &[Request],
+) -> Option<Conn> {
     let (targets, deadline) = (shared.borrow().options.targets.clone(), Instant::now() + VERIFY_MAX);
     for target in targets.iter().cycle().take_while(|_| Instant::now() < deadline) {
         if let Ok(mut conn) = Conn::connect(target, CONNECT_MAX).await
-            && are_done(&exchange(shared, &mut conn, round, &reads).await)
+            && are_done(&exchange(shared, &mut conn, round, requests).await)
         {
             return Some(conn);
         }
-        sleep(READ_AGAIN).await;
+        sleep(RETRY_PAUSE).await;
     }
     None
 }

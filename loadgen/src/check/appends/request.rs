@@ -280,7 +280,9 @@ impl fmt::Display for Command {
 fn encode_on_group(verb: Verb, group: usize, round: &Round, out: &mut Vec<u8>) {
     let mut words = vec![verb.name().to_owned()];
     for key in 0..groups::KEYS {
-        words.push(format!("{}:group{group}:{key}", round.prefix));
+        // The parts of a split command mostly run at once. A part in a slot that transactions hold is late, and so shows.
+        let tag = if key == 0 && group.is_multiple_of(2) { "{busy}" } else { "" };
+        words.push(format!("{}:group{group}:{key}{tag}", round.prefix));
         words.extend((verb == Verb::MSet).then(|| CREATED.to_string()));
     }
     write_command(&words, out);
