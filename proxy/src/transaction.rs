@@ -32,6 +32,7 @@ use plan::Plan;
 use ringfort_resp::{Command, error_reply};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::clients::WorkerClients;
+use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::link::Failure;
 use ringfort_session::random::Random;
 use ringfort_session::{ClientCommand, Ticket};
@@ -256,6 +257,13 @@ impl Coordinator {
         self.environment.now_us = now_us;
         self.follow_map(map);
         self.begin_planned(client, command, Plan::of(command, map));
+        // A split waits for the commands that wait behind a blocked client's claim.
+        if self.is_quiescing
+            && client == HUB_CLIENT
+            && let Some(claim) = self.queued.pop_back()
+        {
+            self.start(claim);
+        }
     }
 
     fn follow_map(&mut self, map: &ClusterMap) {
@@ -291,7 +299,7 @@ impl Coordinator {
 
     /// Starts a new attempt of a transaction, unless it must wait or is too late.
     fn start(&mut self, mut transaction: Transaction) {
-        if self.is_quiescing {
+        if self.is_quiescing && transaction.client != HUB_CLIENT {
             return self.queued.push_back(transaction);
         }
         self.environment.map.iter().for_each(|map| transaction.follow_splits(map));

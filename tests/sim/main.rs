@@ -252,10 +252,14 @@ fn seeds_of_mode(base: u64, first: u64) -> impl Iterator<Item = u64> {
     base + variable("FIRST").unwrap_or(first)..
 }
 
-/// Runs only seeds with blocking commands; see `world/queues.rs`.
+/// Runs only seeds with blocking commands; see `world/queues.rs` and `world/signals.rs`.
 #[test]
 fn queues() {
-    run_until_seen(seeds_with(world::QUEUE_SEEDS), 2, &[("a waiter that got a job", |report| report.jobs)]);
+    let events: [Event; 2] = [
+        ("a waiter that got a job", |report| report.jobs),
+        ("a waiter that was served before a later command", |report| report.signals),
+    ];
+    run_until_seen(seeds_with(world::QUEUE_SEEDS), 2, &events);
 }
 
 /// Runs only seeds with contenders for a lock; see `world/locks.rs`.

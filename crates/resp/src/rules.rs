@@ -233,4 +233,8 @@ rules! {
     10 => has_long_keys,
     /// The last layer of a Bloom filter gets the capacity that fits.
     10 => fits_bloom_layers,
+    /// A key for which clients are blocked is reserved for them once it is filled.
+    10 => reserves_keys,
+    /// Every blocking pop reports its log index, and its put-back does nothing if the key was deleted since.
+    10 => keeps_deleted_keys_deleted,
 }

@@ -62,6 +62,7 @@ pub use eviction::clock::HandMove;
 pub use eviction::memory::{MemoryLimit, Policy};
 pub use eviction::{Evictor, Victim};
 pub use export::{Export, Exported};
+pub use keyspace::changes::awaited::{AwaitedChanges, AwaitedKey, KeyId, ListEnds};
 pub use keyspace::changes::modules::MODULE_CLASS;
 pub use keyspace::changes::{Change, Event, EventClass};
 pub use keyspace::digest::PartialDigest;

@@ -13,7 +13,7 @@
 //! so from level 7 on its lowest bit is the fifth bit of their database.
 //! The body of `Command` is a [`crate::request::CommandBody`]; of `Expire`: expiry in ms (8), then the key; of `Limit`:
 //! see `MemoryLimit::encode` of the store; of `Evict`: version of the record (8), then the key; of `Track`: empty, or
-//! from level 7 on the hash (8) of each watched name.
+//! from level 7 on the hash (8) of each watched name; of `Await`: see `AwaitStep::encode` of the engine.
 
 use crate::frame::{Reader, WireError};
 use ringfort_resp::{Rules, level};
@@ -42,6 +42,8 @@ pub enum OpKind {
     /// Sets the log time back to the entry's time, after clocks that were ahead. Needs
     /// level 10.
     TimeReturn = 8,
+    /// Marks or unmarks keys for which clients are blocked, or ends their reservations. Needs level 10.
+    Await = 9,
 }
 
 /// One operation of an entry.
@@ -254,6 +256,7 @@ fn read_op<'a>(bytes: &mut &'a [u8]) -> Option<Op<'a>> {
         6 => OpKind::Evict,
         7 => OpKind::Track,
         8 => OpKind::TimeReturn,
+        9 => OpKind::Await,
         _ => return None,
     };
     let word = |at: usize| head[at..].first_chunk().copied().map(u64::from_le_bytes);

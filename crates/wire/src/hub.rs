@@ -115,6 +115,10 @@ impl WaitKind {
 /// The `after` of a [`HubRequest::Enter`] that waits for a lock to be free. Such an entry has the kind [`WaitKind::List`], and
 /// its `group` is the owner.
 pub const FREE_LOCK: &[u8] = b"lock";
+/// The `after` of a [`HubRequest::Enter`] that pops from the head of a list.
+pub const LEFT_END: &[u8] = b"left";
+/// The `after` of a [`HubRequest::Enter`] that pops from the tail of a list.
+pub const RIGHT_END: &[u8] = b"right";
 
 /// A list of encoded 64-bit numbers.
 pub type Numbers<'a> = &'a [[u8; 8]];

@@ -1,7 +1,8 @@
 //! The expiry of a key on its way from a blocking pop to the `PutBack` that may undo the pop.
 //!
 //! A pop can empty its key, and the put-back then creates the key again. So from level 8 on, a pop that is a log
-//! operation of its own answers `[expiry, log index, reply]` if its key expires. The hub gives the client only the reply.
+//! operation of its own answers `[expiry, log index, reply]` if its key expires. From level 10 on it does so for any key,
+//! because the log index also tells whether the key was deleted since. The hub gives the client only the reply.
 
 use ringfort_resp::reply::{self, Item};
 
@@ -14,7 +15,7 @@ const TRIPLE: &[u8] = b"*3\r\n";
 /// The expiry that a key had at a pop.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyExpiry {
-    /// When the key expires, as a Unix time.
+    /// When the key expires, as a Unix time; 0 if it never does.
     pub at_ms: u64,
     /// The log index of the pop.
     pub index: u64,

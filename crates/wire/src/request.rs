@@ -28,7 +28,7 @@
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
 //! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3, or 0 or 1 for a [monitored](crate::monitored) script; bits 2 to 6: the database; bit 7: no touch |
-//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming), or an EXEC that [is a batch](CommandBody::mark_batch); bit 30: a write that [may be accepted](CommandBody::mark_acceptable), or a read that [asks for its version](CommandBody::mark_for_version); bits 24 to 29: the mark of an [import](CommandBody::mark_import); bit 23: a script with [rights](CommandBody::append_rights) |
+//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming), an EXEC that [is a batch](CommandBody::mark_batch), or a [claim](CommandBody::mark_claim); bit 30: a write that [may be accepted](CommandBody::mark_acceptable), or a read that [asks for its version](CommandBody::mark_for_version); bits 24 to 29: the mark of an [import](CommandBody::mark_import); bit 23: a script with [rights](CommandBody::append_rights) |
 //! | 7 | .. | each argument: length (4), bytes |
 //! | .. | n + 4 | only with bit 23: the encoded [rights](crate::acl::Rights) of the script's user, then their length |
 //!
@@ -302,6 +302,8 @@ const WANTS_REPORT: u32 = ACCEPTABLE;
 const UNORDERED: u32 = MAY_ROAM;
 /// The bit of the count of arguments that marks an EXEC as a batch. A batch asks for no report, and so cannot be [`UNORDERED`].
 const BATCH: u32 = MAY_ROAM;
+/// The bit of the count of arguments that marks the claim of a blocked client, which is neither a script nor an EXEC.
+const CLAIM: u32 = MAY_ROAM;
 /// The bit of the count of arguments by which a read asks for its version. No read is [`ACCEPTABLE`].
 const WANTS_VERSION: u32 = ACCEPTABLE;
 /// The bits of the count of arguments that hold the mark of an import.
@@ -429,6 +431,18 @@ impl<'a> CommandBody<'a> {
     #[inline]
     pub fn is_batch(&self) -> bool {
         self.argc & (BATCH | WANTS_REPORT) == BATCH && self.command == Command::Exec as u16
+    }
+
+    /// Marks an encoded blocking command or `Hold` as a hub's claim, which may use a key that is reserved for blocked clients.
+    pub fn mark_claim(body: &mut [u8]) {
+        if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
+            *byte |= CLAIM.to_le_bytes()[3];
+        }
+    }
+
+    /// Whether an encoded command has the [mark](Self::mark_claim) of a claim.
+    pub fn is_claim(body: &[u8]) -> bool {
+        CommandBody::decode(body).is_ok_and(|body| body.argc & CLAIM != 0 && !can_report(body.command))
     }
 
     /// Marks an encoded read that is no script or EXEC, so that its [version](crate::Version) precedes its reply. Needs

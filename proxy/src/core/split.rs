@@ -17,7 +17,7 @@ use ringfort_wire::ClusterMap;
 /// How long a worker waits for the outcome of an attempt, in µs. The meta group cancels one after half of that.
 const PAUSE_US_MAX: u64 = 2_000_000;
 
-/// The time in which a worker starts no command, no claim and no attempt of a transaction.
+/// The time in which a worker starts no command and no attempt of a transaction, except the claims of blocked clients.
 #[derive(Debug, Default)]
 pub(super) struct SplitPause {
     /// The number of the last attempt to split that the worker has paused for.

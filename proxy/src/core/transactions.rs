@@ -74,6 +74,10 @@ impl Proxy {
             {
                 CommandBody::mark_import(&mut step, client.session.import_mark());
             }
+            if origin.step == Command::Hold && self.coordinator.client_of(origin.attempt) == Some(HUB_CLIENT)
+            {
+                CommandBody::mark_claim(&mut step);
+            }
             if origin.step == Command::Announce
                 && let Some(client) =
                     self.coordinator.client_of(origin.attempt).and_then(|id| self.clients.get(id))

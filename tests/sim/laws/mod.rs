@@ -50,6 +50,7 @@
 //! | `no_forgotten_replica`, `own_folder` | our own: `docs/internals/folders.md` |
 //! | `answered_change_holds` | leases (Gray and Cheriton 1989): `docs/internals/access-leases.md` |
 //! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
+//! | `no_waiter_beside_an_element`, `one_element` | what Redis promises of blocking commands: `docs/internals/blocking.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`], `one_moment` | our own: `docs/internals/distributed-transactions.md` |
 
@@ -76,6 +77,7 @@ mod reads;
 mod replica;
 mod sessions;
 mod splits;
+mod waiters;
 
 pub(crate) use acceptance::{Assurance, kept_acceptance};
 pub(crate) use access::answered_change_holds;
@@ -117,6 +119,7 @@ pub(crate) use replica::{
 };
 pub(crate) use sessions::{answered_request, bounded_replies, growing_session, stable_reply};
 pub(crate) use splits::{durable_child, one_owner, split_ends, whole_children};
+pub(crate) use waiters::{Taking, no_waiter_beside_an_element, one_element};
 
 use ringfort_engine::shard::{Group, Machine};
 use ringfort_wire::GroupId;

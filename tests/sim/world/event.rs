@@ -123,6 +123,8 @@ pub(super) enum Event {
     PowerLoss {
         node: usize,
     },
+    /// A blocked client and the client that wakes it take a step.
+    Signals,
     /// The producer and the consumers of blocking queues take a step.
     Queues,
     /// The contenders for a lock take a step.

@@ -42,6 +42,7 @@ mod report;
 mod requests;
 mod restores;
 pub(crate) mod scripts;
+mod signals;
 pub(crate) mod slow_nodes;
 mod snapshots;
 mod splits;
@@ -108,6 +109,7 @@ pub(crate) struct World {
     next_late: u64,
     clients: Vec<Client>,
     queues: queues::Queues,
+    signals: signals::Signals,
     locks: locks::Locks,
     losses: lost::Losses,
     put_backs: put_back::PutBacks,
@@ -230,6 +232,7 @@ impl World {
             next_late: 0,
             clients: Vec::new(),
             queues: Default::default(),
+            signals: Default::default(),
             locks: Default::default(),
             losses: Default::default(),
             put_backs: Default::default(),
@@ -368,6 +371,7 @@ impl World {
             );
         }
         if queues::is_in(self.options.seed) {
+            self.after(signals::STEP_US, Event::Signals);
             self.after(0, Event::Queues);
         }
         if self.options.changes_members() || self.options.is_upgrading {
@@ -519,6 +523,7 @@ impl World {
             Event::Request { .. }
             | Event::Timeout { .. }
             | Event::Queues
+            | Event::Signals
             | Event::Locks
             | Event::LargeValues
             | Event::AcceptedWrites
@@ -684,6 +689,7 @@ impl World {
             Event::Upgrade => self.upgrade(),
             Event::Raise => self.disturb_raise(),
             Event::Queues => self.use_queues(),
+            Event::Signals => self.send_signals(),
             Event::Locks => self.use_locks(),
             Event::AcceptedWrites => self.use_accepted_writes(),
             Event::Import => self.use_import(),

@@ -314,6 +314,7 @@ impl World {
             Use::Requests { worker } | Use::Hub { worker, .. } => {
                 if let Some(core) = &mut self.nodes[node].workers[usize::from(worker)].core {
                     core.link_close(number);
+                    self.signals.detached_us = self.now;
                 }
             }
             Use::Client { worker } => {

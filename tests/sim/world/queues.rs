@@ -11,6 +11,7 @@
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
+use crate::laws::one_element;
 use crate::options::{SECOND, SPLIT_BIT, has_memory_limit};
 use ringfort_resp::reply::Value;
 
@@ -223,8 +224,10 @@ impl World {
         let Some([job, later @ ..]) = self.queues.jobs.get_mut(number..) else { return broken("unpushed") };
         let has_passed =
             |other: &Job| other.queue == of && other.delivered_us.is_some_and(|us| us <= call.sent_us);
-        if job.delivered_us.replace(self.now).is_some() {
-            return broken("a second time");
+        if let Err(violation) =
+            one_element(1 + usize::from(job.delivered_us.replace(self.now).is_some()), false)
+        {
+            return broken(&format!("again: {violation}"));
         } else if family(job.queue) != of {
             return broken("of another queue");
         } else if of != 0 && job.is_acknowledged && later.iter().any(has_passed) {
@@ -244,7 +247,8 @@ impl World {
         let mut cores =
             self.nodes.iter().flat_map(|node| &node.workers).filter_map(|worker| worker.core.as_ref());
         let has_blocked_clients = cores.any(|core| core.has_blocked_clients());
-        let is_done = !is_in(self.options.seed) || self.queues.is_done && !has_blocked_clients;
+        let is_done = !is_in(self.options.seed)
+            || self.queues.is_done && self.signals.is_idle() && !has_blocked_clients;
         if is_done || self.now < self.healed_at + DONE_US {
             return Ok(is_done);
         }

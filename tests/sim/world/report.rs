@@ -118,6 +118,8 @@ pub(crate) struct Report {
     pub(crate) late_appends: u64,
     /// Jobs delivered to blocking commands.
     pub(crate) jobs: u64,
+    /// Elements that a blocked client got although a later command would have taken them.
+    pub(crate) signals: u64,
     /// Cuts of backups that needed a pause of commits.
     pub(crate) paused_cuts: u64,
     /// Pins of backups that began with a snapshot.
@@ -243,6 +245,7 @@ impl Report {
             ("rests", self.rests),
             ("late_appends", self.late_appends),
             ("jobs", self.jobs),
+            ("signals", self.signals),
             ("paused_cuts", self.paused_cuts),
             ("pinned_snapshots", self.pinned_snapshots),
             ("rebuilt", self.rebuilt),
@@ -376,6 +379,7 @@ impl Report {
         self.rests += other.rests;
         self.late_appends += other.late_appends;
         self.jobs += other.jobs;
+        self.signals += other.signals;
         self.paused_cuts += other.paused_cuts;
         self.pinned_snapshots += other.pinned_snapshots;
         self.rebuilt += other.rebuilt;

@@ -1,6 +1,6 @@
-//! Blocking commands during a leadership transfer, the death of a leader, and a planned stop.
+//! Blocking commands beside later commands, and during a leadership transfer, the death of a leader, and a planned stop.
 
-use crate::support::client::{Client, encode_line, moved_to, wait_for_part};
+use crate::support::client::{Client, encode_line, moved_to, pipeline, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use rustix::process::Signal;
@@ -12,6 +12,44 @@ fn block(mut client: Client, line: &str, witness: &mut Client, count: usize) -> 
     client.send(&encode_line(line)).expect("it is open");
     wait_for_part(witness, "INFO clients", &format!("blocked_clients:{count}\r\n"));
     client
+}
+
+/// A blocking command, a pipeline that fills its key and uses it again, and the end of what Redis answers to each.
+const SIGNALS: [[&str; 4]; 11] = [
+    ["BLPOP k 0", "RPUSH k go;LLEN k", "go", ":0"],
+    ["BLPOP other k 0", "LPUSH k go;LPUSH k later;LPOP k", "go", "later"],
+    ["BRPOP k 0", "RPUSH source go;RENAME source k;DEL k", "go", ":0"],
+    ["BLMPOP 0 1 k LEFT", "RPUSH k go;FLUSHALL;EXISTS k", "go", ":0"],
+    ["BLPOP k 0", "SET a 1;SET b 1;RPUSH k go;SET c 1;LPOP k", "go", "$-1"],
+    ["BLPOP k 0", "MULTI;RPUSH k go;PEXPIRE k 1;EXEC;EXISTS k", "go", ":0"],
+    ["BLMOVE k target LEFT LEFT 0", "RPUSH k go;DEL k other", "go", ":0"],
+    ["BZPOPMIN k 0", "ZADD k 7 go;ZADD k 1 later;ZCARD k", "7", ":1"],
+    ["BZMPOP 0 1 k MIN", "ZADD k 7 go;EVAL return(redis.call('del',KEYS[1])) 1 k", "7", ":0"],
+    ["XREAD BLOCK 0 STREAMS k other $ $", "XADD k * f go;DEL k", "go", ":1"],
+    [
+        "XREADGROUP GROUP g a BLOCK 0 STREAMS s >",
+        "XADD s * f go;XREADGROUP GROUP g b STREAMS s >",
+        "go",
+        "*-1",
+    ],
+];
+
+#[test]
+fn a_waiter_is_served_before_the_next_command() {
+    let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let mut client = cluster.client();
+    for [wait, lines, element, last_reply] in SIGNALS {
+        // On a busy machine an offer can lapse, so a case gets further attempts.
+        let is_served = (0..3).any(|_| {
+            pipeline(&mut client, "FLUSHALL;XGROUP CREATE s g 0 MKSTREAM");
+            wait_for_part(&mut client, "INFO clients", "blocked_clients:0\r\n");
+            let mut waiter = block(cluster.client(), wait, &mut client, 1);
+            let replies = pipeline(&mut client, lines);
+            replies.last().is_some_and(|reply| reply.trim_end().ends_with(last_reply))
+                && waiter.reply().trim_end().ends_with(element)
+        });
+        assert!(is_served, "{wait}: {lines}");
+    }
 }
 
 #[test]

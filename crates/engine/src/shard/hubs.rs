@@ -1,10 +1,16 @@
 //! What a leader needs from its group in order to serve [hubs](ringfort_wire::hub).
 
-use super::machine::LossTimes;
+use super::machine::awaited::AwaitStep;
+use super::machine::{LossTimes, PartitionMachine};
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
-use ringfort_store::{Change, Store};
+use ringfort_resp::Rules;
+use ringfort_store::Change;
+use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::leads::LeaderTerm;
+
+/// Most steps of one `Await` operation, which cannot pause.
+const AWAIT_STEPS_MAX: usize = 1024;
 
 impl Group {
     /// The incarnation and term in which this replica leads; `None` if it does not.
@@ -26,12 +32,40 @@ impl Group {
         earlier(low).filter(|at| *at != 0).unwrap_or_else(|| term.saturating_sub(1))
     }
 
-    /// The store and the partition's time (ms), if this replica leads, has applied all earlier leaders' entries, and
+    /// The state and the partition's time (ms), if this replica leads, has applied all earlier leaders' entries, and
     /// has neither a seal nor an entry partly applied.
-    pub(crate) fn settled_store(&self, now: Now) -> Option<(&Store, u64)> {
+    pub(crate) fn settled_state(&self, now: Now) -> Option<(&PartitionMachine, u64)> {
         let Machine::Partition(machine) = &self.machine else { return None };
         (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy() && !self.is_sealed())
-            .then(|| (machine.store(), self.time_ms(now)))
+            .then(|| (&**machine, self.time_ms(now)))
+    }
+
+    /// Whether the level of this leader's next entries allows marks of awaited keys.
+    pub(crate) fn can_mark_keys(&self) -> bool {
+        Rules::at(self.seats.level.max(self.machine.level())).reserves_keys()
+    }
+
+    /// Whether any key is marked as awaited.
+    pub(crate) fn has_marked_keys(&self) -> bool {
+        matches!(&self.machine, Machine::Partition(machine) if !machine.awaited().is_empty())
+    }
+
+    /// Whether any key is reserved for blocked clients.
+    pub(crate) fn has_reserved_keys(&self) -> bool {
+        matches!(&self.machine, Machine::Partition(machine) if machine.awaited().has_reservations())
+    }
+
+    /// Queues steps for awaited keys, and returns the number of the last batch with any.
+    pub(crate) fn log_await_steps(&mut self, steps: &[AwaitStep]) -> u64 {
+        for steps in steps.chunks(AWAIT_STEPS_MAX) {
+            let mut body = Vec::new();
+            steps.iter().for_each(|step| step.encode(&mut body));
+            self.push(
+                Origin::None,
+                &Op { kind: OpKind::Await, database: 0, session: 0, seq: 0, acked: 0, body: &body },
+            );
+        }
+        self.queue.last_batch()
     }
 
     /// The runs up to log index `index` whose messages no hub has confirmed.

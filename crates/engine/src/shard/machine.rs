@@ -1,4 +1,5 @@
-//! The replicated state machine of one partition: its keys, sessions, scripts and the slots that transactions hold.
+//! The replicated state machine of one partition: its keys, sessions and scripts, the slots that transactions hold, and the keys
+//! for which clients are blocked.
 //!
 //! A *session* here is the numbered series of writes from one lane of a proxy (`proxy/src/lane.rs`), not a client's
 //! connection. *Log time* is the time that the leader wrote into the entry.
@@ -9,6 +10,7 @@
 //! - A session's commands run at most once each, in sequence-number order (RIFL, Lee et al. 2015).
 
 pub(super) mod always_ok;
+pub(crate) mod awaited;
 mod deferred;
 pub(crate) mod distributed;
 mod following;
@@ -41,6 +43,7 @@ pub(super) use transaction::{LongTry, TryRequest};
 pub(super) use turns::Answers;
 pub use turns::Turns;
 
+use awaited::AwaitedKeys;
 use bytes::Bytes;
 use distributed::{Decisions, LongClaim, OpId, Queues};
 use out_of_memory::{OUT_OF_MEMORY, decode_limit};
@@ -97,6 +100,7 @@ pub struct PartitionMachine {
     slots: (u16, u16),
     queues: Queues,
     decisions: Decisions,
+    awaited: AwaitedKeys,
     split: SplitState,
     last_numbers: LastNumbers,
     unconfirmed_runs: UnconfirmedRuns,
@@ -218,7 +222,9 @@ fn validate<'a>(entry: &Entry<'a>) -> Result<&'a [u8], WireError> {
         if op.kind == OpKind::Limit && decode_limit(&op, entry.rules()).is_none() {
             return Err(WireError::Malformed("memory limit"));
         }
-        if op.kind == OpKind::TimeReturn && !entry.rules().returns_time() {
+        if op.kind == OpKind::TimeReturn && !entry.rules().returns_time()
+            || op.kind == OpKind::Await && !entry.rules().reserves_keys()
+        {
             return Err(WireError::Malformed("log operation"));
         }
     }
@@ -247,6 +253,7 @@ impl PartitionMachine {
             slots: (first, last),
             queues: Queues::default(),
             decisions: Decisions::default(),
+            awaited: AwaitedKeys::default(),
             split: SplitState::default(),
             last_numbers: LastNumbers::default(),
             unconfirmed_runs: UnconfirmedRuns::default(),
@@ -459,6 +466,7 @@ impl PartitionMachine {
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }
+            self.follow_fills();
             // Waiting writes and holds whose slots the previous operation has freed come before the next operation.
             if self.queues.has_due()
                 && let Err(running) = self.serve_queues(turns, &mut seed, answers)
@@ -491,6 +499,7 @@ impl PartitionMachine {
                 OpKind::Expire => turns.spent += self.apply_expire(&op),
                 OpKind::TimeReturn => self.return_time(entry.log_time_ms),
                 OpKind::Track => turns.spent += self.apply_track(op.body),
+                OpKind::Await => turns.spent += self.apply_await(op.body),
                 OpKind::Limit => self.apply_limit(&op, entry.rules()),
                 OpKind::Evict => turns.spent += self.apply_evict(&op),
                 OpKind::Command | OpKind::Skip => {
@@ -537,7 +546,8 @@ impl PartitionMachine {
         let Some((at, key)) = op.body.split_first_chunk::<8>() else { return 0 };
         let name = Name { key, database: self.database_of(op) };
         self.record_expiry(name);
-        // A transaction sees its keys as they were at its grant, so only what had expired by then may go.
+        // A transaction sees its keys as they were at its grant, and a claim as they were at their fill. Only what had
+        // expired by then may go.
         let mut at_ms = u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX));
         // A read may have queued the deletion before the time returned.
         if self.rules.returns_time() {
@@ -551,7 +561,7 @@ impl PartitionMachine {
     fn apply_evict(&mut self, op: &Op<'_>) -> usize {
         let Some((version, key)) = op.body.split_first_chunk::<8>() else { return 0 };
         let name = Name { key, database: self.database_of(op) };
-        // The key survives if a write has changed it since the leader chose it, or a transaction holds it.
+        // The key survives if a write has changed it since the leader chose it, or it is held or reserved.
         let is_evicted =
             self.held_since_ms(name).is_none() && self.store.evict(name, u64::from_le_bytes(*version));
         self.evicted_keys += u64::from(is_evicted);
@@ -624,10 +634,10 @@ impl PartitionMachine {
         Outcome::Replied
     }
 
-    /// Executes a command, unless it must wait for a slot that a transaction holds.
+    /// Executes a command, unless it must wait for a slot that a transaction holds or for a reserved key.
     #[inline(always)]
     fn execute(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
-        if !self.queues.is_empty()
+        if self.may_delay_commands()
             && let Some(outcome) = self.wait_for_slots(op, op_context, reply)
         {
             return outcome;
@@ -715,11 +725,14 @@ impl PartitionMachine {
         writer: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
         let OpContext { seed, steps, location, .. } = op_context;
-        let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
+        // Redis serves a blocked client at the fill, so its element must not expire on the way.
+        let filled_ms =
+            self.claimed_reservation(op.body).map_or(u64::MAX, |reservation| reservation.since_ms);
+        let context = ApplyContext { log_time_ms: self.log_time_ms.min(filled_ms), seed };
         match command {
             Command::Exec => {
                 let growth = self.growth_limit(op.session != 0);
-                self.exec(context, args, body.publishes(), growth, steps, writer)
+                self.exec(context, body, args, growth, steps, writer)
             }
             _ if command.is_script() => {
                 let invocation = Invocation::new(body, command, args);

@@ -14,7 +14,7 @@ use ringfort_resp::lock::AcquireArgs;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::acl::{Denial, Rights};
-use ringfort_wire::hub::{FREE_LOCK, SYNCED_LOG, WaitKind, encode_group_wait};
+use ringfort_wire::hub::{FREE_LOCK, LEFT_END, RIGHT_END, SYNCED_LOG, WaitKind, encode_group_wait};
 use ringfort_wire::request::CommandBody;
 use std::borrow::Cow;
 
@@ -131,10 +131,13 @@ impl Wait {
         }
     }
 
-    /// Returns the ID after which stream `i` is read, or the mark of a wait for a lock.
+    /// Returns the ID after which stream `i` is read, the end of a list, or the mark of a wait for a lock.
     fn after(&self, i: usize) -> &[u8] {
         match self.goal {
             Goal::Read | Goal::ReadGroup { .. } => &self.args[self.keys.end + i],
+            Goal::Pop(Command::LPush) => LEFT_END,
+            Goal::Move if self.command == Command::BLMove && is_option(&self.args[2], "left") => LEFT_END,
+            Goal::Pop(Command::RPush) | Goal::Move => RIGHT_END,
             Goal::Lock => FREE_LOCK,
             Goal::Sync => SYNCED_LOG,
             _ => &[],
@@ -164,6 +167,11 @@ impl Wait {
 
     pub(crate) fn args_bytes(&self) -> usize {
         self.args.iter().map(|arg| size_of_val(arg) + arg.len()).sum()
+    }
+
+    /// Whether the command's claims may use a key that is reserved for blocked clients.
+    pub(crate) fn may_use_reserved_keys(&self) -> bool {
+        self.goal != Goal::Lock && self.timeout != Timeout::AtOnce
     }
 
     /// Encodes the command with only these keys. A partition executes it without blocking.
@@ -205,11 +213,9 @@ impl Session {
             self.refuse(Some(spec), timeout::TimeoutError::OutOfRange.text());
             return None;
         }
-        // An XREAD that does not wait reads all its streams at one moment.
-        let is_plain_read = spec.command == Command::XRead
-            && matches!(shape, Some((.., Timeout::AtOnce)))
-            && has_one_order(host);
-        let is_distributed = slots == Slots::Many && (is_plain_read || needs_keys_together(spec.command));
+        // XREAD reads all its streams at one moment.
+        let is_atomic_read = spec.command == Command::XRead && shape.is_some() && has_one_order(host);
+        let is_distributed = slots == Slots::Many && (is_atomic_read || needs_keys_together(spec.command));
         if is_distributed && shape.as_ref().is_none_or(|(.., timeout)| *timeout == Timeout::AtOnce) {
             self.batch.require();
             return Some(Next::Decoded(spec, Slots::Many));

@@ -325,7 +325,9 @@ impl Hub {
                     Next::Until(u64::MAX)
                 };
             }
-            let is_paused = self.shared.is_paused_for_split()
+            // A split does not hold back the claim of a key that may be reserved. Commands wait behind that claim, and the
+            // split waits for them.
+            let is_paused = self.shared.is_paused_for_split() && !waiter.wait.may_use_reserved_keys()
                 || self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
             // The pause holds back only waiters that were already blocked, not a first attempt or a reply that is half
             // collected.

@@ -7,6 +7,7 @@ pub(super) mod random_key;
 pub(super) mod scan;
 pub(super) mod sort;
 
+use crate::keyspace::watch_versions::deletion::Deletion;
 use ringfort_resp::{ReplyWriter, Rules};
 
 use super::{
@@ -27,6 +28,9 @@ pub(super) fn del(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut Re
     for (place, key) in places.into_iter().zip(args) {
         if store.touch(place, key, now_ms).is_some() && store.remove(place, key) {
             deleted += 1;
+        } else {
+            // A blocking pop may have emptied the key, and its element may still be put back.
+            store.changes.push_deletion(Deletion::Key(place.name(key)));
         }
     }
     reply.integer(deleted);

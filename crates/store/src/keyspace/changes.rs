@@ -1,15 +1,18 @@
 //! Records which keys a command changed, for keyspace notifications, client-side caching and blocked clients.
 //!
 //! The list of changes is local to this replica, and never affects the state, a digest or a reply. However, the same
-//! events update the [watch versions](crate::keyspace::watch_versions), which are replicated. Adding or dropping an
-//! event of a command therefore needs a feature level.
+//! events update the [watch versions](crate::keyspace::watch_versions) and the [awaited] keys, which are replicated. Adding or
+//! dropping an event of a command therefore needs a feature level.
 
+pub(crate) mod awaited;
 mod held;
 pub(crate) mod modules;
 
 use ringfort_resp::Command;
 
-use crate::{Name, Store, effects::CommandEvents, keyspace::watch_versions::WatchVersions};
+use crate::keyspace::watch_versions::{WatchVersions, deletion::Deletion};
+use crate::{Name, Store, effects::CommandEvents};
+use awaited::AwaitedKeys;
 #[cfg(test)]
 pub(crate) use held::HELD_BYTES_MAX;
 use held::Held;
@@ -285,6 +288,13 @@ impl Event {
         Self::ALL[self as usize].2
     }
 
+    /// Whether the event gives a key a whole new value that may be a collection.
+    pub(crate) fn replaces_key(self) -> bool {
+        matches!(self, Self::Restore | Self::CopyTo | Self::RenameTo | Self::MoveTo | Self::SortStore)
+            || matches!(self, Self::ZRangeStore | Self::ZUnionStore | Self::ZInterStore | Self::ZDiffStore)
+            || matches!(self, Self::GeoSearchStore | Self::GeoRadiusStore)
+    }
+
     /// The event with this number. The numbers are those of the variants, and enter the log in [`Command::Put`].
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).map(|(event, ..)| *event)
@@ -355,11 +365,12 @@ pub(crate) enum Cause {
 /// The changes that were recorded since they were last taken.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    /// Whether any class or effect is recorded, or WATCH is tracked. If not, this flag is all that a write checks.
+    /// Whether any class or effect is recorded, WATCH is tracked, or a key is awaited. If not, this flag is all that a write checks.
     is_observed: bool,
     /// Bit mask of the [`EventClass`]es that are recorded.
     wanted: u16,
     watch_versions: Option<Box<WatchVersions>>,
+    pub(crate) awaited: AwaitedKeys,
     /// Whether the feature level has [versions of expiries](crate::keyspace::watch_versions::expiry).
     pub(crate) has_expiry_versions: bool,
     /// Log index of the entry that is being applied.
@@ -379,6 +390,7 @@ impl Default for Changes {
             is_observed: false,
             wanted: 0,
             watch_versions: None,
+            awaited: AwaitedKeys::default(),
             has_expiry_versions: true,
             index: 0,
             position: 0,
@@ -395,17 +407,7 @@ impl Changes {
     /// Records that a value was written, with the event that `cause` determines.
     #[inline]
     pub(crate) fn push_written(&mut self, name: Name<'_>) {
-        if self.is_observed {
-            let event = match self.cause {
-                Cause::Command(command) => Event::of(command),
-                Cause::Event(event) => event,
-                Cause::Both(first, second) => {
-                    self.observe(first, name);
-                    second
-                }
-            };
-            self.observe(event, name);
-        }
+        self.push_put(name, false);
     }
 
     /// Like [`Changes::push_written`], for a write that may have created the key.
@@ -413,7 +415,14 @@ impl Changes {
     pub(crate) fn push_put(&mut self, name: Name<'_>, is_new: bool) {
         if self.is_observed {
             let first = self.list.len();
-            self.push_written(name);
+            match self.cause {
+                Cause::Command(command) => self.observe(Event::of(command), name, is_new),
+                Cause::Event(event) => self.observe(event, name, is_new),
+                Cause::Both(first, second) => {
+                    self.observe(first, name, is_new);
+                    self.observe(second, name, false);
+                }
+            }
             if let Some(recorded) = self.list.get_mut(first) {
                 recorded.is_new = is_new;
             }
@@ -424,7 +433,7 @@ impl Changes {
     #[inline]
     pub(crate) fn push(&mut self, event: Event, name: Name<'_>) {
         if self.is_observed {
-            self.observe(event, name);
+            self.observe(event, name, false);
         }
     }
 
@@ -433,6 +442,7 @@ impl Changes {
         if matches!(event, Event::XAdd | Event::XTrim | Event::XDel) {
             self.push(event, name);
         } else {
+            self.awaited.observe(event, name, false);
             self.push_wanted(event, name);
         }
     }
@@ -459,8 +469,17 @@ impl Changes {
         }
     }
 
+    /// Records that a command has deleted or replaced a key or a database, even if that held nothing.
+    #[inline]
+    pub(crate) fn push_deletion(&mut self, deletion: Deletion<'_>) {
+        if let Some(watch_versions) = &mut self.watch_versions {
+            watch_versions.record_deletion(deletion, self.index, |old| self.held.save(old));
+        }
+    }
+
     /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
     pub(crate) fn push_reset(&mut self, database: u8, has_keys: bool) {
+        self.awaited.observe_reset(database, has_keys);
         if let Some(watch_versions) = &mut self.watch_versions {
             watch_versions.record_reset(database, has_keys, self.index, |old| self.held.save(old));
         }
@@ -490,11 +509,18 @@ impl Changes {
 
     fn want(&mut self, classes: u16) {
         self.wanted = classes;
-        self.is_observed = classes != 0 || self.watch_versions.is_some() || self.of_command.is_collecting;
+        self.is_observed = classes != 0
+            || self.watch_versions.is_some()
+            || self.of_command.is_collecting
+            || !self.awaited.is_empty();
     }
 
     #[cold]
-    fn observe(&mut self, event: Event, name: Name<'_>) {
+    fn observe(&mut self, event: Event, name: Name<'_>, is_new: bool) {
+        self.awaited.observe(event, name, is_new);
+        if event.replaces_key() || event == Event::Expired {
+            self.push_deletion(Deletion::Key(name));
+        }
         if event.changes_expiry() {
             self.push_expiry_change(name);
         }

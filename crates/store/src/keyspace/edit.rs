@@ -5,6 +5,7 @@
 //!
 //! A large collection is changed in place, and a compact one in a copy.
 
+use crate::keyspace::watch_versions::deletion::Deletion;
 use crate::{
     Event, Store,
     error::CommandError,
@@ -171,6 +172,7 @@ impl Store {
     /// Replaces a key's value by `collection`, without an expiry. Deletes the key if the collection is empty.
     pub(crate) fn put_collection(&mut self, place: KeyPlace, key: &[u8], collection: impl Collection) {
         self.changes.push_expiry_change(place.name(key));
+        self.changes.push_deletion(Deletion::Key(place.name(key)));
         self.put_form(place, self.find_at(place, key), key, collection.close(), None);
     }
 

@@ -11,6 +11,7 @@
 //!
 //! The encoding is that of the exact versions, if there are any, and then that of the shared ones, if there are any.
 
+pub(crate) mod deletion;
 mod exact;
 pub(crate) mod expiry;
 

@@ -3,6 +3,7 @@
 //! They keep everything in step that depends on the records: the totals, a running snapshot, the undo log, keyspace
 //! events, WATCH and the usage marks.
 
+use crate::keyspace::watch_versions::deletion::Deletion;
 use core::ops::Range;
 
 use super::{
@@ -195,6 +196,7 @@ impl Store {
     /// Removes a key; returns whether it was there.
     pub(crate) fn remove(&mut self, place: KeyPlace, key: &[u8]) -> bool {
         self.changes.push_expiry_change(place.name(key));
+        self.changes.push_deletion(Deletion::Key(place.name(key)));
         self.remove_as(Event::Del, place, key)
     }
 
@@ -242,6 +244,7 @@ impl Store {
     /// Removes every key of a database. O(1): its tables are detached, and freed later.
     pub(crate) fn flush(&mut self, number: u8) {
         self.last_changes.forget();
+        self.changes.push_deletion(Deletion::Database(number));
         let Some(database) = self.databases.take(number) else { return self.retire_database(number, None) };
         let flushed = database.totals();
         self.totals.replace(flushed, Totals::NONE);

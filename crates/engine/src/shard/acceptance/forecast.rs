@@ -98,7 +98,7 @@ impl EntryForecast<'_> {
     pub(super) fn is_sure_ok(&mut self, op: &Op<'_>) -> bool {
         match op.kind {
             OpKind::Command | OpKind::Skip => return self.follow_write(op),
-            OpKind::OpenSession => self.forecast.unsure_until = self.index,
+            OpKind::OpenSession | OpKind::Await => self.forecast.unsure_until = self.index,
             OpKind::Limit => self.forecast.limit = decode_limit(op, Rules::NEWEST).map(|(limit, _)| limit),
             OpKind::Expire | OpKind::Evict | OpKind::Track | OpKind::TimeReturn => {}
         }
@@ -114,8 +114,12 @@ impl EntryForecast<'_> {
             self.forecast.amplifying_index = self.index;
         }
         let is_ok = op.kind == OpKind::Command && is_always_ok(op.body, self.machine.store());
+        // Any other write may fill an awaited key, for which later writes then wait.
+        if !is_ok && !self.machine.awaited().is_empty() {
+            self.forecast.unsure_until = self.index;
+        }
         let is_undisturbed = self.forecast.unsure_until <= self.applied
-            && self.machine.queues().is_empty()
+            && !self.machine.may_delay_commands()
             && self.has_memory()
             && self.is_writable(op.body);
         let reply_bytes = match op.kind {

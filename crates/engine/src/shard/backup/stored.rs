@@ -19,6 +19,7 @@ pub use until::{LogPlace, LoggedFlush};
 
 use super::ReplayError;
 use super::replay::apply;
+use crate::shard::machine::awaited::AwaitStep;
 use crate::shard::machine::{PartitionMachine, Turns};
 use history::{History, Source, steps_of, writes_in};
 use ringfort_ring::{ImpliedTags, PartitionCount, PartitionId};
@@ -103,6 +104,15 @@ impl<'a> StoredPartitions<'a> {
         })?;
         if let Some(entry) = replica.partial_entry(index)? {
             index += 1;
+            apply(&mut machine, &mut turns, index, &entry, |_, _| {})?;
+        }
+        // No blocked client will come for its key, so the committed writes behind it go on.
+        if !machine.awaited().is_empty() {
+            let (mut entry, mut body) = (EntryBuilder::default(), Vec::new());
+            machine.awaited().marked().for_each(|id| AwaitStep::Unmark(id).encode(&mut body));
+            entry.push(&Op { kind: OpKind::Await, database: 0, session: 0, seq: 0, acked: 0, body: &body });
+            index += 1;
+            let entry = entry.finish(machine.level(), machine.log_time_ms(), index);
             apply(&mut machine, &mut turns, index, &entry, |_, _| {})?;
         }
         // Ending an attempt also executes the committed writes that wait for its slots.

@@ -1,7 +1,7 @@
 //! A partition's side of transactions over several slots (`docs/internals/distributed-transactions.md`).
 //!
 //! This file applies the logged [steps](ringfort_wire::distributed). [`queues`] holds the slots, [`decisions`] the outcomes,
-//! and [`waiting`] lets other commands wait for a held slot. `Try` is not logged, and is in `transaction/dry_run.rs`.
+//! and [`waiting`] lets other commands wait for a held slot or a [reserved] key. `Try` is not logged, and is in `transaction/dry_run.rs`.
 //! What it keeps between two steps is in [`drafts`].
 //!
 //! An attempt may have several granted holds in one partition, each with its own conditions. Its `Run` frees them all.
@@ -17,6 +17,7 @@ mod decisions;
 mod drafts;
 mod name_index;
 mod queues;
+mod reserved;
 mod run;
 mod slots;
 #[cfg(test)]
@@ -34,13 +35,14 @@ pub(super) use drafts::{DRAFT_BYTES_MAX, HoldDraft};
 pub use queues::HoldView;
 pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, PATIENCE_MS, Queues};
+pub(super) use reserved::leaves_fills;
 pub(in crate::shard) use slots::slots_of;
 pub(super) use waiting::WaitingWrite;
 pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier};
 
 use super::out_of_memory::EXEC_OUT_OF_MEMORY;
 use super::{MALFORMED, OpContext, Outcome, PartitionMachine};
-use queues::{FIRST_HOLD, Hold, Operation};
+use queues::{FIRST_HOLD, Hold, Member, Operation, Priority};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_wire::distributed::{
@@ -142,11 +144,24 @@ impl PartitionMachine {
     ) -> Outcome {
         self.store.count_spent(NAME_STEPS * names.len());
         let id = self.op_id(op_context);
-        match names.iter().copied().find(|name| self.queues.has_conflict(*name)) {
+        // The holds of claims could starve the others if they always came first.
+        let priority = match self.awaited.has_reservations() && CommandBody::is_claim(op.body) {
+            true => Priority::Claim,
+            false => Priority::Normal,
+        };
+        // A claim can go ahead only in the queue of a whole slot. A hold that waits for claims must not be in their way.
+        if priority == Priority::Claim || self.meets_reservation(&names) {
+            names = slots::whole_slots(&names);
+        }
+        let is_taken = |name: &HoldName| match priority {
+            Priority::Claim => self.queues.has_conflict_for_claim(*name),
+            Priority::Normal => self.queues.has_conflict(*name) || self.meets_reservation(&[*name]),
+        };
+        match names.iter().copied().find(is_taken) {
             None => {
                 hold.grant(self.conditions());
                 self.record_grant(hold.attempt);
-                self.join(op, id, names, Operation::Hold(hold));
+                self.join(op, id, names, Operation::Hold(hold), priority);
                 self.answer_grant(reply);
             }
             // A stuck slot is refused at once, so that the transaction does not wait elsewhere first.
@@ -160,7 +175,7 @@ impl PartitionMachine {
                     *name = name.whole_slot();
                 }
                 HoldName::normalize(&mut names);
-                return self.join_queues(op, id, names, || Operation::Hold(hold), reply);
+                return self.join_queues(op, id, names, || Operation::Hold(hold), priority, reply);
             }
         }
         Outcome::Replied
@@ -218,9 +233,16 @@ impl PartitionMachine {
     }
 
     /// Adds an operation to the queues of `names`, with its claim on memory.
-    fn join(&mut self, op: &Op<'_>, id: OpId, names: Vec<HoldName>, operation: Operation) {
+    fn join(
+        &mut self,
+        op: &Op<'_>,
+        id: OpId,
+        names: Vec<HoldName>,
+        operation: Operation,
+        priority: Priority,
+    ) {
         let claim = self.claim(&operation);
-        self.queues.join(id, Sender::of(op), names, operation, claim);
+        self.queues.join(id, Member::new(Sender::of(op), names, operation, priority, claim));
     }
 
     fn op_id(&self, op_context: OpContext) -> OpId {
@@ -231,6 +253,12 @@ impl PartitionMachine {
     #[inline]
     pub(crate) fn queues(&self) -> &Queues {
         &self.queues
+    }
+
+    /// Whether a command may have to wait, for a transaction or for blocked clients.
+    #[inline]
+    pub(in crate::shard) fn may_delay_commands(&self) -> bool {
+        !self.queues.is_empty() || self.awaited.has_reservations()
     }
 
     /// Every hold, in the order of the log.

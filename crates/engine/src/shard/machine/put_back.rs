@@ -1,5 +1,5 @@
 //! `PutBack` restores elements that were popped for a client that has since gone, or frees the lock that was taken for it.
-//! Unlike the push that it wraps, it is not refused when memory is full.
+//! Unlike the push that it wraps, it is not refused when memory is full. It does nothing if the key was deleted since the pop.
 
 use super::{MALFORMED, PartitionMachine};
 use ringfort_resp::{Command, Protocol, ReplyWriter, lock};
@@ -34,14 +34,21 @@ impl PartitionMachine {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
         let key_at = if matches!(command, Command::BLMPop | Command::BZMPop) { 2 } else { 0 };
-        let expiry = args
-            .get(key_at)
-            .filter(|_| self.rules.puts_back_expiry())
-            .and_then(|key| track_expiry(&mut self.store, Name { database, key }, context.log_time_ms))
-            .map(|at_ms| KeyExpiry { at_ms, index: self.index });
+        let expiry =
+            args.get(key_at).and_then(|key| self.track_pop(Name { database, key }, context.log_time_ms));
         let task = self.store.apply_begin(&context, command, args, steps, reply);
         let Some(expiry) = expiry else { return task };
         self.finish_with(task, reply, move |_, reply| put_key_expiry(reply, expiry))
+    }
+
+    /// Tracks what the put-back of a pop must know of its key. Returns what the pop reports for that, if anything.
+    fn track_pop(&mut self, name: Name<'_>, now_ms: u64) -> Option<KeyExpiry> {
+        let mut at_ms = self.rules.puts_back_expiry().then(|| track_expiry(&mut self.store, name, now_ms))?;
+        if self.rules.keeps_deleted_keys_deleted() && self.store.exists_at(name, now_ms) {
+            self.store.track_deletion(name, now_ms);
+            at_ms.get_or_insert(0);
+        }
+        at_ms.map(|at_ms| KeyExpiry { at_ms, index: self.index })
     }
 
     /// Calls `finish` with the reply of a command that has just begun: now, or in the last slice of its task.
@@ -80,12 +87,19 @@ impl PartitionMachine {
                     && let Ok(Ok(index)) = str::from_utf8(index).map(str::parse)
                     && let Some(push) = push_command(name, rest.len()) =>
             {
+                let is_tracked = self.rules.keeps_deleted_keys_deleted();
+                if is_tracked
+                    && self.store.is_deleted_since(Name { database, key }, index, context.log_time_ms)
+                {
+                    reply.integer(0);
+                    return None;
+                }
                 // A key that exists may have new elements, and the old expiry must not delete them.
                 let is_new = !self.store.exists_at(Name { database, key }, context.log_time_ms);
                 // Nor may it delete anything after a PERSIST, say, or after a DEL has freed the name for another use.
                 let is_outdated = has_expiry_changed(&self.store, Name { database, key }, index);
                 let task = self.store.apply_begin(&context, push, &[&[key], rest].concat(), steps, reply);
-                if !is_new || is_outdated {
+                if !is_new || is_outdated || is_tracked && expiry == b"0" {
                     return task;
                 }
                 let (key, expiry) = (key.to_vec(), expiry.to_vec());
@@ -138,7 +152,7 @@ mod tests {
         check(
             level::NEWEST,
             "RPUSH l a b -> :2
-             BRPOP l 0 -> *2|$1|l|$1|b
+             BRPOP l 0 -> *3|:0|:2|*2|$1|l|$1|b
              PEXPIREAT l 5000 -> :1
              BZPOPMIN l 0 -> -WRONGTYPE Operation against a key holding the wrong kind of value
              BLPOP l 0 -> *3|:5000|:5|*2|$1|l|$1|a
@@ -153,6 +167,10 @@ mod tests {
 
     /// Pops the first of two elements, applies the lines of `between`, and puts the element back.
     fn check_expiry_after(between: &str, length: usize, expiry: i64) {
+        check_expiry_at(level::NEWEST, between, length, expiry);
+    }
+
+    fn check_expiry_at(level: u16, between: &str, length: usize, expiry: i64) {
         let script = format!(
             "RPUSH l a b -> :2
              PEXPIREAT l 5000 -> :1
@@ -161,7 +179,7 @@ mod tests {
              PutBack expiring l 5000 3 lpush a -> :{length}
              PEXPIRETIME l -> :{expiry}"
         );
-        check(level::NEWEST, &script);
+        check(level, &script);
     }
 
     #[test]
@@ -180,14 +198,50 @@ mod tests {
         for between in [
             "PERSIST l -> :1\nLPOP l -> $1|b",
             "PEXPIREAT l 9000 -> :1\nBLPOP l 0 -> *3|:9000|:5|*2|$1|l|$1|b",
-            "SORT l ALPHA STORE l -> :1\nLPOP l -> $1|b",
-            "ZUNIONSTORE l 1 {l}none -> :0",
-            "DEL l -> :1",
             "RENAME l {l}2 -> +OK",
-            "FLUSHDB -> +OK",
         ] {
             check_expiry_after(between, 1, -1);
         }
+    }
+
+    #[test]
+    fn a_deleted_key_stays_deleted_from_level_10_on() {
+        for between in [
+            "SORT l ALPHA STORE l -> :1\nLPOP l -> $1|b",
+            "ZUNIONSTORE l 1 {l}none -> :0",
+            "DEL l -> :1",
+            "PEXPIREAT l 1 -> :1",
+            "FLUSHDB -> +OK",
+            "LPOP l -> $1|b\nDEL l -> :0",
+            "LPOP l -> $1|b\nFLUSHALL -> +OK",
+        ] {
+            check_expiry_after(between, 0, -2);
+        }
+        check_expiry_after("DEL l -> :1\nRPUSH l c -> :1", 0, -1);
+        check_expiry_at(9, "DEL l -> :1", 1, -1);
+    }
+
+    #[test]
+    fn only_a_deletion_after_the_pop_counts() {
+        let mut machine = PartitionMachine::new(0, 16383);
+        let mut apply = |index, bodies: &[Vec<u8>]| {
+            let (mut entry, mut last) = (EntryBuilder::default(), String::new());
+            for body in bodies {
+                entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
+            }
+            let applied = machine.apply(index, &entry.finish(level::NEWEST, 1000, index), |_, status| {
+                let Status::Done(reply) = status else { panic!("{status:?}") };
+                last = shown(reply);
+            });
+            applied.map(|()| last).unwrap()
+        };
+        let put_back = |index| [encode(Command::PutBack, &["expiring", "l", "0", index, "lpush", "a"])];
+        apply(1, &["RPUSH l a", "BLPOP l 0", "DEL l"].map(command));
+        assert_eq!(apply(2, &put_back("1")), ":0");
+        apply(3, &["DEL l", "RPUSH l a", "BLPOP l 0"].map(command));
+        assert_eq!(apply(4, &put_back("1")), ":0");
+        assert_eq!(apply(5, &put_back("3")), ":1");
+        assert_eq!(apply(6, &[command("PTTL l")]), ":-1");
     }
 
     #[test]

@@ -347,7 +347,7 @@ impl PartitionMachine {
             growth,
             units_max: u64::MAX,
             monitored_bytes_max: LIST_BYTES_MAX,
-            first_slot: if self.queues.is_empty() { FirstSlot::Any } else { FirstSlot::Named(None) },
+            first_slot: if self.may_delay_commands() { FirstSlot::Named(None) } else { FirstSlot::Any },
             dry_time_us: None,
             may_roam: false,
         }

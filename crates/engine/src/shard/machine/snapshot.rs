@@ -1,5 +1,6 @@
 //! A partition's snapshot format: a head with the machine's own state, followed by the store's keys.
 
+use super::awaited::AwaitedKeys;
 use super::unconfirmed_runs::UnconfirmedRuns;
 use super::{Decisions, LastNumbers, PartitionMachine, Purpose, Queues, Scripts, Sessions, SplitState};
 use crate::shard::SnapshotError;
@@ -79,6 +80,7 @@ impl PartitionMachine {
     /// - from level 9 on, the history ([`History::encode`]) and the set of loading databases (4);
     /// - from level 9 on, the numbers of the runs that have published ([`LastNumbers::encode`]);
     /// - from level 10 on, those that are not confirmed ([`UnconfirmedRuns::encode`]);
+    /// - from level 10 on, the set of databases that are being restored (4), and the awaited keys ([`AwaitedKeys::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
         let (mut pieces, mut fields) = (Vec::new(), Vec::new());
@@ -128,6 +130,9 @@ impl PartitionMachine {
         }
         if self.rules.has_restore_claims() {
             out.extend_from_slice(&self.store.restoring().to_le_bytes());
+        }
+        if self.rules.reserves_keys() {
+            self.awaited.encode(out);
         }
         if *self.store.limit() != MemoryLimit::default() {
             out.extend_from_slice(&self.store.limit().encode());
@@ -185,6 +190,9 @@ impl PartitionMachine {
         }
         if self.rules.has_restore_claims() {
             self.store.set_restoring(r.u32()?);
+        }
+        if self.rules.reserves_keys() {
+            self.awaited = AwaitedKeys::decode(&mut r)?;
         }
         if !r.is_empty() {
             let error = r.malformed();
@@ -258,6 +266,7 @@ impl MachineRestorer {
         machine.store.set_rules(machine.rules);
         machine.store.set_loading(loading);
         machine.store.set_restoring(restoring);
+        machine.name_awaited_keys();
         match machine.store.decode_watch_versions(&self.watch_versions) {
             true => Ok(machine),
             false => Err(SnapshotError::WatchVersions),

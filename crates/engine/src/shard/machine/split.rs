@@ -102,6 +102,7 @@ impl PartitionMachine {
             children.push(Self {
                 last_numbers: self.last_numbers.within(store.first_slot()..=store.last_slot()),
                 unconfirmed_runs: self.unconfirmed_runs.within(store.first_slot()..=store.last_slot()),
+                awaited: self.awaited.within(store.first_slot()..=store.last_slot()),
                 store,
                 log_time_ms: self.log_time_ms,
                 rules: self.rules,
@@ -126,6 +127,7 @@ impl PartitionMachine {
                 ..empty
             });
         }
+        children.iter_mut().for_each(Self::name_awaited_keys);
         children
     }
 

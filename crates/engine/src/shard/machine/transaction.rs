@@ -1,6 +1,7 @@
 //! EXEC in a partition. [`ringfort_wire::transaction`] defines its encoding, and [`watch`] checks its watched keys.
 //! Each LOCK.FENCE among its commands is checked before the first command too, and answers OK when its turn comes.
 
+mod batch_guard;
 mod dry_run;
 mod expiry;
 mod install;
@@ -11,6 +12,7 @@ pub(super) mod watch;
 use super::out_of_memory::GrowthLimit;
 use super::script::{Keyspace, OUTDATED, hiding_expired};
 use super::{LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, apply_fast_set, parse};
+use batch_guard::BatchGuard;
 pub(in crate::shard) use dry_run::{LongTry, TryRequest};
 use ringfort_resp::{Command, DISCARDED, Protocol, ReplyWriter};
 use ringfort_ring::Slot;
@@ -30,12 +32,12 @@ const NO_USAGE: &str =
     "ERR OBJECT FREQ and IDLETIME are not known in a transaction that writes; ask outside of it";
 
 impl PartitionMachine {
-    /// Applies EXEC. Returns a task if it needs more turns. `publishes` says what its session publishes afterwards.
+    /// Applies EXEC. Returns a task if it needs more turns.
     pub(super) fn exec(
         &mut self,
         context: ApplyContext,
+        body: &CommandBody<'_>,
         args: &[&[u8]],
-        publishes: Option<Publishes>,
         growth: GrowthLimit,
         steps: usize,
         reply: &mut ReplyWriter<'_>,
@@ -44,8 +46,12 @@ impl PartitionMachine {
         // Scramble the seed, or these commands would draw the same sequence as the entry's next operations.
         let context = ApplyContext { seed: context.seed.swap_bytes(), ..context };
         let mut run = Run::new(self, args[1], context, self.rules, growth, start, steps);
-        if let Some(publishes) =
-            publishes.filter(|publishes| *publishes == Publishes::Ordered || publishes.is_stamped(self.rules))
+        if body.is_batch() {
+            run.batch_guard = Some(BatchGuard::new(false));
+        }
+        if let Some(publishes) = body
+            .publishes()
+            .filter(|publishes| *publishes == Publishes::Ordered || publishes.is_stamped(self.rules))
             && let Some(sequence) = self.sequence_of(args[1])
         {
             run.ask_for_stamp(publishes.sequence(sequence), self.rules);

@@ -60,7 +60,7 @@ pub(super) enum Runner {
     /// The previous operation of the entry.
     Op { session: u64, seq: u64 },
     /// A write for which the previous operation has freed the way.
-    Waiting(WaitingWrite),
+    Waiting(Box<WaitingWrite>),
 }
 
 /// Receives the outcomes of an entry's operations.
@@ -201,7 +201,7 @@ impl PartitionMachine {
                 answers.answer(position, Status::Done(&reply));
                 self.sessions.keep(session, seq, KeptReply::of_buffer(reply), self.rules);
             }
-            Some((_, Runner::Waiting(write))) => self.finish_waiting(&write, &reply, turns, answers),
+            Some((_, Runner::Waiting(write))) => self.finish_waiting(*write, &reply, turns, answers),
             None => {}
         }
         Ok(true)

@@ -45,6 +45,10 @@ pub(super) enum Limit {
     Subscribers,
     /// An import stores its place behind a command that has failed.
     FailedImport,
+    /// A batch goes on to use a key that it has filled for blocked clients.
+    FilledKey,
+    /// The run takes from a key that is reserved for blocked clients, and will run again after them.
+    ReservedKey,
 }
 
 impl Limit {
@@ -56,7 +60,7 @@ impl Limit {
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Slot => "one slot",
-            Self::Subscribers | Self::FailedImport => return None,
+            Self::Subscribers | Self::FailedImport | Self::FilledKey | Self::ReservedKey => return None,
             Self::Writes => "48 MiB of writes",
             Self::Draft => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",
@@ -82,13 +86,14 @@ impl Abort {
         Box::new(Self { limit, error: error[..error.len().min(ERROR_BYTES_MAX)].to_vec() })
     }
 
-    /// The run's reply, whose text starts with `prefix`. It is empty if the run is to be [deferred](super::deferred).
+    /// The run's reply, whose text starts with `prefix`. It is empty if the run is to be [deferred](super::deferred),
+    /// or to wait for a reserved key.
     #[cold]
     pub(super) fn reply(&self, prefix: &str) -> Vec<u8> {
         let mut reply = Vec::new();
         if self.limit == Limit::Slot {
             reply.extend_from_slice(ROAMS);
-        } else if self.limit != Limit::Reservation {
+        } else if !matches!(self.limit, Limit::Reservation | Limit::ReservedKey) {
             let error = [prefix.as_bytes(), &self.error].concat();
             let text = script_client::nothing_changed(&error, self.limit.name().as_deref());
             ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(&text);
@@ -110,7 +115,11 @@ pub(super) fn check_command(
     if !store.is_undo_open() {
         return Ok(());
     }
-    if let Some(limit) = store.take_refusal() {
+    let refusal = store.take_refusal();
+    if store.has_met_reserved_key() {
+        return Err(Abort::new(Limit::ReservedKey, b"ERR the key is reserved for blocked clients"));
+    }
+    if let Some(limit) = refusal {
         return Err(Abort::new(Limit::Command(limit), reply));
     }
     if store.undo_bytes() > undo_bytes_max {

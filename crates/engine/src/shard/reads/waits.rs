@@ -6,11 +6,13 @@
 use crate::shard::machine::PartitionMachine;
 use crate::shard::machine::distributed::slots_of;
 use crate::shard::{Group, Machine};
+use ringfort_wire::distributed::HoldName;
 
 /// Why a read may not be executed on the present state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::shard) struct SlotWaits {
-    /// Whether a transaction holds one of the read's slots or any key in it, or a write waits for one.
+    /// Whether a transaction holds one of the read's slots or any key in it, a write waits for one, or a key in one
+    /// is reserved.
     pub(in crate::shard) has_queue: bool,
     /// The last batch with an [accepted](crate::shard::acceptance) write to one of the slots, unless it is applied.
     pub(in crate::shard) accepted_batch: Option<u64>,
@@ -32,7 +34,7 @@ impl Group {
         slots: impl FnOnce(&PartitionMachine) -> S,
     ) -> SlotWaits {
         match &self.machine {
-            Machine::Partition(machine) if !machine.queues().is_empty() || self.has_accepted_writes() => {
+            Machine::Partition(machine) if machine.may_delay_commands() || self.has_accepted_writes() => {
                 self.find_slot_waits(machine, slots(machine).as_ref())
             }
             _ => SlotWaits::default(),
@@ -50,7 +52,9 @@ impl Group {
         let queues = machine.queues();
         let has_queue = match slots {
             [] => !queues.is_empty(),
-            _ => slots.iter().any(|slot| queues.has_queue(*slot)),
+            _ => slots.iter().any(|slot| {
+                queues.has_queue(*slot) || machine.meets_reservation(&[HoldName::of_slot(*slot)])
+            }),
         };
         SlotWaits { has_queue, accepted_batch: self.accepted_batch_in(slots) }
     }

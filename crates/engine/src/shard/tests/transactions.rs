@@ -215,7 +215,7 @@ fn nobody_sees_what_a_long_try_has_written() {
     let mut trio = Trio::with_a_hold();
     trio.begin_long_try();
     assert_eq!(trio.reads_at_once(b"f"), [false; 2]);
-    assert!(trio.groups[0].snapshot_begin().is_none() && trio.groups[0].settled_store(trio.now).is_none());
+    assert!(trio.groups[0].snapshot_begin().is_none() && trio.groups[0].settled_state(trio.now).is_none());
     trio.ask(1, Command::DbSize, &[]);
     trio.settle();
     assert!(trio.answers(1).is_empty());

@@ -171,6 +171,7 @@ impl Core {
         self.storage.record_commits(&self.cx)?;
         self.storage.advance_durability(&mut self.cx, &mut self.meta);
         self.hubs.finish_transactions(&mut self.cx, PUBLISH_TICKS * TICK_MS, now);
+        self.hubs.tend_marks(&mut self.cx);
         self.cx.ports.check_progress();
         self.reporting.answer_queries(&self.cx);
         Ok(())

@@ -8,19 +8,24 @@
 //! The first answer to an `Enter` is a linearizable read: a deposed leader must not say that a key is empty, or what
 //! `$` stands for. A queue is checked only when its key or its waiters have changed. The exception is a queue of
 //! XREADGROUP CLAIM, which is polled.
+//!
+//! Each check also keeps the key's [mark](marks) in the log up to date, by which later commands wait for these clients.
 
 mod ack_waiters;
 mod condition;
+mod marks;
 mod wait_queue;
 
 use super::HubService;
 use crate::clock::Now;
 use crate::log::{Log, stored_id};
 use crate::shard::Group;
+use crate::shard::machine::PartitionMachine;
 use crate::worker::ports::PortTable;
 use ack_waiters::AckWaiters;
 use condition::WaitCondition;
-use ringfort_store::{Change, Event, EventClass, Name, Store};
+use marks::{Demand, Marks};
+use ringfort_store::{Change, Event, EventClass, KeyId, ListEnds, Name, Store};
 use ringfort_wire::WireError;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX, WAIT_ENTRY_BYTES};
 use ringfort_wire::request::DATABASES;
@@ -58,6 +63,7 @@ struct WaitEntry {
     database: u8,
     key: Rc<[u8]>,
     condition: WaitCondition,
+    ends: ListEnds,
     /// Who asks for a lock; empty for other conditions.
     owner: Box<[u8]>,
     /// When the client blocked, µs since boot. Negative if that was before this machine booted.
@@ -97,6 +103,8 @@ impl WaitEntry {
 #[derive(Debug, Default)]
 struct BlockedKey {
     queues: Vec<(WaitCondition, WaitQueue)>,
+    /// The ends of a list from which any waiter has popped since the key last had none.
+    ends: ListEnds,
     is_ready: bool,
 }
 
@@ -105,7 +113,8 @@ struct KeyIndex {
     by_database: [BTreeMap<Rc<[u8]>, BlockedKey>; DATABASES as usize],
     /// Keys whose queues must be checked, in the order in which they changed.
     ready: Vec<(u8, Rc<[u8]>)>,
-    /// Keys whose queues the next poll must check. Each check adds its key again, while that has a polled queue.
+    /// Keys whose queues the next poll must check. Each check adds its key again, while that has a polled queue or
+    /// its mark depends on the time.
     polled: BTreeSet<(u8, Rc<[u8]>)>,
 }
 
@@ -118,6 +127,7 @@ impl KeyIndex {
         if !replace(&mut blocked_key.is_ready, true) {
             self.ready.push((entry.database, Rc::clone(&entry.key)));
         }
+        blocked_key.ends = blocked_key.ends.union(entry.ends);
         let at = blocked_key
             .queues
             .binary_search_by(|(condition, _)| condition.cmp(&entry.condition))
@@ -159,7 +169,7 @@ impl KeyIndex {
 
 /// The blocked clients of one partition, during one leader term.
 #[derive(Debug, Default)]
-struct BlockedKeys {
+pub(super) struct BlockedKeys {
     partition: u16,
     entries: BTreeMap<WaitId, WaitEntry>,
     /// Total size of each hub's wait entries, by hub key.
@@ -176,6 +186,7 @@ struct BlockedKeys {
     /// The offers of the last [`OFFER_US`], each with its time.
     offers: VecDeque<(u64, WaitId)>,
     gathers_until_us: Option<u64>,
+    marks: Marks,
 }
 
 /// The log of a worker that has followed so many splits.
@@ -183,6 +194,8 @@ struct BlockedKeys {
 pub(in crate::worker) struct WorkerLog<'a> {
     pub(in crate::worker) log: &'a Log,
     pub(in crate::worker) splits: u8,
+    /// Whether the disk has no room for clients' writes.
+    pub(in crate::worker) is_full: bool,
 }
 
 impl WorkerLog<'_> {
@@ -240,14 +253,16 @@ impl BlockedKeys {
             && self.keys.ready.is_empty()
             && self.offers.is_empty()
             && self.sync_waiters.is_empty()
-            && self.ack_waiters.is_empty())
+            && self.ack_waiters.is_empty()
+            && self.marks.is_settled())
     }
 
     /// Resolves `$` and WAIT's log index for new entries. Must run before the turn applies writes that arrived after
     /// them.
     fn resolve_arrivals(&mut self, group: &mut Group, now: Now) {
         let round = group.await_round();
-        let Some((store, now_ms)) = group.settled_store(now) else { return };
+        let Some((machine, now_ms)) = group.settled_state(now) else { return };
+        let store = machine.store();
         for id in take(&mut self.arrived) {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             match entry.condition {
@@ -268,13 +283,16 @@ impl BlockedKeys {
 
     fn serve(
         &mut self,
-        group: &Group,
+        group: &mut Group,
         log: WorkerLog<'_>,
         now: Now,
         send: &mut impl FnMut(u64, HubEvent<'_>),
     ) {
-        let Some((store, now_ms)) = group.settled_store(now) else { return };
-        let partition = self.partition;
+        let Some((machine, now_ms)) = group.settled_state(now) else {
+            return self.marks.pause(group.is_sealed());
+        };
+        let (partition, store) = (self.partition, machine.store());
+        self.marks.begin(group, machine, log.is_full, now.boot_us);
         // Queue the new entries for which leadership has been confirmed.
         while let Some(&(round, id)) = self.unconfirmed.first()
             && round <= group.proven_round(now)
@@ -299,7 +317,10 @@ impl BlockedKeys {
             // Only a client that has just blocked gets a type error. One that was already waiting keeps waiting when
             // the key changes type.
             let is_faulty = entry.is_first && entry.skips_queue(store, now_ms);
-            self.keys.queue_of(entry).join(entry.position(id), !is_faulty);
+            match self.keys.queue_of(entry) {
+                queue if entry.is_first && !is_faulty => queue.arrive(entry.position(id)),
+                queue => queue.join(entry.position(id), !is_faulty),
+            }
             if is_faulty {
                 let after = entry.condition.after();
                 send(
@@ -323,9 +344,11 @@ impl BlockedKeys {
         self.expire_offers(now.boot_us);
         if self.gathers_until_us.is_none_or(|until_us| until_us <= now.boot_us) {
             for (database, key) in take(&mut self.keys.ready) {
-                self.offer(Name { key: &key, database }, (store, now_ms), now.boot_us, send);
+                self.check_key(database, key, (machine, now_ms), now.boot_us, send);
             }
+            self.marks.remove_unused(machine, now.boot_us);
         }
+        self.marks.log(group);
     }
 
     fn expire_offers(&mut self, now_us: u64) {
@@ -339,20 +362,42 @@ impl BlockedKeys {
         }
     }
 
-    /// Sends offers to the waiters of a key, in order, until as many are outstanding as the key has elements.
-    fn offer(
+    /// Sends offers to the waiters of a key, in order, until as many are outstanding as the key has elements. Answers the new
+    /// waiters that get none.
+    fn check_key(
         &mut self,
-        name: Name<'_>,
-        (store, now_ms): (&Store, u64),
+        database: u8,
+        key: Rc<[u8]>,
+        (machine, now_ms): (&PartitionMachine, u64),
         now_us: u64,
         send: &mut impl FnMut(u64, HubEvent<'_>),
     ) {
-        let (partition, keys) = (self.partition, &mut self.keys.by_database[usize::from(name.database)]);
-        let Some(blocked_key) = keys.get_mut(name.key) else { return };
+        let (partition, keys) = (self.partition, &mut self.keys.by_database[usize::from(database)]);
+        let Some(blocked_key) = keys.get_mut(&key) else { return };
         blocked_key.is_ready = false;
         blocked_key.queues.retain(|(_, queue)| !queue.is_empty());
+        let name = Name { key: &key, database };
+        let reservation = machine.awaited().reservation(KeyId::of(name));
+        let now_ms = reservation.map_or(now_ms, |reservation| reservation.since_ms.min(now_ms));
+        let supply_of = |condition: &WaitCondition| condition.supply(machine.store(), name, now_ms);
+        let mut fillable = blocked_key.queues.iter().filter(|(condition, _)| condition.is_met_by_fill());
+        let demand = Demand {
+            ends: fillable.clone().next().map(|_| blocked_key.ends),
+            has_joined_waiters: fillable.clone().any(|(_, queue)| queue.has_joined_waiters()),
+            is_owed: reservation.is_some()
+                && fillable
+                    .any(|(condition, queue)| queue.has_responsive_waiter() && supply_of(condition) != 0),
+        };
+        let review = self.marks.review(machine, name, demand, now_us);
         for (condition, queue) in &mut blocked_key.queues {
-            let (supply, after) = (condition.supply(store, name, now_ms), condition.after());
+            let (supply, after) = (supply_of(condition), condition.after());
+            let has_elements =
+                matches!(condition, WaitCondition::List | WaitCondition::SortedSet) && supply != 0;
+            // An outstanding offer may have been used already, so only waiters without one certainly take an element.
+            let is_all_owed = has_elements && reservation.is_some() && supply <= queue.waiting();
+            if review.admits_newcomers || is_all_owed {
+                queue.admit();
+            }
             let entered = |id, is_offered| HubEvent::Entered {
                 partition,
                 id,
@@ -365,22 +410,23 @@ impl BlockedKeys {
                 self.offers.push_back((now_us, (hub_key, id)));
                 send(hub_key, if is_new { entered(id, true) } else { HubEvent::Offer { partition, id } });
             }
-            // Report "nothing for you" to new waiters only if that is certain. An outstanding offer may have been used
-            // already, and a new waiter that is wrongly turned down would pop from a key of lower priority.
-            if !matches!(condition, WaitCondition::List | WaitCondition::SortedSet)
-                || supply < queue.waiting()
-            {
+            // A new waiter that is told "nothing for you" pops from a key of lower priority, or counts as blocked. So the key
+            // must be marked, and a list must be empty or reserved, or the next push would not be kept for this waiter.
+            if (!has_elements || is_all_owed) && !review.is_pending {
                 queue
                     .take_new()
                     .into_iter()
                     .for_each(|position| send(position.hub_key, entered(position.id, false)));
             }
         }
-        if blocked_key.queues.iter().any(|(condition, _)| condition.is_polled()) {
-            self.keys.polled.insert((name.database, name.key.into()));
+        if review.needs_poll || blocked_key.queues.iter().any(|(condition, _)| condition.is_polled()) {
+            self.keys.polled.insert((database, Rc::clone(&key)));
         }
         if blocked_key.queues.is_empty() {
-            keys.remove(name.key);
+            keys.remove(&key);
+        } else if review.is_pending {
+            blocked_key.is_ready = true;
+            self.keys.ready.push((database, key));
         }
     }
 }
@@ -406,6 +452,14 @@ impl Blocking {
             changes.iter().for_each(|change| blocked.keys.mark_ready(change));
             self.due.insert(partition);
         }
+    }
+
+    /// Makes the next turn serve a partition that is led here, even if it has had no waiter in this term.
+    pub(super) fn wake(&mut self, partition: u16) -> &mut BlockedKeys {
+        self.due.insert(partition);
+        self.by_partition
+            .entry(partition)
+            .or_insert_with(|| BlockedKeys { partition, ..BlockedKeys::default() })
     }
 
     pub(super) fn end_leader_term(&mut self, partition: u16) {
@@ -474,6 +528,7 @@ impl HubService {
                     database,
                     key: key.into(),
                     owner: if condition == WaitCondition::Lock { group.into() } else { Box::default() },
+                    ends: condition.ends(after),
                     condition,
                     since_us,
                     is_first,
@@ -481,13 +536,7 @@ impl HubService {
                     after_index: 0,
                     offered_us: 0,
                 };
-                let blocked = self
-                    .blocking
-                    .by_partition
-                    .entry(partition)
-                    .or_insert_with(|| BlockedKeys { partition, ..BlockedKeys::default() });
-                blocked.enter((hub_key, id), entry, now_us)?;
-                self.blocking.due.insert(partition);
+                self.blocking.wake(partition).enter((hub_key, id), entry, now_us)?;
             }
             HubRequest::Pass { partition, id } => {
                 self.blocking.change(partition, |blocked| blocked.pass((hub_key, id)))
@@ -515,29 +564,37 @@ impl HubService {
         self.blocking.change(partition, |blocked| blocked.resolve_arrivals(group, now));
     }
 
-    /// Answers new wait entries and sends offers. The backlog is not checked: each event answers an `Enter` or a
-    /// `Pass`, which bounds their number.
-    pub(in crate::worker) fn serve_blocked_clients<'g>(
+    /// Has the marks of a partition looked after, if it is led here. Earlier leaders may have logged them.
+    pub(in crate::worker) fn tend_marks(&mut self, partition: u16) {
+        if self.leader_states.contains_key(&partition) {
+            self.blocking.wake(partition);
+        }
+    }
+
+    /// Takes the partitions for which [`Self::serve_blocked_clients`] must be called.
+    pub(in crate::worker) fn take_due_partitions(&mut self, now: Now) -> BTreeSet<u16> {
+        self.blocking.poll(now.boot_us);
+        take(&mut self.blocking.due)
+    }
+
+    /// Answers new wait entries, sends offers and queues the changes of marks. The backlog is not checked: each event
+    /// answers an `Enter` or a `Pass`, which bounds their number.
+    pub(in crate::worker) fn serve_blocked_clients(
         &mut self,
-        group_of: impl Fn(u16) -> Option<&'g Group>,
+        partition: u16,
+        group: &mut Group,
         log: WorkerLog<'_>,
         now: Now,
         ports: &mut PortTable,
     ) {
-        self.blocking.poll(now.boot_us);
         let Self { blocking: Blocking { by_partition, due, .. }, hubs, .. } = self;
-        let mut send = |hub_key, event: HubEvent<'_>| {
+        let Some(blocked) = by_partition.get_mut(&partition) else { return };
+        blocked.serve(group, log, now, &mut |hub_key, event: HubEvent<'_>| {
             if let Some(route) = hubs.attached.get(hub_key).map(|attached| attached.route) {
                 hubs.put(route, ports, |out| event.encode(out));
             }
-        };
-        due.retain(|partition| {
-            let Some((blocked, group)) = by_partition.get_mut(partition).zip(group_of(*partition)) else {
-                return false;
-            };
-            blocked.serve(group, log, now, &mut send);
-            blocked.is_due()
         });
+        due.extend(blocked.is_due().then_some(partition));
     }
 
     /// Whether a WAITAOF waits for a write of the log after the one with the number `synced`.

@@ -134,6 +134,9 @@ impl HubService {
         }
         let Some(partition) = group.id().partition().map(|partition| partition.0) else { return };
         self.blocking.take_changes(partition, &changes);
+        if group.has_reserved_keys() {
+            self.tend_marks(partition);
+        }
         let Some(leader) = self.leader_states.get_mut(&partition) else { return };
         let (applied, origins) = (group.raft().applied_index(), std::mem::take(&mut leader.origins));
         let has_advanced = std::mem::replace(&mut leader.applied, applied) < applied;

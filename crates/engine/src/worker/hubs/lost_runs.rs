@@ -59,7 +59,7 @@ impl HubService {
             let lost_runs = &mut leader.lost_runs;
             if lost_runs.next_check_us <= now.boot_us
                 && let Some(group) = group_of(partition)
-                && let Some((_, now_ms)) = group.settled_store(now)
+                && let Some((_, now_ms)) = group.settled_state(now)
             {
                 lost_runs.next_check_us = now.boot_us + CHECK_US;
                 if let Some(lost) = lost_runs.check(group).filter(|lost| !lost.is_empty()) {

@@ -15,6 +15,7 @@ use core::mem::take;
 use core::ops::Range;
 use ringfort_resp::{Command, ErrorClass, Protocol, Value, lock, reply};
 use ringfort_ring::Slot;
+use ringfort_wire::request::CommandBody;
 use ringfort_wire::{EXPIRING, KeyExpiry, take_key_expiry};
 
 /// The client in whose name a host executes [`InternalCommand`]s; no [`Slab`] has this key.
@@ -179,13 +180,18 @@ impl Hub {
             return Next::error(TOO_MANY);
         }
         let (keys, wait) = (waiter.use_offer(position), &waiter.wait);
-        let (goal, slot, body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
+        let (goal, slot, mut body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
         let lock_name = if goal == Goal::Lock { wait.key(0).into() } else { Box::default() };
         let (client, database) = (waiter.caller.client, wait.database);
         let purpose = Purpose::Claim { client, waiter: waiter.number, keys, goal, slot, database, lock_name };
         let id = match waiter.is_claim_distributed() {
             true => self.waits.claims.submit_distributed(purpose, body),
-            false => self.waits.claims.submit(purpose, slot, wait.is_tls, body),
+            false => {
+                if wait.may_use_reserved_keys() {
+                    CommandBody::mark_claim(&mut body);
+                }
+                self.waits.claims.submit(purpose, slot, wait.is_tls, body)
+            }
         };
         // Only a pop or the claim of a lock can be abandoned. Any other claim cannot be undone, and the host answers it by its own deadline.
         let until_us = match goal.has_put_back() {

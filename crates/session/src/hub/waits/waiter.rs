@@ -173,10 +173,11 @@ impl Waiter {
         self.entries.iter().map(|entry| entry.retry_us).filter(|us| now_us < *us).fold(self.end_us, u64::min)
     }
 
-    /// Whether the next claim is a distributed transaction: that of a move between slots, or the first of an XREADGROUP
+    /// Whether the next claim is a distributed transaction: that of a move between slots or an atomic XREAD, or the first of an XREADGROUP
     /// over several slots, which must check all its streams before it delivers from any.
     pub(super) fn is_claim_distributed(&self) -> bool {
-        self.wait.is_distributed && (self.wait.goal == Goal::Move || !self.has_found_nothing)
+        self.wait.is_distributed
+            && (matches!(self.wait.goal, Goal::Move | Goal::Read) || !self.has_found_nothing)
     }
 
     /// Uses an offer, and returns the keys of its claim. Streams of one slot are read in one step.

@@ -149,6 +149,8 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     for (key, id) in keys.iter().zip(ids) {
         let (history, steps) = check(store, key, names[0], id, &query)?;
         histories.push(history);
+        // A delivery has no event, but takes entries from the group's blocked consumers.
+        store.changes.awaited.note_taking(crate::Name { key, database: store.database });
         // If a key is named twice, the entries just delivered are pending too, so a history may be as long as any
         // earlier read.
         longest = steps.max(longest);

@@ -83,6 +83,7 @@ impl Changes {
     pub(crate) fn end_rollback(&mut self) {
         // Replicas have counted different numbers of undone changes, and must agree on the numbers of later ones.
         self.last = self.held.last;
+        self.awaited.roll_back();
         self.list.shrink_to_fit();
         self.held.close();
     }

@@ -130,7 +130,7 @@ impl ExactVersions {
         versions.young.keys().all(|hash| !versions.old.contains_key(hash)).then_some(versions)
     }
 
-    fn version(&self, hash: u64) -> Option<u64> {
+    pub(super) fn version(&self, hash: u64) -> Option<u64> {
         self.young.get(&hash).or_else(|| self.old.get(&hash)).copied()
     }
 

@@ -35,13 +35,8 @@ impl Event {
     /// Whether the event sets or removes the expiry of a key, or replaces the key together with its expiry. `Del` is
     /// left to [`Store::remove`], because it also follows the removal of a key's last element.
     pub(crate) fn changes_expiry(self) -> bool {
-        use Event::{CopyTo, Expire, MoveFrom, MoveTo, Persist, RenameFrom, RenameTo, Restore};
-        use Event::{
-            GeoRadiusStore, GeoSearchStore, SortStore, ZDiffStore, ZInterStore, ZRangeStore, ZUnionStore,
-        };
-        matches!(self, Expire | Persist | Restore | CopyTo | RenameFrom | RenameTo | MoveFrom | MoveTo)
-            || matches!(self, ZRangeStore | ZUnionStore | ZInterStore | ZDiffStore)
-            || matches!(self, SortStore | GeoSearchStore | GeoRadiusStore)
+        self.replaces_key()
+            || matches!(self, Self::Expire | Self::Persist | Self::RenameFrom | Self::MoveFrom)
     }
 }
 

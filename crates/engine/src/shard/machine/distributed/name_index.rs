@@ -1,8 +1,8 @@
 //! Finds the members of the [queues](super::queues) by their [names](HoldName).
 //!
 //! A member never waits under the name of a key: it takes the whole slot instead. So a slot's queue begins with any number of
-//! different keys, which are all at its front. The members that name the whole slot follow in the order of the log. That is
-//! also the order of this index.
+//! different keys, which are all at its front. The members that name the whole slot follow by their [`Place`]. That is also the
+//! order of this index.
 
 use super::OpId;
 use ringfort_wire::distributed::HoldName;
@@ -13,13 +13,29 @@ const PAGE_SLOTS: usize = u64::BITS as usize;
 
 type Entry = (HoldName, OpId);
 
+/// Divides the members that name a whole slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Granted,
+    /// The claim of a blocked client.
+    Claim,
+    Other,
+}
+
+/// Orders the members of a queue: by rank, and then as in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    pub(super) rank: Rank,
+    pub(super) id: OpId,
+}
+
 /// The queue of one slot. Most have at most one entry, because batches hold many keys for a short time.
 #[derive(Debug, Default)]
 enum Queue {
     #[default]
     Empty,
-    One(Entry),
-    Several(BTreeSet<Entry>),
+    One((HoldName, Place)),
+    Several(BTreeSet<(HoldName, Place)>),
 }
 
 /// The queues of a partition, by slot.
@@ -31,24 +47,23 @@ pub(super) struct NameIndex {
 }
 
 impl NameIndex {
-    pub(super) fn insert(&mut self, name: HoldName, id: OpId) {
-        debug_assert!(!name.is_key() || self.first_conflict(name).is_none(), "nobody waits under a key");
+    pub(super) fn insert(&mut self, name: HoldName, place: Place) {
         let queue = self.queue_mut(name.slot());
         match queue {
-            Queue::Empty => *queue = Queue::One((name, id)),
-            Queue::One(other) => *queue = Queue::Several([*other, (name, id)].into()),
-            Queue::Several(entries) => drop(entries.insert((name, id))),
+            Queue::Empty => *queue = Queue::One((name, place)),
+            Queue::One(other) => *queue = Queue::Several([*other, (name, place)].into()),
+            Queue::Several(entries) => drop(entries.insert((name, place))),
         }
         let (page, bit) = place_of(name.slot());
         self.occupied[page] |= 1 << bit;
     }
 
-    pub(super) fn remove(&mut self, name: HoldName, id: OpId) {
+    pub(super) fn remove(&mut self, name: HoldName, place: Place) {
         let queue = self.queue_mut(name.slot());
         let (was_queued, is_empty) = match queue {
             Queue::Empty => (false, true),
-            Queue::One(entry) => (*entry == (name, id), *entry == (name, id)),
-            Queue::Several(entries) => (entries.remove(&(name, id)), entries.is_empty()),
+            Queue::One(entry) => (*entry == (name, place), *entry == (name, place)),
+            Queue::Several(entries) => (entries.remove(&(name, place)), entries.is_empty()),
         };
         debug_assert!(was_queued, "a member stands in the queues under all its names");
         if is_empty {
@@ -87,7 +102,7 @@ impl NameIndex {
         first.into_iter().chain(others.take_while(|(other, _)| other.is_key()))
     }
 
-    /// The members that name a whole slot, in the order of the log.
+    /// The members that name a whole slot, in their order.
     pub(super) fn of_whole_slot(&self, slot: u16) -> impl Iterator<Item = OpId> {
         self.rest_of_slot(HoldName::of_slot(slot)).map(|(_, id)| id)
     }
@@ -97,9 +112,11 @@ impl NameIndex {
         let (one, several) = match self.queue(from.slot()) {
             Queue::Empty => (None, None),
             Queue::One(entry) => (Some(*entry).filter(|(name, _)| from <= *name), None),
-            Queue::Several(entries) => (None, Some(entries.range((from, OpId::MIN)..).copied())),
+            Queue::Several(entries) => {
+                (None, Some(entries.range((from, Place { rank: Rank::Granted, id: OpId::MIN })..).copied()))
+            }
         };
-        one.into_iter().chain(several.into_iter().flatten())
+        one.into_iter().chain(several.into_iter().flatten()).map(|(name, place)| (name, place.id))
     }
 
     #[inline]

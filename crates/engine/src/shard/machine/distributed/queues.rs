@@ -7,13 +7,16 @@
 //! A hold may have only some keys of a slot. Holds of different keys are then all first in that slot's queue, and a write of
 //! yet another key does not join it. Whoever must wait in a slot takes the whole slot; see [`NameIndex`].
 //!
+//! A member also stays while one of its keys is [reserved](super::reserved). The claims of blocked clients alone overtake the
+//! members that wait, since those may be waiting for them.
+//!
 //! # Invariants
-//! - Between two operations of the log, every member that is first in all its queues is a granted hold.
+//! - Between two operations of the log, every member that is first in all its queues is a granted hold, or meets a reservation.
 //! - Between two entries, nothing waits behind a hold that was granted or last renewed [`PATIENCE_MS`] ago.
 
 use super::claim::Claim;
 use super::decisions::{put_body, take_body};
-use super::name_index::NameIndex;
+use super::name_index::{NameIndex, Place, Rank};
 use super::slots::slots_among;
 use super::{Conditions, HoldDraft};
 use bytes::Bytes;
@@ -49,6 +52,8 @@ pub struct HoldView {
 }
 /// Marks a renewed hold in a snapshot.
 const RENEWED: u8 = 0x7f;
+/// Marks a member with the priority of a claim in a snapshot.
+const CLAIM: u8 = 0x7e;
 /// The number with which a `Try` or a write names the first granted hold of its attempt.
 pub(super) const FIRST_HOLD: u8 = 0;
 
@@ -106,11 +111,21 @@ impl Hold {
     }
 }
 
+/// Where a member joins its queues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    /// At the end.
+    Normal,
+    /// Ahead of the waiting members of normal priority, because it is the claim of a blocked client.
+    Claim,
+}
+
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) sender: Sender,
     /// [Normalized](HoldName::normalize).
-    names: Vec<HoldName>,
+    pub(super) names: Vec<HoldName>,
+    pub(super) priority: Priority,
     /// The number of queues in which the member is not first.
     blocked: usize,
     pub(super) operation: Operation,
@@ -134,9 +149,28 @@ pub(in crate::shard::machine) struct Grant<'a> {
 }
 
 impl Member {
-    /// Whether the member is first in all its queues.
-    pub(super) fn is_first(&self) -> bool {
-        self.blocked == 0
+    pub(super) fn new(
+        sender: Sender,
+        names: Vec<HoldName>,
+        operation: Operation,
+        priority: Priority,
+        claim: Claim,
+    ) -> Self {
+        Self { sender, names, priority, blocked: 0, operation, claim, renewed_ms: None, draft: None }
+    }
+
+    /// Whether the member is first in all its queues, and has not been granted.
+    pub(super) fn is_next(&self) -> bool {
+        self.blocked == 0 && self.grant().is_none()
+    }
+
+    fn place(&self, id: OpId) -> Place {
+        let rank = match self.priority {
+            _ if self.grant().is_some() => Rank::Granted,
+            Priority::Claim => Rank::Claim,
+            Priority::Normal => Rank::Other,
+        };
+        Place { rank, id }
     }
 
     fn hold(&self) -> Option<&Hold> {
@@ -171,7 +205,7 @@ impl Member {
 pub(super) enum Dismissal {
     /// One of the member's slots is stuck.
     Stuck,
-    /// The member is a hold, and its attempt has sent `Release`.
+    /// The member is a hold, and its attempt has sent `Release` or must start again.
     Released,
     /// The proxy that sent the member, or an operator, has given the member up.
     Skipped,
@@ -180,7 +214,7 @@ pub(super) enum Dismissal {
 /// What must happen before the next operation of the log.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Due {
-    /// The member is first in all its queues, unless it has left meanwhile.
+    /// The member is first in all its queues, unless it has left or was overtaken meanwhile.
     Turn(OpId),
     /// The member has left its queues, and must be answered.
     Answer(OpId, Sender, Dismissal),
@@ -225,6 +259,17 @@ impl Queues {
     /// Whether a new member with this name would have to wait.
     pub(super) fn has_conflict(&self, name: HoldName) -> bool {
         self.by_name.first_conflict(name).is_some()
+    }
+
+    /// Whether a new member with this name would have to wait, although it has the priority of a claim.
+    pub(super) fn has_conflict_for_claim(&self, name: HoldName) -> bool {
+        self.first_in(name.slot()).is_some_and(|(first, place)| first.is_key() || place.rank != Rank::Other)
+    }
+
+    /// The first entry in the queue of a slot.
+    fn first_in(&self, slot: u16) -> Option<(HoldName, Place)> {
+        let (name, id) = self.by_name.first_conflict(HoldName::of_slot(slot))?;
+        Some((name, self.members.get(&id)?.place(id)))
     }
 
     pub(super) fn by_name(&self) -> &NameIndex {
@@ -390,39 +435,72 @@ impl Queues {
         self.by_sender.range((from, OpId::MIN)..=(to, OpId::MAX)).next().map(|(_, id)| *id)
     }
 
-    /// Adds a member at the end of the queues of its slots. `id` must be above that of every member, and no key among
-    /// its `names` may [have a conflict](Self::has_conflict).
-    pub(super) fn join(
-        &mut self,
-        id: OpId,
-        sender: Sender,
-        names: Vec<HoldName>,
-        operation: Operation,
-        claim: Claim,
-    ) {
-        let blocked = names.iter().filter(|name| !name.is_key() && self.has_conflict(**name)).count();
-        names.iter().for_each(|name| self.by_name.insert(*name, id));
-        let member = Member { sender, names, blocked, operation, claim, renewed_ms: None, draft: None };
+    /// Adds a member to the queues of its slots. No key among its names may [have a conflict](Self::has_conflict).
+    pub(super) fn join(&mut self, id: OpId, member: Member) {
+        self.insert(id, member);
+        self.due.extend(self.members.get(&id).is_some_and(Member::is_next).then_some(Due::Turn(id)));
+    }
+
+    /// Like [`Self::join`], but the member gets no turn until one of its slots is [woken](Self::wake).
+    pub(super) fn insert(&mut self, id: OpId, mut member: Member) {
+        let place = member.place(id);
+        member.blocked = 0;
+        for name in &member.names {
+            debug_assert!(!name.is_key() || !self.has_conflict(*name), "nobody waits under a key");
+            match (!name.is_key()).then(|| self.first_in(name.slot())).flatten() {
+                Some((first, ahead)) if first.is_key() || ahead < place => member.blocked += 1,
+                Some((_, overtaken)) => {
+                    drop(self.members.entry(overtaken.id).and_modify(|next| next.blocked += 1))
+                }
+                None => {}
+            }
+            self.by_name.insert(*name, place);
+        }
         self.growth += member.claim.growth;
         self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
         if let Some(grant) = member.grant() {
-            debug_assert_eq!(blocked, 0, "a hold is granted at once only if its slots are free");
+            debug_assert_eq!(member.blocked, 0, "a hold is granted at once only if its slots are free");
             self.by_grant.insert((grant.time_ms, id));
         } else {
-            self.by_sender.insert((sender, id));
+            self.by_sender.insert((member.sender, id));
             self.waiting_bytes += member.bytes();
-            self.due.extend((blocked == 0).then_some(Due::Turn(id)));
         }
         self.members.insert(id, member);
+    }
+
+    /// Gives the members at the front of a slot's queue another turn, because a reservation in that slot has ended.
+    pub(in crate::shard::machine) fn wake(&mut self, slot: u16) {
+        let front = self.by_name.front(HoldName::of_slot(slot)).map(|(_, id)| id);
+        self.due.extend(front.filter(|id| self.members.get(id).is_some_and(Member::is_next)).map(Due::Turn));
+    }
+
+    /// The holds of normal priority that wait in the queue of a slot.
+    pub(in crate::shard::machine) fn waiting_holds(&self, slot: u16) -> impl Iterator<Item = OpId> {
+        let keys = self.by_name.front(HoldName::of_slot(slot)).filter(|(name, _)| name.is_key());
+        keys.map(|(_, id)| id).chain(self.by_name.of_whole_slot(slot)).filter(|id| {
+            let member = self.members.get(id);
+            member.is_some_and(|member| member.hold().is_some() && member.place(*id).rank == Rank::Other)
+        })
+    }
+
+    /// Dismisses the [waiting holds](Self::waiting_holds) of a slot.
+    pub(in crate::shard::machine) fn dismiss_holds(&mut self, slot: u16) {
+        let holds: Vec<OpId> = self.waiting_holds(slot).collect();
+        holds.into_iter().for_each(|id| self.dismiss(id, Dismissal::Released));
     }
 
     /// Grants a waiting hold that is first in all its queues.
     pub(super) fn grant(&mut self, id: OpId, conditions: Conditions) {
         if let Some(member) = self.members.get_mut(&id)
+            && let waiting = member.place(id)
             && let Operation::Hold(hold) = &mut member.operation
         {
             debug_assert!(hold.grant.is_none(), "a hold is granted once");
             hold.grant(conditions);
+            for name in &member.names {
+                self.by_name.remove(*name, waiting);
+                self.by_name.insert(*name, member.place(id));
+            }
             self.by_sender.remove(&(member.sender, id));
             self.waiting_bytes -= member.bytes();
             self.by_grant.insert((conditions.time_ms, id));
@@ -443,15 +521,15 @@ impl Queues {
             debug_assert!(was_waiting, "a member without a grant is among those that wait");
             self.waiting_bytes -= member.bytes();
         }
-        member.names.iter().for_each(|name| self.by_name.remove(*name, id));
+        member.names.iter().for_each(|name| self.by_name.remove(*name, member.place(id)));
         if self.by_sender.is_empty() {
             return Some(member);
         }
-        for slot in slots_among(&member.names) {
-            // Ids ascend along a queue, so a first member with a higher id has just become first. A key was first already.
-            if let Some((name, next_id)) = self.by_name.first_conflict(HoldName::of_slot(slot))
+        for own in member.names.chunk_by(|a, b| a.slot() == b.slot()).map(|of_slot| of_slot[0]) {
+            // A first member that stood behind this one has just become first. A key was first already.
+            if let Some((name, place @ Place { id: next_id, .. })) = self.first_in(own.slot())
                 && !name.is_key()
-                && next_id > id
+                && (own.is_key() || place > member.place(id))
                 && let Some(next) = self.members.get_mut(&next_id)
             {
                 debug_assert!(next.grant().is_none(), "no granted hold stands behind another member");
@@ -555,14 +633,15 @@ impl Queues {
     /// - 2, a granted hold: the same, and its [conditions](Conditions::encode).
     /// - 3 and 4: like 1 and 2, for the hold of an import.
     ///
-    /// The kind of a renewed hold is preceded by [`RENEWED`] and the time of the renewal (8).
+    /// The kind of a renewed hold is preceded by [`RENEWED`] and the time of the renewal (8). [`CLAIM`] comes before both.
     pub(in crate::shard::machine) fn encode(&self, out: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
-        for (id, Member { sender, names, operation, claim, renewed_ms, .. }) in &self.members {
+        for (id, Member { sender, names, priority, operation, claim, renewed_ms, .. }) in &self.members {
             out.extend_from_slice(&id.index.to_le_bytes());
             out.extend_from_slice(&id.position.to_le_bytes());
             out.extend([sender.session, sender.seq].into_iter().flat_map(u64::to_le_bytes));
             encode_names(names, out);
+            out.extend((*priority == Priority::Claim).then_some(CLAIM));
             if let Some(renewed_ms) = renewed_ms {
                 out.push(RENEWED);
                 out.extend_from_slice(&renewed_ms.to_le_bytes());
@@ -596,7 +675,11 @@ impl Queues {
             let (id, sender) =
                 (OpId { index: r.u64()?, position: r.u16()? }, Sender { session: r.u64()?, seq: r.u64()? });
             let names = decode_names(r)?;
-            let (renewed_ms, kind) = match r.u8()? {
+            let (priority, kind) = match r.u8()? {
+                CLAIM => (Priority::Claim, r.u8()?),
+                kind => (Priority::Normal, kind),
+            };
+            let (renewed_ms, kind) = match kind {
                 RENEWED => (Some(r.u64()?), r.u8()?),
                 kind => (None, kind),
             };
@@ -614,15 +697,16 @@ impl Queues {
             };
             let is_next = queues.members.last_key_value().is_none_or(|(last, _)| *last < id);
             let is_granted = matches!(operation, Operation::Hold(Hold { grant: Some(_), .. }));
-            if !is_next
-                || id.index > index
-                || !HoldName::are_normalized(&names)
-                || names.iter().any(|name| (is_granted || name.is_key()) && queues.has_conflict(*name))
+            let is_taken = |name: &HoldName| match priority {
+                Priority::Claim if !name.is_key() => is_granted && queues.has_conflict_for_claim(*name),
+                _ => (is_granted || name.is_key()) && queues.has_conflict(*name),
+            };
+            if !is_next || id.index > index || !HoldName::are_normalized(&names) || names.iter().any(is_taken)
             {
                 return Err(r.malformed());
             }
             let claim = Claim::decode(r, &operation)?;
-            queues.join(id, sender, names, operation, claim);
+            queues.insert(id, Member::new(sender, names, operation, priority, claim));
             renewed_ms.into_iter().for_each(|renewed_ms| queues.renew_hold(id, renewed_ms));
         }
         Ok(queues)

@@ -12,6 +12,7 @@ mod long_holds;
 mod moment;
 mod random;
 mod reads;
+mod reserved;
 mod steps;
 mod stored;
 mod tries;

@@ -1,10 +1,11 @@
-//! Lets commands wait for keys and slots that a transaction holds.
+//! Lets commands wait for keys and slots that a transaction holds, and for [reserved](super::reserved) keys.
 //!
 //! A write joins the [queues](super::queues) of its slots, and is executed by the operation that frees the way. It has used
 //! its seq by then, so the later writes of its session go on. A read is not logged: its leader notes how far the log has
 //! come, and executes it once all members up to there have left.
 
-use super::queues::{Dismissal, Due, Operation};
+use super::queues::{Dismissal, Due, Member, Operation, Priority};
+use super::reserved::Passage;
 use super::slots::{CommandNames, UNSHARDED, name_of, names_of, slots_among, whole_slots};
 use super::{LongClaim, OpId, Sender};
 use crate::shard::backpressure::may_return_data;
@@ -19,7 +20,7 @@ use crate::shard::skip::{self, LogPosition};
 use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{Slot, UNSHARDED_DATABASES};
-use ringfort_store::{Name, Task};
+use ringfort_store::{KeyId, Name, Task};
 use ringfort_wire::distributed::{AttemptId, HoldName, StepAnswer};
 use ringfort_wire::entry::{OPS_MAX, Op, OpKind};
 use ringfort_wire::request::{CommandBody, Status};
@@ -40,7 +41,8 @@ const MEMBER_STEPS: usize = 16;
 #[derive(Debug)]
 pub(in crate::shard::machine) struct WaitingWrite {
     id: OpId,
-    sender: Sender,
+    /// What returns to the queues if the write meets a reserved key.
+    member: Member,
     command: Bytes,
 }
 
@@ -62,6 +64,10 @@ pub(in crate::shard) struct QueuedRead {
     /// The read waits for the members up to this log index.
     last_index: u64,
     names: CommandNames,
+    /// The last entry at the read's arrival. The read does not wait for keys that later entries reserve.
+    arrival_index: u64,
+    reserved_names: CommandNames,
+    is_claim: bool,
     /// Whether the read is the probe of a backup, which is behind the writes of all clients.
     is_probe: bool,
 }
@@ -95,7 +101,7 @@ pub(in crate::shard) fn slot_barrier(slot: Slot) -> Vec<u8> {
 }
 
 impl PartitionMachine {
-    /// Lets a write wait if it conflicts with a member of the queues. Returns `None` if it may be executed now.
+    /// Lets a write wait if it conflicts with a member of the queues or a reservation. Returns `None` if it may be executed now.
     #[inline(never)]
     pub(in crate::shard::machine) fn wait_for_slots(
         &mut self,
@@ -104,31 +110,50 @@ impl PartitionMachine {
         reply: &mut Vec<u8>,
     ) -> Option<Outcome> {
         let names = names_of(op.body, self.slots, self.store.implied_tags());
-        names.iter().any(|name| self.queues.has_conflict(*name)).then(|| {
+        // A client may be owed one key while it claims another, so no claim may stand behind what waits for reservations.
+        let priority = match !self.awaited.is_empty() && CommandBody::is_claim(op.body) {
+            true => Priority::Claim,
+            false => Priority::Normal,
+        };
+        let must_queue = match priority {
+            Priority::Claim => self.is_any_held(&names),
+            // A guarded write gets its turn at once, and has a place to return to.
+            Priority::Normal => {
+                names.iter().any(|name| self.queues.has_conflict(*name))
+                    || self.passage_of(op.body) != Passage::Free
+            }
+        };
+        must_queue.then(|| {
             // A connection's writes within one slot keep their order, so no later one may pass with another key.
             let slots = whole_slots(&names);
             let write = || Operation::Write(Bytes::copy_from_slice(op.body));
-            self.join_queues(op, self.op_id(op_context), slots, write, reply)
+            self.join_queues(op, self.op_id(op_context), slots, write, priority, reply)
         })
     }
 
-    /// Puts an operation at the end of the queues of `names`, or refuses it.
+    fn is_any_held(&self, names: &[HoldName]) -> bool {
+        names.iter().any(|name| self.queues.held_since_ms(*name).is_some())
+    }
+
+    /// Puts an operation into the queues of `names`, or refuses it.
     pub(super) fn join_queues(
         &mut self,
         op: &Op<'_>,
         id: OpId,
         names: Vec<HoldName>,
         operation: impl FnOnce() -> Operation,
+        priority: Priority,
         reply: &mut Vec<u8>,
     ) -> Outcome {
         self.store.count_spent(super::NAME_STEPS * names.len());
         if self.queues.is_stuck(&names, self.log_time_ms) {
             reply.extend_from_slice(SLOT_STUCK);
-        } else if !self.queues.has_room() {
-            reply.extend_from_slice(TOO_MANY_WAITING);
-        } else {
-            self.join(op, id, names, operation());
+        } else if self.queues.has_room() || self.end_reservations_on(&names) {
+            // Full queues go on without the blocked clients, so that no command is refused for their sake.
+            self.join(op, id, names, operation(), priority);
             return Outcome::Waiting(id);
+        } else {
+            reply.extend_from_slice(TOO_MANY_WAITING);
         }
         Outcome::Replied
     }
@@ -180,6 +205,7 @@ impl PartitionMachine {
                 }
             }
             turns.spent += MEMBER_STEPS + self.store.take_spent() + reply.len() / BYTES_PER_STEP;
+            self.follow_fills();
             if !self.end_unit(turns) {
                 return Err(None);
             }
@@ -210,8 +236,16 @@ impl PartitionMachine {
         reply: &mut Vec<u8>,
         answers: &mut dyn Answers,
     ) -> Result<(), (Task, Runner)> {
-        let Some(member) = self.queues.member(id) else { return Ok(()) };
-        debug_assert!(member.is_first(), "a member has its turn when it is first in all its queues");
+        let Some(member) = self.queues.member(id).filter(|member| member.is_next()) else { return Ok(()) };
+        let passage = match &member.operation {
+            _ if member.priority == Priority::Claim => Passage::Free,
+            Operation::Write(command) => self.passage_of(command),
+            Operation::Hold(_) if self.meets_reservation(&member.names) => Passage::Closed,
+            Operation::Hold(_) => Passage::Free,
+        };
+        if passage == Passage::Closed {
+            return Ok(());
+        }
         let sender = member.sender;
         let Operation::Write(command) = &member.operation else {
             if let Operation::Hold(hold) = &member.operation {
@@ -222,11 +256,13 @@ impl PartitionMachine {
             self.answer_late(id, sender, reply, answers);
             return Ok(());
         };
-        let write = WaitingWrite { id, sender, command: command.clone() };
+        let command = command.clone();
         let (limit, bytes) =
             (member.claim.limit(&self.store), self.store.logical_bytes() + member.claim.growth);
         let full_node = member.claim.full_node.clone();
-        self.queues.remove(id);
+        let Some(member) = self.queues.remove(id) else { return Ok(()) };
+        let write = WaitingWrite { id, member, command };
+        self.store.guard_reserved_keys(passage == Passage::Guarded);
         if !self.sessions.has_room_for_late_reply(sender.session) && may_return_data(&write.command) {
             reply.extend_from_slice(REPLIES_TOO_LARGE);
         } else {
@@ -244,27 +280,31 @@ impl PartitionMachine {
             }
             if let Outcome::Pending(task) = outcome {
                 self.long_claim = Some(LongClaim { index: self.index, bytes });
-                return Err((task, Runner::Waiting(write)));
+                return Err((task, Runner::Waiting(Box::new(write))));
             }
         }
-        self.finish_waiting(&write, reply, turns, answers);
+        self.finish_waiting(write, reply, turns, answers);
         Ok(())
     }
 
-    /// Answers a write that has waited and is now executed. Its `reply` is empty if it was undone for lack of memory.
+    /// Answers a write that has waited and is now executed. Its `reply` is empty if it was undone, for lack of memory or
+    /// because it has met a reserved key.
     pub(in crate::shard::machine) fn finish_waiting(
         &mut self,
-        write: &WaitingWrite,
+        write: WaitingWrite,
         reply: &[u8],
         turns: &mut Turns,
         answers: &mut dyn Answers,
     ) {
         skip::reach_in(self.index, OPS_MAX);
+        let has_met_reserved_key = self.store.has_met_reserved_key();
+        self.store.guard_reserved_keys(false);
         let reply = match reply {
+            [] if has_met_reserved_key => return self.queues.insert(write.id, write.member),
             [] if let Status::Done(try_again) = self.defer(&write.op(), turns) => try_again,
             reply => reply,
         };
-        self.answer_late(write.id, write.sender, reply, answers);
+        self.answer_late(write.id, write.member.sender, reply, answers);
     }
 
     fn answer_late(&mut self, id: OpId, sender: Sender, reply: &[u8], answers: &mut dyn Answers) {
@@ -272,10 +312,14 @@ impl PartitionMachine {
         answers.answer_late(id, reply);
     }
 
-    /// The log time since which a transaction holds a key or its whole slot; `None` if none does.
+    /// The log time since which a key is reserved, or a transaction holds it or its whole slot; `None` if neither is so.
     #[inline]
     pub(in crate::shard) fn held_since_ms(&self, name: Name<'_>) -> Option<u64> {
-        (!self.queues.is_empty()).then(|| self.queues.held_since_ms(self.hold_name(name)))?
+        if !self.may_delay_commands() {
+            return None;
+        }
+        let reserved_ms = self.awaited.reservation(KeyId::of(name)).map(|reservation| reservation.since_ms);
+        self.queues.held_since_ms(self.hold_name(name)).into_iter().chain(reserved_ms).min()
     }
 
     /// The attempt that holds a key or its whole slot.
@@ -326,6 +370,9 @@ impl PartitionMachine {
         QueuedRead {
             last_index: if is_strict { u64::MAX } else { self.index },
             names,
+            arrival_index: self.index,
+            reserved_names: self.reserved_names_of(command),
+            is_claim: CommandBody::is_claim(command),
             is_probe: is_backup_request(command),
         }
     }
@@ -347,10 +394,17 @@ impl PartitionMachine {
             });
             return if write.is_some_and(is_earlier) { ReadTurn::Wait } else { ReadTurn::Now };
         }
+        // A later claim may have overtaken earlier members.
+        let is_claim = |id| self.queues.member(id).is_some_and(|member| member.priority == Priority::Claim);
         let mut ahead = read.names.iter().flat_map(|name| self.queues.by_name().front(*name));
-        let turn = match ahead.any(|(_, id)| is_earlier(id)) {
-            true => ReadTurn::Wait,
-            false => self.turn_before_later_holds(&read.names, now_ms),
+        let oldest = self.awaited.reservations_on(&read.reserved_names).min_by_key(|oldest| oldest.index);
+        let turn = match oldest {
+            Some(reservation) if read.is_claim && !self.is_any_held(&read.names) => {
+                ReadTurn::At(reservation.since_ms)
+            }
+            Some(reservation) if reservation.index <= read.arrival_index => ReadTurn::Wait,
+            _ if ahead.any(|(_, id)| is_earlier(id) || is_claim(id)) => ReadTurn::Wait,
+            _ => self.turn_before_later_holds(&read.names, now_ms),
         };
         match turn {
             ReadTurn::Wait | ReadTurn::Overtaken(_) if self.queues.is_stuck(&read.names, now_ms) => {

@@ -138,3 +138,19 @@ fn the_remains_tell_what_the_parent_executed_until_they_are_old() {
     assert_eq!(late(&grandchild, 4, &incr), "NoSession");
     assert_eq!(outcomes(&grandchild), ["Unknown"; 2]);
 }
+
+#[test]
+fn each_child_inherits_the_marks_and_reservations_of_its_keys() {
+    let (mut machine, mut marks) = (parent(), Vec::new());
+    for key in [b"a", b"b"] {
+        machine.mark_step(ringfort_store::Name { key, database: 0 }, Default::default()).encode(&mut marks);
+    }
+    log(&mut machine, OpKind::Await, 0, &marks);
+    write(&mut machine, &command("RPUSH a x"));
+    let [mut first, mut second] = split(machine, 0);
+    write(&mut first, &command("RPUSH b x"));
+    for (child, key) in [(&mut first, "b"), (&mut second, "a")] {
+        write(child, &command(&format!("DEL {key}")));
+        assert_eq!((child.awaited().marked().count(), child.waiting_len()), (1, 1));
+    }
+}

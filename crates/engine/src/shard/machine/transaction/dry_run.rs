@@ -16,6 +16,7 @@
 //!   dropped, so that later steps are `Lost`.
 
 use super::DISCARDED;
+use super::batch_guard::BatchGuard;
 use super::expiry::TryExpiry;
 use super::install::{Install, can_be_drafted};
 use super::run::Run;
@@ -233,6 +234,7 @@ impl PartitionMachine {
         if body.is_batch() && is_plain_part(args[1]) {
             run.lift_budget();
         }
+        run.batch_guard = body.is_batch().then(|| BatchGuard::new(options.number != 0));
         let phase = Phase::Installing(Install::Marks);
         Some((
             DryRun {

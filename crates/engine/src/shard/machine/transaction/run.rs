@@ -4,6 +4,7 @@ use super::super::out_of_memory::GrowthLimit;
 use super::super::script::{Begun, Ended, InTransaction, Keyspace, Suspended, hiding_expired};
 use super::super::undo::{self, Abort, Limit};
 use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
+use super::batch_guard::BatchGuard;
 use super::tried_writes::TriedWrites;
 use super::{DISCARDED, apply_one, read_one};
 use crate::shard::machine::legacy;
@@ -30,6 +31,8 @@ pub(super) struct Run {
     /// The seed is that of the last started command.
     context: ApplyContext,
     prefetched: PrefetchedCommands,
+    /// Set if the transaction is a batch.
+    pub(super) batch_guard: Option<BatchGuard>,
     scripts: Option<InTransaction>,
     growth: GrowthLimit,
     /// The budget, which the transaction's scripts share. `None` below level 7, where no limit aborts it.
@@ -76,6 +79,7 @@ impl Run {
         Self {
             context,
             prefetched: PrefetchedCommands::default(),
+            batch_guard: None,
             scripts: machine.scripts_among(commands, context.log_time_ms, rules, growth, steps),
             growth,
             limits: rules.undoes_runs().then(|| machine.script_budget().limits(rules)),
@@ -235,6 +239,11 @@ impl Run {
                 }
                 // Without an undo log a transaction must not stop halfway, so it goes on and discards its output.
                 reply.truncate(self.start);
+            }
+            if let (Some(guard), Keyspace::Logged(store)) = (&mut self.batch_guard, &mut *keyspace)
+                && store.has_awaited_changes()
+            {
+                guard.check(store, left.clone().next())?;
             }
             let from_here = left.clone();
             let Some(command) = left.next() else {

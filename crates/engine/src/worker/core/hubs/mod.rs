@@ -79,12 +79,25 @@ impl Hubs {
         body: &[u8],
     ) -> Result<(), WireError> {
         let request = HubRequest::decode(body)?;
-        // The service is created on first use, and must then learn which partitions are led here.
+        self.start_service(cx);
+        self.service.as_mut().map_or(Ok(()), |hub_service| hub_service.take(route, &request, &mut cx.ports))
+    }
+
+    /// Creates the service on first use. It must then learn which partitions are led here.
+    fn start_service(&mut self, cx: &mut Context) {
         if self.service.is_none() {
             self.service = Some(Box::new(HubService::new(&cx.options.limits)));
             self.check_leader_terms(cx, 0..cx.run_queue.groups_len() as u16);
         }
-        self.service.as_mut().map_or(Ok(()), |hub_service| hub_service.take(route, &request, &mut cx.ports))
+    }
+
+    /// Has the next turn look at the marks of the partitions that are led here. They must end even if no hub attaches.
+    pub(super) fn tend_marks(&mut self, cx: &mut Context) {
+        let marked = cx.groups.iter().filter(|group| group.has_marked_keys() && group.raft().is_leader());
+        for partition in marked.filter_map(|group| group.id().partition()).collect::<Vec<_>>() {
+            self.start_service(cx);
+            self.service.iter_mut().for_each(|hub_service| hub_service.tend_marks(partition.0));
+        }
     }
 
     /// Whether links must be flushed before peers. Clears the flag.
@@ -143,12 +156,14 @@ impl Hubs {
         hub_service.answer_probes(proven, &mut cx.ports);
         hub_service.publish(proven, &mut cx.ports);
         hub_service.report_lost_runs(|partition| cx.groups.get(group_of(partition)), now, &mut cx.ports);
-        hub_service.serve_blocked_clients(
-            |partition| cx.groups.get(group_of(partition)),
-            WorkerLog { log: &storage.log(), splits },
-            now,
-            &mut cx.ports,
-        );
+        for partition in hub_service.take_due_partitions(now) {
+            let Some(group) = cx.groups.get_mut(group_of(partition)) else { continue };
+            let log = WorkerLog { log: &storage.log(), splits, is_full: storage.is_disk_full() };
+            hub_service.serve_blocked_clients(partition, group, log, now, &mut cx.ports);
+            if group.has_proposable() {
+                cx.run_queue.push(group.id().0);
+            }
+        }
         hub_service.end_turn(&mut cx.ports);
         if hub_service.awaits_sync(storage.log().synced()) {
             storage.sync(cx);

@@ -1,7 +1,7 @@
 //! The condition that a blocked client waits for, and how many clients a key can satisfy.
 
-use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, claimable_len, parse_stream_id};
-use ringfort_wire::hub::{FREE_LOCK, SYNCED_LOG, WaitKind, decode_group_wait};
+use ringfort_store::{GroupState, ListEnds, Name, Poppable, Store, StreamId, claimable_len, parse_stream_id};
+use ringfort_wire::hub::{FREE_LOCK, LEFT_END, RIGHT_END, SYNCED_LOG, WaitKind, decode_group_wait};
 use std::rc::Rc;
 
 const FOR_ALL: usize = usize::MAX;
@@ -48,6 +48,17 @@ impl WaitCondition {
                 _ => Self::InvalidId,
             },
         }
+    }
+
+    /// The ends of a list from which a client with this condition and this `after` may pop.
+    pub(super) fn ends(&self, after: &[u8]) -> ListEnds {
+        let is_list = *self == Self::List;
+        ListEnds { left: is_list && after != RIGHT_END, right: is_list && after != LEFT_END }
+    }
+
+    /// Whether a write that fills the key can end the wait.
+    pub(super) fn is_met_by_fill(&self) -> bool {
+        !matches!(self, Self::Lock | Self::InvalidId)
     }
 
     pub(super) fn after_last(store: &Store, name: Name<'_>, now_ms: u64) -> Self {

@@ -27,6 +27,8 @@ pub(super) struct WaitQueue {
     offered: BTreeSet<QueuePosition>,
     /// Waiters that have had no answer yet.
     new: BTreeSet<QueuePosition>,
+    /// Clients that have only just sent their command, and get no offer until they are [admitted](Self::admit).
+    newcomers: BTreeSet<QueuePosition>,
 }
 
 impl WaitQueue {
@@ -35,6 +37,15 @@ impl WaitQueue {
         if is_new {
             self.new.insert(position);
         }
+    }
+
+    pub(super) fn arrive(&mut self, position: QueuePosition) {
+        self.newcomers.insert(position);
+    }
+
+    /// Lets the clients that have [arrived](Self::arrive) join.
+    pub(super) fn admit(&mut self) {
+        std::mem::take(&mut self.newcomers).into_iter().for_each(|position| self.join(position, true));
     }
 
     /// Takes an offer back; its waiter keeps its position.
@@ -53,6 +64,7 @@ impl WaitQueue {
     pub(super) fn leave(&mut self, position: QueuePosition) {
         self.pass(position);
         self.new.remove(&position);
+        self.newcomers.remove(&position);
         self.waiters_of(position).waiting.remove(&position);
         self.by_hub.retain(|waiters| !waiters.waiting.is_empty() || !waiters.expired.is_empty());
     }
@@ -75,13 +87,25 @@ impl WaitQueue {
         std::mem::take(&mut self.new)
     }
 
-    /// Number of waiters without an offer.
+    /// Number of waiters that have joined, and have no offer.
     pub(super) fn waiting(&self) -> usize {
         self.by_hub.iter().map(|waiters| waiters.waiting.len()).sum()
     }
 
+    /// Whether a waiter has joined whose hub has let no offer expire.
+    pub(super) fn has_responsive_waiter(&self) -> bool {
+        let is_stalled =
+            |hub_key| self.by_hub.iter().any(|hub| hub.hub_key == hub_key && !hub.expired.is_empty());
+        self.by_hub.iter().any(|hub| hub.expired.is_empty() && !hub.waiting.is_empty())
+            || self.offered.iter().any(|position| !is_stalled(position.hub_key))
+    }
+
+    pub(super) fn has_joined_waiters(&self) -> bool {
+        !self.by_hub.is_empty() || !self.offered.is_empty()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.by_hub.is_empty() && self.offered.is_empty()
+        !self.has_joined_waiters() && self.newcomers.is_empty()
     }
 
     fn waiters_of(&mut self, QueuePosition { hub_key, .. }: QueuePosition) -> &mut HubWaiters {

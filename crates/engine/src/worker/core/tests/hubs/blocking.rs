@@ -171,3 +171,81 @@ fn waitaof_counts_the_leader_only_after_a_sync_that_began_after_the_write() {
         assert_eq!(hubs.read(hubs.subscriber), expected);
     }
 }
+
+impl HubLinks {
+    /// Runs a turn of every node each 10 ms, as their shells would.
+    fn pass(&mut self, us: u64) {
+        for _ in 0..us / 10_000 {
+            self.cluster.run(10_000, |_| false);
+            let now = At(at(self.cluster.now_us));
+            self.cluster.nodes.iter_mut().for_each(|node| node.turn(&now).unwrap());
+        }
+    }
+
+    fn replica(&self, node: usize, partition: u16) -> &Group {
+        self.cluster.nodes[node].group(GroupId::of(ringfort_ring::PartitionId(partition))).unwrap()
+    }
+
+    /// Blocks a client that never claims, and then pushes an element and deletes its key. Returns the key's partition.
+    fn push_and_delete_beside_a_waiter(&mut self) -> u16 {
+        let (key, partition, _) = self.led();
+        self.enter(self.publisher, 1);
+        self.run();
+        self.ask(&format!("RPUSH {key} x y\r\nDEL {key}"));
+        self.run();
+        assert_eq!(self.offers(), "1 waits offer 1");
+        partition
+    }
+}
+
+#[test]
+fn a_stalled_hub_delays_later_commands_for_one_offer() {
+    let mut hubs = HubLinks::new();
+    let partition = hubs.push_and_delete_beside_a_waiter();
+    hubs.enter(hubs.subscriber, 2);
+    hubs.pass(70_000);
+    assert_eq!(hubs.offers(), "", "a newer client is behind the reservation too");
+    assert_eq!(hubs.replica(0, partition).store().unwrap().len(), 1);
+    hubs.pass(60_000);
+    assert_eq!(hubs.replica(0, partition).store().unwrap().len(), 0);
+}
+
+#[test]
+fn a_new_leader_keeps_a_reservation_for_a_while_even_without_hubs() {
+    let mut hubs = HubLinks::new();
+    let partition = hubs.push_and_delete_beside_a_waiter();
+    hubs.cluster.nodes[0].leave();
+    hubs.pass(400_000);
+    let leader = (1..3).find(|node| hubs.replica(*node, partition).raft().is_leader()).unwrap();
+    assert_eq!(hubs.replica(leader, partition).store().unwrap().len(), 1);
+    hubs.pass(600_000);
+    assert_eq!(hubs.replica(leader, partition).store().unwrap().len(), 0);
+}
+
+#[test]
+fn a_client_that_polls_logs_one_mark_which_later_goes() {
+    let mut hubs = HubLinks::new();
+    let partition = hubs.led().1;
+    let before = hubs.replica(0, partition).raft().last_index();
+    for _ in 0..5 {
+        hubs.enter(hubs.publisher, 1);
+        hubs.pass(500_000);
+        hubs.send(hubs.publisher, HubRequest::Leave { partition, id: 1 });
+        hubs.pass(500_000);
+    }
+    assert_eq!(hubs.replica(0, partition).raft().last_index(), before + 1);
+    hubs.pass(4_000_000);
+    assert!(!hubs.replica(1, partition).has_marked_keys());
+}
+
+#[test]
+fn a_key_is_called_empty_only_once_its_mark_is_committed() {
+    let mut hubs = HubLinks::new();
+    hubs.enter_for(hubs.subscriber, 2, WaitKind::List, ringfort_wire::hub::FREE_LOCK);
+    hubs.run();
+    assert_eq!(hubs.offers(), "offer 2", "the lease holds");
+    hubs.enter(hubs.publisher, 1);
+    assert_eq!(hubs.offers(), "");
+    hubs.run();
+    assert_eq!(hubs.offers(), "1 waits");
+}
