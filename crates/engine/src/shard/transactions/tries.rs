@@ -33,19 +33,19 @@ pub(super) struct Tries {
 impl Tries {
     /// The error that takes the place of a `Try`'s answer, if its writes are refused. Its proxy then releases the holds.
     /// A transaction that only reads is not refused for the expired keys that it removes.
-    /// Neither is a flush, which is the way out if the data itself fills the disk.
-    fn refusal_of(&self, answer: &[u8], is_flush: bool) -> Option<&'static [u8]> {
-        self.write_refusal.filter(|_| {
-!is_flush &&             matches!(StepAnswer::decode(answer), Some(StepAnswer::Tried { writes, .. }) if !split_removals(writes).1.is_empty())
-        })
+    /// Neither is one that only deletes, which is the way out if the data itself fills the disk.
+    fn refusal_of(&self, answer: &[u8], only_deletes: bool) -> Option<&'static [u8]> {
+        let refusal = self.write_refusal.filter(|_| !only_deletes)?;
+        let StepAnswer::Tried { writes, .. } = StepAnswer::decode(answer)? else { return None };
+        (!split_removals(writes).1.is_empty()).then_some(refusal)
     }
 }
 
-/// Whether an encoded EXEC does nothing but flush.
-fn is_flush(exec: &[u8]) -> bool {
-    let flushes =
-        |command: &[u8]| matches!(parse(command), Some((_, Command::FlushDb | Command::FlushAll, _)));
-    parse(exec).is_some_and(|(.., args)| args.last().is_some_and(|commands| Commands(commands).all(flushes)))
+/// Whether an encoded EXEC does nothing but delete and flush.
+fn only_deletes(exec: &[u8]) -> bool {
+    use Command::{Del, FlushAll, FlushDb, Unlink};
+    let deletes = |command: &[u8]| matches!(parse(command), Some((_, Del | Unlink | FlushDb | FlushAll, _)));
+    parse(exec).is_some_and(|(.., args)| args.last().is_some_and(|commands| Commands(commands).all(deletes)))
 }
 
 #[derive(Debug)]
@@ -68,8 +68,8 @@ struct RunningTry {
     /// The `Try`'s number within its attempt.
     number: u32,
     long: Box<LongTry>,
-    /// Whether it only flushes, and began while writes were refused.
-    is_flush: bool,
+    /// Whether it only deletes, and began while writes were refused.
+    only_deletes: bool,
 }
 
 impl Group {
@@ -156,16 +156,16 @@ impl Group {
             };
             tries.waiting_bytes -= exec.len();
             answer.clear();
-            let is_flush = tries.write_refusal.is_some() && is_flush(&exec);
+            let only_deletes = tries.write_refusal.is_some() && only_deletes(&exec);
             let (request, drafts) =
                 (TryRequest { id, seed, options, exec: &exec }, executed.drafts.get_or_insert_default());
             match machine.dry_run(request, drafts, self.limits.turn_steps, &mut answer) {
                 Some(long) => {
-                    tries.running = Some(RunningTry { origin, id, number: options.number, long, is_flush })
+                    tries.running =
+                        Some(RunningTry { origin, id, number: options.number, long, only_deletes })
                 }
-                None => {
-                    ports.reply(origin, Status::Done(tries.refusal_of(&answer, is_flush).unwrap_or(&answer)))
-                }
+                None => ports
+                    .reply(origin, Status::Done(tries.refusal_of(&answer, only_deletes).unwrap_or(&answer))),
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
             // The hold now counts with the growth that its `Try` has found.
@@ -190,10 +190,10 @@ impl Group {
             return false;
         };
         let Some(answer) = machine.resume_dry_run(&mut running.long) else { return false };
-        let RunningTry { origin, is_flush, .. } = *running;
+        let RunningTry { origin, only_deletes, .. } = *running;
         ports.reply_owned(
             origin,
-            self.transactions.tries.refusal_of(&answer, is_flush).map_or(answer, <[u8]>::to_vec),
+            self.transactions.tries.refusal_of(&answer, only_deletes).map_or(answer, <[u8]>::to_vec),
         );
         self.transactions.tries.running = None;
         self.update_account();
@@ -243,9 +243,9 @@ mod tests {
     use crate::shard::machine::distributed::testing::exec;
 
     #[test]
-    fn only_flushes_may_use_the_reserve_of_a_full_disk() {
+    fn only_deletions_may_use_the_reserve_of_a_full_disk() {
         let commands: [&[&str]; 4] =
-            [&["FLUSHDB"], &["FLUSHALL ASYNC"], &["SWAPDB 0 1"], &["FLUSHDB", "INCR a"]];
-        assert_eq!(commands.map(|texts| is_flush(&exec(&[], texts))), [true, true, false, false]);
+            [&["FLUSHDB"], &["DEL a", "FLUSHALL ASYNC"], &["SWAPDB 0 1"], &["FLUSHDB", "INCR a"]];
+        assert_eq!(commands.map(|texts| only_deletes(&exec(&[], texts))), [true, true, false, false]);
     }
 }
