@@ -331,6 +331,12 @@ impl Session {
             {
                 Kind::Alone
             }
+            // A backup that undoes a flush ends before its whole EXEC.
+            Some(Pending::Exec(multi))
+                if multi.steps.iter().any(|(spec, _)| spec.scope == Scope::AllPartitions) =>
+            {
+                Kind::Alone
+            }
             Some(Pending::Exec(multi)) => Kind::Exec(multi.steps.len()),
             _ => Kind::Write,
         }

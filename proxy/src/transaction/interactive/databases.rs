@@ -31,6 +31,10 @@ pub(super) fn only_hold(context: &Context, command: &ClientCommand<'_>) -> Optio
 
 /// Executes a flush, a swap, or any command of an unsharded database.
 pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
+    // A backup that undoes the flush would lack the earlier writes of the batch.
+    if is_flush_or_swap(command.spec.command) && context.strategy.is_of_pipelines {
+        return Err(Stop::refused("ERR a flush cannot be part of a batch"));
+    }
     if needs_all_databases(command) && !context.needs.all_databases {
         return Err(Stop::Needs(Needs { all_databases: true, ..context.needs }));
     }

@@ -45,8 +45,8 @@ pub(super) enum Limit {
     Subscribers,
     /// An import stores its place behind a command that has failed.
     FailedImport,
-    /// A batch goes on to use a key that it has filled for blocked clients.
-    FilledKey,
+    /// A batch has commands that must be separate operations.
+    Batch,
     /// The run takes from a key that is reserved for blocked clients, and will run again after them.
     ReservedKey,
 }
@@ -60,7 +60,7 @@ impl Limit {
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Slot => "one slot",
-            Self::Subscribers | Self::FailedImport | Self::FilledKey | Self::ReservedKey => return None,
+            Self::Subscribers | Self::FailedImport | Self::Batch | Self::ReservedKey => return None,
             Self::Writes => "48 MiB of writes",
             Self::Draft => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",

@@ -1,12 +1,14 @@
-//! Keeps a batch from using a key that it has filled for blocked clients.
+//! Refuses a batch whose commands must be separate operations. It is undone, and its proxy sends it in shorter parts.
 //!
-//! The commands of a batch are those of a pipeline or of several clients, and Redis serves blocked clients between them. One
-//! operation cannot do that. So such a batch is undone and refused, and its proxy sends the commands in shorter batches.
+//! The commands of a batch are those of a pipeline or of several clients. Redis serves blocked clients between them, so a batch
+//! must not use a key that it has filled for such clients. And a backup that undoes a flush ends before the flush's operation,
+//! so it would lack the earlier writes of the same batch.
 
 use crate::shard::machine::distributed::leaves_fills;
 use crate::shard::machine::parse;
 use crate::shard::machine::undo::{Abort, Limit};
 use ringfort_store::{Name, Store};
+use ringfort_wire::carried::{self, reports};
 
 /// Checks the commands of one batch.
 #[derive(Debug)]
@@ -22,6 +24,14 @@ impl BatchGuard {
         Self { is_partial, is_last_harmless: false }
     }
 
+    /// Checks the reply of a script.
+    pub(super) fn check_script(&self, reply: &[u8]) -> Result<(), Box<Abort>> {
+        match carried::split(reply).and_then(|(list, _)| reports::flushes(list).next()) {
+            Some(_) => Err(Abort::new(Limit::Batch, b"ERR a flush cannot be part of a batch")),
+            None => Ok(()),
+        }
+    }
+
     /// Checks the command that has just ended, and the encoded `next` one.
     #[cold]
     pub(super) fn check(&mut self, store: &mut Store, next: Option<&[u8]>) -> Result<(), Box<Abort>> {
@@ -30,10 +40,7 @@ impl BatchGuard {
         let leaves_fills = next.and_then(|next| leaves_named_fills(store, next));
         self.is_last_harmless = leaves_fills == Some(true);
         if has_taken || leaves_fills == Some(false) || has_fills && self.is_partial {
-            return Err(Abort::new(
-                Limit::FilledKey,
-                b"ERR blocked clients must be served within this batch",
-            ));
+            return Err(Abort::new(Limit::Batch, b"ERR blocked clients must be served within this batch"));
         }
         Ok(())
     }

@@ -347,6 +347,7 @@ impl Run {
         if let Some(abort) = ended.abort {
             return Err(abort);
         }
+        self.batch_guard.iter().try_for_each(|guard| guard.check_script(&out[start..]))?;
         self.work += ended.units;
         match (&mut self.tried, &mut self.scripts, ended.effects) {
             // The messages stay with the script's reply, so that the proxy can order them among those of other partitions.
