@@ -551,7 +551,7 @@ impl<'a> CommandBody<'a> {
     pub fn two_args(&self) -> Option<[&'a [u8]; 2]> {
         let mut r = Reader::new(self.args, "command arguments");
         let args = [r.bytes().ok()?, r.bytes().ok()?];
-        (self.argc & !ACCEPTABLE == 2 && r.is_empty()).then_some(args)
+        (self.argc & !(ACCEPTABLE | BATCH) == 2 && r.is_empty()).then_some(args)
     }
 
     /// The arguments.
