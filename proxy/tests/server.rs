@@ -132,7 +132,10 @@ impl Node {
             groups: (0..16).map(|_| group()).collect(),
             next_replica: 2,
             feature_level: level::NEWEST,
-            settings: Default::default(),
+            // This node knows neither versions nor transactions.
+            settings: [("pipeline-order", "key"), ("atomic-multikey", "no")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
             moving: Default::default(),
             former_nodes: Default::default(),
             planned_epoch: 1,

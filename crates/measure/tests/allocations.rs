@@ -1,4 +1,4 @@
-//! Limits the allocations of a GET and a SET of an existing key, in pipelines of 16 at steady state.
+//! Limits the allocations of a GET and a SET of an existing key, in pipelines of 16 at steady state, under the order `key`.
 #![expect(clippy::print_stdout, reason = "the figures are what one runs it for")]
 
 use allocation_counter::{measure, opt_out};
@@ -32,7 +32,7 @@ fn allocations_on_a_node() {
 #[test]
 fn allocations_on_a_proxy_and_its_node() {
     for (spread, most) in [(Spread::One, [1.14, 0.52]), (Spread::Many, [3.0, 0.46])] {
-        let mut client = Proxied::new(1);
+        let mut client = Proxied::new(1).unordered();
         check(
             "on a node behind a proxy, and on the proxy",
             spread,
@@ -45,7 +45,7 @@ fn allocations_on_a_proxy_and_its_node() {
 #[test]
 fn allocations_on_a_proxy() {
     for (spread, most) in [(Spread::One, [0.14, 0.14]), (Spread::Many, [0.14, 0.14])] {
-        let mut client = Proxied::new(1);
+        let mut client = Proxied::new(1).unordered();
         check("on a proxy", spread, |p, n| client.ask(p, n, |node| opt_out(node)), most);
     }
 }

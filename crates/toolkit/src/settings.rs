@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn only_what_differs_and_can_be_set_is_a_change() {
         let wanted = [
-            ("atomic-multikey", "yes"),
+            ("atomic-multikey", "no"),
             ("client-output-buffer-limit", "normal 0 0 0 slave 1 1 1 pubsub 32mb 8mb 60"),
             ("maxclients", "\x1b"),
             ("maxmemory", "2147483648"),

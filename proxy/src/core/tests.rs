@@ -466,6 +466,10 @@ impl Sim {
     }
 
     fn run(&mut self, p: usize, command: &[u8]) -> Vec<u8> {
+        // The writes of a batch over several slots then go one by one.
+        if ringfort_wire::distributed::step_of(command).is_some() {
+            return b"-ERR the model has no transactions\r\n".to_vec();
+        }
         let body = CommandBody::decode(command).unwrap();
         let args = body.args().unwrap();
         let partitions = self.proxy.map().unwrap().partitions;
@@ -524,8 +528,6 @@ impl Sim {
                 writer.ok();
             }
             Command::DbSize => writer.integer(data.len() as i64),
-            // The model has no holds, so the writes of a batch over several slots go one by one.
-            Command::Hold | Command::Release => writer.error("ERR the model has no transactions"),
             other => panic!("the model does not know {other:?}"),
         }
         out
@@ -649,7 +651,10 @@ impl Sim {
                         later.remove(&token[..]);
                         let executed = self.executed.get(token);
                         let count = executed.map_or(0, |(count, _)| *count);
-                        if text.starts_with("-CLUSTERDOWN") || text.starts_with("-ERR disk full") {
+                        if ["-CLUSTERDOWN", "-TRYAGAIN", "-ERR disk full"]
+                            .iter()
+                            .any(|it| text.starts_with(it))
+                        {
                             assert_eq!(count, 0, "{token} was executed but {text}");
                         } else if text.starts_with("-ERR outcome unknown") {
                             assert!(count <= 1, "{token} was executed {count} times");

@@ -258,6 +258,9 @@ impl World {
     /// Checks that without faults, a request that was sent at `invoke` has neither failed nor waited for long.
     pub(super) fn check_unnoticed(&self, error: Option<&str>, invoke: u64) -> Result<(), String> {
         let failures = ["TRYAGAIN", "CLUSTERDOWN", "CLOSED", "ERR outcome unknown"];
+        // A write behind a failed one is judged by the cause, which may be the budget of a script.
+        let error = error
+            .map(|error| error.split_once("an earlier write has failed: ").map_or(error, |(_, cause)| cause));
         let has_failed = error.is_some_and(|error| failures.iter().any(|failure| error.starts_with(failure)));
         // A long script of the distributed transactions delays others by itself, and so does a large value of their partition.
         let may_wait = crate::distributed::is_in(self.options.seed) || self.options.has_large_values;

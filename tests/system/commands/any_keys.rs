@@ -195,11 +195,13 @@ fn atomic_multikey_makes_transactions(cluster: &Cluster) {
         let count = info.lines().find_map(|line| line.strip_prefix("transaction_commits:"));
         count.and_then(|count| count.parse().ok()).unwrap_or_else(|| panic!("{info}"))
     };
-    let (before, split) = (commits(&mut client), pipeline(&mut client, &lines));
+    let each = |client: &mut Client| Vec::from_iter(lines.split("; ").map(|line| client.call(line)));
+    assert_eq!(client.call("CONFIG SET atomic-multikey no"), OK);
+    let (before, split) = (commits(&mut client), each(&mut client));
     assert_eq!(commits(&mut client), before);
     assert_eq!(client.call("CONFIG SET atomic-multikey yes"), OK);
-    assert_eq!(pipeline(&mut client, &lines), split);
-    assert_eq!(commits(&mut client), before + 7);
+    assert_eq!(each(&mut client), split);
+    assert_eq!(commits(&mut client), before + 4, "only the writes need one");
 }
 
 /// On a busy machine any command of this size can cause an election. So the cluster has one node, and `scripts/checks/transactions`

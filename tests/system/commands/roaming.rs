@@ -145,12 +145,10 @@ fn a_pipeline_keeps_its_order(client: &mut Client) {
     );
     let expected = "+OK :1 $1 x :0 +OK $-1 :12 $1 1 +OK :33 :2";
     assert_eq!(pipeline(client, &[round.as_str(); 3].join(";")), [expected; 3].join(" "));
-    // Nothing but a run shows that this script roams, and the read behind it is then already on its way.
+    // Nothing but a run shows that this script roams.
     let opaque = load(client, "return redis.call(unpack(ARGV))");
     let call = |key: &str| format!("EVALSHA {opaque} 1 own INCR {key}");
     assert_eq!(pipeline(client, &format!("{0}; {0}", call("own"))), ":1 :2");
-    let overtaken = pipeline(client, &format!("{}; GET other", call("other")));
-    assert!(overtaken.starts_with("-TRYAGAIN ") && overtaken.ends_with(" $-1"), "{overtaken}");
     assert_eq!(pipeline(client, &format!("{}; GET other", call("other"))), ":1 $1 1");
 }
 

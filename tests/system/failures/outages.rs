@@ -83,8 +83,9 @@ fn messages_that_die_with_their_proxy_disconnect_only_their_subscribers() {
     port.call(&script("'PUBLISH','other'"));
     assert!(unrelated.reply().contains("message"));
 
-    // The messages of a script wait for the earlier commands of its connection.
+    // Under the weaker order a script runs at once, but its messages wait for the earlier commands of its connection.
     let mut writers = [cluster.client(), cluster.client()];
+    writers.iter_mut().for_each(|writer| assert_eq!(writer.call("CLIENT ORDER KEY"), "+OK\r\n"));
     cluster.kill(1 - live);
     for (writer, call) in writers.iter_mut().zip(["'PUBLISH','orders'", "'SPUBLISH',KEYS[1]"]) {
         writer.send(format!("GET {unanswered}\r\n").as_bytes()).expect("it is open");

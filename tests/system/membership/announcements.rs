@@ -42,7 +42,7 @@ fn the_nodes_figures_add_up_to_the_proxys_whose_counts_outlive_a_node() {
     const NAMES: [&str; 5] = ["used_memory", "maxmemory", "keyspace_hits", "expired_keys", "evicted_keys"];
     let mut cluster = Cluster::start(Options::default());
     let mut client = cluster.client();
-    for line in ["FLUSHALL", "SET k value EX 1000", "SET brief v PX 1", "GET k", "MGET k none k"] {
+    for line in ["FLUSHALL", "SET k value EX 1000", "SET brief v PX 1", "GET k", "MGET k {k}none k"] {
         client.call(line);
     }
     let mut expected = [32 + 6 + 8, 1 << 30, 3, 1, 0];

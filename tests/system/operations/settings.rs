@@ -51,8 +51,8 @@ fn a_cluster_is_rebuilt_from_its_file_and_its_backup() {
     cluster.options.maxmemory = 2 << 30;
     save(&cluster, "");
     run(&cluster, "apply FILE", 0, &["except for the notes", "`CONFIG SET maxmemory 2gb`"]);
-    save(&cluster, "maxmemory = '64 KB'\natomic-multikey = true");
-    run(&cluster, "plan FILE", 2, &["~ setting atomic-multikey no -> yes", "maxmemory 1gb -> 65536"]);
+    save(&cluster, "maxmemory = '64 KB'\natomic-multikey = false");
+    run(&cluster, "plan FILE", 2, &["~ setting atomic-multikey yes -> no", "maxmemory 1gb -> 65536"]);
     assert!(!run(&cluster, "apply FILE", 0, &["done in"]).contains("notes"));
     assert_eq!(["maxmemory", "timeout"].map(|name| get(&cluster, name)), ["65536", "900"]);
 

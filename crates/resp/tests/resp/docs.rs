@@ -222,10 +222,7 @@ const PARTLY: &[(&str, &str)] = &[
         "xinfo|stream",
         "the two `radix-tree` fields are derived from the stream's size, because there is no radix tree",
     ),
-    (
-        "xread",
-        "a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller",
-    ),
+    ("xread", "a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller"),
     (
         "xreadgroup",
         "a reply ends as that of XREAD; the names of group and consumer, times the number of streams, are limited to 64 MiB, because each stream copies them",

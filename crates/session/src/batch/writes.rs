@@ -29,7 +29,7 @@ const COMMANDS_MAX: usize = 4096;
 const SLOW_REFUSAL_US: u64 = 250_000;
 
 const MALFORMED: &[u8] = b"-ERR a node sent a malformed reply\r\n";
-const AMONG_UNKNOWN: &[u8] = b"-TRYAGAIN The read stands between writes whose outcome is unknown\r\n";
+const AMONG_UNKNOWN: &[u8] = b"-TRYAGAIN The read stands between writes that were not confirmed\r\n";
 
 /// What the last EXECs of a session allow the next one.
 #[derive(Debug)]

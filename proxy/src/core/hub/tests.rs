@@ -74,6 +74,12 @@ impl Bench {
         bench
     }
 
+    fn unordered() -> Self {
+        let mut bench = Self::new();
+        assert!(bench.proxy.update_map(testing::unordered(bench.proxy.map().unwrap())));
+        bench
+    }
+
     /// Announces a node as the first leader of every partition but [`P`] and [`LAST`].
     fn lead_the_rest(&mut self, node: usize) {
         let rest = (0..LAST).filter(|partition| *partition != P);
@@ -350,7 +356,7 @@ fn what_a_reply_carries_keeps_its_place_among_the_publications() {
     let (mut list, mut wrapped) = (Vec::new(), b"+OK\r\n".to_vec());
     carried::put(&mut list, false, b"c", b"b");
     carried::wrap(&list, &mut wrapped, 0);
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     let client = bench.open("SET c 0");
     bench.commit(b"+OK\r\n");
     bench.send(client, "SET c 1\nPUBLISH c a\nSET c 2\nPUBLISH c c");

@@ -42,6 +42,13 @@ impl Bench {
         Self { proxy, client, map, now_us: 0, ids: BTreeMap::new() }
     }
 
+    fn unordered() -> Self {
+        let mut bench = Self::new();
+        bench.map = testing::unordered(&bench.map);
+        bench.send_map();
+        bench
+    }
+
     /// A [`PAIR`] whose `Commit` is unanswered.
     fn committing() -> Self {
         let mut bench = Self::new();
@@ -157,7 +164,7 @@ fn a_worker_is_quiet_once_all_is_answered_and_resumes_with_the_children() {
 
 #[test]
 fn a_worker_resumes_after_a_cancellation_or_after_waiting_in_vain() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     assert_eq!([bench.announce(), bench.send("GET @3")], ["Quiet 1", ""]);
     bench.map.split_state_mut().announced = None;
     assert_eq!(bench.send_map(), "Get 0/1");
@@ -169,7 +176,7 @@ fn a_worker_resumes_after_a_cancellation_or_after_waiting_in_vain() {
 
 #[test]
 fn a_write_in_doubt_holds_up_only_the_children_of_its_partition() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     bench.send("INCR @3;DECR @3;GET @3;GET @5");
     assert_eq!(bench.split(), "Get 1/5, Incr 0/1, Decr 0/1");
     assert_eq!(bench.answer("Decr 0/1", NEVER), "");
@@ -178,7 +185,7 @@ fn a_write_in_doubt_holds_up_only_the_children_of_its_partition() {
 
 #[test]
 fn a_proxy_without_the_map_asks_for_it_and_gives_no_error() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     bench.send("INCR @3;GET @5");
     bench.proxy.take_map_wanted();
     assert_eq!([bench.answer("Incr 0/1", NEVER), bench.answer("Get 0/2", NEVER)], ["", ""]);
@@ -200,7 +207,7 @@ fn the_leader_of_a_child_ends_a_backoff_and_may_precede_the_map() {
 
 #[test]
 fn parts_are_split_once_more() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     bench.send("MGET @1 @3 @0");
     assert_eq!(bench.split(), "MGet 1/0, MGet 1/1, MGet 1/3");
     assert_eq!(
@@ -215,7 +222,7 @@ fn parts_are_split_once_more() {
 
 #[test]
 fn an_accepted_write_goes_on_to_the_children() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     bench.send("CLIENT ACKNOWLEDGE LEADER;MSET @0 a @1 b");
     let id = bench.ids["MSet 0/0"];
     assert_eq!(bench.receive(|out| Working::Accepted(id).encode(out)), "+OK");

@@ -65,7 +65,7 @@ impl Bench {
 #[test]
 fn the_connection_overrides_the_setting() {
     let mut bench = Bench::new();
-    let mut map = ClusterMap { feature_level: level::NEWEST, epoch: 99, ..testing::map(3, 16) };
+    let mut map = testing::unordered(bench.proxy.map().unwrap());
     map.settings.insert("acknowledge".to_owned(), "leader".to_owned());
     assert!(bench.proxy.update_map(map));
     let client = bench.open(
@@ -101,7 +101,7 @@ fn the_reads_of_a_connection_name_its_accepted_write() {
 
 #[test]
 fn a_split_mset_is_answered_when_each_part_is_accepted_or_committed() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     let client = bench.open("CLIENT ACKNOWLEDGE LEADER\nMSET a 1 c 2\nWAIT 1 0");
     let [first, second] = bench.requests()[..] else { panic!("two parts") };
     assert!(first.is_marked && second.is_marked);

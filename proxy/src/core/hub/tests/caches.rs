@@ -128,6 +128,7 @@ fn the_keys_go_with_the_last_client() {
         ["keys", "items"].iter().all(|what| info.contains(&format!("tracking_total_{what}:{count}")))
     };
     assert!(shows(&mut bench, 1));
+    bench.commit(b"+v\r\n");
     bench.send(client, "RESET");
     bench.wait(100_000, &[1]);
     assert!(shows(&mut bench, 0));

@@ -60,7 +60,7 @@ impl Bench {
 
 #[test]
 fn a_message_waits_for_the_earlier_commit_and_holds_up_only_its_client() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     let client = bench.commit_run(2, "second");
     bench.send(client, "PUBLISH c behind");
     bench.open("PUBLISH c other");

@@ -30,7 +30,7 @@ impl Bench {
 
 #[test]
 fn all_channels_go_through_the_last_partition_and_shard_channels_by_slot() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     bench.lead_the_rest(0);
     bench.open("PUBLISH c x\nPUBLISH b y\nSPUBLISH c z\nPUBLISH __key w");
     assert_eq!(bench.routes(0), ["x as 1 at 15", "y as 2 at 15", "z as 3 at 7", "w as 4 at 15"]);

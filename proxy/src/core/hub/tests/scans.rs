@@ -35,7 +35,7 @@ fn no_command_overtakes_a_later_step_of_a_scan() {
 
 #[test]
 fn a_later_step_of_a_scan_waits_for_the_writes_before_it() {
-    let mut bench = Bench::new();
+    let mut bench = Bench::unordered();
     bench.open("SET c v\nSCAN 0");
     assert!(bench.answer_all(FIRST_IS_EMPTY).contains(&RequestKind::OpenSession));
     assert_eq!(bench.answer_all(b":0\r\n").len(), 7, "the partition of `c` is not counted before the write");

@@ -105,7 +105,7 @@ fn a_refused_write_that_is_in_doubt_does_not_repeat_the_steps_in_flight() {
     bench.send(client, "MULTI\nINCR b\nINCR c\nEXEC");
     bench.answer_steps(Command::Hold, StepAnswer::Granted(1));
     bench.tried(b"*1\r\n:1\r\n");
-    bench.open("DEL b\nDEL b");
+    (0..2).for_each(|_| _ = bench.open("DEL b"));
     let (mut writes, mut has_commit) = take(&mut bench);
     assert!(has_commit && writes.len() == 2);
     // The first refusal makes the lane send the second write again, so its first copy is in doubt at the next one.

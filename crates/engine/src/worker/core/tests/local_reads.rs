@@ -23,6 +23,12 @@ impl Hosted {
         Self::with_map(sample_map())
     }
 
+    fn with_key_order() -> Self {
+        let mut map = sample_map();
+        map.settings.insert("pipeline-order".to_owned(), "key".to_owned());
+        Self::with_map(map)
+    }
+
     fn with_map(map: ClusterMap) -> Self {
         let map = ClusterMap { feature_level: level::NEWEST, ..map };
         let mut cluster = Cluster::new(&map, 1_000_000);
@@ -160,8 +166,10 @@ fn a_node_answers_as_leader_and_as_follower_without_a_request_on_a_link() {
     let mut hosted = Hosted::new();
     let reads = [0, 1, 2].map(|node| format!("GET {}", hosted.key_led_by(node)));
     let asked = |hosted: &mut Hosted| hosted.cluster.nodes[0].commands.local_reads().requests_sent();
-    let before = asked(&mut hosted);
     let pipeline: Vec<&str> = reads.iter().cycle().take(30).map(String::as_str).collect();
+    // A read is not quiet until the follower has heard of the key's last write.
+    hosted.ask_locally(&pipeline);
+    let before = asked(&mut hosted);
     assert_eq!(hosted.ask_locally(&pipeline), ("$3\r\nold\r\n".repeat(30), true));
     assert!(asked(&mut hosted) - before <= 4, "each leader is asked once, and gets the report of the keys");
 }
@@ -274,7 +282,7 @@ fn a_pipeline_keeps_its_order_across_local_reads_and_lanes() {
 
 #[test]
 fn an_open_write_moves_only_the_reads_of_its_slot_into_the_lane() {
-    let mut hosted = Hosted::new();
+    let mut hosted = Hosted::with_key_order();
     let key = hosted.key_led_by(0);
     let other = hosted.key_beside(&key);
     let client = hosted.connect_with_open_write(&format!("SET {key} new"));
@@ -296,7 +304,7 @@ fn an_open_write_without_a_single_slot_moves_all_reads_of_its_partitions_into_th
 
 #[test]
 fn no_read_is_local_behind_a_script_that_may_roam() {
-    let mut hosted = Hosted::new();
+    let mut hosted = Hosted::with_key_order();
     let (own, other) = (hosted.key_led_by(0), hosted.key_led_by(1));
     let script = "if(ARGV[1]~='none')then\tredis.call('set',ARGV[1],'new')end";
     // Runs that stay in their slot make the proxy pipeline the script.

@@ -12,7 +12,11 @@ fn writes_are_joined_if_that_saves_commits() {
         ("SET {t}a 1;GET {t}b;SET {t}c 1;GET {t}d", "[set {t}a, get {t}b, set {t}c]"),
         ("SET a 1;SET b 1;SET c 1", "set a"),
         ("SET a 1;SET a 2;SET b 1;SET c 1", "[set a, set a]"),
-        ("SET a 1;SET b 1;GET x;SET c 1;SET d 1;GET y", "[set a, set b, get x, set c, set d]+"),
+        ("SET a 1;SET b 1;GET x;SET c 1;SET d 1", "set a"),
+        (
+            "SET a 1;SET b 1;GET x;SET c 1;SET d 1;SET e 1;GET y",
+            "[set a, set b, get x, set c, set d, set e]+",
+        ),
         ("MSET a 1 b 2", "mset a b+"),
         ("MSET a 1 b 2;SET c 1", "[mset a b, set c]+"),
         ("SET a 1;SET a 2;WATCH a;SET a 3", "[set a, set a]"),
@@ -79,11 +83,11 @@ fn reads_among_writes_of_unknown_outcome_fail_because_they_could_see_later_ones(
 #[test]
 fn a_silent_partition_that_only_a_read_needs_fails_no_write() {
     let client = &mut Client::new();
-    client.send("SET a 1;SET b 1;GET x;SET c 1;SET d 1");
+    client.send("SET a 1;SET b 1;GET x;SET c 1;SET d 1;SET e 1");
     let down = &failed(Failure::NotExecuted);
-    let steps = [down, OK, OK, down, OK, OK].map(|reply| client.answer_last(reply));
-    assert_eq!(steps, ["set a", "set b", "get x", "set c", "set d", ""]);
-    assert_eq!(client.output(), "+OK +OK -CLUSTERDOWN +OK +OK");
+    let steps = [down, OK, OK, down, OK, OK, OK].map(|reply| client.answer_last(reply));
+    assert_eq!(steps, ["set a", "set b", "get x", "set c", "set d", "set e", ""]);
+    assert_eq!(client.output(), "+OK +OK -CLUSTERDOWN +OK +OK +OK");
 }
 
 #[test]

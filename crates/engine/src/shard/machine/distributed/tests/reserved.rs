@@ -140,7 +140,7 @@ fn commands_of_the_same_entry_pass_if_they_take_nothing() {
     assert_eq!((p.late(), p.peek("GET {b}n")), (vec!["$-1".to_owned()], "$1|2".to_owned()));
 
     p.write("XGROUP CREATE b g 0 MKSTREAM");
-    let adds = ["XADD b 1 f v", "XADD b MAXLEN ~ 2 2 f v", "XADD b MAXLEN 2 3 f v"].map(command);
+    let adds = ["XADD b 1 f v", "XADD b MAXLEN = 2 2 f v", "XADD b MAXLEN 2 3 f v"].map(command);
     assert_eq!(p.together(&adds), ["$3|1-0", "$3|2-0", WAITS]);
 }
 

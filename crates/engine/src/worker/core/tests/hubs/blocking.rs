@@ -193,7 +193,7 @@ impl HubLinks {
         self.run();
         self.ask(&format!("RPUSH {key} x y\r\nDEL {key}"));
         self.run();
-        assert_eq!(self.offers(), "1 waits offer 1");
+        assert_eq!(self.offers(), "1 waits, offer 1");
         partition
     }
 }
@@ -241,9 +241,9 @@ fn a_client_that_polls_logs_one_mark_which_later_goes() {
 #[test]
 fn a_key_is_called_empty_only_once_its_mark_is_committed() {
     let mut hubs = HubLinks::new();
-    hubs.enter_for(hubs.subscriber, 2, WaitKind::List, ringfort_wire::hub::FREE_LOCK);
+    hubs.enter_for(hubs.subscriber, 2, WaitKind::Followers, b"");
     hubs.run();
-    assert_eq!(hubs.offers(), "offer 2", "the lease holds");
+    assert!(hubs.offers().starts_with("held by"), "the lease holds");
     hubs.enter(hubs.publisher, 1);
     assert_eq!(hubs.offers(), "");
     hubs.run();

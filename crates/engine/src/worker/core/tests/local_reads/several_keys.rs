@@ -38,6 +38,8 @@ fn a_node_answers_as_leader_and_as_follower_without_a_request_on_a_link() {
     let mut hosted = Hosted::new();
     let [a, b, c] = [0, 1, 2].map(|node| hosted.key_led_by(node));
     assert_eq!(hosted.ask(&[&format!("SET {b} new")], |_| false), "+OK\r\n");
+    // A read is not quiet until the follower has heard of the key's last write.
+    hosted.ask(&[&format!("GET {b}"), &format!("GET {c}")], |_| false);
     let keys = format!("{c} {b} {{{a}}}none {a} {b}");
     assert_eq!(
         hosted.ask_locally(&[&format!("MGET {keys}"), &format!("exists {keys}"), &format!("GET {b}")]),
@@ -199,10 +201,8 @@ fn a_large_reply_is_left_to_the_lane() {
 }
 
 #[test]
-fn under_atomic_multikey_only_keys_of_one_slot_are_read_locally() {
-    let mut map = sample_map();
-    map.settings.insert("atomic-multikey".to_owned(), "yes".to_owned());
-    let mut hosted = Hosted::with_map(map);
+fn without_batches_an_atomic_read_is_local_only_within_one_slot() {
+    let mut hosted = Hosted::with_key_order();
     let (a, b) = hosted.keys_led_by(0);
     assert_eq!(hosted.ask_locally(&[&format!("EXISTS {a} {{{a}}}none")]), (":1\r\n".to_owned(), true));
     assert_eq!(hosted.ask_locally(&[&format!("EXISTS {a} {b}")]), (":2\r\n".to_owned(), false));
@@ -210,7 +210,7 @@ fn under_atomic_multikey_only_keys_of_one_slot_are_read_locally() {
 
 #[test]
 fn a_connection_off_the_fast_path_reads_nothing_locally() {
-    for command in ["CLIENT NO-TOUCH ON", "CLIENT ORDER CONNECTION", "CLIENT TRACKING ON", "MONITOR"] {
+    for command in ["CLIENT NO-TOUCH ON", "CLIENT TRACKING ON", "MONITOR"] {
         let mut hosted = Hosted::new();
         let (a, b) = hosted.keys_led_by(0);
         let client = hosted.connect();
