@@ -149,6 +149,7 @@ impl Batch {
         self.args.shrink_to(KEPT_BYTES / size_of::<Range<usize>>());
         self.sent = 0;
         self.reads.clear();
+        self.writes.clear();
     }
 
     /// Whether the next entry is a read that can be sent beside those that the host has.
@@ -347,6 +348,7 @@ impl Session {
         if !self.batch.continues_run() {
             self.batch.reads.end();
             self.fail_reads_of_silent_partitions(host);
+            self.refuse_writes_of_full_partition(host);
         }
         while self.replies.is_answered(self.batch.entries.get(self.batch.sent)?.ticket) {
             self.batch.sent += 1;

@@ -125,9 +125,9 @@ impl Session {
     pub(crate) fn notice_error(&mut self, ticket: Ticket, error: &[u8]) {
         let asked = self.replies.asked(ticket).filter(|_| !self.replies.is_answered(ticket));
         let Some(asked) = asked.filter(|asked| asked.spec.is_write) else { return };
-        let has_stopped_reading = !self.reads_ahead();
-        let Some(refusal) = self.open_gap(asked.spec, &String::from_utf8_lossy(error), has_stopped_reading)
-        else {
+        let (spec, has_stopped_reading) = (asked.spec, !self.reads_ahead());
+        self.notice_full_memory(ticket, error);
+        let Some(refusal) = self.open_gap(spec, &String::from_utf8_lossy(error), has_stopped_reading) else {
             return;
         };
         for index in self.batch.sent..self.batch.entries.len() {

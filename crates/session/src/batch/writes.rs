@@ -40,11 +40,20 @@ pub(super) struct Limit {
     alone_through: Option<Ticket>,
     /// Whether a script among the next writes has needed more than its slot.
     has_roamed: bool,
+    /// The slot of the last step and its reply, if that was refused because memory is full.
+    full: Option<(Slot, Vec<u8>)>,
+}
+
+impl Limit {
+    /// Forgets what held only for a batch that has ended.
+    pub(super) fn clear(&mut self) {
+        self.full = None;
+    }
 }
 
 impl Default for Limit {
     fn default() -> Self {
-        Self { entries: PIPELINE_MAX, alone_through: None, has_roamed: false }
+        Self { entries: PIPELINE_MAX, alone_through: None, has_roamed: false, full: None }
     }
 }
 
@@ -115,6 +124,43 @@ impl Session {
             ranges.clear();
         }
         reads != 0
+    }
+
+    /// Notes the `error` of a write that has gone alone, if it says that the write's partition is full.
+    pub(super) fn notice_full_memory(&mut self, ticket: Ticket, error: &[u8]) {
+        let batch = &mut self.batch;
+        if let Some(&Entry { spec, kind: Kind::Write, slots: Slots::One(slot), .. }) =
+            batch.position(ticket).map(|i| &batch.entries[i])
+            && spec.may_need_memory()
+            && !spec.command.is_script()
+            && batch.sent < batch.entries.len()
+            && ErrorClass::of_text(error) == (ErrorClass::OutOfMemory { is_undone: false })
+        {
+            batch.writes.full = Some((slot, [b"-", error].concat()));
+        }
+    }
+
+    /// Refuses the next writes of a partition that has just been full, up to a command that could free memory. No EXEC with them
+    /// would succeed, so each would take a commit of its own.
+    pub(super) fn refuse_writes_of_full_partition(&mut self, host: &dyn Host) {
+        let Some(((full, error), map)) = self.batch.writes.full.take().zip(host.map()) else { return };
+        for index in self.batch.sent..self.batch.entries.len() {
+            match self.batch.entries[index] {
+                Entry { kind: Kind::Read, .. } => {}
+                Entry { ticket, spec, kind: Kind::Write, slots, .. }
+                    if spec.may_need_memory() && !spec.command.is_script() =>
+                {
+                    if matches!(slots, Slots::One(slot) if map.partitions.of(slot) == map.partitions.of(full))
+                        && !self.replies.is_answered(ticket)
+                    {
+                        self.answer(ticket, &error);
+                    }
+                }
+                _ => break,
+            }
+        }
+        // Those answers have passed for refusals of their own.
+        self.batch.writes.full = None;
     }
 
     /// Joins the next entries into an EXEC; `None` if the first one goes alone.

@@ -50,10 +50,21 @@ fn a_refused_exec_is_sent_again_in_halves_and_at_last_one_by_one() {
     let client = &mut Client::new();
     client.send(&["INCR a"; 4].join(";"));
     assert_eq!([(); 2].map(|()| client.answer_last(TOO_LARGE)), ["[incr a, incr a]", "incr a"]);
-    assert_eq!([client.answer_last(ONE), client.answer_last("-OOM full\r\n")], ["incr a", "incr a"]);
+    assert_eq!([client.answer_last(ONE), client.answer_last("-ERR overflow\r\n")], ["incr a", "incr a"]);
     assert_eq!([client.answer_last(ONE), client.answer_last(ONE)], ["incr a", ""]);
-    assert_eq!(client.output(), ":1 -OOM :1 :1");
+    assert_eq!(client.output(), ":1 -ERR :1 :1");
     assert_eq!(client.send("INCR a;INCR a"), "[incr a, incr a]");
+}
+
+#[test]
+fn a_full_partition_refuses_its_next_writes_at_once_until_one_could_free_memory() {
+    let client = &mut Client::new();
+    client.send("INCR a;INCR b;INCR a;INCR a;DEL a;INCR a");
+    client.set_now(1_000_000);
+    let steps =
+        [TOO_LARGE, "-OOM command not allowed\r\n", ONE, ONE, ONE].map(|reply| client.answer_last(reply));
+    assert_eq!(steps, ["incr a", "incr b", "del a", "incr a", ""]);
+    assert_eq!(client.output(), "-OOM :1 -OOM -OOM :1 :1");
 }
 
 #[test]
