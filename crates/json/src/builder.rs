@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Bytes of a long length or count.
-const LONG_BYTES: usize = 4;
+pub(crate) const LONG_BYTES: usize = 4;
 /// Bytes before the children of a long container.
 const HEADER_BYTES: usize = 2 * LONG_BYTES + 1;
 /// Most bytes of an unfinished document, whose open headers may still shrink.
@@ -37,6 +37,8 @@ pub struct Builder {
     current: Open,
     outer: Vec<Open>,
     deepest: usize,
+    /// The containers around what is built, if that is a part of a document.
+    outside: usize,
 }
 
 #[derive(Debug, Default)]
@@ -142,6 +144,11 @@ impl Builder {
         }
     }
 
+    /// A builder for a value that will lie within so many `containers`.
+    pub(crate) fn inside(containers: usize) -> Self {
+        Self { outside: containers, ..Self::default() }
+    }
+
     /// The bytes so far.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
@@ -149,7 +156,7 @@ impl Builder {
 
     /// The number of open containers.
     pub(crate) fn depth(&self) -> usize {
-        self.outer.len()
+        self.outside + self.outer.len()
     }
 
     pub(crate) fn is_in_object(&self) -> bool {
@@ -297,6 +304,6 @@ impl Builder {
     }
 }
 
-fn long(len: usize) -> [u8; LONG_BYTES] {
+pub(crate) fn long(len: usize) -> [u8; LONG_BYTES] {
     (len as u32 | LONG_FLAG).to_be_bytes()
 }

@@ -91,7 +91,7 @@ async fn only_changed_child<'a>(
 
 /// Whether all servers read a name's JSON text in a path correctly. Redis drops leading blanks, and before 8.6 keeps the
 /// backslash of an escape. Valkey reads a new name as a JSON Pointer.
-fn is_portable(name: &[u8]) -> bool {
+pub(crate) fn is_portable(name: &[u8]) -> bool {
     !name.starts_with(b"\" ") && !name.iter().any(|byte| matches!(byte, b'\\' | b'/' | b'~'))
 }
 

@@ -58,9 +58,9 @@ pub enum Change<'a> {
 
 /// The changes of one document.
 pub struct Edits<'a> {
-    root: Node<'a>,
+    pub(crate) root: Node<'a>,
     /// By the node's offset, then by part.
-    changes: BTreeMap<(usize, usize), Change<'a>>,
+    pub(crate) changes: BTreeMap<(usize, usize), Change<'a>>,
     part: usize,
     refuses_repeats: bool,
 }
@@ -75,10 +75,10 @@ pub struct Edited {
     pub(crate) first_offset: usize,
 }
 
-struct Edit<'a> {
-    offset: usize,
-    part: usize,
-    change: Change<'a>,
+pub(crate) struct Edit<'a> {
+    pub(crate) offset: usize,
+    pub(crate) part: usize,
+    pub(crate) change: Change<'a>,
 }
 
 impl<'a> Edits<'a> {
@@ -123,11 +123,23 @@ impl<'a> Edits<'a> {
             edits.push(Edit { offset, part, change });
             budget.spend(1).await?;
         }
-        let mut writer =
-            Writer { root: self.root, out: Builder::for_about(self.root.as_bytes().len()), count: 0, budget };
-        writer.node(self.root, None, &edits).await?;
-        Ok(Some(Edited { bytes: writer.out.finish()?.into_bytes(), count: writer.count, first_offset }))
+        let out = Builder::for_about(self.root.as_bytes().len());
+        let (bytes, count) = rewrite(self.root, self.root, &edits, out, budget).await?;
+        Ok(Some(Edited { bytes, count, first_offset }))
     }
+}
+
+/// Writes what becomes of a `node` that holds all `edits`. Returns its bytes, and the number of changed nodes.
+pub(crate) async fn rewrite(
+    root: Node<'_>,
+    node: Node<'_>,
+    edits: &[Edit<'_>],
+    out: Builder,
+    budget: &mut Budget<'_>,
+) -> Result<(Vec<u8>, usize), Error> {
+    let mut writer = Writer { root, out, count: 0, budget };
+    writer.node(node, None, edits).await?;
+    Ok((writer.out.finish()?.into_bytes(), writer.count))
 }
 
 /// A value that a part has put in the place of a node of the original.

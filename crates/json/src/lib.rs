@@ -9,6 +9,7 @@
 //! | `members`, `compare` | finding a member of a large object; equality |
 //! | `path` | parsing paths, and finding their matches |
 //! | `edit`, `merge`, `difference` | making a changed copy of a document, and telling where it differs |
+//! | `splice` | changing a large document in place |
 //! | `budget` | counting work, and pausing |
 //!
 //! # Invariants
@@ -31,6 +32,7 @@ mod number;
 mod parse;
 mod path;
 mod print;
+mod splice;
 mod string;
 
 pub use budget::{Budget, Pace, at_once};
@@ -50,5 +52,6 @@ pub use path::prefixes::check_prefixes;
 pub use path::select::Matcher;
 pub use path::{Path, Syntax};
 pub use print::{Format, Printer, print};
+pub use splice::Splice;
 #[cfg(test)]
 mod tests;

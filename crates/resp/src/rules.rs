@@ -231,6 +231,8 @@ rules! {
     10 => refuses_long_json_numbers,
     /// Keys may have 1 MiB, and an error that quotes one is cut short.
     10 => has_long_keys,
+    /// A small change of a large JSON document is made in place, and counts less work.
+    10 => splices_documents,
     /// The last layer of a Bloom filter gets the capacity that fits.
     10 => fits_bloom_layers,
     /// A key for which clients are blocked is reserved for them once it is filled.

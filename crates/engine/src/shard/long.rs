@@ -45,7 +45,7 @@ pub(super) struct Long {
     ticks: u64,
     /// The value of `ticks` when an entry of the backlog was last completed.
     applied_tick: u64,
-    /// Steps spent on slices since the last snapshot started. A restart would have to repeat them.
+    /// Steps spent since the last snapshot started, beyond those that the log's bytes stand for. A restart would repeat them.
     pub(super) logged_steps: u64,
     /// See [`Group::resumed_slices`].
     resumed_slices: usize,
@@ -97,6 +97,11 @@ impl Long {
     /// How long the oldest committed entry has waited, ms; 0 if none waits.
     pub(super) fn waited_ms(&self) -> u64 {
         self.backlog.front().map_or(0, |(_, since)| (self.ticks - since) * TICK_MS)
+    }
+
+    /// Counts the `steps` that an entry of so many `bytes` has just taken.
+    pub(super) fn count_work(&mut self, steps: usize, bytes: usize) {
+        self.logged_steps += (steps as u64).saturating_sub(bytes as u64 * STEPS_PER_LOG_BYTE);
     }
 
     /// The long work in the log, converted to log bytes.

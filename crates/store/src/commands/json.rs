@@ -1,7 +1,7 @@
 //! The `JSON.*` commands, on the documents and paths of [`ringfort_json`].
 //!
-//! A modern path answers with one element for each match, and a legacy path with one value. A write computes changed copies
-//! of its documents, and stores them only when all of it has succeeded.
+//! A modern path answers with one element for each match, and a legacy path with one value. A write computes a changed copy
+//! of each document, or a splice for a large one, and stores them only when all of it has succeeded.
 
 mod error;
 mod growth;
@@ -11,7 +11,7 @@ mod set;
 mod tests;
 mod update;
 
-use ringfort_json::{self as json, Budget, Difference, Edited, Format, Node, Number, Path, Printer, Syntax};
+use ringfort_json::{self as json, Budget, Difference, Edits, Format, Node, Number, Path, Printer, Splice, Syntax};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{Done, is_option};
@@ -43,9 +43,9 @@ pub(crate) fn read(
         (Command::JsonMGet | Command::JsonDebug, _) | (_, []) => return Err(arity(command)),
         _ => args.split_at(1),
     };
-    let syntax = path_syntax(reader.store().rules);
+    let rules = reader.store().rules;
     reader.walk(keys, rest, reply, async move |inputs, call| {
-        let mut context = Context::new(command, syntax, call);
+        let mut context = Context::new(command, rules, call);
         match command {
             Command::JsonGet => read::get(&mut context, document(inputs.first())?).await?,
             Command::JsonMGet => read::mget(&mut context, inputs.values).await?,
@@ -67,14 +67,13 @@ pub(crate) fn write(
         (Command::JsonMSet, _) => &args.iter().step_by(3).copied().collect::<Vec<_>>(),
         _ => &args[..1],
     };
-    let is_corrected = store.rules.has_json_corrections();
+    let rules = store.rules;
     // An older Redis ignores further paths, and passes them on to an import.
-    if command == Command::JsonClear && args.len() > 2 && is_corrected && !store.is_importing() {
+    if command == Command::JsonClear && args.len() > 2 && rules.has_json_corrections() && !store.is_importing() {
         return Err(arity(command));
     }
-    let syntax = path_syntax(store.rules);
     let body = async move |inputs: Inputs<'_>, call: &mut Call<'_>| {
-        let mut context = Context::new(command, syntax, call);
+        let mut context = Context::new(command, rules, call);
         let outcome = match command {
             Command::JsonMSet => return Box::pin(set::mset(&mut context, inputs)).await,
             Command::JsonSet | Command::JsonMerge => set::set(&mut context, inputs).await?,
@@ -82,7 +81,7 @@ pub(crate) fn write(
                 update::delete(&mut context, document(inputs.first())?).await?
             }
             Command::JsonClear => update::clear(&mut context, document(inputs.first())?).await?,
-            _ => update::update(&mut context, document(inputs.first())?, is_corrected).await?,
+            _ => update::update(&mut context, document(inputs.first())?).await?,
         };
         context.check_reply(0)?;
         outcome.into_iter().map(|outcome| Write::new(inputs, context.args[0], outcome)).collect()
@@ -95,6 +94,7 @@ pub(crate) fn write(
 /// What a write makes of a key.
 enum Outcome {
     Stored(Vec<u8>, Option<Difference>),
+    Spliced(Splice),
     Deleted,
 }
 
@@ -106,11 +106,19 @@ struct Write {
 }
 
 impl Outcome {
-    async fn of(edited: Edited, original: Node<'_>, budget: &mut Budget<'_>) -> Result<Self, CommandError> {
+    /// Applies the changes of the document `root`, if there are any. Also returns the number of changed nodes.
+    async fn of(edits: Edits<'_>, root: Node<'_>, context: &mut Context<'_>) -> Result<Option<(Self, usize)>, CommandError> {
+        let budget = &mut context.budget;
+        if context.rules.splices_documents()
+            && let Some(splice @ Splice { count, .. }) = edits.splice(budget).await?
+        {
+            return Ok(Some((Self::Spliced(splice), count)));
+        }
+        let Some(edited) = edits.apply(budget).await? else { return Ok(None) };
         // This must not depend on whether a feed is attached, because all replicas count the same work.
         let is_large = edited.bytes.len() > SMALL_DOCUMENT_BYTES;
-        let difference = if is_large { edited.difference(original, budget).await? } else { None };
-        Ok(Self::Stored(edited.bytes, difference))
+        let difference = if is_large { edited.difference(root, budget).await? } else { None };
+        Ok(Some((Self::Stored(edited.bytes, difference), edited.count)))
     }
 }
 
@@ -124,14 +132,19 @@ impl Write {
     }
 
     fn store(self, store: &mut Store) {
-        let Outcome::Stored(bytes, difference) = self.outcome else {
-            store.remove(self.place, &self.key);
-            return;
+        let Self { place, key, outcome } = self;
+        let difference = match outcome {
+            Outcome::Stored(bytes, difference) => {
+                store.replace_flat(place, &key, Kind::Json, &bytes);
+                difference
+            }
+            Outcome::Spliced(Splice { range, bytes, headers, difference, .. }) => {
+                store.splice_flat(place, &key, range, &bytes, &headers);
+                difference
+            }
+            Outcome::Deleted => return _ = store.remove(place, &key),
         };
-        if let Some(Difference { path, node }) = difference {
-            store.record_json_change(&self.key, &path, &bytes[node]);
-        }
-        store.replace_flat(self.place, &self.key, Kind::Json, &bytes);
+        difference.into_iter().for_each(|difference| store.record_json_change(place.name(&key), difference));
     }
 }
 
@@ -144,6 +157,7 @@ impl json::Pace for Pace {
 /// A running command, with its budgets of work and of reply bytes.
 struct Context<'a> {
     command: Command,
+    rules: Rules,
     syntax: Syntax,
     /// All arguments of a write; those after the keys of a read.
     args: &'a [&'a [u8]],
@@ -153,10 +167,11 @@ struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    fn new(command: Command, syntax: Syntax, call: &'a mut Call<'_>) -> Self {
+    fn new(command: Command, rules: Rules, call: &'a mut Call<'_>) -> Self {
         Self {
             command,
-            syntax,
+            rules,
+            syntax: if rules.has_json_operators() { Syntax::Extended } else { Syntax::Basic },
             args: call.args,
             budget: Budget::new(&mut call.pace),
             reply: call.reply.reborrow(),
@@ -206,10 +221,6 @@ impl<'a> Context<'a> {
             other => self.reply.double(other.to_double()),
         }
     }
-}
-
-fn path_syntax(rules: Rules) -> Syntax {
-    if rules.has_json_operators() { Syntax::Extended } else { Syntax::Basic }
 }
 
 async fn parse_path(text: &[u8], syntax: Syntax, budget: &mut Budget<'_>) -> Result<Path, json::Error> {

@@ -2,6 +2,7 @@
 //!
 //! No such write is its own effect: another server refuses or misreads some of our paths, and sizes filters by its own defaults.
 
+use ringfort_json::Difference;
 use ringfort_resp::Command;
 
 use super::{EffectLog, rules::Finished, values::Wanted};
@@ -20,11 +21,12 @@ pub(super) struct ChangedNode {
 }
 
 impl Store {
-    /// Tells that the running command changes only the node at `path` of a large document, to the stored bytes `node`.
-    pub(crate) fn record_json_change(&mut self, key: &[u8], path: &[u8], node: &[u8]) {
-        if let Some(log) = &mut self.effects {
-            log.changed_nodes
-                .insert(key.to_vec(), ChangedNode { path: path.to_vec(), stored: node.to_vec() });
+    /// Tells that the running command has changed only one node of a large document.
+    pub(crate) fn record_json_change(&mut self, name: Name<'_>, Difference { path, node }: Difference) {
+        let document = self.effects.as_ref().and_then(|_| self.record_of(name));
+        let stored = document.map(|document| document.stored()[node].to_vec());
+        if let Some((log, stored)) = self.effects.as_mut().zip(stored) {
+            log.changed_nodes.insert(name.key.to_vec(), ChangedNode { path, stored });
         }
     }
 

@@ -9,6 +9,9 @@ use crate::{
     record::{Content, Kind},
 };
 
+/// Bytes that move within one value in a step. That is faster than a copy, which must fault in its new pages.
+const MOVED_BYTES_PER_STEP: usize = 256;
+
 /// The result of looking up a flat value for a write; the key need not exist. Valid until the store changes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FoundFlat<'a> {
@@ -80,6 +83,50 @@ impl Store {
         let start = body.len() - len.max(len_min);
         if change(&mut body[start..]) || len < len_min {
             self.changes.push_written(place.name(key));
+        }
+    }
+
+    /// Replaces `range` of an existing flat value by `bytes`, and overwrites the `headers` before it at their offsets.
+    pub(crate) fn splice_flat(
+        &mut self,
+        place: KeyPlace,
+        key: &[u8],
+        range: Range<usize>,
+        bytes: &[u8],
+        headers: &[(usize, [u8; 4])],
+    ) {
+        let Some(len) = self.find(place, key).map(|record| record.stored().len()) else { return };
+        let moved = range.end..if bytes.len() == range.len() { range.end } else { len };
+        self.count_work(moved.len() / MOVED_BYTES_PER_STEP);
+        let parts = headers.iter().map(|(at, header)| *at..at + header.len());
+        let parts = parts.chain(core::iter::once(range.start..moved.end));
+        self.resize_and_edit(place, key, len - range.len() + bytes.len(), parts, |value| {
+            value.copy_within(moved.clone(), range.start + bytes.len());
+            value[range.start..][..bytes.len()].copy_from_slice(bytes);
+            headers.iter().for_each(|(at, header)| value[*at..][..header.len()].copy_from_slice(header));
+        });
+    }
+
+    /// Gives an existing flat value the length `len`. `change` sees it with the greater of both lengths, and writes only to
+    /// the bytes in `parts` and to those that are added.
+    pub(super) fn resize_and_edit(
+        &mut self,
+        place: KeyPlace,
+        key: &[u8],
+        len: usize,
+        parts: impl Iterator<Item = Range<usize>>,
+        change: impl FnOnce(&mut [u8]),
+    ) {
+        let Some(at) = self.find_at(place, key) else { return };
+        let (kind, old_len) = (self.record(place, at).kind(), self.record(place, at).stored().len());
+        self.edit_flat_parts(FoundFlat { place, key, kind, at: Some(at) }, len, parts, |value| {
+            change(value);
+            true
+        });
+        if len < old_len {
+            self.update(place, key, len..old_len, |tables, at, mark| {
+                tables.change(at, mark, |body| body.truncate(body.len() - (old_len - len)));
+            });
         }
     }
 

@@ -6,7 +6,7 @@
 //! | what changes | what is saved | where |
 //! | --- | --- | --- |
 //! | a key | its old record or its absence, once | [`save`], [`log`] |
-//! | a string from 64 KiB, in place | its length, its expiry and the overwritten bytes, each time | [`save`], [`log`] |
+//! | a flat value from 64 KiB, in place | its length, its expiry and the overwritten bytes, each time | [`save`], [`log`] |
 //! | a database, by a flush or a swap | its old tables and its old number | [`databases`] |
 //! | a watch version | its old log index | [`Changes`](super::changes::Changes), which also holds back the events |
 //!
@@ -212,7 +212,8 @@ impl Store {
             Old::Patch { len, offset, .. } => {
                 self.count_bytes(bytes.len());
                 self.update(place, key, 0..0, |tables, at, mark| {
-                    let grown = tables.record(at).stored().len() - len as usize;
+                    // The saved bytes bring back what was cut off.
+ let grown = tables.record(at).stored().len().saturating_sub(len as usize);
                     tables.change(at, mark, |body| {
                         body.truncate(body.len() - grown);
                         overwrite(body, offset as usize, bytes);

@@ -164,7 +164,7 @@ impl Store {
     }
 
     /// Changes a record in place. `change` receives the record's position and new usage mark, and must not alter the
-    /// key. It may lengthen the value, but of the old bytes it may change only those in `overwritten`.
+    /// key. It may lengthen the value, but of the old bytes it may change or cut off only those in `overwritten`.
     pub(super) fn update(
         &mut self,
         place: KeyPlace,

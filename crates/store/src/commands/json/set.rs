@@ -51,7 +51,7 @@ pub(super) async fn set(
         (Some(root), _) => {
             let mut plan = Plan::new(root);
             plan.add_part(&path, &value, mode, &mut context.budget).await?;
-            plan.apply(&mut context.budget).await?
+            plan.apply(context).await?
         }
     };
     match outcome {
@@ -112,11 +112,18 @@ pub(super) async fn mset(context: &mut Context<'_>, inputs: Inputs<'_>) -> Resul
             }
             plan.add_part(&path, value, Mode::Set, &mut context.budget).await?;
         }
-        if let Some(Outcome::Stored(mut bytes, difference)) = plan.apply(&mut context.budget).await? {
-            // A copy has room for its original, which may have been much larger.
-            bytes.shrink_to_fit();
-            written_bytes += bytes.len();
-            writes.push(Write::new(inputs, key, Outcome::Stored(bytes, difference))?);
+        if let Some(mut outcome) = plan.apply(context).await? {
+            written_bytes += match &mut outcome {
+                Outcome::Stored(bytes, _) => {
+                    // A copy has room for its original, which may have been much larger.
+                    bytes.shrink_to_fit();
+                    bytes.len()
+                }
+                // A splice may move all that follows it.
+                Outcome::Spliced(splice) => root.map_or(0, |root| root.as_bytes().len()) - splice.range.end + splice.bytes.len(),
+                Outcome::Deleted => 0,
+            };
+            writes.push(Write::new(inputs, key, outcome)?);
         }
         if written_bytes > WRITTEN_BYTES_MAX {
             return Err(JsonError::WritesTooMuch.into());
@@ -192,8 +199,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    async fn apply(self, budget: &mut Budget<'_>) -> Result<Option<Outcome>, CommandError> {
-        let Some(edited) = self.edits.apply(budget).await? else { return Ok(None) };
-        Outcome::of(edited, self.root, budget).await.map(Some)
+    async fn apply(self, context: &mut Context<'_>) -> Result<Option<Outcome>, CommandError> {
+        Ok(Outcome::of(self.edits, self.root, context).await?.map(|(outcome, _)| outcome))
     }
 }

@@ -1,5 +1,6 @@
 //! Each command, as lines of `command -> reply`.
 
+mod in_place;
 mod limits;
 mod model;
 

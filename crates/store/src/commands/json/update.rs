@@ -84,18 +84,15 @@ async fn change_and_count(
             edits.push(node, change, budget).await?;
         }
     }
-    let edited = edits.apply(budget).await?;
-    context.reply.integer(edited.as_ref().map_or(0, |edited| edited.count as i64));
-    let Some(edited) = edited else { return Ok(None) };
-    Outcome::of(edited, root, budget).await.map(Some)
+    let (outcome, count) = Outcome::of(edits, root, context).await?.unzip();
+    context.reply.integer(count.unwrap_or(0) as i64);
+    Ok(outcome)
 }
 
 /// Executes an [`Update`]: one answer for each match, or for a legacy path that of the last match of the right type.
-/// `is_corrected` is [`Rules::has_json_corrections`](ringfort_resp::Rules::has_json_corrections).
 pub(super) async fn update(
     context: &mut Context<'_>,
     root: Option<Node<'_>>,
-    is_corrected: bool,
 ) -> Result<Option<Outcome>, CommandError> {
     let path = match (context.command, context.args) {
         (Command::JsonStrAppend, [_, _]) => Path::parse(b".", context.syntax)?,
@@ -111,6 +108,7 @@ pub(super) async fn update(
     let meaning = path.options().meaning;
     let mut matcher = Matcher::new(root);
     let mut edits = Edits::unrepeatable(root, &path);
+    let is_corrected = context.rules.has_json_corrections();
     let mut calculator = Calculator { is_corrected, integer_arrays: IntegerArrays::new(root) };
     let mut answers = Vec::new();
     let matches = matcher.select(&path, &mut context.budget).await?;
@@ -135,8 +133,7 @@ pub(super) async fn update(
             answer.write(context, false).await?;
         }
     }
-    let Some(edited) = edits.apply(&mut context.budget).await? else { return Ok(None) };
-    Outcome::of(edited, root, &mut context.budget).await.map(Some)
+    Ok(Outcome::of(edits, root, context).await?.map(|(outcome, _)| outcome))
 }
 
 /// A command that changes the matches of one type, with its arguments.

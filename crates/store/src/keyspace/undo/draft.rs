@@ -3,13 +3,15 @@
 //! A transaction over several slots may execute its commands one by one, and nobody else may see their writes before it
 //! commits. So each of its runs *installs* drafted keys under the undo log, executes, *captures* the keys of the log in the
 //! draft, and rolls back. A large collection is shared between the draft and the store, and copied node by node on write.
+//! Of a long flat value that was changed in place, the draft has only the changed parts.
 //!
 //! # Invariants
 //! - An installed key is exactly what was captured: its encoding, its stamp and its expiries.
 //! - A run must install a drafted key before it touches that key, and the [marks](super::marks) before any key.
+//! - Between two runs, nothing changes a key that the draft has.
 //! - A run that flushes or swaps a database has no other command.
 
-use core::ops::Bound;
+use core::ops::{Bound, Range};
 use std::collections::{BTreeMap, btree_map};
 
 use ringfort_resp::Cursor;
@@ -63,6 +65,8 @@ pub struct DraftCursor {
     database: u8,
     installed: Option<Box<[u8]>>,
     captured: Option<Position>,
+    /// The ranges of the patches so far, by the hashes of their keys. A key of the same hash only adds needless ones.
+    patched: BTreeMap<u64, Vec<Range<usize>>>,
 }
 
 /// One key in one database.
@@ -80,6 +84,17 @@ enum Value {
     /// A string or a compact collection.
     Copied(Kind, Box<[u8]>),
     Large(Box<Large>),
+    Patched(Box<Patched>),
+}
+
+/// How a long flat value differs from the one in the store.
+#[derive(Debug)]
+struct Patched {
+    len: usize,
+    /// The parts that may differ, ascending and disjoint.
+    ranges: Vec<Range<usize>>,
+    /// Their bytes, one after the other.
+    bytes: Vec<u8>,
 }
 
 /// A long draft that is no longer needed, and is freed incrementally.
@@ -186,9 +201,13 @@ impl Store {
             cursor.captured = Some(position);
             let (entry, key) = (self.undo.log.get(position), self.undo.log.key_at(position));
             self.count_key(key);
-            // A patched string has several entries, and is copied once.
+            if let Old::Patch { offset, end, .. } = entry.old {
+                cursor.patched.entry(entry.place.hash).or_default().push(offset as usize..end as usize);
+            }
+            // A patched value has several entries, and is captured once.
             if self.undo.log.last_of(entry.place, key) == Some(position) {
-                let new = Drafted::of(self.find(entry.place, key), &entry.old);
+                let patches = cursor.patched.get(&entry.place.hash).map_or(&[][..], Vec::as_slice);
+                let new = Drafted::of(self.find(entry.place, key), &entry.old, patches);
                 self.count_work(SEARCH + WRITE);
                 self.count_bytes(new.copied_bytes(key) as usize);
                 let keys = draft.databases.entry(entry.place.database).or_default();
@@ -243,18 +262,29 @@ impl Store {
                 self.put_large(place, at, key, large.share(), expires_at_ms);
                 self.reclaim_for_command(RECLAIM_PER_LARGE);
             }
+            Value::Patched(patched) => {
+                debug_assert!(at.is_some(), "a drafted key is held, and so stays in the store");
+                self.count_work(SEARCH * patched.ranges.len());
+                self.count_bytes(patched.bytes.len());
+                self.resize_and_edit(place, key, patched.len, patched.ranges.iter().cloned(), |value| patched.write(value));
+                self.update(place, key, 0..0, |tables, at, mark| tables.set_expiry(at, mark, expires_at_ms));
+            }
         }
     }
 }
 
 impl Drafted {
-    /// The version of a key that was `old` when the undo log was opened, and now has `record`.
-    fn of(record: Option<Record<'_>>, old: &Old) -> Self {
+    /// The version of a key that was `old` when the undo log was opened, and now has `record`. `patches` has the ranges
+    /// of all its patches.
+    fn of(record: Option<Record<'_>>, old: &Old, patches: &[Range<usize>]) -> Self {
         let large = record.and_then(Record::large);
-        let value = match (record, large) {
-            (None, _) => Value::Deleted,
-            (_, Some(large)) => Value::Large(Box::new(large.share())),
-            (Some(record), None) => Value::Copied(record.kind(), record.stored().into()),
+        let value = match (record, large, old) {
+            (None, ..) => Value::Deleted,
+            (_, Some(large), _) => Value::Large(Box::new(large.share())),
+            (Some(record), None, Old::Patch { first_len, .. }) => {
+                Value::Patched(Box::new(Patched::of(record.stored(), *first_len as usize, patches)))
+            }
+            (Some(record), None, _) => Value::Copied(record.kind(), record.stored().into()),
         };
         let old_bytes = if let Old::Large(old) = old { old.logical_bytes() } else { 0 };
         Self {
@@ -265,8 +295,40 @@ impl Drafted {
     }
 
     fn copied_bytes(&self, key: &[u8]) -> u64 {
-        let value_len = if let Value::Copied(_, value) = &self.value { value.len() } else { 0 };
+        let value_len = match &self.value {
+            Value::Copied(_, value) => value.len(),
+            Value::Patched(patched) => patched.bytes.len() + size_of_val(&patched.ranges[..]),
+            Value::Deleted | Value::Large(_) => 0,
+        };
         KEY_OVERHEAD_BYTES + (key.len() + value_len) as u64
+    }
+}
+
+impl Patched {
+    /// The parts of `value` that lie in `patches`, or behind the `old_len` bytes that it had before them.
+    fn of(value: &[u8], old_len: usize, patches: &[Range<usize>]) -> Self {
+        let all = patches.iter().cloned().chain(core::iter::once(old_len..usize::MAX));
+        let mut ranges: Vec<_> = all.map(|range| range.start..range.end.min(value.len())).collect();
+        ranges.retain(|range| !range.is_empty());
+        ranges.sort_unstable_by_key(|range| range.start);
+        ranges.dedup_by(|next, joined| {
+            let is_joined = next.start <= joined.end;
+            if is_joined {
+                joined.end = joined.end.max(next.end);
+            }
+            is_joined
+        });
+        let bytes = ranges.iter().flat_map(|range| &value[range.clone()]).copied().collect();
+        Self { len: value.len(), ranges, bytes }
+    }
+
+    fn write(&self, value: &mut [u8]) {
+        let mut rest = &self.bytes[..];
+        for range in &self.ranges {
+            let part;
+            (part, rest) = rest.split_at(range.len());
+            value[range.clone()].copy_from_slice(part);
+        }
     }
 }
 

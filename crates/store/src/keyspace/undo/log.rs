@@ -81,9 +81,9 @@ pub(super) enum Old {
     Shared(Kind, Box<LargeValue>),
     /// A collection that shares its unchanged nodes with the store.
     Large(Box<Large>),
-    /// A value of `len` bytes that had the entry's saved bytes at `offset`. This patch and the earlier ones of its key
-    /// count as `patched` bytes. Before the first of them the value had `first_len` bytes.
-    Patch { len: u32, offset: u32, patched: u32, first_len: u32 },
+    /// A value of `len` bytes that had the entry's saved bytes from `offset` to `end`. This patch and the earlier ones
+    /// of its key count as `patched` bytes. Before the first of them the value had `first_len` bytes.
+    Patch { len: u32, offset: u32, end: u32, patched: u32, first_len: u32 },
 }
 
 /// A long log that is no longer needed, and is freed incrementally.

@@ -27,7 +27,7 @@ enum Write {
     Record,
     /// The record's large collection changes.
     Collection,
-    /// The record's expiry may change, its value may grow, and the value's bytes in this range may be overwritten.
+    /// The record's expiry may change, its value may grow, and the value's bytes in this range may be overwritten or cut off.
     Part(Range<usize>),
 }
 
@@ -100,7 +100,7 @@ impl Store {
         let (old, bytes) = match (large, write) {
             (Some(large), _) => (Old::Large(Box::new(large.share())), &[][..]),
             (None, Write::Record) if value.len() > BODY_BYTES_MAX => {
-                self.undo.bytes += value.len() - first_len;
+                self.undo.bytes += value.len().saturating_sub(first_len);
                 return self.save_by_moving(place, at, home, last);
             }
             (None, Write::Part(range)) if value.len() >= SHARED_BYTES_MIN && record.kind().is_flat() => {
@@ -109,11 +109,11 @@ impl Store {
                 let cost = ENTRY_BYTES + key.len() + range.len();
                 if patched + cost <= value.len() / PATCHED_RATIO {
                     self.undo.bytes += cost;
-                    let [len, offset, patched, first_len] =
-                        [value.len(), range.start, patched + cost, first_len].map(|number| number as u32);
-                    (Old::Patch { len, offset, patched, first_len }, &value[range])
+                    let [len, offset, end, patched, first_len] =
+                        [value.len(), range.start, range.end, patched + cost, first_len].map(|number| number as u32);
+                    (Old::Patch { len, offset, end, patched, first_len }, &value[range])
                 } else {
-                    self.undo.bytes += value.len() - first_len;
+                    self.undo.bytes += value.len().saturating_sub(first_len);
                     let shared = record.large_value().expect("a flat value of this length can be shared");
                     (Old::Shared(record.kind(), Box::new(shared)), &[][..])
                 }

@@ -78,6 +78,28 @@ fn a_shared_collection_counts_only_with_its_growth() {
 }
 
 #[test]
+fn a_long_flat_value_counts_only_with_its_changed_parts() {
+    let (mut session, mut draft) = (Session::of_tag(), Draft::default());
+    let document = format!(r#"JSON.SET {{t}}d $ {{"s":"{}","a":[10],"n":9}}"#, "x".repeat(500_000));
+    for line in ["BF.RESERVE {t}f 0.01 500000", "SETRANGE {t}s 500000 x", &document] {
+        apply(&mut session.store, line);
+    }
+    for line in [
+        "BF.ADD {t}f a",
+        "BF.MADD {t}f b c",
+        "APPEND {t}s y",
+        "EXPIRE {t}s 10",
+        "JSON.NUMINCRBY {t}d $.n 1",
+        "JSON.DEL {t}d $.a",
+        "JSON.SET {t}d $.b [1,2,3,4,5,6]",
+    ] {
+        let digest = try_lines(&mut session.store, &mut draft, &[line]);
+        assert_eq!(try_lines(&mut session.store, &mut draft, &NOTHING), digest, "{line}");
+        assert!(draft.bytes() < 2000, "{line}: {}", draft.bytes());
+    }
+}
+
+#[test]
 fn old_versions_of_a_collection_do_not_pile_up() {
     let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
     apply(&mut store, &format!("ZADD {{t}}z {}", numbers(10_000)));
