@@ -7,6 +7,7 @@
 
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A folder that holds the log and the snapshots of one worker.
@@ -91,6 +92,10 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     /// Preallocates `bytes` from `offset` on, so that writes there need not wait for block allocation. The file's
     /// length does not change. This is only a hint, and a failure is ignored.
     fn reserve(&self, offset: u64, bytes: u64);
+
+    /// Lengthens a file that ends within `range` with zeros, up to the end of that range. Later writes there then change
+    /// neither its length nor its blocks, and so are cheaper to sync. This is only a hint, and a failure is ignored.
+    fn pad(&self, _range: Range<u64>) {}
 
     /// Makes the content and length of the file durable.
     ///

@@ -111,6 +111,8 @@ struct Inode {
     synced: usize,
     /// The bytes that a failed sync dropped and that no later sync writes. A machine crash leaves zeros there.
     dropped: Range<usize>,
+    /// The length up to which zeros follow `data`. They survive every crash, and can be overwritten.
+    padded: usize,
     /// The length up to which space was preallocated.
     reserved: u64,
     /// The durable content from before an unsynced truncation, which a crash may bring back.
@@ -408,6 +410,10 @@ impl Folder {
 }
 
 impl Inode {
+    fn len(&self) -> usize {
+        self.data.len().max(self.padded)
+    }
+
     fn lose_dropped(&mut self) {
         let dropped = std::mem::take(&mut self.dropped);
         self.data[dropped].fill(0);
@@ -595,19 +601,19 @@ impl DiskFile for MemFile {
         let offset = to_usize(offset)?;
         self.with(|folder| {
             let inode = folder.inode(self.inode)?;
-            let end = offset.checked_add(buffer.len());
-            match end.and_then(|end| inode.data.get(offset..end)) {
-                Some(bytes) => {
-                    buffer.copy_from_slice(bytes);
-                    Ok(())
-                }
-                None => Err(io::ErrorKind::UnexpectedEof.into()),
+            if offset.saturating_add(buffer.len()) > inode.len() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
+            let data = inode.data.get(offset..).unwrap_or_default();
+            let (stored, padding) = buffer.split_at_mut(buffer.len().min(data.len()));
+            stored.copy_from_slice(&data[..stored.len()]);
+            padding.fill(0);
+            Ok(())
         })
     }
 
     fn bytes(&self) -> io::Result<u64> {
-        self.with(|folder| Ok(folder.inode(self.inode)?.data.len() as u64))
+        self.with(|folder| Ok(folder.inode(self.inode)?.len() as u64))
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
@@ -618,6 +624,7 @@ impl DiskFile for MemFile {
             if inode.data.len() < bytes {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
+            inode.padded = 0;
             if bytes < inode.synced {
                 if inode.before_truncate.is_none() {
                     inode.before_truncate = Some(inode.data[..inode.synced].to_vec());
@@ -633,6 +640,15 @@ impl DiskFile for MemFile {
         let _ = self.with(|folder| {
             let inode = folder.inode(self.inode)?;
             inode.reserved = inode.reserved.max(offset + bytes);
+            Ok(())
+        });
+    }
+
+    fn pad(&self, range: Range<u64>) {
+        let _ = self.with(|folder| {
+            let inode = folder.inode(self.inode)?;
+            assert!(inode.data.len() as u64 <= range.start, "padding would overwrite data");
+            inode.padded = inode.padded.max(to_usize(range.end)?);
             Ok(())
         });
     }

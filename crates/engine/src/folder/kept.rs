@@ -12,6 +12,7 @@ use super::checksum;
 use super::layout::{self, MAP_FILE};
 use crate::files::{self, PathContext as _, Readers, ReplaceOptions, parse_number};
 use crate::log::names::{is_segment, parse_snapshot_name};
+use crate::log::{ReadOnlyDisk, unpadded_bytes};
 use ringfort_wire::ClusterMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -130,7 +131,7 @@ fn link_worker(from: &Path, to: &Path) -> io::Result<(String, u64)> {
             result => result.at("link the files of", from)?,
         }
         let Some(last) = names.iter().rfind(|name| is_segment(name)) else { continue };
-        let bytes = fs::metadata(to.join(last))?.len();
+        let bytes = unpadded_bytes(&ReadOnlyDisk { path: to.to_owned(), end: None }, last)?;
         if list(from)? == names {
             return Ok((last.clone(), bytes));
         }

@@ -56,6 +56,8 @@ pub(super) struct Append {
     pub(super) start: usize,
     pub(super) end: usize,
     pub(super) records: u32,
+    /// The number of zeros that the write adds behind itself.
+    pub(super) padding: u64,
 }
 
 /// The result of an append, with the file of the segment if that is new.
@@ -223,11 +225,15 @@ impl Log {
             }
             Err(Failure { error, is_undone }) => {
                 self.is_broken |= !is_undone;
+                self.padded_bytes = 0;
                 return Err(error);
             }
         };
         segment.bytes = append.offset_of(append.end);
         segment.last_write = write;
+        if append.offset == 0 || append.padding != 0 {
+            self.padded_bytes = segment.bytes + append.padding;
+        }
         self.written = write;
         self.index_staged(append);
         self.unstage(append);
@@ -290,6 +296,10 @@ impl Append {
             })
             .and_then(|()| failpoint::hit(Point::LogAppended))
             .map_err(|error| self.failure("write", error, file.truncate(self.offset).is_ok()))?;
+        if self.padding != 0 {
+            let end = self.offset_of(self.end);
+            file.pad(end..end + self.padding);
+        }
         Ok(None)
     }
 

@@ -62,6 +62,7 @@ impl Workload {
 
     fn write(&mut self) -> Result<(), LogError> {
         let before = self.log.written();
+        self.log.set_padding(before % 16 < 8);
         if self.log.write()? != before {
             self.history.push(self.staged.clone());
         }

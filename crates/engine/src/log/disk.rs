@@ -273,6 +273,12 @@ impl DiskFile for FsFile {
         }
     }
 
+    fn pad(&self, range: std::ops::Range<u64>) {
+        if !self.is_in_memory {
+            let _ = self.write_at(range.start, &vec![0; (range.end - range.start) as usize]);
+        }
+    }
+
     fn sync(&self) -> io::Result<()> {
         if self.is_in_memory {
             return Ok(());

@@ -59,6 +59,9 @@
 //! | 6 install | index 8, term 8, membership | sets the snapshot point and drops all entries |
 //! | 7 remove | - | drops all earlier records of the group |
 //!
+//! From feature level 10 on, zeros may follow the last write of a segment. This *padding* is written ahead while the log has
+//! many small syncs, each of which would otherwise have to store the file's new length and blocks too.
+//!
 //! # Recovery
 //! Writes are replayed in order as long as they are intact and numbered without a gap. Everything from the first bad
 //! write on is one of two things:
@@ -113,6 +116,7 @@ pub use error::LogError;
 pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedError, PinnedPart};
 pub use read_only::ReadOnlyDisk;
+pub(crate) use read_only::unpadded_bytes;
 pub use rewrite::{RewriteJob, RewriteRead};
 pub(crate) use snapshot::CHUNK_BYTES_MAX;
 pub(crate) use snapshot::WRITE_OUT;
@@ -144,6 +148,11 @@ const WRITE_BYTES_MAX: usize = 1 << 30;
 
 /// Capacity that the staging buffer keeps between writes. A turn stages about 1 MiB.
 const STAGING_KEPT_BYTES_MAX: usize = 4 << 20;
+
+/// Bytes of padding that are added at once.
+const PADDING_BYTES: u64 = 256 << 10;
+/// Most bytes of a write that adds padding. With larger ones, writing each block twice costs more than it saves.
+const PADDED_WRITE_BYTES_MAX: u64 = 16 << 10;
 
 /// One entry in a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -270,6 +279,9 @@ pub struct Log {
     written: u64,
     /// Set if a failed write could not be undone. The log then accepts nothing more.
     is_broken: bool,
+    pads: bool,
+    /// The length of the last segment's file, if that has padding.
+    padded_bytes: u64,
     shared: Arc<Shared>,
     rewrite: Rewrite,
     /// `None` if every append runs on the calling thread.
@@ -309,6 +321,8 @@ impl Log {
             stagings: 0,
             written: recovery.written,
             is_broken: false,
+            pads: false,
+            padded_bytes: 0,
             shared: Arc::new(Shared::new(recovery.written)),
             rewrite: Rewrite::default(),
             appender: None,
@@ -459,12 +473,19 @@ impl Log {
                 (last.checked_add(1).ok_or(LogError::Failed)?, 0, 0)
             }
         };
+        let adds_padding = self.pads && offset != 0 && added <= PADDED_WRITE_BYTES_MAX && self.padded_bytes < offset + added;
+        let padding = if adds_padding { PADDING_BYTES.min(self.options.segment_bytes - offset - added) } else { 0 };
         let append =
-            Append { sequence, offset, start, end: self.staging.len(), records: self.staged_records };
+            Append { sequence, offset, start, end: self.staging.len(), records: self.staged_records, padding };
         let synced = self.shared.synced();
         self.fill_headers(append, synced);
         self.append(append, synced)?;
         Ok(self.written)
+    }
+
+    /// Sets whether small writes add padding, which no version before feature level 10 can read.
+    pub(crate) fn set_padding(&mut self, pads: bool) {
+        self.pads = pads;
     }
 
     /// Returns a job that makes all writes so far durable and deletes retired segments. Returns `None` if earlier jobs

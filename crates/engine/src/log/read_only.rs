@@ -3,7 +3,8 @@
 //! Opening a log or its snapshots repairs them: it cuts off a torn tail, writes the last bytes again, and removes obsolete
 //! files. None of that alters what is read afterwards, so this [`Disk`] ignores those repairs.
 
-use super::{LastStop, LogError, Recovered, names, recover};
+use super::record::{WRITE_HEADER_BYTES, WriteHeader};
+use super::{LastStop, LogError, PADDED_WRITE_BYTES_MAX, PADDING_BYTES, Recovered, names, recover};
 use crate::files::{self, PathContext as _};
 use ringfort_disk::{Disk, DiskFile};
 use std::fs::File;
@@ -29,9 +30,9 @@ struct ReadOnlyFile {
 }
 
 impl ReadOnlyDisk {
-    /// The size of all segments, including a torn tail.
+    /// The size of all segments, including a torn tail, but without padding.
     pub fn segments_bytes(&self) -> io::Result<u64> {
-        files::list(&self.path, names::is_segment)?.iter().map(|name| self.open(name)?.bytes()).sum()
+        files::list(&self.path, names::is_segment)?.iter().map(|name| unpadded_bytes(self, name)).sum()
     }
 
     /// Reads the whole log, and returns the number of its last write and its groups. A missing log counts as empty.
@@ -44,6 +45,24 @@ impl ReadOnlyDisk {
             (log.written, log.index.groups.iter_from(0).map(|(id, group)| group.recovered(id)).collect())
         }))
     }
+}
+
+/// The length of a segment without its padding. If a worker is writing to it, that is the end of one of its recent writes.
+pub(crate) fn unpadded_bytes(disk: &dyn Disk, name: &str) -> io::Result<u64> {
+    let (file, sequence) = (disk.open(name)?, names::segment_sequence(name).unwrap_or(0));
+    let len = file.bytes()?;
+    // If there is padding, the last write begins in this part.
+    let start = len.saturating_sub(PADDING_BYTES + PADDED_WRITE_BYTES_MAX);
+    let mut tail = vec![0; (len - start) as usize];
+    file.read_at(start, &mut tail)?;
+    let end_of_write = |at: usize| {
+        let header = WriteHeader::decode(&tail[at..], sequence, start + at as u64)?;
+        Some(at + WRITE_HEADER_BYTES + header.records_bytes as usize)
+    };
+    let last_end = (0..tail.len()).rev().find_map(end_of_write).filter(|end| *end <= tail.len());
+    // Anything else behind that write is a torn header, or the next write under way.
+    let end = |end: usize| end + tail[end..].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    Ok(last_end.map_or(len, |last_end| start + end(last_end) as u64))
 }
 
 impl Disk for ReadOnlyDisk {

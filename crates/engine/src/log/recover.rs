@@ -53,6 +53,11 @@ pub(super) fn recover(
         truncate_tail(disk, &sequences, &stop, &scan)?;
         failpoint::pass(Point::LogCutDone);
     }
+    // Padding that a failed sync has lost would never be written again.
+    if let Some((&sequence, last)) = scan.segments.last_key_value() {
+        let cut = || if last.file.bytes()? == last.bytes { Ok(()) } else { last.file.truncate(last.bytes) };
+        cut().map_err(|error| LogError::io("truncate", segment_name(sequence), error))?;
+    }
     // What was just read may exist only in the page cache. Make it durable before the node acts on it, or a power loss
     // could take back entries that it has acknowledged.
     rewrite_tail(&scan)?;
@@ -203,7 +208,8 @@ impl Scan {
         }
         let mut offset = SEGMENT_HEADER_BYTES;
         let mut fault = None;
-        while offset < bytes.len() {
+        // A write starts with its magic, so only padding is all zeros. If it hides a lost write, the next one's number shows that.
+        while bytes[offset..].iter().any(|byte| *byte != 0) {
             match self.replay_write(sequence, offset, bytes) {
                 Ok(end) => offset = end,
                 Err(RecordFault::Damaged) => {

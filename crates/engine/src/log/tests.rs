@@ -749,3 +749,22 @@ fn survives_any_bytes() {
         }
     }
 }
+
+#[test]
+fn padding_is_no_part_of_the_log() {
+    let mut disk = MemDisk::new();
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), options(1 << 20)).unwrap();
+    log.set_padding(true);
+    for index in 1..=3000 {
+        log.stage_entries(1, &[entry(index, 1, &"\0".repeat(400))]).unwrap();
+        log.write().unwrap();
+    }
+    let lengths = |disk: &MemDisk, length: fn(&dyn Disk, &str) -> io::Result<u64>| -> u64 {
+        segments(disk).iter().map(|name| length(disk, name).unwrap()).sum()
+    };
+    assert!(lengths(&disk, |disk, name| disk.open(name)?.bytes()) > log.disk_bytes());
+    assert_eq!((lengths(&disk, unpadded_bytes), log.segments_len()), (log.disk_bytes(), 2));
+    disk.kill();
+    let (reopened, _) = Log::open(Arc::new(disk.clone()), options(1 << 20)).unwrap();
+    assert_eq!((reopened.last_index(1), reopened.disk_bytes()), (3000, log.disk_bytes()));
+}

@@ -3,6 +3,7 @@
 use super::raft::{self, Committed, FastMessage, Message, Round};
 use super::{ApplyError, Group, Machine, Ports};
 use crate::log::LogEntry;
+use ringfort_ring::NodeId;
 use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
 
@@ -44,6 +45,12 @@ impl Group {
             self.take_report(message.from, is_response, message.memory_figure);
         }
         is_handled
+    }
+
+    /// The node that has sent an acknowledgement, and whether the other followers would not make a majority for its entry.
+    #[inline]
+    pub(crate) fn judge_acknowledgement(&self, message: &FastMessage<'_>) -> Option<(&NodeId, bool)> {
+        Some((self.seats.node_of(message.from)?, self.raft.needs_follower(message.from, message.index)))
     }
 
     /// Sends the entry that was just proposed on the fast path.

@@ -224,6 +224,14 @@ impl Raft {
         true
     }
 
+    /// Whether the leader and the other voters that have the entry at `index` are too few to commit it without `follower`.
+    #[inline]
+    pub(in crate::shard) fn needs_follower(&self, follower: u64, index: u64) -> bool {
+        let (own, voters) = (self.replica(), &self.membership.voters);
+        let has_entry = |voter: u64| self.engine.prs().get(voter).is_some_and(|it| it.matched >= index);
+        voters.iter().filter(|&&voter| voter != own && voter != follower && has_entry(voter)).count() < voters.len() / 2
+    }
+
     /// The acknowledgement of the durable entry at `index`, which has `term`.
     ///
     /// An entry of the current term can only have come from the current leader, so the logs match up to there. After a

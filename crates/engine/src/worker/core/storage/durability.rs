@@ -7,6 +7,7 @@
 
 use super::Storage;
 use crate::worker::core::{Context, Meta};
+use ringfort_resp::level;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, MetaChange};
 
@@ -45,6 +46,7 @@ impl Storage {
     pub(crate) fn follow_durability(&mut self, map: &ClusterMap, kept_epoch: u64) {
         // Keep waiting until a change to `buffered` is stored: a start with the older map would trust the log.
         self.durability.is_fsync = map.wants_fsync() || kept_epoch < map.durability_change().epoch();
+        self.log.borrow_mut().set_padding(map.wants_fsync() && map.feature_level >= level::PADDED_LOG);
     }
 
     /// Takes this worker's next step in a change of the durability; called every 100 ms. Worker 0 reports for the node,
