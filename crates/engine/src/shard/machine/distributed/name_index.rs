@@ -47,6 +47,15 @@ pub(super) struct NameIndex {
 }
 
 impl NameIndex {
+    /// Starts to load the queues of `names`, so that their cache misses overlap.
+    pub(super) fn prefetch(&self, names: &[HoldName]) {
+        for (page, bit) in names.iter().map(|name| place_of(name.slot())) {
+            if let Some(Some(queues)) = self.pages.get(page) {
+                ringfort_store::prefetch(&raw const queues[bit], 1);
+            }
+        }
+    }
+
     pub(super) fn insert(&mut self, name: HoldName, place: Place) {
         let queue = self.queue_mut(name.slot());
         match queue {

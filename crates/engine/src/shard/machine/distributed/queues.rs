@@ -445,6 +445,7 @@ impl Queues {
     pub(super) fn insert(&mut self, id: OpId, mut member: Member) {
         let place = member.place(id);
         member.blocked = 0;
+        self.by_name.prefetch(&member.names);
         for name in &member.names {
             debug_assert!(!name.is_key() || !self.has_conflict(*name), "nobody waits under a key");
             match (!name.is_key()).then(|| self.first_in(name.slot())).flatten() {
@@ -510,6 +511,7 @@ impl Queues {
     /// Takes a member out of its queues. Those behind it may then be [due](Due::Turn).
     pub(super) fn remove(&mut self, id: OpId) -> Option<Member> {
         let member = self.members.remove(&id)?;
+        self.by_name.prefetch(&member.names);
         self.growth -= member.claim.growth;
         if let Some(hold) = member.hold() {
             self.by_attempt.remove(&(hold.attempt, id));
