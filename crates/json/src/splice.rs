@@ -52,7 +52,8 @@ impl<'a> Edits<'a> {
         if root.as_bytes().len() < DOCUMENT_BYTES_MIN || self.changes.len() > EDITS_MAX {
             return Ok(None);
         }
-        let edit = |(&(offset, part), change): (_, &Change<'a>)| Edit { offset, part, change: change.clone() };
+        let edit =
+            |(&(offset, part), change): (_, &Change<'a>)| Edit { offset, part, change: change.clone() };
         let edits: Vec<_> = self.changes.iter().map(edit).collect();
         let descent = Descent { root, containers: Vec::new(), path: b"$".to_vec(), reached: root };
         Box::pin(descent.follow(&edits, budget)).await
@@ -75,10 +76,14 @@ impl<'a> Descent<'a> {
                         let value_start = node.end_in(root) + out.len();
                         out.copy(value.root(), budget).await?;
                         let is_reached = self.extend_path(node, 0, name);
-                        let mut splice = self.finish(node.end_in(root)..node.end_in(root), out.take_last(0), 1, 1)?;
+                        let mut splice =
+                            self.finish(node.end_in(root)..node.end_in(root), out.take_last(0), 1, 1)?;
                         for splice in splice.iter_mut().filter(|_| is_reached) {
                             let node = value_start..value_start + value.as_bytes().len();
-                            splice.difference.iter_mut().for_each(|difference| difference.node = node.clone());
+                            splice
+                                .difference
+                                .iter_mut()
+                                .for_each(|difference| difference.node = node.clone());
                         }
                         return Ok(splice);
                     }
@@ -94,7 +99,8 @@ impl<'a> Descent<'a> {
                 }
             }
             let (index, range, child) = child_at(node, first.offset, root, budget).await?;
-            let is_removed = first.offset == child.value.offset_in(root) && matches!(first.change, Change::Remove);
+            let is_removed =
+                first.offset == child.value.offset_in(root) && matches!(first.change, Change::Remove);
             if last.offset >= range.end || is_removed && edits.len() > 1 {
                 break;
             }
@@ -110,7 +116,8 @@ impl<'a> Descent<'a> {
         if self.containers.is_empty() {
             return Ok(None);
         }
-        let (bytes, count) = rewrite(root, node, edits, Builder::inside(self.containers.len()), budget).await?;
+        let (bytes, count) =
+            rewrite(root, node, edits, Builder::inside(self.containers.len()), budget).await?;
         self.finish(node.offset_in(root)..node.end_in(root), bytes, 0, count)
     }
 
@@ -128,7 +135,13 @@ impl<'a> Descent<'a> {
     }
 
     /// Makes the splice that puts `bytes` in the place of `range`, and so gives the innermost container `added` children more.
-    fn finish(self, range: Range<usize>, bytes: Vec<u8>, added: isize, count: usize) -> Result<Option<Splice>, Error> {
+    fn finish(
+        self,
+        range: Range<usize>,
+        bytes: Vec<u8>,
+        added: isize,
+        count: usize,
+    ) -> Result<Option<Splice>, Error> {
         let Self { root, containers, path, reached } = self;
         let new_len = |node: Node<'_>| node.as_bytes().len() + bytes.len() - range.len();
         if new_len(root) > DOCUMENT_BYTES_MAX {
@@ -136,10 +149,14 @@ impl<'a> Descent<'a> {
         }
         // A container that becomes short needs a short header.
         let innermost = containers.last().filter(|innermost| new_len(**innermost) > 2 * SHORT_MAX);
-        let Some(innermost) = innermost.filter(|_| new_len(root) >= DOCUMENT_BYTES_MIN) else { return Ok(None) };
+        let Some(innermost) = innermost.filter(|_| new_len(root) >= DOCUMENT_BYTES_MIN) else {
+            return Ok(None);
+        };
         let mut headers = Vec::new();
         if bytes.len() != range.len() {
-            headers.extend(containers.iter().map(|node| (node.offset_in(root), long(new_len(*node) - LONG_BYTES))));
+            headers.extend(
+                containers.iter().map(|node| (node.offset_in(root), long(new_len(*node) - LONG_BYTES))),
+            );
         }
         if added != 0 {
             let children = innermost.count().saturating_add_signed(added);
@@ -154,7 +171,9 @@ impl<'a> Descent<'a> {
 /// Whether a node is a container that is worth entering, and whose count can be overwritten.
 fn is_large_container(node: Node<'_>) -> bool {
     let bytes = node.as_bytes();
-    bytes.len() >= CONTAINER_BYTES_MIN && node.is_container() && usize::from(bytes[LONG_BYTES + 1]) > SHORT_MAX
+    bytes.len() >= CONTAINER_BYTES_MIN
+        && node.is_container()
+        && usize::from(bytes[LONG_BYTES + 1]) > SHORT_MAX
 }
 
 /// Finds the child of `container` that holds the node at `offset`. Returns its index, and its bytes with those of its name.

@@ -473,10 +473,18 @@ impl Log {
                 (last.checked_add(1).ok_or(LogError::Failed)?, 0, 0)
             }
         };
-        let adds_padding = self.pads && offset != 0 && added <= PADDED_WRITE_BYTES_MAX && self.padded_bytes < offset + added;
-        let padding = if adds_padding { PADDING_BYTES.min(self.options.segment_bytes - offset - added) } else { 0 };
-        let append =
-            Append { sequence, offset, start, end: self.staging.len(), records: self.staged_records, padding };
+        let adds_padding =
+            self.pads && offset != 0 && added <= PADDED_WRITE_BYTES_MAX && self.padded_bytes < offset + added;
+        let padding =
+            if adds_padding { PADDING_BYTES.min(self.options.segment_bytes - offset - added) } else { 0 };
+        let append = Append {
+            sequence,
+            offset,
+            start,
+            end: self.staging.len(),
+            records: self.staged_records,
+            padding,
+        };
         let synced = self.shared.synced();
         self.fill_headers(append, synced);
         self.append(append, synced)?;

@@ -50,7 +50,7 @@ impl Group {
     /// The node that has sent an acknowledgement, and whether the other followers would not make a majority for its entry.
     #[inline]
     pub(crate) fn judge_acknowledgement(&self, message: &FastMessage<'_>) -> Option<(&NodeId, bool)> {
-        Some((self.seats.node_of(message.from)?, self.raft.needs_follower(message.from, message.index)))
+        Some((self.seats.node_of(message.from)?, self.raft.is_needed(message)))
     }
 
     /// Sends the entry that was just proposed on the fast path.

@@ -372,7 +372,7 @@ impl Group {
         // Stop rather than apply an entry that this version might interpret differently from the other replicas.
         check_level(Entry::level_of(&entry.data))?;
         Entry::check_draft(&entry.data).map_err(|other| cannot(ApplyCause::OtherDraft(other)))?;
-        let (evicted_before, spent_before) = (self.machine.evicted_keys(), self.applied_steps());
+        let (evicted_before, spent_before) = (self.machine.evicted_keys(), self.long.turns.spent);
         match &mut self.machine {
             Machine::Partition(m) => super::skip::applying(id, entry.index, || {
                 m.apply_entry(&mut self.long.turns, entry.index, &entry.data, &mut recipients)
@@ -383,7 +383,7 @@ impl Group {
                 .map_err(ApplyCause::Malformed),
         }
         .map_err(cannot)?;
-        self.long.count_work(self.applied_steps() - spent_before, entry.data.len());
+        self.long.count_work(self.long.turns.spent - spent_before, entry.data.len());
         // Check again: an operation in the entry can raise the meta group's level.
         check_level(self.machine.level())?;
         self.remember_map(entry.index);

@@ -11,7 +11,9 @@ mod set;
 mod tests;
 mod update;
 
-use ringfort_json::{self as json, Budget, Difference, Edits, Format, Node, Number, Path, Printer, Splice, Syntax};
+use ringfort_json::{
+    self as json, Budget, Difference, Edits, Format, Node, Number, Path, Printer, Splice, Syntax,
+};
 use ringfort_resp::{Command, ReplyWriter, Rules};
 
 use super::{Done, is_option};
@@ -69,7 +71,11 @@ pub(crate) fn write(
     };
     let rules = store.rules;
     // An older Redis ignores further paths, and passes them on to an import.
-    if command == Command::JsonClear && args.len() > 2 && rules.has_json_corrections() && !store.is_importing() {
+    if command == Command::JsonClear
+        && args.len() > 2
+        && rules.has_json_corrections()
+        && !store.is_importing()
+    {
         return Err(arity(command));
     }
     let body = async move |inputs: Inputs<'_>, call: &mut Call<'_>| {
@@ -107,7 +113,11 @@ struct Write {
 
 impl Outcome {
     /// Applies the changes of the document `root`, if there are any. Also returns the number of changed nodes.
-    async fn of(edits: Edits<'_>, root: Node<'_>, context: &mut Context<'_>) -> Result<Option<(Self, usize)>, CommandError> {
+    async fn of(
+        edits: Edits<'_>,
+        root: Node<'_>,
+        context: &mut Context<'_>,
+    ) -> Result<Option<(Self, usize)>, CommandError> {
         let budget = &mut context.budget;
         if context.rules.splices_documents()
             && let Some(splice @ Splice { count, .. }) = edits.splice(budget).await?
@@ -142,7 +152,10 @@ impl Write {
                 store.splice_flat(place, &key, range, &bytes, &headers);
                 difference
             }
-            Outcome::Deleted => return _ = store.remove(place, &key),
+            Outcome::Deleted => {
+                store.remove(place, &key);
+                None
+            }
         };
         difference.into_iter().for_each(|difference| store.record_json_change(place.name(&key), difference));
     }

@@ -213,7 +213,7 @@ impl Store {
                 self.count_bytes(bytes.len());
                 self.update(place, key, 0..0, |tables, at, mark| {
                     // The saved bytes bring back what was cut off.
- let grown = tables.record(at).stored().len().saturating_sub(len as usize);
+                    let grown = tables.record(at).stored().len().saturating_sub(len as usize);
                     tables.change(at, mark, |body| {
                         body.truncate(body.len() - grown);
                         overwrite(body, offset as usize, bytes);

@@ -262,7 +262,7 @@ mod tests {
 
     /// Buffers an entry for the nodes `a` and `b`, and returns those to which a flush sends anything.
     fn replicate(peers: &mut Peers, now_us: u64) -> String {
-        let entry = FastMessage { to: 2, from: 1, term: 1, index: 1, commit: 0, memory_figure: 0, data: Some(b"x") };
+        let entry = FastMessage::sample_append();
         peers.nodes.values_mut().for_each(|peer| peer.put_fast(GroupId(1), 1, &entry));
         let mut sent = String::new();
         peers.flush(false, now_us, |node, _, _| sent += &node.0);

@@ -120,7 +120,9 @@ pub(super) async fn mset(context: &mut Context<'_>, inputs: Inputs<'_>) -> Resul
                     bytes.len()
                 }
                 // A splice may move all that follows it.
-                Outcome::Spliced(splice) => root.map_or(0, |root| root.as_bytes().len()) - splice.range.end + splice.bytes.len(),
+                Outcome::Spliced(splice) => {
+                    root.map_or(0, |root| root.as_bytes().len()) - splice.range.end + splice.bytes.len()
+                }
                 Outcome::Deleted => 0,
             };
             writes.push(Write::new(inputs, key, outcome)?);

@@ -266,7 +266,9 @@ impl Store {
                 debug_assert!(at.is_some(), "a drafted key is held, and so stays in the store");
                 self.count_work(SEARCH * patched.ranges.len());
                 self.count_bytes(patched.bytes.len());
-                self.resize_and_edit(place, key, patched.len, patched.ranges.iter().cloned(), |value| patched.write(value));
+                self.resize_and_edit(place, key, patched.len, patched.ranges.iter().cloned(), |value| {
+                    patched.write(value)
+                });
                 self.update(place, key, 0..0, |tables, at, mark| tables.set_expiry(at, mark, expires_at_ms));
             }
         }

@@ -110,7 +110,8 @@ impl Store {
                 if patched + cost <= value.len() / PATCHED_RATIO {
                     self.undo.bytes += cost;
                     let [len, offset, end, patched, first_len] =
-                        [value.len(), range.start, range.end, patched + cost, first_len].map(|number| number as u32);
+                        [value.len(), range.start, range.end, patched + cost, first_len]
+                            .map(|number| number as u32);
                     (Old::Patch { len, offset, end, patched, first_len }, &value[range])
                 } else {
                     self.undo.bytes += value.len().saturating_sub(first_len);

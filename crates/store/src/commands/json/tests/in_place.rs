@@ -8,7 +8,9 @@ use crate::commands::testing::Session;
 
 /// A store with a document of about 300 KiB, in which each container has more than 1 KiB.
 fn large(rules: Rules) -> Session {
-    let rows = |len: usize| Vec::from_iter((0..len).map(|n| format!(r#"{{"n":{n},"s":"text","on":true}}"#))).join(",");
+    let rows = |len: usize| {
+        Vec::from_iter((0..len).map(|n| format!(r#"{{"n":{n},"s":"text","on":true}}"#))).join(",")
+    };
     let members = Vec::from_iter((0..100).map(|n| format!(r#""m{n}":[{}]"#, rows(50)))).join(",");
     let document = format!(r#"{{"n":9,"rows":[{}],"a/b":{{{members}}},"last":0}}"#, rows(5000));
     let mut session = Session::of_tag();
@@ -74,8 +76,16 @@ fn a_small_change_takes_far_less_work_than_a_copy() {
 fn the_limit_of_depth_counts_the_containers_around_a_change() {
     let mut session = large(Rules::NEWEST);
     let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
-    for (write, containers) in [("SET $.n", 1), ("SET $.new", 1), ("ARRAPPEND $.rows", 2), ("SET $.rows[9].n", 3)] {
-        assert!(run(&mut session, &format!("{write} {}", nested(128 - containers))).starts_with('-'), "{write}");
-        assert!(!run(&mut session, &format!("{write} {}", nested(127 - containers))).starts_with('-'), "{write}");
+    for (write, containers) in
+        [("SET $.n", 1), ("SET $.new", 1), ("ARRAPPEND $.rows", 2), ("SET $.rows[9].n", 3)]
+    {
+        assert!(
+            run(&mut session, &format!("{write} {}", nested(128 - containers))).starts_with('-'),
+            "{write}"
+        );
+        assert!(
+            !run(&mut session, &format!("{write} {}", nested(127 - containers))).starts_with('-'),
+            "{write}"
+        );
     }
 }
