@@ -278,6 +278,8 @@ pub enum Command {
     Follow = 275,
     // Internal: reads or stores how far an import has applied its stream.
     ImportPlace = 305,
+    // Internal: a key, and an encoded write of it, which is answered only if it would change nothing.
+    Unchanged = 306,
     // Internal: the parts of a SORT whose patterns name keys of other slots; see `SortPattern`.
     SortElements = 290,
     SortStore = 291,

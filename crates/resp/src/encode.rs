@@ -340,8 +340,11 @@ impl DoubleText {
         if n.abs() <= WHOLE_MAX && (whole as f64).to_bits() == n.to_bits() {
             return write!(self, "{whole}");
         }
-        // Format with an exponent first, to learn the shortest digits. Their number and the exponent then select the
-        // notation.
+        // The number of the shortest digits and their exponent select the notation. From 0.001 up to where all numbers are
+        // integers, it is always the plain one.
+        if (1e-3..1e15).contains(&n.abs()) {
+            return write!(self, "{n}");
+        }
         write!(self, "{n:e}")?;
         let mark = self.as_bytes().iter().rposition(|byte| *byte == b'e').unwrap_or(self.len);
         let (digits, exponent) = self.as_bytes().split_at(mark);

@@ -12,6 +12,7 @@
 
 mod gap;
 mod reads;
+mod unchanged;
 mod writes;
 
 pub use gap::PARTITION_LOST;
@@ -36,7 +37,7 @@ const KEPT_BYTES: usize = 64 << 10;
 /// How a command can share a step with others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// A read that can be repeated, and can stand between the writes of an EXEC.
+    /// A read that can be repeated, and can stand between the writes of an EXEC. Also a write that is [tried](unchanged) as one.
     Read,
     /// KEYS, DBSIZE or RANDOMKEY. It can be repeated, but would make an EXEC hold every slot.
     ReadOfAll,
@@ -103,6 +104,7 @@ pub(crate) struct Batch {
     needless: usize,
     reads: reads::Run,
     writes: writes::Limit,
+    credit: unchanged::Credit,
     pub(crate) gap: gap::Gap,
 }
 
@@ -244,7 +246,10 @@ impl Session {
         }
         let is_first = self.replies.is_next(ticket);
         let is_last = self.start == self.input.len();
-        if is_first && is_last && matches!(handed, Handed::Input { slots: Slots::One(_), .. }) {
+        if is_first
+            && is_last
+            && matches!(handed, Handed::Input { spec, slots: Slots::One(_), .. } if !self.batch.credit.allows(spec))
+        {
             self.batch.is_closed = true;
             self.is_starved = true;
             return Some(handed);
@@ -294,7 +299,10 @@ impl Session {
         }
         let is_next = batch.sent == batch.entries.len();
         batch.entries.push(entry);
-        (is_next && batch.continues_run()).then(|| self.send_read(handed))
+        (is_next && batch.continues_run()).then(|| {
+            let handed = if spec.is_write { self.single(self.batch.sent) } else { handed };
+            self.send_read(handed)
+        })
     }
 
     #[inline]
@@ -339,6 +347,11 @@ impl Session {
                 Kind::Alone
             }
             Some(Pending::Exec(multi)) => Kind::Exec(multi.steps.len()),
+            None if args.body_bytes() <= unchanged::BYTES_MAX
+                && self.tries_as_read(spec, args.len(), slots, host) =>
+            {
+                Kind::Read
+            }
             _ => Kind::Write,
         }
     }
@@ -384,6 +397,10 @@ impl Session {
             return Handed::Pending(entry.ticket);
         }
         decode_command(entry.encoded(bytes), args);
+        if entry.is_tried() {
+            args.truncate(2);
+            args.push(0..entry.encoded(bytes).len());
+        }
         Handed::Entry { index, wants_version: false }
     }
 
@@ -391,6 +408,7 @@ impl Session {
     pub(crate) fn entry_command(&self, index: usize, wants_version: bool) -> Option<ClientCommand<'_>> {
         let entry = self.batch.entries.get(index)?;
         let args = Args::of_encoded(entry.encoded(&self.batch.bytes), &self.batch.args)?;
-        Some(self.client_command(entry.ticket, entry.spec, entry.slots, Args { wants_version, ..args }))
+        let spec = if entry.is_tried() { Command::Unchanged.spec() } else { entry.spec };
+        Some(self.client_command(entry.ticket, spec, entry.slots, Args { wants_version, ..args }))
     }
 }

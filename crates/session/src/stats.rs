@@ -278,7 +278,9 @@ impl Snapshot {
     /// Adds the counts of a worker.
     pub fn add(&mut self, stats: &Stats) {
         self.commands.resize_with(stats.commands.len(), CommandSnapshot::default);
-        for (to, from) in self.commands.iter_mut().zip(&stats.commands) {
+        // Most commands are never called, and INFO would spend its time on their empty buckets.
+        let is_used = |from: &CommandCounts| from.calls.get() != 0 || from.rejected.get() != 0;
+        for (to, from) in self.commands.iter_mut().zip(&stats.commands).filter(|(_, from)| is_used(from)) {
             to.calls += from.calls.get();
             to.micros += from.micros.get();
             to.rejected += from.rejected.get();

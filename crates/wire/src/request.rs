@@ -43,6 +43,9 @@ use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
 use smallvec::SmallVec;
 
+/// The answer to `Unchanged` if the write may change something. No client sees it.
+pub const NEEDS_LOG: &[u8] = b"-ERR the write needs the log\r\n";
+
 /// Maximum number of unanswered requests on one link.
 pub const CREDIT_REQUESTS: usize = 8192;
 /// Maximum bytes of unanswered requests on one link. A single request may be larger.

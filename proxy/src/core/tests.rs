@@ -467,8 +467,10 @@ impl Sim {
 
     fn run(&mut self, p: usize, command: &[u8]) -> Vec<u8> {
         // The writes of a batch over several slots then go one by one.
-        if ringfort_wire::distributed::step_of(command).is_some() {
-            return b"-ERR the model has no transactions\r\n".to_vec();
+        match ringfort_wire::distributed::step_of(command) {
+            Some(Command::Hold) => return b"-ERR the model has no transactions\r\n".to_vec(),
+            Some(_) => return ringfort_wire::distributed::StepAnswer::Done.to_vec(),
+            None => {}
         }
         let body = CommandBody::decode(command).unwrap();
         let args = body.args().unwrap();

@@ -15,7 +15,8 @@ fn block(mut client: Client, line: &str, witness: &mut Client, count: usize) -> 
 }
 
 /// A blocking command, a pipeline that fills its key and uses it again, and the end of what Redis answers to each.
-const SIGNALS: [[&str; 4]; 11] = [
+const SIGNALS: [[&str; 4]; 12] = [
+    ["BLPOP k 0", "RPUSH k go;RPUSHX k later;EXISTS k", "go", ":0"],
     ["BLPOP k 0", "RPUSH k go;LLEN k", "go", ":0"],
     ["BLPOP other k 0", "LPUSH k go;LPUSH k later;LPOP k", "go", "later"],
     ["BRPOP k 0", "RPUSH source go;RENAME source k;DEL k", "go", ":0"],

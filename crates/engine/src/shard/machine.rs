@@ -28,6 +28,7 @@ mod stamps;
 mod testing;
 mod transaction;
 mod turns;
+mod unchanged;
 mod unconfirmed_runs;
 mod undo;
 mod units;

@@ -31,9 +31,11 @@ use super::machine::{PartitionMachine, ReadOutcome};
 use super::{Access, Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections};
+use ringfort_resp::Command;
 use ringfort_store::Task;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::request::NEEDS_LOG;
 use ringfort_wire::request::Status;
 use rounds::Round;
 use std::collections::{BTreeSet, VecDeque};
@@ -485,6 +487,14 @@ impl Group {
                 && let Some(outcome) = machine.prepare_watch(read_ms, read.time_ms.is_some(), read.body) =>
             {
                 (outcome, None)
+            }
+            // The write must get its refusal, even if it would change nothing.
+            _ if self.refuses_writes()
+                && read.body.starts_with(&(Command::Unchanged as u16).to_le_bytes()) =>
+            {
+                machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);
+                scratch.extend_from_slice(NEEDS_LOG);
+                (ReadOutcome::Done, None)
             }
             _ => {
                 machine.put_version(read.body, read_ms, is_ahead_of_hold, scratch);

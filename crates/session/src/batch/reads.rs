@@ -168,12 +168,25 @@ impl Session {
             debug_assert!(batch.reads.stale != 0, "the host answers only the reads that it has");
             batch.reads.stale = batch.reads.stale.saturating_sub(1);
         }
-        if let Some(error) = error.filter(|error| gap::is_failure(error)) {
+        let is_tried = entry.is_tried();
+        if let Some(error) = error.filter(|error| gap::is_failure(error) && !(is_tried && is_stale)) {
             if let (ErrorClass::ClusterDown, Slots::One(slot)) = (ErrorClass::of_text(error), entry.slots) {
                 batch.reads.timeouts.insert(slot, [b"-", error].concat());
             }
+            // A failed write stops the later ones, also those that are on their way as reads.
+            if is_tried {
+                self.cut_run(index + 1);
+            }
             return true;
         }
+        if is_tried && self.ends_try(ticket, error) {
+            if !is_stale {
+                self.repeat_from(index);
+            }
+            return false;
+        }
+        let batch = &mut self.batch;
+        let entry = &mut batch.entries[index];
         match freshness {
             _ if is_stale => false,
             Freshness::Quiet => true,
@@ -237,7 +250,9 @@ impl Session {
         let timeouts = core::mem::take(&mut self.batch.reads.timeouts).into_iter();
         let errors: BTreeMap<_, _> = timeouts.map(|(slot, error)| (map.partitions.of(slot), error)).collect();
         for index in self.batch.sent..self.batch.entries.len() {
-            if let Entry { ticket, kind: Kind::Read, slots: Slots::One(slot), .. } = self.batch.entries[index]
+            if let Entry { ticket, spec, kind: Kind::Read, slots: Slots::One(slot), .. } =
+                self.batch.entries[index]
+                && !spec.is_write
                 && let Some(error) = errors.get(&map.partitions.of(slot))
             {
                 self.answer(ticket, error);

@@ -146,7 +146,7 @@ impl Session {
         let Some(((full, error), map)) = self.batch.writes.full.take().zip(host.map()) else { return };
         for index in self.batch.sent..self.batch.entries.len() {
             match self.batch.entries[index] {
-                Entry { kind: Kind::Read, .. } => {}
+                Entry { spec, kind: Kind::Read, .. } if !spec.is_write => {}
                 Entry { ticket, spec, kind: Kind::Write, slots, .. }
                     if spec.may_need_memory() && !spec.command.is_script() =>
                 {

@@ -55,7 +55,11 @@ impl Session {
         // Check before filing the reply, which advances the queue.
         let is_next = self.replies.is_next(ticket);
         let reply_bytes = reply.len();
+        let copied = if let Answer::Copied(copied) = reply { copied } else { &[] };
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
+        if asked.spec.is_write {
+            self.notice_reply(asked.spec, copied);
+        }
         self.answered(&asked, error, reply_bytes, is_next);
         self.count_held();
         self.follow_roaming();

@@ -330,12 +330,37 @@ fn bit_at(value: &[u8], offset: usize) -> Option<bool> {
 fn count(value: &[u8], bits: &Range<usize>) -> u64 {
     let bytes = value.get(bits.start / 8..bits.end.div_ceil(8)).unwrap_or_default();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return 0 };
-    let (words, rest) = bytes.as_chunks();
-    let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
-    let all: u64 = words.chain(rest.iter().map(|byte| byte.count_ones())).map(u64::from).sum();
+    let all = count_ones(bytes);
     // Whole bytes were counted, so subtract the bits of the first and last byte that lie outside the range.
     let (before, behind) = (first & !(0xff >> (bits.start % 8)), last & (0x7f >> ((bits.end - 1) % 8)));
     all - u64::from(before.count_ones() + behind.count_ones())
+}
+
+/// Counts set bits by the method of Harley and Seal. Not every x86-64 has an instruction for that, so words are first added bit
+/// by bit, and only one in eight is counted.
+fn count_ones(bytes: &[u8]) -> u64 {
+    type Words = [u64; 4];
+    // Adds two words to `sum`, and returns the carries.
+    let add = |sum: &mut Words, a: Words, b: Words| -> Words {
+        let carries = core::array::from_fn(|i| a[i] & b[i] | (a[i] ^ b[i]) & sum[i]);
+        *sum = core::array::from_fn(|i| a[i] ^ b[i] ^ sum[i]);
+        carries
+    };
+    let count = |words: Words| words.iter().map(|word| u64::from(word.count_ones())).sum::<u64>();
+    let (blocks, rest) = bytes.as_chunks::<256>();
+    let (mut sums, mut eights) = ([[0; 4]; 3], 0);
+    let [ones, twos, fours] = &mut sums;
+    for block in blocks {
+        let words = |n: usize| core::array::from_fn(|i| u64::from_ne_bytes(block.as_chunks().0[4 * n + i]));
+        let mut half = |n: usize| {
+            let (a, b) = (add(ones, words(n), words(n + 1)), add(ones, words(n + 2), words(n + 3)));
+            add(twos, a, b)
+        };
+        let (a, b) = (half(0), half(4));
+        eights += count(add(fours, a, b));
+    }
+    let rest: u64 = rest.iter().map(|byte| u64::from(byte.count_ones())).sum();
+    8 * eights + 4 * count(*fours) + 2 * count(*twos) + count(*ones) + rest
 }
 
 /// Returns the offset of the first bit in the range that equals `wanted`.

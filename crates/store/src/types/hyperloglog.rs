@@ -14,6 +14,8 @@ mod estimate;
 mod sparse;
 
 use crate::task::BYTES_PER_STEP;
+use core::cell::Cell;
+use twox_hash::XxHash3_128;
 
 /// Number of hash bits that select the register.
 const INDEX_BITS: u32 = 14;
@@ -108,7 +110,7 @@ impl<'a> Sketch<'a> {
             return Ok(remembered);
         }
         if self.is_dense() {
-            return Ok(estimate::of_registers(dense::groups(registers)));
+            return Ok(remembered_count(registers));
         }
         let mut histogram = [0; 64];
         sparse::each_run(registers, |run, rank| histogram[usize::from(rank)] += run.len() as u32)?;
@@ -196,6 +198,20 @@ impl Union {
     fn groups(&self) -> impl Iterator<Item = [u8; 4]> {
         self.0.as_chunks().0.iter().copied()
     }
+}
+
+/// Estimates the cardinality of dense registers. A read cannot store it in the sketch, as Redis does. So each thread remembers
+/// its last results by a hash of the registers, which takes a twentieth of the time.
+fn remembered_count(registers: &[u8]) -> i64 {
+    thread_local!(static COUNTS: [Cell<(u128, i64)>; 64] = const { [const { Cell::new((0, 0)) }; 64] });
+    let hash = XxHash3_128::oneshot(registers);
+    COUNTS.with(|counts| {
+        let known = &counts[hash as usize % counts.len()];
+        if known.get().0 != hash {
+            known.set((hash, estimate::of_registers(dense::groups(registers))));
+        }
+        known.get().1
+    })
 }
 
 /// Returns the registers of a string that is a sketch in either encoding, one in each byte.

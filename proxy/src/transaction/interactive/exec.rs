@@ -1,21 +1,71 @@
-//! EXEC. Consecutive commands that each lie in one hold travel together, and so do the calls of consecutive scripts. Every
+//! EXEC. Consecutive commands share their round trips if they form a [`Wave`], and so do the calls of consecutive scripts. Every
 //! other command waits for those before it.
 
 use super::context::{Call, Context, Effect, too_many_replies};
-use super::runs::Runs;
+use super::runs::{Runs, key_hashes};
 use super::script::Ended;
-use super::{Stop, commands};
+use super::{Stop, commands, guests};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
-use ringfort_resp::ReplyWriter;
-use ringfort_session::{ClientCommand, QueuedCommands};
+use crate::transaction::plan::{Needs, is_about_all_keys};
+use ringfort_resp::{Command, ReplyWriter};
+use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots};
 use ringfort_wire::carried;
 use ringfort_wire::frame::Reader;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, WatchedKey};
+use std::collections::BTreeMap;
 
 /// Time after which no further member of a commit group begins, in µs. The earlier members are waiting for their replies.
 const GROUP_US: u64 = 20_000;
+
+/// Most commands with guests in one wave.
+const WITH_GUESTS_MAX: usize = 64;
+
+/// Commands that are executed together: first those that lie in one hold, and then those with [guests]. That gives the results of
+/// their own order, because no command conflicts with an earlier one that has guests.
+#[derive(Default)]
+struct Wave {
+    calls: Vec<Call>,
+    /// Each with its position among all commands of the wave.
+    with_guests: Vec<(usize, OwnedCommand)>,
+    /// The hashes of their keys, and whether each is written.
+    guarded: BTreeMap<u64, bool>,
+}
+
+impl Wave {
+    /// Whether the wave must be executed before a command can join one.
+    fn must_precede(&self, command: &ClientCommand<'_>) -> bool {
+        let conflicts =
+            |key| self.guarded.get(&key).is_some_and(|is_written| *is_written || command.spec.is_write);
+        !self.with_guests.is_empty()
+            && (self.with_guests.len() == WITH_GUESTS_MAX
+                || is_about_all_keys(command)
+                || matches!(command.spec.command, Command::Sort | Command::SortRo)
+                || key_hashes(command).next().is_none()
+                || key_hashes(command).any(conflicts))
+    }
+
+    /// Adds a command: as its `call` if it lies in one hold.
+    fn push(&mut self, command: &ClientCommand<'_>, call: Option<Call>) {
+        if let Some(call) = call {
+            return self.calls.push(call);
+        }
+        self.with_guests.push((self.calls.len() + self.with_guests.len(), OwnedCommand::copy(command)));
+        self.guarded.extend(key_hashes(command).map(|key| (key, command.spec.is_write)));
+    }
+}
+
+/// Whether a command over several holds is a common one that needs guests and nothing else.
+fn may_share_guests(context: &Context, command: &ClientCommand<'_>) -> bool {
+    use Command::{PfCount, Rename, RenameNx, SDiff, SInter, SInterCard, SUnion, ZDiff, ZInter, ZUnion};
+    context.needs == Needs::default()
+        && command.slots == Slots::Many
+        && matches!(
+            command.spec.command,
+            Rename | RenameNx | SInter | SInterCard | SUnion | SDiff | ZInter | ZUnion | ZDiff | PfCount
+        )
+}
 
 /// Executes an EXEC. The reply of a commit group may lack its last members, which have then not begun.
 pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
@@ -23,7 +73,7 @@ pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> 
     let all = Commands(exec.args.get(2));
     let is_monitored = |command: &&[u8]| CommandBody::decode(command).is_ok_and(|body| body.is_monitored());
     context.monitored_bytes_max = LIST_BYTES_MAX / all.clone().filter(is_monitored).count().max(1);
-    let (mut queued, mut batch, mut out) = (QueuedCommands::of(exec), Vec::new(), Vec::new());
+    let (mut queued, mut wave, mut out) = (QueuedCommands::of(exec), Wave::default(), Vec::new());
     ReplyWriter::new(&mut out, exec.protocol).array(all.count());
     let (mut runs, mut members, mut left_of_member) = (Runs::default(), 0, 0usize);
     while let Some((command, encoded)) = queued.take() {
@@ -45,11 +95,15 @@ pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> 
         if !is_script {
             runs.send_calls(context).await?;
         }
-        if let Some(hold) = commands::only_hold(context, &command) {
-            batch.push((hold, encoded.to_vec()));
+        let hold = commands::only_hold(context, &command);
+        let joins_wave = hold.is_some() || may_share_guests(context, &command);
+        if !joins_wave || wave.must_precede(&command) {
+            execute_wave(context, core::mem::take(&mut wave), &mut out).await?;
+        }
+        if joins_wave {
+            wave.push(&command, hold.map(|hold| (hold, encoded.to_vec())));
             continue;
         }
-        execute_batch(context, core::mem::take(&mut batch), &mut out).await?;
         context.check_duration()?;
         if is_script {
             runs.start(context, &command, members.checked_sub(1)).await?;
@@ -60,7 +114,7 @@ pub(super) async fn execute(context: &mut Context, exec: &ClientCommand<'_>) -> 
     }
     finish_scripts(context, &mut runs, &mut out).await?;
     runs.send_calls(context).await?;
-    execute_batch(context, batch, &mut out).await?;
+    execute_wave(context, wave, &mut out).await?;
     Ok(out)
 }
 
@@ -87,8 +141,18 @@ async fn compare_watched_keys(context: &mut Context, encoded: &[u8]) -> Result<(
     context.compare(watched_keys).await
 }
 
-async fn execute_batch(context: &mut Context, batch: Vec<Call>, out: &mut Vec<u8>) -> Result<(), Stop> {
-    let replies = context.call_all(batch, Effect::Keep).await?;
+async fn execute_wave(context: &mut Context, wave: Wave, out: &mut Vec<u8>) -> Result<(), Stop> {
+    let mut replies = context.call_all(wave.calls, Effect::Keep).await?;
+    if !wave.with_guests.is_empty() {
+        context.check_duration()?;
+        context.reply_bytes += replies.iter().map(Vec::len).sum::<usize>();
+        let commands: Vec<_> = wave.with_guests.iter().map(|(_, owned)| owned.command()).collect();
+        for ((position, _), reply) in
+            wave.with_guests.iter().zip(guests::execute_all(context, &commands).await?)
+        {
+            replies.insert(*position, reply);
+        }
+    }
     let mut bytes_left = replies.iter().map(Vec::len).sum();
     out.reserve(bytes_left);
     for reply in replies {

@@ -5,6 +5,7 @@ use super::Stop;
 use super::commands::is_nil;
 use super::context::{Call, Context, Effect, HoldId};
 use crate::route;
+use crate::transaction::plan::key_slots;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::reply::{self, bulk_content};
 use ringfort_resp::{Command, parse_i64};
@@ -16,8 +17,20 @@ use std::collections::BTreeMap;
 /// Most bytes of a key that an error shows.
 const SHOWN_KEY_BYTES: usize = 100;
 
+/// Most bytes of the guests of several commands that travel together.
+const SHARED_BYTES_MAX: i64 = 1 << 20;
+
 /// The distinct keys of a command, each as its database and name, with their holds.
 type Keys<'a> = BTreeMap<(u8, &'a [u8]), HoldId>;
+
+/// A command whose keys are divided into those of its host and its guests.
+struct Placed<'a> {
+    command: &'a ClientCommand<'a>,
+    host: HoldId,
+    guests: Keys<'a>,
+    /// About the size of the guests; 0 if it was not asked for.
+    bytes: i64,
+}
 
 /// Executes a command whose keys lie in `holds`, in the order of its arguments.
 pub(super) async fn execute(
@@ -25,30 +38,67 @@ pub(super) async fn execute(
     command: &ClientCommand<'_>,
     holds: &[HoldId],
 ) -> Result<Vec<u8>, Stop> {
+    let keys = keys_of(command, holds);
+    // The patterns of SORT name further keys in the slot of its source.
+    let placed = match command.spec.command == Command::Sort || holds.iter().all(|hold| *hold == holds[0]) {
+        true => vec![Placed::new(command, keys, holds[0], 0)],
+        false => place(context, vec![(command, keys)]).await?,
+    };
+    execute_placed(context, &placed).await?.pop().ok_or_else(Stop::malformed)
+}
+
+/// Executes commands that each lie in several holds, and of which none writes a key of another. They share their round trips.
+pub(super) async fn execute_all(
+    context: &mut Context,
+    commands: &[ClientCommand<'_>],
+) -> Result<Vec<Vec<u8>>, Stop> {
+    let mut unplaced = Vec::new();
+    for command in commands {
+        let holds = context.hold(&key_slots(command).collect::<Vec<_>>()).await?;
+        unplaced.push((command, keys_of(command, &holds)));
+    }
+    let (placed, mut replies) = (place(context, unplaced).await?, Vec::new());
+    let is_small = placed.iter().map(|placed| placed.bytes).sum::<i64>() <= SHARED_BYTES_MAX;
+    for together in placed.chunks(if is_small { placed.len().max(1) } else { 1 }) {
+        replies.extend(execute_placed(context, together).await?);
+        context.reply_bytes += replies[replies.len() - together.len()..].iter().map(Vec::len).sum::<usize>();
+    }
+    Ok(replies)
+}
+
+async fn execute_placed(context: &mut Context, placed: &[Placed<'_>]) -> Result<Vec<Vec<u8>>, Stop> {
+    let export = |(&(database, key), &hold)| (hold, context.encode(Command::Export, database, &[key]));
+    let exports = placed.iter().flat_map(|placed| &placed.guests).map(export).collect();
+    let mut records = context.call_all(exports, Effect::Discard).await?.into_iter();
+    let calls = placed.iter().map(|placed| Ok((placed.host, placed.with_guests(context, &mut records)?)));
+    let calls = calls.collect::<Result<_, Stop>>()?;
+    let mut replies = Vec::new();
+    for (answer, Placed { command, .. }) in
+        context.call_all(calls, Effect::Keep).await?.into_iter().zip(placed)
+    {
+        if answer.starts_with(b"-") {
+            return Err(Stop::Refused(answer));
+        }
+        let (reply, changes) = changes_of(context, &answer).ok_or_else(Stop::malformed)?;
+        drop(answer);
+        // RENAME works while memory is full, and `Put` does not.
+        let was_admitted = context.mode.is_admitted;
+        context.mode.is_admitted |= !command.spec.may_need_memory();
+        match command.spec.command {
+            Command::Rename | Command::RenameNx => context.move_all(changes).await?,
+            _ => context.write_all(changes).await?,
+        }
+        context.mode.is_admitted = was_admitted;
+        replies.push(reply);
+    }
+    Ok(replies)
+}
+
+fn keys_of<'a>(command: &ClientCommand<'a>, holds: &[HoldId]) -> Keys<'a> {
     let args = command.args;
     let keys =
         command.spec.keys_among(args.len(), |i| args.get(i)).map(|i| (database_of(command, i), args.get(i)));
-    let mut keys: Keys<'_> = keys.zip(holds.iter().copied()).collect();
-    // The patterns of SORT name further keys in the slot of its source.
-    let is_first = command.spec.command == Command::Sort || holds.iter().all(|hold| *hold == holds[0]);
-    let host = if is_first { holds[0] } else { largest(context, &keys).await? };
-    keys.retain(|_, hold| *hold != host);
-    let with_guests = export(context, command, &keys).await?;
-    let answer = context.call(host, with_guests).await?;
-    if answer.starts_with(b"-") {
-        return Err(Stop::Refused(answer));
-    }
-    let (reply, changes) = changes_of(context, &answer).ok_or_else(Stop::malformed)?;
-    drop(answer);
-    // RENAME works while memory is full, and `Put` does not.
-    let was_admitted = context.mode.is_admitted;
-    context.mode.is_admitted |= !command.spec.may_need_memory();
-    match command.spec.command {
-        Command::Rename | Command::RenameNx => context.move_all(changes).await?,
-        _ => context.write_all(changes).await?,
-    }
-    context.mode.is_admitted = was_admitted;
-    Ok(reply)
+    keys.zip(holds.iter().copied()).collect()
 }
 
 /// The database of the key that is argument `i`. Only the destination of COPY can be in another than the selected one.
@@ -65,42 +115,56 @@ fn database_of(command: &ClientCommand<'_>, i: usize) -> u8 {
     named.unwrap_or_else(|| command.database())
 }
 
-/// The hold whose keys have the most bytes. Those keys stay where they are, so that taking a small range of a large
-/// sorted set, or intersecting with a large set, costs no more than in one slot.
-async fn largest(context: &mut Context, keys: &Keys<'_>) -> Result<HoldId, Stop> {
+/// Makes each command's host the hold whose keys have the most bytes. Those keys stay where they are, so that taking a small
+/// range of a large sorted set, or intersecting with a large set, costs no more than in one slot.
+async fn place<'a>(
+    context: &mut Context,
+    commands: Vec<(&'a ClientCommand<'a>, Keys<'a>)>,
+) -> Result<Vec<Placed<'a>>, Stop> {
     let usage =
         |(&(database, key), &hold)| (hold, context.encode(Command::Memory, database, &[b"usage", key]));
-    let sizes = context.call_all(keys.iter().map(usage).collect(), Effect::Discard).await?;
-    let mut bytes = BTreeMap::<HoldId, i64>::new();
-    for (hold, size) in keys.values().zip(sizes) {
-        *bytes.entry(*hold).or_default() += reply::integer(&size).unwrap_or(0);
-    }
-    bytes.into_iter().max_by_key(|(_, bytes)| *bytes).map(|(hold, _)| hold).ok_or_else(Stop::malformed)
+    let usages = commands.iter().flat_map(|(_, keys)| keys).map(usage).collect();
+    let mut sizes = context.call_all(usages, Effect::Discard).await?.into_iter();
+    let place = |(command, keys): (_, Keys<'a>)| {
+        let mut bytes = BTreeMap::<HoldId, i64>::new();
+        for (hold, size) in keys.values().zip(&mut sizes) {
+            *bytes.entry(*hold).or_default() += reply::integer(&size).unwrap_or(0);
+        }
+        let (host, most) = bytes.iter().max_by_key(|(_, bytes)| **bytes).ok_or_else(Stop::malformed)?;
+        Ok(Placed::new(command, keys, *host, bytes.values().sum::<i64>() - most))
+    };
+    commands.into_iter().map(place).collect()
 }
 
-/// Fetches the records of the guests, and encodes the `WithGuests` that has them.
-async fn export(
-    context: &mut Context,
-    command: &ClientCommand<'_>,
-    guests: &Keys<'_>,
-) -> Result<Vec<u8>, Stop> {
-    let export = |(&(database, key), &hold)| (hold, context.encode(Command::Export, database, &[key]));
-    let replies = context.call_all(guests.iter().map(export).collect(), Effect::Discard).await?;
-    let whole = route::encode_whole(command, Vec::new());
-    let (mut args, mut bytes) = (vec![&whole[..]], 0);
-    for ((database, key), reply) in guests.keys().zip(&replies) {
-        let record = if is_nil(reply) {
-            &[]
-        } else {
-            bulk_content(reply).ok_or_else(|| Stop::Refused(reply.clone()))?
-        };
-        bytes += record.len();
-        if bytes > GUESTS_BYTES_MAX {
-            return Err(too_large(command, key, record.len()));
-        }
-        args.extend([core::slice::from_ref(database), key, record]);
+impl<'a> Placed<'a> {
+    fn new(command: &'a ClientCommand<'a>, mut keys: Keys<'a>, host: HoldId, bytes: i64) -> Self {
+        keys.retain(|_, hold| *hold != host);
+        Self { command, host, guests: keys, bytes }
     }
-    Ok(context.encode(Command::WithGuests, command.database(), &args))
+
+    /// Encodes the `WithGuests`, and takes the answers to its guests' `Export` from the front of `exported`.
+    fn with_guests(
+        &self,
+        context: &Context,
+        exported: &mut impl Iterator<Item = Vec<u8>>,
+    ) -> Result<Vec<u8>, Stop> {
+        let replies: Vec<_> = exported.take(self.guests.len()).collect();
+        let whole = route::encode_whole(self.command, Vec::new());
+        let (mut args, mut bytes) = (vec![&whole[..]], 0);
+        for ((database, key), reply) in self.guests.keys().zip(&replies) {
+            let record = if is_nil(reply) {
+                &[]
+            } else {
+                bulk_content(reply).ok_or_else(|| Stop::Refused(reply.clone()))?
+            };
+            bytes += record.len();
+            if bytes > GUESTS_BYTES_MAX {
+                return Err(too_large(self.command, key, record.len()));
+            }
+            args.extend([core::slice::from_ref(database), key, record]);
+        }
+        Ok(context.encode(Command::WithGuests, self.command.database(), &args))
+    }
 }
 
 /// Splits the answer to `WithGuests` into the command's reply, and a `Put` for each changed key.

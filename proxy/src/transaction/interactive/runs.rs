@@ -300,6 +300,6 @@ fn scanned_hashes(batch: &[u8]) -> Option<BTreeSet<u64>> {
     Some(keys.into_iter().filter_map(reply::bulk_content).map(XxHash3_64::oneshot).collect())
 }
 
-fn key_hashes<'a>(command: &ClientCommand<'a>) -> impl Iterator<Item = u64> + use<'a> {
+pub(super) fn key_hashes<'a>(command: &ClientCommand<'a>) -> impl Iterator<Item = u64> + use<'a> {
     command.args.keys(command.spec).map(XxHash3_64::oneshot)
 }

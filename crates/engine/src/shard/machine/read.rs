@@ -90,6 +90,10 @@ impl PartitionMachine {
         let (large, task) = match command {
             Command::Exec => return self.exec_reads(context, &args, reply),
             Command::Watch => return (self.watch(now_ms, body.database(), &args, reply), None),
+            Command::Unchanged => {
+                self.read_unchanged(args.get(1).copied().unwrap_or_default(), &context, reply, &mut expired);
+                (None, None)
+            }
             Command::NextStamps => {
                 self.read_next_stamps(body.first_arg().unwrap_or_default(), reply.buffer());
                 (None, None)

@@ -121,6 +121,12 @@ impl Group {
         self.transactions.tries.write_refusal = error;
     }
 
+    /// Whether the node accepts no writes.
+    #[inline]
+    pub(in crate::shard) fn refuses_writes(&self) -> bool {
+        self.transactions.tries.write_refusal.is_some()
+    }
+
     #[inline]
     pub(crate) fn has_waiting_tries(&self) -> bool {
         !self.transactions.tries.waiting.is_empty()

@@ -58,7 +58,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 36] = [
+pub(super) static INTERNAL: [CommandSpec; 37] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -97,6 +97,7 @@ pub(super) static INTERNAL: [CommandSpec; 36] = [
         .key(&[&["RW", "delete"]])
         .level(ONE_MOMENT),
     row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(DISTRIBUTED),
+    row(Command::Unchanged, "exists", 3, Scope::Slot).key(&[&["RO"]]).level(crate::level::ONE_ORDER),
     row(Command::WithGuests, "exec", -2, Scope::Slot).level(DISTRIBUTED),
     row(Command::SortElements, "sort", -4, Scope::Slot).key(&[&["RO", "access"]]).level(SORT_PATTERNS),
     row(Command::SortStore, "sort", 3, Scope::Slot)

@@ -3,6 +3,7 @@
 mod gaps;
 mod model;
 mod reads;
+mod unchanged;
 mod writes;
 
 use super::*;

@@ -36,8 +36,8 @@ pub(in crate::shard::machine) fn leaves_fills(
     ends: ListEnds,
 ) -> bool {
     match command {
-        Command::LPush | Command::LPushX => !ends.left,
-        Command::RPush | Command::RPushX => !ends.right,
+        Command::LPush => !ends.left,
+        Command::RPush => !ends.right,
         Command::XAck => true,
         Command::XAdd => kept_entries(args) > fills,
         _ => false,

@@ -59,11 +59,9 @@ fn a_refused_exec_is_sent_again_in_halves_and_at_last_one_by_one() {
 #[test]
 fn a_full_partition_refuses_its_next_writes_at_once_until_one_could_free_memory() {
     let client = &mut Client::new();
-    client.send("INCR a;INCR b;INCR a;INCR a;DEL a;INCR a");
-    client.set_now(1_000_000);
-    let steps =
-        [TOO_LARGE, "-OOM command not allowed\r\n", ONE, ONE, ONE].map(|reply| client.answer_last(reply));
-    assert_eq!(steps, ["incr a", "incr b", "del a", "incr a", ""]);
+    assert_eq!(client.send("INCR a;INCR b;INCR a;INCR a;DEL a;INCR a"), "incr a");
+    let steps = ["-OOM command not allowed\r\n", ONE, &ones(2)].map(|reply| client.answer_last(reply));
+    assert_eq!(steps, ["incr b", "[del a, incr a]", ""]);
     assert_eq!(client.output(), "-OOM :1 -OOM -OOM :1 :1");
 }
 

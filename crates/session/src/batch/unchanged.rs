@@ -1,0 +1,90 @@
+//! Sends a write as a read first, if the connection's writes have lately changed nothing.
+//!
+//! Clients that wait for a lock or poll an empty queue send mostly such writes. The leader answers one from its state, or says
+//! that it needs the log. It then goes as a write, for the first time, so it cannot be executed twice.
+
+use super::{Entry, Kind};
+use crate::{Host, Session, Slots, Ticket};
+use ringfort_resp::{Command, CommandSpec, level};
+use ringfort_wire::request::NEEDS_LOG;
+
+/// The credit from which writes are tried as reads. Each write that seems to have changed nothing adds 1.
+const CREDIT_MIN: i8 = 2;
+const CREDIT_MAX: i8 = 16;
+/// What a try in vain takes away. All writes are thus tried while four in five change nothing.
+const MISS_COST: i8 = 4;
+/// Most bytes of a write that is tried, since it may have to travel twice.
+pub(super) const BYTES_MAX: usize = 1024;
+
+/// How promising it is to try a connection's next write as a read.
+#[derive(Debug, Default)]
+pub(super) struct Credit(i8);
+
+impl Credit {
+    /// Whether a command is worth the try.
+    #[inline]
+    pub(super) fn allows(&self, spec: &CommandSpec) -> bool {
+        self.0 >= CREDIT_MIN && may_be_unchanged(spec.command)
+    }
+}
+
+#[rustfmt::skip]
+fn may_be_unchanged(command: Command) -> bool {
+    use Command as C;
+    matches!(
+        command,
+        C::Set | C::SetNx | C::Del | C::Unlink | C::Persist | C::Expire | C::PExpire | C::GetDel | C::SetBit
+            | C::LPop | C::RPop | C::LMove | C::RPopLPush | C::ZPopMin | C::ZPopMax | C::ZRem
+            | C::SPop | C::SRem | C::SAdd | C::HDel | C::HSetNx
+    )
+}
+
+impl Entry {
+    /// Whether the entry is a write that goes as a read.
+    pub(super) fn is_tried(&self) -> bool {
+        self.kind == Kind::Read && self.spec.is_write
+    }
+}
+
+impl Session {
+    /// Whether a write with so many arguments, including its name, goes as a read first.
+    pub(super) fn tries_as_read(
+        &self,
+        spec: &CommandSpec,
+        args: usize,
+        slots: Slots,
+        host: &dyn Host,
+    ) -> bool {
+        // A cache answers a write to a lost partition at once, but would let this read wait.
+        let is_possible = |map: &ringfort_wire::ClusterMap| {
+            map.feature_level >= level::ONE_ORDER && !map.empties_lost_partitions()
+        };
+        self.batch.credit.allows(spec)
+            && (spec.command != Command::Set || matches!(args, 4 | 6))
+            && matches!(slots, Slots::One(_))
+            && self.connection.is_batched()
+            && host.map().is_some_and(is_possible)
+    }
+
+    /// Raises the credit if a write has a reply that mostly means that nothing has changed.
+    #[inline]
+    pub(crate) fn notice_reply(&mut self, spec: &CommandSpec, reply: &[u8]) {
+        let is_empty = match spec.command {
+            Command::SetBit => reply == b":1\r\n",
+            _ => matches!(reply, b":0\r\n" | b"$-1\r\n" | b"*-1\r\n" | b"*0\r\n" | b"_\r\n"),
+        };
+        if is_empty && may_be_unchanged(spec.command) {
+            self.batch.credit.0 = CREDIT_MAX.min(self.batch.credit.0 + 1);
+        }
+    }
+
+    /// Turns the tried entry with this ticket back into a write, if its `error` asks for that. Returns whether it did.
+    pub(super) fn ends_try(&mut self, ticket: Ticket, error: Option<&[u8]>) -> bool {
+        let batch = &mut self.batch;
+        let index = batch.position(ticket).filter(|_| error == NEEDS_LOG.strip_prefix(b"-"));
+        let Some(entry) = index.map(|index| &mut batch.entries[index]) else { return false };
+        entry.kind = Kind::Write;
+        batch.credit.0 = (batch.credit.0 - MISS_COST).max(-MISS_COST);
+        true
+    }
+}
