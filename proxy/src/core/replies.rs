@@ -12,7 +12,7 @@ use ringfort_session::link::{Failure, LinkId};
 use ringfort_session::{Answer, Freshness, TOO_MANY_LARGE, Ticket};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Subject;
-use ringfort_wire::{Reply, Status, WireError};
+use ringfort_wire::{Reply, Status, Version, WireError};
 
 /// The placeholder for a large reply that was discarded because no client needs it.
 const UNWANTED: &[u8] = b"-ERR the client is gone\r\n";
@@ -56,7 +56,9 @@ impl Proxy {
         let whole = self.upstream.take_part(link, part)?;
         if let Some(pieces) = whole.as_deref() {
             // A session looks for errors only in whole replies, and would let later writes pass one in pieces.
-            let error = pieces.first().is_some_and(|first| first.starts_with(b"-")).then(|| pieces.concat());
+            let skipped =
+                pieces.first().and_then(|first| Version::split(first)).map_or(0, |_| Version::BYTES);
+            let error = (pieces.iter().flatten().nth(skipped) == Some(&b'-')).then(|| pieces.concat());
             let reply = Reply { id: part.id, status: Status::Done(error.as_deref().unwrap_or_default()) };
             self.handle_large_reply(link, &reply, error.is_none().then_some(pieces), now_us);
         }

@@ -109,8 +109,14 @@ impl Group {
         } else {
             let context =
                 ReadContext { now_ms, is_use: true, is_replica: false, steps: self.limits.turn_steps };
-            store.read_at(location, &context, command, &args.collect::<Args<'_>>(), reply)
-                && !self.has_hidden_unlogged_expiry(now_ms)
+            let is_read = if command == Command::Unchanged {
+                let mut expired = Vec::new();
+                machine.read_unchanged(args.nth(1).unwrap_or_default(), &context, reply, &mut expired);
+                expired.is_empty() && !self.refuses_writes()
+            } else {
+                store.read_at(location, &context, command, &args.collect::<Args<'_>>(), reply)
+            };
+            is_read && !self.has_hidden_unlogged_expiry(now_ms)
         };
         let bytes = reply.len() - start;
         executed.count(store.take_spent() + bytes / BYTES_PER_STEP);

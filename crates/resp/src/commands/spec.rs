@@ -348,6 +348,7 @@ impl CommandSpec {
             Command::SortElements | Command::SortStore => Command::Sort,
             Command::Seal | Command::Unseal => Command::Ringfort,
             Command::Keyspace => Command::Info,
+            Command::Unchanged => Command::Exists,
             Command::ImportPlace => Command::Ringfort,
             Command::ExpireDue => Command::Exec,
             Command::Follow => Command::Ringfort,

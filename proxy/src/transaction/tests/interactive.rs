@@ -130,7 +130,7 @@ fn the_replies_of_all_holds_of_a_partition_count_together() {
 
 #[test]
 fn signs_of_life_go_on_while_large_replies_are_joined() {
-    let mut bench = Bench::trying("MULTI;GET @1a;RENAME @1a @2a;EXEC", &[1, 2]);
+    let mut bench = Bench::trying("MULTI;GET @1a;COPY @1a @2a;EXEC", &[1, 2]);
     let reply = [&b"*1\r\n$8388608\r\n"[..], &vec![0; 8 << 20], b"\r\n"].concat();
     let tried = StepAnswer::Tried { reply: &reply, writes: Writes::new(&[]), work: 0 };
     assert_eq!(bench.answer(Command::Try, 1, tried), "");

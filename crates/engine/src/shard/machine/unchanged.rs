@@ -76,7 +76,7 @@ fn is_usual(number: &[u8]) -> bool {
 impl PartitionMachine {
     /// Answers an encoded `write` if it would change nothing, and otherwise with [`NEEDS_LOG`]. Like any read, it answers
     /// nothing if it finds an expired key.
-    pub(super) fn read_unchanged(
+    pub(in crate::shard) fn read_unchanged(
         &self,
         write: &[u8],
         context: &ReadContext,

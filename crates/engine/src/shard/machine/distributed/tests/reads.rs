@@ -3,7 +3,7 @@
 use super::*;
 use crate::shard::machine::ReadOutcome;
 use ringfort_wire::Version;
-use ringfort_wire::request::CommandBody;
+use ringfort_wire::request::{CommandBody, NEEDS_LOG};
 
 impl Partition {
     pub(super) fn turn_of(&self, read: &QueuedRead) -> ReadTurn {
@@ -115,4 +115,31 @@ fn a_read_over_all_keys_does_not_wait_for_a_deletion_that_the_log_would_not_make
     p.write("SET b 1 PX 50");
     p.send(&hold(1, "b"));
     assert_eq!(p.read_at(p.now_ms + 100, "KEYS *"), (ReadOutcome::Done, "*0".to_owned()));
+}
+
+#[test]
+fn a_write_is_answered_as_a_read_only_if_it_changes_nothing() {
+    let fills = "DEL b, SET b 1, SETBIT b 7 1, RPUSH b x, SADD b x, SADD b y, HSET b x 1, HSET b y 1, ZADD b 1 x, ZADD b 1 y";
+    let writes = "SET b 2 NX, SET b 2 PX 9 XX, SET b 2 NX EX 0, SET b 2 GET, SETNX b 2, DEL b, PERSIST b, EXPIRE b 9, EXPIRE b x, \
+        GETDEL b, LPOP b, RPOP b 2, LPOP b 0, SPOP b, RPOPLPUSH b {b}2, LMOVE b {b}2 LEFT UP, LMOVE b {b}2 LEFT RIGHT, ZPOPMIN b, \
+        HDEL b x, HSETNX b x 2, SREM b x, SADD b x, SADD b x z, ZREM b x, SETBIT b 7 1, SETBIT b 7 0, SETBIT b x 1";
+    let mut answered = 0;
+    for fill in fills.split(", ") {
+        for write in writes.split(", ") {
+            let (mut p, mut out) = (Partition::new(), Vec::new());
+            p.write(fill);
+            let (read, digest) =
+                (encode(Command::Unchanged, &[b"b".to_vec(), command(write)]), p.leader.store().digest());
+            p.leader.read_beside_holds(p.now_ms, false, usize::MAX, &read, &mut out);
+            if out != NEEDS_LOG {
+                assert_eq!(
+                    (p.write(write), p.leader.store().digest()),
+                    (shown(&out), digest),
+                    "{write} after {fill}"
+                );
+                answered += 1;
+            }
+        }
+    }
+    assert!(answered > 30, "only {answered} were answered as reads");
 }
