@@ -430,6 +430,10 @@ impl Sim {
     }
 
     fn execute(&mut self, p: usize, request: &Request<'_>) -> Result<Vec<u8>, Status<'static>> {
+        // The steps of a transaction have no session.
+        if ringfort_wire::distributed::step_of(request.command).is_some() {
+            return Ok(self.run(p, request.command));
+        }
         if request.kind == RequestKind::OpenSession {
             let group = &mut self.groups[p];
             let id = group.next_session;
@@ -466,7 +470,7 @@ impl Sim {
     }
 
     fn run(&mut self, p: usize, command: &[u8]) -> Vec<u8> {
-        // The writes of a batch over several slots then go one by one.
+        // Without holds, the writes of a batch go one by one.
         match ringfort_wire::distributed::step_of(command) {
             Some(Command::Hold) => return b"-ERR the model has no transactions\r\n".to_vec(),
             Some(_) => return ringfort_wire::distributed::StepAnswer::Done.to_vec(),

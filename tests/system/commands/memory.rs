@@ -15,7 +15,8 @@ const KEY_BYTES: u64 = 32 + 8 + 8 + VALUE.len() as u64;
 /// Number of keys that take ten times `MAXMEMORY`.
 const KEYS: u64 = 10 * MAXMEMORY / KEY_BYTES;
 /// Commands sent before the first reply is read.
-const PIPELINE: u64 = 256;
+/// Room is made for a whole pipeline at once, by an estimate, so it must be small beside the limit.
+const PIPELINE: u64 = 64;
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 const SETTLE: Duration = Duration::from_secs(30);
 
