@@ -236,10 +236,9 @@ impl Session {
     /// Returns a command that has just been decoded if the host may have it now, and otherwise keeps it for a later step.
     #[inline]
     fn admit(&mut self, handed: Handed, host: &dyn Host) -> Option<Handed> {
-        let ticket = match handed {
-            Handed::Input { ticket, .. } | Handed::Pending(ticket) => ticket,
+        let (Handed::Input { ticket, .. } | Handed::Pending(ticket)) = handed else {
             // A further request for a command that has had its turn.
-            _ => return Some(handed),
+            return Some(handed);
         };
         if !self.batch.is_needed && !self.connection.is_batched() {
             return Some(handed);

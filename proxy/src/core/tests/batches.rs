@@ -81,7 +81,7 @@ impl Bench {
             } else if frame.kind == FrameKind::Request {
                 let request = Request::decode(frame.body).unwrap();
                 let key = CommandBody::decode(request.command).ok().and_then(|body| body.first_arg());
-                let key = key.map_or("session".into(), String::from_utf8_lossy).into_owned();
+                let key = key.map_or_else(|| "session".into(), String::from_utf8_lossy).into_owned();
                 self.open.push(Sent { link, id: request.id, key });
             }
         }

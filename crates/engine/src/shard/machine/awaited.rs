@@ -108,7 +108,8 @@ impl AwaitedKeys {
     pub(super) fn within(&self, slots: RangeInclusive<u16>) -> Self {
         let mut part = Self::default();
         for (id, mark) in &self.marks {
-            let slot = ringfort_ring::unsharded_slot(mark.database).map_or(mark.name.slot(), |slot| slot.0);
+            let slot =
+                ringfort_ring::unsharded_slot(mark.database).map_or_else(|| mark.name.slot(), |slot| slot.0);
             if slots.contains(&slot) {
                 part.insert(*id, *mark, self.reservation(*id));
             }

@@ -451,7 +451,7 @@ impl Queues {
             match (!name.is_key()).then(|| self.first_in(name.slot())).flatten() {
                 Some((first, ahead)) if first.is_key() || ahead < place => member.blocked += 1,
                 Some((_, overtaken)) => {
-                    drop(self.members.entry(overtaken.id).and_modify(|next| next.blocked += 1))
+                    self.members.entry(overtaken.id).and_modify(|next| next.blocked += 1);
                 }
                 None => {}
             }
