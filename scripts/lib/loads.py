@@ -1,10 +1,7 @@
 """Loads of scripts/bench that the load generator does not make. Each returns the part of its report that is read there."""
 
 import csv
-import functools
-import itertools
 import os
-import re
 import selectors
 import socket
 import subprocess
@@ -12,15 +9,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from lib.resp import encode
-
 Report = dict[str, Any]
-# A reply: its bytes, or the number of its lines.
-Due = bytes | int
-ERROR = re.compile(rb"-[A-Z]{3}")
-# SETs of one slot in a group, and how many different groups there are.
-GROUP_SETS = 5
-GROUPS = 10_000
 
 
 def report(operations: int, rate: float, p99_us: float, cpu_seconds: float) -> Report:
@@ -42,41 +31,11 @@ def redis_benchmark(command: list[str], requests: int, *words: str) -> Report:
     return report(requests, float(row["rps"]), float(row["p99_latency_ms"]) * 1000, sum(os.times()[2:4]) - before)
 
 
-@functools.cache
-def batches_of(is_transaction: bool, pipeline: int, value_bytes: int) -> tuple[list[bytes], bytes]:
-    """Pipelines of groups, and the reply to each."""
-    groups = [
-        b"".join(encode(["SET", f"{{{group:08}}}:{n}", b"v" * value_bytes]) for n in range(GROUP_SETS))
-        for group in range(max(GROUPS, pipeline))
-    ]
-    reply = b"+OK\r\n" * GROUP_SETS
-    if is_transaction:
-        groups = [encode(["MULTI"]) + group + encode(["EXEC"]) for group in groups]
-        reply = b"+OK\r\n" + b"+QUEUED\r\n" * GROUP_SETS + b"*%d\r\n" % GROUP_SETS + reply
-    starts = range(0, len(groups) - pipeline + 1, pipeline)
-    return [b"".join(groups[at : at + pipeline]) for at in starts], reply * pipeline
-
-
-def groups_of_sets(port: int, clients: int, is_transaction: bool, pipeline: int, value_bytes: int, seconds: float) -> Report:
-    """A closed loop in which an operation is a group of SETs, between MULTI and EXEC or bare."""
-    batches, reply = batches_of(is_transaction, pipeline, value_bytes)
-    return closed_loop(port, [itertools.cycle(batches)] * clients, reply, pipeline, seconds)
-
-
-def rest_of(due: Due, received: bytes) -> Due:
-    """What is still to come. Another reply ends the script."""
-    if isinstance(due, bytes) and received and due.startswith(received):
-        return due[len(received) :]
-    if isinstance(due, int) and received and not ERROR.search(received) and (lines := received.count(b"\n")) <= due:
-        return due - lines
-    raise SystemExit(f"the server answered {received[:200]!r}")
-
-
-def closed_loop(port: int, clients: list[Iterator[bytes]], reply: Due, pipeline: int, seconds: float) -> Report:
+def closed_loop(port: int, clients: list[Iterator[bytes]], reply: bytes, pipeline: int, seconds: float) -> Report:
     """Each client sends its next batch of `pipeline` operations when it has the `reply` to the last."""
     batches: dict[socket.socket, Iterator[bytes]] = {}
     # For each connection, when its batch left and what is still to come of the reply.
-    waiting: dict[socket.socket, tuple[float, Due]] = {}
+    waiting: dict[socket.socket, tuple[float, bytes]] = {}
     latencies = []
 
     def ask(connection: socket.socket) -> None:
@@ -96,7 +55,9 @@ def closed_loop(port: int, clients: list[Iterator[bytes]], reply: Due, pipeline:
                 raise SystemExit(f"port {port} did not answer for 30 s")
             for connection in (key.data for key, _ in ready):
                 (sent, rest), received = waiting.pop(connection), connection.recv(1 << 16)
-                if rest := rest_of(rest, received):
+                if not received or not rest.startswith(received):
+                    raise SystemExit(f"the server answered {received[:200]!r}")
+                if rest := rest[len(received) :]:
                     waiting[connection] = sent, rest
                     continue
                 now = time.monotonic()

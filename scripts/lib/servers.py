@@ -102,7 +102,7 @@ def redis_like(name: str, binary: str, appendonly: str = "no") -> Callable[[str]
 
 
 def with_replicas(name: str, binary: str, appendonly: str = "no") -> Callable[..., Server]:
-    def make(dir: str, rewrite: int = 0) -> Server:
+    def make(dir: str, rewrite: int = 0, fsync: str = "everysec") -> Server:
         server = Server(name, dir)
         ports = free_ports(3)
         server.port, server.is_pinned = ports[0], False
@@ -111,7 +111,7 @@ def with_replicas(name: str, binary: str, appendonly: str = "no") -> Callable[..
             process = server.start(
                 binary, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--appendonly", appendonly,
                 "--dir", tempfile.mkdtemp(dir=dir), "--repl-diskless-sync", "no", "--auto-aof-rewrite-percentage", str(rewrite),
-                *replica_of, wait=None if i else port,
+                "--appendfsync", fsync, *replica_of, wait=None if i else port,
             )
             server.measured.append(process.pid)
         client = Client(server.port)
@@ -124,19 +124,20 @@ def with_replicas(name: str, binary: str, appendonly: str = "no") -> Callable[..
     return make
 
 
-def nutcracker(dir):
-    server = Server("nutcracker", dir)
-    port, stats, *backends = free_ports(4)
-    for backend in backends:
-        server.start("taskset", "-c", "1", "redis-server", "--port", str(backend), "--save", "", wait=backend)
+def twemproxy(dir: str) -> Server:
+    """twemproxy in front of three Valkey primaries, each with two replicas and a log that is synced for every write."""
+    server, backends = Server("twemproxy", dir), []
+    for n in range(3):
+        backend = with_replicas(f"twemproxy-{n}", VALKEY, "yes")(dir, fsync="always")
+        server.processes += backend.processes
+        backends.append(backend.port)
+    server.port, stats = free_ports(2)
     config = os.path.join(dir, "nutcracker.yml")
     with open(config, "w") as file:
-        file.write(f"pool:\n  listen: 127.0.0.1:{port}\n  hash: fnv1a_64\n  distribution: ketama\n  redis: true\n  servers:\n")
+        file.write(f"pool:\n  listen: 127.0.0.1:{server.port}\n  hash: fnv1a_64\n  distribution: ketama\n  redis: true\n  servers:\n")
         file.writelines(f"   - 127.0.0.1:{backend}:1\n" for backend in backends)
-    process = server.start(
-        "nutcracker", "-c", config, "-m", "16384", "-a", "127.0.0.1", "-s", str(stats), pinned=True, wait=port
-    )
-    server.port, server.measured = port, [process.pid]
+    server.start("nutcracker", "-c", config, "-m", "16384", "-a", "127.0.0.1", "-s", str(stats), wait=server.port)
+    server.measured, server.is_pinned = [process.pid for process in server.processes], False
     return server
 
 
@@ -224,7 +225,7 @@ SERVERS = {
     "redis-log": redis_like("redis-log", REDIS, "yes"),
     "valkey-log": redis_like("valkey-log", VALKEY, "yes"),
     "node": ringfort("node", 1, "nodes"),
-    "nutcracker": nutcracker,
+    "twemproxy": twemproxy,
     "proxy-only": ringfort("proxy-only", 1, "proxy"),
     "redis-replicas": with_replicas("redis-replicas", REDIS),
     "valkey-replicas": with_replicas("valkey-replicas", VALKEY),
