@@ -3,7 +3,6 @@
 use super::raft::{self, Committed, FastMessage, Message, Round};
 use super::{ApplyError, Group, Machine, Ports};
 use crate::log::LogEntry;
-use ringfort_ring::NodeId;
 use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
 
@@ -45,12 +44,6 @@ impl Group {
             self.take_report(message.from, is_response, message.memory_figure);
         }
         is_handled
-    }
-
-    /// The node that has sent an acknowledgement, and whether the other followers would not make a majority for its entry.
-    #[inline]
-    pub(crate) fn judge_acknowledgement(&self, message: &FastMessage<'_>) -> Option<(&NodeId, bool)> {
-        Some((self.seats.node_of(message.from)?, self.raft.is_needed(message)))
     }
 
     /// Sends the entry that was just proposed on the fast path.

@@ -364,7 +364,7 @@ impl Ports for PortTable {
 
     fn send_fast(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &FastMessage<'_>) {
         let Some(peer) = self.peers.get_mut(to) else { return };
-        peer.put_fast(group, incarnation, message);
+        peer.put_raft(group, incarnation, true, |out| message.encode(out));
     }
 }
 

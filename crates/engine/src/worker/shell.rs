@@ -210,7 +210,7 @@ impl Shell {
     /// Runs turns until the worker stops.
     fn main(self: &Rc<Self>, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
         let _timers = runtime.enter();
-        let (mut alarm, mut alarm_us, mut tick_us) = (Alarm::new()?, 0, 0);
+        let (mut alarm, mut alarm_us) = (Alarm::new()?, 0);
         let mut load = load::Load::default();
         let mut log_deferral = LogDeferral::default();
         let mut sample_links_us = 0;
@@ -233,14 +233,11 @@ impl Shell {
                 self.sample_packet_loss();
             }
             let core = self.core.borrow();
-            let has_ticked = tick_us != core.next_tick_us() || tick_us <= now.boot_us;
-            // An alarm for entries that have left early stays, because a needless turn is cheaper than setting it twice.
-            if has_ticked || core.next_turn_us() < alarm_us || alarm_us <= now.boot_us || alarm.is_spent() {
-                alarm_us = core.next_turn_us();
-                alarm.set(alarm_us, cx)?;
-            }
-            if has_ticked {
-                tick_us = core.next_tick_us();
+            let next_us = core.next_tick_us();
+            // Re-arm the alarm if the deadline has moved or passed, and use the occasion to open missing links.
+            if next_us != alarm_us || alarm_us <= now.boot_us || alarm.is_spent() {
+                alarm.set(next_us, cx)?;
+                alarm_us = next_us;
                 // The process's log may be a file on the same disk.
                 let is_suspect = core.is_disk_suspect();
                 if log_deferral.set(is_suspect) {

@@ -87,11 +87,6 @@ impl<'a> FastMessage<'a> {
         if self.data.is_some() { MessageType::MsgAppend } else { MessageType::MsgAppendResponse }
     }
 
-    #[cfg(test)]
-    pub(crate) fn sample_append() -> Self {
-        Self { to: 2, from: 1, term: 1, index: 1, commit: 0, memory_figure: 0, data: Some(b"x") }
-    }
-
     fn log_term(&self) -> u64 {
         if self.data.is_some() { self.term } else { 0 }
     }
@@ -227,16 +222,6 @@ impl Raft {
             }
         }
         true
-    }
-
-    /// Whether the leader and the other voters that have an acknowledged entry are too few to commit it.
-    #[inline]
-    pub(in crate::shard) fn is_needed(&self, acknowledgement: &FastMessage<'_>) -> bool {
-        let FastMessage { from: follower, index, .. } = *acknowledgement;
-        let (own, voters) = (self.replica(), &self.membership.voters);
-        let has_entry = |voter: u64| self.engine.prs().get(voter).is_some_and(|it| it.matched >= index);
-        voters.iter().filter(|&&voter| voter != own && voter != follower && has_entry(voter)).count()
-            < voters.len() / 2
     }
 
     /// The acknowledgement of the durable entry at `index`, which has `term`.

@@ -59,12 +59,6 @@ impl Core {
         self.cx.time.next_tick_us()
     }
 
-    /// When the next turn is due although no input arrives, µs since boot.
-    #[inline]
-    pub fn next_turn_us(&self) -> u64 {
-        self.next_tick_us().min(self.cx.ports.peers.gathers_until_us().unwrap_or(u64::MAX))
-    }
-
     /// Lets the worker count the time that it loses. `cpu_clock` reads the CPU time of its thread, µs.
     #[inline]
     pub fn count_lost_time(&mut self, cpu_clock: fn() -> u64) {

@@ -122,12 +122,6 @@ impl Core {
         let Some(group) = self.cx.groups.get_mut(id).filter(is_recipient) else { return false };
         let is_handled = can_append && group.step_fast(message);
         self.storage.count_append(if is_handled { bytes } else { 0 });
-        if is_handled
-            && message.data.is_none()
-            && let Some((node, is_needed)) = group.judge_acknowledgement(message)
-        {
-            self.cx.ports.peers.note_acknowledgement(node, is_needed, self.cx.ports.now_us);
-        }
         // The acknowledgement of an entry that is already committed needs no round.
         if is_handled && group.has_work() {
             self.cx.run_queue.push(id);
@@ -137,7 +131,6 @@ impl Core {
 
     /// Passes the pending frames for each worker of each node to `send`.
     pub fn send_raft_output(&mut self, mut send: impl FnMut(&NodeId, u16, &[u8])) {
-        self.cx.ports.peers.end_gathering();
         self.send_ordinary_output(&mut send);
         self.send_bulk_output(|node, worker, frames| {
             if !frames.is_empty() {
@@ -147,11 +140,10 @@ impl Core {
         });
     }
 
-    /// Like [`Self::send_raft_output`], without the frames that are meant for a second connection, and without entries that
-    /// can wait until [`Self::next_turn_us`].
+    /// Like [`Self::send_raft_output`], without the frames that are meant for a second connection.
     pub fn send_ordinary_output(&mut self, mut send: impl FnMut(&NodeId, u16, &[u8])) {
         let holds_answers = self.cx.time.holds_answers();
-        self.cx.ports.peers.flush(holds_answers, self.cx.ports.now_us, &mut send);
+        self.cx.ports.peers.flush(holds_answers, &mut send);
     }
 
     /// Lets `send` take the frames for the second connections. It returns the bytes that it has taken and not yet sent.

@@ -1,11 +1,6 @@
 //! The frames that a worker has yet to send to other nodes.
-//!
-//! A commit needs only a majority. So one node, whose acknowledgements have not been needed lately, is the *spare*: a busy
-//! worker sends it entries only every [`GATHER_US`]. That saves both sides most of their packets, and the spare most of its
-//! turns and syncs. Any other frame takes the gathered ones along.
 
 use super::{LINK_BYTES_KEPT, worker_of};
-use crate::shard::raft::FastMessage;
 use ringfort_ring::NodeId;
 use ringfort_wire::{FrameKind, GroupId, frame};
 use std::collections::BTreeMap;
@@ -14,26 +9,16 @@ use std::collections::BTreeMap;
 /// them.
 pub(crate) const PEER_BYTES_MAX: usize = 64 << 20;
 
-/// Least time between two sends of entries to the spare, µs. A write is delayed by at most this if another follower fails.
-const GATHER_US: u64 = 2_000;
-/// Bytes of entries from which they are sent to the spare at once.
-const GATHERED_BYTES_MAX: usize = 64 << 10;
-/// Time for which a node is not made the spare again after it was needed as one, µs.
-const NEEDED_US: u64 = 100_000;
-
 /// The other nodes, as one worker knows them.
 #[derive(Debug)]
 pub(in crate::worker) struct Peers {
     worker: u16,
     nodes: BTreeMap<NodeId, Peer>,
-    has_spare: bool,
-    /// When the entries that the last flush has kept must be sent, µs.
-    gathers_until_us: Option<u64>,
 }
 
 impl Peers {
     pub(super) fn new(worker: u16) -> Self {
-        Self { worker, nodes: BTreeMap::new(), has_spare: false, gathers_until_us: None }
+        Self { worker, nodes: BTreeMap::new() }
     }
 
     #[inline]
@@ -77,51 +62,16 @@ impl Peers {
         }
     }
 
-    /// Chooses the spare by an acknowledgement of `node`. It `is_needed` if the other followers make no majority yet.
-    #[inline]
-    pub(in crate::worker) fn note_acknowledgement(&mut self, node: &NodeId, is_needed: bool, now_us: u64) {
-        // Without a spare only an unneeded acknowledgement changes anything, and with one only a needed one.
-        if is_needed != self.has_spare {
-            return;
-        }
-        let Some(peer) = self.nodes.get_mut(node) else { return };
-        if peer.is_spare {
-            (peer.is_spare, self.has_spare, peer.needed_until_us) = (false, false, now_us + NEEDED_US);
-        } else if !is_needed && peer.needed_until_us <= now_us {
-            (peer.is_spare, self.has_spare) = (true, true);
-        }
-    }
-
-    /// When the next flush is due although nothing happens, µs.
-    #[inline]
-    pub(in crate::worker) fn gathers_until_us(&self) -> Option<u64> {
-        self.gathers_until_us
-    }
-
-    /// Sends the spare's entries at the next flush.
-    pub(in crate::worker) fn end_gathering(&mut self) {
-        self.nodes.values_mut().for_each(|peer| peer.entry_bytes = 0);
-    }
-
     /// Passes the frames for each worker of each node to `send`. With `holds_answers`, skips nodes for which there are
     /// only answers to heartbeats.
     pub(in crate::worker) fn flush(
         &mut self,
         holds_answers: bool,
-        now_us: u64,
         mut send: impl FnMut(&NodeId, u16, &[u8]),
     ) {
-        self.gathers_until_us = None;
         for (node, peer) in &mut self.nodes {
             if holds_answers && !peer.is_urgent {
                 continue;
-            }
-            if peer.gathers(now_us) {
-                self.gathers_until_us = Some(peer.entries_sent_us + GATHER_US);
-                continue;
-            }
-            if std::mem::take(&mut peer.entry_bytes) != 0 {
-                peer.entries_sent_us = now_us;
             }
             peer.is_urgent = false;
             for (worker, buffer) in (0..).zip(&mut peer.buffers).filter(|(_, buffer)| !buffer.is_empty()) {
@@ -142,8 +92,6 @@ impl Peers {
                 peer.level = 0;
             }
             peer.buffers.clear();
-            peer.entry_bytes = 0;
-            self.has_spare &= !std::mem::take(&mut peer.is_spare);
         }
     }
 
@@ -181,37 +129,9 @@ pub(super) struct Peer {
     buffers: Vec<Vec<u8>>,
     /// Whether the buffers hold anything but answers to heartbeats.
     is_urgent: bool,
-    is_spare: bool,
-    /// The bytes in the buffers that are entries for the spare.
-    entry_bytes: usize,
-    /// When such entries were last sent, µs.
-    entries_sent_us: u64,
-    /// The time before which the node is not made the spare, µs.
-    needed_until_us: u64,
 }
 
 impl Peer {
-    /// Whether the buffers hold only entries that can wait.
-    #[inline]
-    fn gathers(&self, now_us: u64) -> bool {
-        self.is_spare
-            && (1..GATHERED_BYTES_MAX).contains(&self.entry_bytes)
-            && now_us < self.entries_sent_us + GATHER_US
-            && self.entry_bytes == self.buffered_bytes()
-    }
-
-    fn buffered_bytes(&self) -> usize {
-        self.buffers.iter().map(Vec::len).sum()
-    }
-
-    /// Appends a frame with an ordinary entry or its acknowledgement.
-    #[inline]
-    pub(super) fn put_fast(&mut self, group: GroupId, incarnation: u32, message: &FastMessage<'_>) {
-        let before = (self.is_spare && message.data.is_some()).then(|| self.buffered_bytes());
-        self.put_raft(group, incarnation, true, |out| message.encode(out));
-        self.entry_bytes += before.map_or(0, |before| self.buffered_bytes() - before);
-    }
-
     fn buffer(&mut self, worker: u16) -> &mut Vec<u8> {
         let worker = usize::from(worker);
         if self.buffers.len() <= worker {
@@ -254,47 +174,4 @@ pub(in crate::worker) fn put_raft_frame(
         out.extend_from_slice(&incarnation.to_le_bytes());
         encode(out);
     });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Buffers an entry for the nodes `a` and `b`, and returns those to which a flush sends anything.
-    fn replicate(peers: &mut Peers, now_us: u64) -> String {
-        let entry = FastMessage::sample_append();
-        peers.nodes.values_mut().for_each(|peer| peer.put_fast(GroupId(1), 1, &entry));
-        let mut sent = String::new();
-        peers.flush(false, now_us, |node, _, _| sent += &node.0);
-        sent
-    }
-
-    fn with_spare_b() -> (Peers, [NodeId; 2]) {
-        let (mut peers, nodes) = (Peers::new(0), ["a", "b"].map(|id| NodeId(id.to_owned())));
-        nodes.iter().for_each(|node| peers.mark_linked(node.clone(), 1, 10));
-        peers.note_acknowledgement(&nodes[0], true, 0);
-        peers.note_acknowledgement(&nodes[1], false, 0);
-        (peers, nodes)
-    }
-
-    #[test]
-    fn the_spare_gets_a_lone_entry_at_once_and_further_ones_together() {
-        let (mut peers, [_, b]) = with_spare_b();
-        assert_eq!([10_000, 10_100, 11_900].map(|us| replicate(&mut peers, us)), ["ab", "a", "a"]);
-        assert_eq!(peers.gathers_until_us(), Some(12_000));
-        assert_eq!([12_000, 12_100].map(|us| replicate(&mut peers, us)), ["ab", "a"]);
-        peers.send_to_worker(&b, 0, |out| out.push(0));
-        assert_eq!((replicate(&mut peers, 12_200).as_str(), peers.gathers_until_us()), ("ab", None));
-    }
-
-    #[test]
-    fn a_spare_that_is_needed_gives_its_place_to_another_node() {
-        let (mut peers, [a, b]) = with_spare_b();
-        replicate(&mut peers, 10_000);
-        peers.note_acknowledgement(&b, true, 10_000);
-        peers.note_acknowledgement(&b, false, 10_100);
-        assert_eq!(replicate(&mut peers, 10_100), "ab");
-        peers.note_acknowledgement(&a, false, 10_200);
-        assert_eq!([10_200, 10_300].map(|us| replicate(&mut peers, us)), ["ab", "b"]);
-    }
 }

@@ -238,10 +238,10 @@ fn a_leaving_leader_of_the_meta_group_receives_reports_as_well() {
     map.next_replica += 1;
     map.meta.set_seats(seats);
     follow(&mut core, &map);
-    core.cx.ports.peers.flush(false, 0, |_, _, _| {});
+    core.cx.ports.peers.flush(false, |_, _, _| {});
     core.meta.report_to_meta(&mut core.cx, &MetaChange::Left(vec![(3, vec![8])]));
     let mut recipients = Vec::new();
-    core.cx.ports.peers.flush(false, 0, |node, _, _| recipients.push(node.clone()));
+    core.cx.ports.peers.flush(false, |node, _, _| recipients.push(node.clone()));
     assert!(recipients.contains(&leader) && recipients.contains(&NodeId("n4".into())), "{recipients:?}");
 }
 
