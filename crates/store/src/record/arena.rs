@@ -52,8 +52,9 @@ const UNLISTED: u32 = u32::MAX;
 /// The class of an empty page.
 const NO_CLASS: u8 = u8::MAX;
 
-/// Empty pages that are not returned to the system: this many, plus one per [`EMPTY_KEPT_RATIO`] pages.
-const EMPTY_KEPT: usize = 1;
+/// Empty pages that are not returned to the system: this many, plus one per [`EMPTY_KEPT_RATIO`] pages. A lone key that
+/// comes and goes, as in an idle queue, needs a page for its record and one for its bucket.
+const EMPTY_KEPT: usize = 2;
 const EMPTY_KEPT_RATIO: usize = 128;
 /// Defragmentation does not start for fewer free bytes than this.
 const WASTE_BYTES_MIN: usize = if cfg!(test) { 2 } else { 4 } * PAGE_BYTES;
