@@ -127,6 +127,8 @@ impl Node {
                 is_leaving: false,
                 is_drained: false,
                 is_down: false,
+                memory: 0,
+                machine: None,
             }],
             meta: group(),
             groups: (0..16).map(|_| group()).collect(),

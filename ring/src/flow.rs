@@ -21,6 +21,8 @@ use std::ops::{Add, Sub};
 /// The cost of an assignment. Costs compare lexicographically: an earlier field outweighs all later ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
+    /// Number of seats beyond [`Problem::zone_seats_max`] in a zone of their partition.
+    over_limit: i32,
     /// Penalty for seats above a node's rounded-up share. The k-th seat above the rounded-down share costs k.
     above: i32,
     /// Number of *extra* seats: those that round a node's fractional share up.
@@ -42,6 +44,7 @@ impl Add for Cost {
 
     fn add(self, other: Self) -> Self {
         Self {
+            over_limit: self.over_limit + other.over_limit,
             above: self.above + other.above,
             extra: self.extra + other.extra,
             zone_pairs: self.zone_pairs + other.zone_pairs,
@@ -58,6 +61,7 @@ impl Sub for Cost {
 
     fn sub(self, other: Self) -> Self {
         Self {
+            over_limit: self.over_limit - other.over_limit,
             above: self.above - other.above,
             extra: self.extra - other.extra,
             zone_pairs: self.zone_pairs - other.zone_pairs,
@@ -69,7 +73,8 @@ impl Sub for Cost {
     }
 }
 
-const HOP: Cost = Cost { above: 0, extra: 0, zone_pairs: 0, moved: 0, remainder: 0, rank: 0, hops: 1 };
+const HOP: Cost =
+    Cost { over_limit: 0, above: 0, extra: 0, zone_pairs: 0, moved: 0, remainder: 0, rank: 0, hops: 1 };
 
 /// How many seats a node should hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +102,8 @@ pub(crate) struct Problem {
     pub(crate) seats_each: usize,
     /// Zone of each node.
     pub(crate) zones: Vec<usize>,
+    /// The most seats of one partition that a zone should have.
+    pub(crate) zone_seats_max: usize,
     /// Share of each node.
     pub(crate) shares: Vec<Share>,
     /// Indexed by `[partition][node]`. `None` if the node may not have a seat in that partition.
@@ -106,9 +113,9 @@ pub(crate) struct Problem {
 impl Problem {
     /// Returns the nodes assigned to each partition, in ascending order.
     ///
-    /// The goals, by priority: every node is between the floor and the ceiling of its share; the fewest pairs of a
-    /// partition's seats share a zone; the fewest seats move; extra seats go to the largest remainders; the ranks are
-    /// best. The result is deterministic. Takes O(partitions x seats x nodes^2) in practice.
+    /// The goals, by priority: no zone has too many seats of a partition; every node is between the floor and the ceiling of
+    /// its share; the fewest pairs of a partition's seats share a zone; the fewest seats move; extra seats go to the largest
+    /// remainders; the ranks are best. The result is deterministic. Takes O(partitions x seats x nodes^2) in practice.
     pub(crate) fn solve(&self) -> Vec<Vec<usize>> {
         let mut solver = Solver::new(self);
         for partition in 0..self.candidates.len() {
@@ -244,8 +251,13 @@ impl<'a> Solver<'a> {
         if self.taken[node][partition] {
             return None;
         }
-        let zone_pairs = self.zone_seats[partition][self.problem.zones[node]];
-        Some(Cost { zone_pairs, ..seat(candidate) })
+        Some(seat(candidate) + self.beside(self.zone_seats[partition][self.problem.zones[node]]))
+    }
+
+    /// Returns the cost of a seat in a zone that has `others` of the same partition.
+    fn beside(&self, others: i32) -> Cost {
+        let over_limit = i32::from(others >= to_cost(self.problem.zone_seats_max));
+        Cost { over_limit, zone_pairs: others, ..Cost::default() }
     }
 
     /// Returns the cost of moving the seat in `partition` from node `from` to node `to`, or `None` if that is
@@ -256,10 +268,10 @@ impl<'a> Solver<'a> {
         }
         let gain = self.entry(partition, to)?;
         let (old_zone, new_zone) = (self.problem.zones[from], self.problem.zones[to]);
-        let left = self.zone_seats[partition][old_zone] - 1;
-        let zone_pairs = if old_zone == new_zone { 0 } else { gain.zone_pairs - left };
+        let others = self.zone_seats[partition][old_zone] - i32::from(old_zone != new_zone);
         let loss = self.problem.candidates[partition][from].map(seat).unwrap_or_default();
-        Some(Cost { zone_pairs, ..gain - loss })
+        // Within one zone, this takes back what `entry` has added for the zone.
+        Some(gain - loss - self.beside(others))
     }
 
     fn set(&mut self, partition: usize, node: usize, taken: bool) {
@@ -317,7 +329,9 @@ mod tests {
                 for (index, node) in nodes.iter().enumerate() {
                     total = total + row[*node].map(seat).expect("only candidates have seats");
                     let same_zone = |other: &&usize| self.zones[**other] == self.zones[*node];
-                    total.zone_pairs += to_cost(nodes[..index].iter().filter(same_zone).count());
+                    let others = nodes[..index].iter().filter(same_zone).count();
+                    total.zone_pairs += to_cost(others);
+                    total.over_limit += i32::from(others >= self.zone_seats_max);
                 }
             }
             for (node, share) in self.shares.iter().enumerate() {
@@ -362,9 +376,11 @@ mod tests {
             proptest::collection::vec(0..3_usize, nodes),
             proptest::collection::vec(share, nodes),
             proptest::collection::vec(row, partitions),
+            1..=seats_each,
         )
-            .prop_map(move |(zones, shares, rows)| Problem {
+            .prop_map(move |(zones, shares, rows, zone_seats_max)| Problem {
                 seats_each,
+                zone_seats_max,
                 zones,
                 shares: (0..)
                     .zip(shares)

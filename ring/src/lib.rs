@@ -2,16 +2,18 @@
 //!
 //! A key's [`slot`] never changes, and its [`PartitionId`] only when the partitions split. [`placement`] chooses the nodes.
 //!
-//! Read in this order: [`slot`], [`ring`], [`placement`] with its solver `flow`, and [`mod@plan`].
+//! Read in this order: [`slot`], [`ring`], [`placement`] with its solver `flow`, [`zones`], [`room`], and [`mod@plan`].
 
 mod flow;
 pub mod placement;
 pub mod plan;
 pub mod ring;
+pub mod room;
 pub mod slot;
 mod tags;
+pub mod zones;
 
-pub use placement::{NodeSpec, PlaceError, Placement, Seats, minimum_moves, place};
+pub use placement::{NodeSpec, PlaceError, Placement, Seats, minimum_moves, place, place_by_shares};
 pub use plan::{Move, Plan, plan};
 pub use ring::{HashRing, TOKENS_PER_WEIGHT, WEIGHT_MAX};
 pub use slot::{

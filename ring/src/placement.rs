@@ -3,19 +3,19 @@
 //!
 //! With P partitions, [`place`] follows these rules. An earlier rule takes priority over a later one.
 //! 1. The R replicas of a partition are on distinct nodes, where R = min(replicas, nodes with a weight above zero).
-//! 2. Every node holds the floor or the ceiling of its weighted share of the P x R replicas. A node holds at most one
-//!    replica of a partition, so shares are capped at P, and the excess is divided among the other nodes by weight
+//! 2. No zone has so many of them that its loss would leave no majority, if the nodes [allow that](crate::zones).
+//! 3. Every node holds the floor or the ceiling of its weighted share of the P x R replicas. The shares of a node and of a
+//!    zone are capped at what the first two rules allow, and the excess is divided among the other nodes by weight
 //!    (water-filling).
-//! 3. As few pairs of a partition's replicas as possible share a zone. None do if there are at least R zones and no
-//!    zone's shares add up to more than P.
-//! 4. As few replicas as possible move. This exceeds the bound of [`minimum_moves`] only if zones force it, after a
+//! 4. As few pairs of a partition's replicas as possible share a zone.
+//! 5. As few replicas as possible move. This exceeds the bound of [`minimum_moves`] only if zones force it, after a
 //!    change of the zones or their shares, or if a node's share is nearly P, so that it must join partitions that have
 //!    no free seat.
-//! 5. The seats that are left after rounding all shares down go to the nodes with the largest remainders.
-//! 6. Partitions get the nodes that come first clockwise on the ring.
+//! 6. The seats that are left after rounding all shares down go to the nodes with the largest remainders.
+//! 7. Partitions get the nodes that come first clockwise on the ring.
 //!
 //! Leaders are chosen afterwards. Every node leads the floor or the ceiling of its weighted share of the P partitions,
-//! and subject to that, the fewest leaders change. If rule 2 capped a share, an exact split of leaders may be
+//! and subject to that, the fewest leaders change. If rule 3 capped a share, an exact split of leaders may be
 //! impossible, and the nearest one is taken.
 //!
 //! The previous placement is an input because exact balance with minimal moves needs state. A stateless function of the
@@ -26,6 +26,7 @@
 
 use crate::flow::{Candidate, Problem, Share};
 use crate::ring::WEIGHT_MAX;
+use crate::zones::zone_seats_max;
 use crate::{HashRing, NodeId, PartitionCount};
 
 /// Maximum number of nodes in a cluster. Placement costs O(P x R x nodes^2), and fewer than 4 partitions per node
@@ -104,16 +105,21 @@ pub fn place(
     partitions: PartitionCount,
     replicas: u16,
 ) -> Result<Placement, PlaceError> {
-    let input = Input::check(previous, nodes, partitions, replicas)?;
-    let ranks = input.ranks();
-    let seats = input.replicas(&ranks).solve();
-    let leaders = input.leaders(&ranks, &seats).solve();
-    let id = |node: &usize| input.nodes[*node].id.clone();
-    let partition = |(seats, leader): (&Vec<usize>, &Vec<usize>)| Seats {
-        replicas: seats.iter().map(id).collect(),
-        leader: id(&leader[0]),
-    };
-    Ok(Placement { partitions: seats.iter().zip(&leaders).map(partition).collect() })
+    Ok(Input::check(previous, nodes, partitions, replicas)?.place())
+}
+
+/// Like [`place`], but without rule 2: for a zone whose nodes have no room for what that rule would give them.
+///
+/// # Errors
+/// The nodes or the previous placement are invalid; see [`PlaceError`].
+pub fn place_by_shares(
+    previous: &Placement,
+    nodes: &[NodeSpec],
+    partitions: PartitionCount,
+    replicas: u16,
+) -> Result<Placement, PlaceError> {
+    let input = Input::check(Some(previous), nodes, partitions, replicas)?;
+    Ok(Input { zone_seats_max: input.replicas, ..input }.place())
 }
 
 /// Returns a lower bound on the replicas that any balanced placement must move: the number that nodes must receive to
@@ -139,6 +145,7 @@ struct Input<'a> {
     nodes: Vec<&'a NodeSpec>,
     partitions: PartitionCount,
     replicas: usize,
+    zone_seats_max: usize,
     /// The previous placement of each partition, reduced to the nodes in `nodes`.
     previous: Vec<Surviving>,
 }
@@ -176,7 +183,20 @@ impl<'a> Input<'a> {
             }
         };
         let replicas = usize::from(replicas).clamp(1, sorted.len());
-        Ok(Self { nodes: sorted, partitions, replicas, previous })
+        let zone_seats_max = zone_seats_max(nodes, replicas).unwrap_or(replicas);
+        Ok(Self { nodes: sorted, partitions, replicas, zone_seats_max, previous })
+    }
+
+    fn place(&self) -> Placement {
+        let ranks = self.ranks();
+        let seats = self.replicas(&ranks).solve();
+        let leaders = self.leaders(&ranks, &seats).solve();
+        let id = |node: &usize| self.nodes[*node].id.clone();
+        let partition = |(seats, leader): (&Vec<usize>, &Vec<usize>)| Seats {
+            replicas: seats.iter().map(id).collect(),
+            leader: id(&leader[0]),
+        };
+        Placement { partitions: seats.iter().zip(&leaders).map(partition).collect() }
     }
 
     /// Returns each node's rank in each partition's order of preference, indexed by `[partition][node]`.
@@ -199,6 +219,7 @@ impl<'a> Input<'a> {
         Problem {
             seats_each: self.replicas,
             zones: self.zones(),
+            zone_seats_max: self.zone_seats_max,
             shares: self.replica_shares(),
             candidates: rows.map(|(ranks, now)| candidates(ranks, &all, &now.replicas)).collect(),
         }
@@ -210,7 +231,8 @@ impl<'a> Input<'a> {
         Problem {
             seats_each: 1,
             zones: vec![0; self.nodes.len()],
-            shares: split(count, &self.weights(), count),
+            zone_seats_max: 1,
+            shares: rounded(&split(count, &self.weights(), count)),
             candidates: rows
                 .map(|((ranks, seats), now)| candidates(ranks, seats, now.leader.as_slice()))
                 .collect(),
@@ -229,9 +251,35 @@ impl<'a> Input<'a> {
         self.nodes.iter().map(|node| names.partition_point(|name| *name < node.zone.as_str())).collect()
     }
 
+    /// The most replicas that the nodes of one zone may hold together.
+    fn zone_share_max(&self) -> usize {
+        usize::from(self.partitions.get()) * self.zone_seats_max
+    }
+
     fn replica_shares(&self) -> Vec<Share> {
-        let count = usize::from(self.partitions.get());
-        split(count * self.replicas, &self.weights(), count)
+        let (count, zones, weights) = (usize::from(self.partitions.get()), self.zones(), self.weights());
+        let mut shares = vec![Fraction { numerator: 0, denominator: 1 }; self.nodes.len()];
+        let mut divide = |total: usize, nodes: &[usize]| {
+            let parts = split(total, &nodes.iter().map(|node| weights[*node]).collect::<Vec<_>>(), count);
+            nodes.iter().zip(&parts).for_each(|(node, part)| shares[*node] = *part);
+            parts
+        };
+        // Capping a zone raises the shares of the others, so repeat until no further zone passes the cap.
+        let (mut open, mut total) = (Vec::from_iter(0..self.nodes.len()), count * self.replicas);
+        loop {
+            let parts = divide(total, &open);
+            let is_above = |zone: &usize| {
+                let of_zone = || open.iter().zip(&parts).filter(|(node, _)| zones[**node] == *zone);
+                let sum: usize = of_zone().map(|(_, part)| part.numerator).sum();
+                of_zone().any(|(_, part)| sum > self.zone_share_max() * part.denominator)
+            };
+            let Some(full) = zones.iter().copied().find(is_above) else { break };
+            let capped;
+            (capped, open) = open.iter().partition::<Vec<usize>, _>(|node| zones[**node] == full);
+            divide(self.zone_share_max(), &capped);
+            total -= self.zone_share_max();
+        }
+        rounded(&shares)
     }
 
     /// Returns the number of replicas that each node holds now.
@@ -257,7 +305,13 @@ impl<'a> Input<'a> {
             .collect();
         claims.sort_unstable();
         let mut rounded: Vec<usize> = shares.iter().map(|share| share.floor).collect();
-        for (_, _, node) in claims.into_iter().take(left) {
+        let (zones, mut by_zone) = (self.zones(), vec![0; self.nodes.len()]);
+        zones.iter().zip(&rounded).for_each(|(zone, share)| by_zone[*zone] += share);
+        let fits = |(_, _, node): &(bool, usize, usize)| {
+            by_zone[zones[*node]] += 1;
+            by_zone[zones[*node]] <= self.zone_share_max()
+        };
+        for (_, _, node) in claims.into_iter().filter(fits).take(left) {
             rounded[node] += 1;
         }
         rounded
@@ -293,10 +347,17 @@ fn candidates(ranks: &[usize], allowed: &[usize], held: &[usize]) -> Vec<Option<
     row
 }
 
-/// Splits `total` seats by weight. No node gets more than `cap`; the excess is divided among the others by weight.
+/// An exact share.
+#[derive(Debug, Clone, Copy)]
+struct Fraction {
+    numerator: usize,
+    denominator: usize,
+}
+
+/// Splits `total` seats by weight, into fractions with one denominator. No node gets more than `cap`; the excess is divided among the others by weight.
 ///
 /// Requires `total <= cap x weights.len()` and that no weight is zero.
-fn split(total: usize, weights: &[u32], cap: usize) -> Vec<Share> {
+fn split(total: usize, weights: &[u32], cap: usize) -> Vec<Fraction> {
     let mut full = vec![false; weights.len()];
     // Capping a node raises the shares of the others, so repeat until no further node reaches the cap.
     let (seats, sum) = loop {
@@ -311,17 +372,20 @@ fn split(total: usize, weights: &[u32], cap: usize) -> Vec<Share> {
             full[node] = true;
         }
     };
-    let mut shares = vec![Share { floor: cap, extra: None }; weights.len()];
-    let mut remainders = Vec::new();
-    for (node, share) in shares.iter_mut().enumerate().filter(|(node, _)| !full[*node]) {
-        let exact = seats * weights[node] as usize;
-        share.floor = exact / sum;
-        if !exact.is_multiple_of(sum) {
-            remainders.push((std::cmp::Reverse(exact % sum), node));
-        }
-    }
-    remainders.sort_unstable();
-    for (order, (_, node)) in remainders.into_iter().enumerate() {
+    let denominator = sum.max(1);
+    let numerator = |node: usize| if full[node] { cap * denominator } else { seats * weights[node] as usize };
+    (0..weights.len()).map(|node| Fraction { numerator: numerator(node), denominator }).collect()
+}
+
+/// Rounds shares down, and ranks their remainders.
+fn rounded(exact: &[Fraction]) -> Vec<Share> {
+    let floor = |share: &Fraction| Share { floor: share.numerator / share.denominator, extra: None };
+    let mut shares: Vec<Share> = exact.iter().map(floor).collect();
+    let remainder = |node: usize| (exact[node].numerator % exact[node].denominator) as u64;
+    let mut nodes: Vec<usize> = (0..exact.len()).filter(|node| remainder(*node) != 0).collect();
+    let scaled = |node: usize, by: usize| remainder(node) * exact[by].denominator as u64;
+    nodes.sort_by(|a, b| scaled(*b, *a).cmp(&scaled(*a, *b)));
+    for (order, node) in nodes.into_iter().enumerate() {
         shares[node].extra = Some(order);
     }
     shares

@@ -39,9 +39,18 @@ impl From<PartitionCount> for u16 {
 }
 
 impl PartitionCount {
+    /// The fewest partitions.
+    pub const MIN: Self = Self(16);
+    /// The most partitions.
+    pub const MAX: Self = Self(1024);
+
     /// Validates `count`. Returns `None` unless it is a power of two from 16 to 1024.
     pub const fn new(count: u16) -> Option<Self> {
-        if count.is_power_of_two() && count >= 16 && count <= 1024 { Some(Self(count)) } else { None }
+        if count.is_power_of_two() && count >= Self::MIN.0 && count <= Self::MAX.0 {
+            Some(Self(count))
+        } else {
+            None
+        }
     }
 
     /// Returns the number of partitions.
@@ -196,7 +205,7 @@ fn position(bytes: &[u8], byte: u8) -> Option<usize> {
 
 /// The bytes between the first `{` and the next `}`; `None` when either is missing or nothing is between them.
 #[inline(always)]
-pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+pub fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     // Most keys have no tag, and ruling one out is cheaper than keeping track of a position.
     if key.len() <= SHORT_KEY_BYTES && !has_byte(key, b'{') {
         return None;

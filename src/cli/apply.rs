@@ -12,7 +12,10 @@ use std::path::PathBuf;
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::plan::split::listed;
 use ringfort_engine::clock::{Clock as _, SystemClock};
-use ringfort_toolkit::access::find::{Proposal, Target, address_of, connect, description, query_json};
+use ringfort_ring::NodeId;
+use ringfort_toolkit::access::find::{
+    Proposal, Target, address_of, connect, description, map_from, query_json,
+};
 use ringfort_toolkit::access::meta_group::MetaGroup;
 use ringfort_toolkit::access::poller::Poller;
 use ringfort_toolkit::settings;
@@ -25,7 +28,7 @@ use ringfort_toolkit::terminal::waiting::{Muted, name_wait};
 use ringfort_wire::map::{DurabilityStep, LeaseStep, MapGroup};
 use ringfort_wire::{ClusterMap, MetaChange};
 
-use super::plan::{Planned, fetch_cluster};
+use super::plan::{Planned, fetch_cluster, with_status};
 pub(super) use pace::Pace;
 use steps::PlanSteps;
 pub(super) use steps::ProposalError;
@@ -131,7 +134,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         return Ok(());
     }
     settings::wait_until_spread(&args.proposal.target(), &planned.settings.changes);
-    wait(&planned.config, &args.proposal.target(), epoch, !planned.plan.is_empty())?;
+    wait(&planned.config, &args.proposal.target(), epoch, attempt > 1 || !planned.plan.is_empty())?;
     if planned.changes_leaders() {
         wait_for_leaders(&planned.config, &args.proposal.target(), epoch)?;
     }
@@ -159,10 +162,10 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
     wait(&config, &target, map.planned_epoch, true)
 }
 
-/// Announces the parts of a plan that need consent: a split, and deletions.
+/// Announces the parts of a plan that need consent: a split that the file names, and deletions.
 fn warning_of(planned: &Planned) -> Option<String> {
     let loss = loss_of(planned);
-    if planned.wanted.partitions == planned.map.partitions {
+    if planned.wanted.partitions == planned.map.partitions || planned.wanted.are_partitions_auto {
         return loss.as_deref().map(announcement);
     }
     let loss = loss.map(|loss| format!(", and will lose {loss}")).unwrap_or_default();
@@ -213,6 +216,9 @@ pub(super) fn propose(planned: &Planned, report: fn(&str)) -> Result<u64, Propos
     // The split goes first, so that nothing has changed if it is cancelled.
     if planned.wanted.partitions != planned.map.partitions {
         let map = split::run(&mut steps, &planned.map, planned.wanted.partitions, report)?;
+        if planned.plan.is_provisional {
+            return Err(ProposalError::Outdated("the partitions have split; plan again".to_owned()));
+        }
         // Without another change, the cluster places the children itself once their snapshots are written.
         if planned.plan.changes.len() <= 1 {
             return Ok(map.planned_epoch);
@@ -251,9 +257,20 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
     let is_terminal = std::io::stdout().is_terminal();
     let started_us = SystemClock.now().boot_us;
     let (mut poller, mut last) = (Poller::default(), String::new());
-    let mut pace = Pace::default();
-    loop {
-        let Some((map, status)) = poller.record(fetch_cluster(config, target))? else { continue };
+    let (mut pace, mut voters) = (Pace::default(), Vec::<String>::new());
+    for poll in 0.. {
+        // Asking every process for its map would cost a large cluster more than the moves do.
+        let of_voter =
+            voters.get(poll % voters.len().max(1)).and_then(|at| with_status(map_from(at).ok()?).ok());
+        let Some((map, status)) =
+            poller.record(of_voter.map_or_else(|| fetch_cluster(config, target), Ok))?
+        else {
+            continue;
+        };
+        let is_up =
+            |id: &&NodeId| status.nodes.iter().any(|node| node.id == **id && node.state == NodeState::Up);
+        let members = map.meta.nodes().into_iter().filter(is_up).filter_map(|id| map.node(id));
+        voters = members.map(|node| address_of(node).to_owned()).collect();
         // A lagging node may answer with a map from before the change. That map must not be mistaken for completion.
         let is_old = map.planned_epoch < epoch;
         let seconds = SystemClock.now().boot_us.saturating_sub(started_us) as f64 / 1e6;
@@ -264,7 +281,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
             if is_new || !last.is_empty() {
                 out(&format!("done in {seconds:.1} s: cluster {} at epoch {}", map.name, map.epoch));
             }
-            return Ok(());
+            break;
         }
         anyhow::ensure!(
             map.planned_epoch <= epoch,
@@ -286,6 +303,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
         name_wait("the change to go on; `ringfort status` shows what holds it up");
         pause(&map, if is_terminal { MAP_POLLS.0 } else { MAP_POLLS.1 });
     }
+    Ok(())
 }
 
 /// Waits for the transfers that follow the change of `leaders` at `epoch`. The key is a preference, so a node that cannot
@@ -320,8 +338,10 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
 fn pause(map: &ClusterMap, map_polls: u32) {
     let mut members = map.nodes.iter().filter(|node| !node.is_leaving);
     let mut client = members.find_map(|node| connect(address_of(node)).ok());
-    for _ in 0..map_polls {
-        Poller::pause();
+    // A larger map is read less often.
+    let pauses = u32::from(map.partitions.get().div_ceil(128)).min(map_polls);
+    for _ in 0..map_polls / pauses {
+        (0..pauses).for_each(|_| Poller::pause());
         let seen: Option<MapProbe> = client.as_mut().and_then(|client| query_json(client, "MAP").ok());
         if seen.is_none_or(|seen| seen.change.is_none()) {
             return;

@@ -120,7 +120,7 @@ fn summary(config: &Config) -> String {
         "cluster \"{}\", {nodes} {}, {} partitions, replicas {}",
         config.cluster.name,
         if nodes == 1 { "node" } else { "nodes" },
-        config.cluster.partitions.get(),
+        config.first_partitions(1).get(),
         config.cluster.replicas,
     )
 }

@@ -12,6 +12,7 @@ use ringfort_ring::NodeId;
 use ringfort_toolkit::access::defaults::default_data_dir;
 use ringfort_toolkit::process;
 
+use crate::node::invitations::{self, Invited};
 use crate::node::{MustRestart, NodeOptions};
 use crate::page;
 
@@ -88,16 +89,19 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let tls = tls.map(Arc::new);
     let options =
         NodeOptions { config, id, data_dir, workers, tls, rebuild: args.rebuild, has_moved: args.moved };
-    match crate::node::run(options, Some(page), started_with) {
-        Err(error) if error.is::<MustRestart>() => Err(anyhow::Error::from(restart()).context(error)),
-        outcome => outcome,
+    let Err(error) = crate::node::run(options, Some(page), started_with) else { return Ok(()) };
+    let invitation = error.downcast_ref().map(|Invited { json }| json.clone());
+    if invitation.is_none() && !error.is::<MustRestart>() {
+        return Err(error);
     }
+    Err(anyhow::Error::from(restart(invitation)).context(error))
 }
 
 /// Replaces this process by a new one with the same id and arguments, which needs no supervisor. Returns only on failure.
-fn restart() -> std::io::Error {
+fn restart(invitation: Option<String>) -> std::io::Error {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
-    std::env::current_exe()
-        .map_or_else(|error| error, |program| Command::new(program).arg0(name).args(arguments).exec())
+    let variable = invitation.map(|json| (invitations::VARIABLE, json));
+    let exec = |program| Command::new(program).arg0(name).args(arguments).envs(variable).exec();
+    std::env::current_exe().map_or_else(|error| error, exec)
 }

@@ -1,17 +1,19 @@
 //! `ringfort plan` shows what applying a config file would do, and changes nothing.
 
 mod lost_partitions;
+mod offline;
 mod restarts;
 mod settings;
 mod view;
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_cluster::config::{Config, ConfigError, Place};
-use ringfort_cluster::meta::plan::split::plan_split;
+use ringfort_cluster::meta::plan::split::{SplitRoom, auto_count, plan_split};
 use ringfort_cluster::meta::plan::{
     ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan_change,
 };
@@ -25,7 +27,7 @@ use ringfort_toolkit::terminal::output::{ColorChoice, Style, counted, out, width
 use ringfort_toolkit::terminal::waiting::name_wait;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
-use ringfort_wire::settings::MAXMEMORY;
+use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 use serde::Deserialize as _;
 
 use restarts::Restarts;
@@ -40,7 +42,7 @@ const CHANGES: u8 = 2;
 
 /// Show what applying a config file would do, without changing anything.
 ///
-/// Compares the file's nodes, their weights, zones and addresses, `partitions`, `replicas`, `leaders`, `durability`,
+/// Compares the file's nodes, their weights, zones, memory and addresses, `partitions`, `replicas`, `leaders`, `durability`,
 /// `lost_partitions`, the limits on moves and the settings with the running cluster. Prints what would move where, what that
 /// costs, and any warnings. It also names the processes that need a restart for other keys, such as those of TLS.
 ///
@@ -52,10 +54,14 @@ const CHANGES: u8 = 2;
 Examples:
   ringfort plan configs/local.toml
   ringfort plan more-nodes.toml --at 127.0.0.1:7001
+  ringfort plan more-nodes.toml --from configs/local.toml
   ringfort plan more-nodes.toml --json | jq '.replicas_moved, .minimum'")]
 pub(super) struct Args {
     #[command(flatten)]
     proposal: Proposal,
+    /// Compare with a new cluster of this file, and ask no node; also show what the loss of each node or zone leaves
+    #[arg(long, value_name = "OLD", conflicts_with_all = ["at", "port", "reuse_ids", "without_new_nodes"])]
+    from: Option<PathBuf>,
     /// Print JSON, with every move
     #[arg(long)]
     json: bool,
@@ -65,11 +71,17 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let planned = Planned::of(&args.proposal)?;
+    let planned = match &args.from {
+        Some(old) => offline::plan(old, &args.proposal.file)?,
+        None => Planned::of(&args.proposal)?,
+    };
     if args.json {
         out(&serde_json::to_string_pretty(&Shown { plan: &planned.plan, notes: &planned.notes })?);
     } else {
         planned.show(Style::of_stdout(args.color));
+        if args.from.is_some() {
+            out(&view::losses(&planned.plan, Style::of_stdout(args.color), width()));
+        }
     }
     Ok(if planned.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })
 }
@@ -80,6 +92,14 @@ struct Shown<'a> {
     #[serde(flatten)]
     plan: &'a Plan,
     notes: &'a [String],
+}
+
+/// What a plan follows of a config file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    File,
+    /// `partitions`, `leaders` and `lost_partitions` stay as they are.
+    Members,
 }
 
 /// A plan together with its inputs.
@@ -116,30 +136,24 @@ impl Planned {
             if proposal.at.is_some() {
                 check_new_addresses(&config, &file.display().to_string(), &map)?;
             }
-            let mut wanted = Wanted::of_config(&config);
-            let mut leaders = Some(config.cluster.leaders.as_str());
+            let mut wanted = Wanted::of_config(&config, &map);
             if proposal.without_new_nodes {
                 leave_out_new_nodes(&mut wanted, &map)?;
-                // The key may name a new node, so it changes in the second step.
-                leaders = leaders.filter(|_| wanted.nodes.len() == config.nodes.len());
-                // So do the partitions, which would otherwise be placed twice.
-                if leaders.is_none() {
-                    wanted.partitions = map.partitions;
-                }
             }
+            // The other keys change in the second step: `leaders` may name a new node, a higher `maxmemory` may need one, and
+            // new partitions would be placed twice.
+            let scope = if wanted.nodes.len() == config.nodes.len() { Scope::File } else { Scope::Members };
             if proposal.reuse_ids {
                 map.former_nodes.retain(|id| !wanted.nodes.contains_key(id));
             }
             let name = file.display().to_string();
-            // A higher `maxmemory` may need the new nodes, so the settings change in the second step too.
-            let settings = match wanted.nodes.len() == config.nodes.len() {
-                true => SettingsPlan::fetch(&config, &name, &status, SettingsMode::Set),
-                false => Ok(SettingsPlan::default()),
+            let settings = match scope {
+                Scope::File => SettingsPlan::fetch(&config, &name, &status, SettingsMode::Set),
+                Scope::Members => Ok(SettingsPlan::default()),
             };
             let restarts = Restarts::fetch(&config, file, &proposal.target(), &status);
             let password_note = restarts::unused_password_note(&config, &status);
-            match settings
-                .and_then(|it| Self::with(config.clone(), wanted, leaders, it, &name, (map, status)))
+            match settings.and_then(|it| Self::with(config.clone(), wanted, scope, it, &name, (map, status)))
             {
                 Ok(mut planned) => {
                     planned.notes.extend(restarts.notes().into_iter().chain(password_note));
@@ -166,64 +180,88 @@ impl Planned {
         file: &str,
         cluster: (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
-        let wanted = Wanted::of_config(&config);
-        let leaders = config.cluster.leaders.clone();
+        let wanted = Wanted::of_config(&config, &cluster.0);
         let settings = SettingsPlan::fetch(&config, file, &cluster.1, mode)?;
-        Self::with(config, wanted, Some(&leaders), settings, file, cluster)
+        Self::with(config, wanted, Scope::File, settings, file, cluster)
     }
 
-    /// Plans the change to a membership that no file describes. `config` is only used to reach the cluster. Without
-    /// `leaders`, that key and `lost_partitions` stay as they are.
+    /// Plans the change to `wanted`, and to the other keys of `config` that are in `scope`.
     ///
     /// # Errors
     /// The change is refused.
     pub(super) fn with(
         config: Config,
-        mut wanted: Wanted,
-        leaders: Option<&str>,
-        mut settings: SettingsPlan,
+        wanted: Wanted,
+        scope: Scope,
+        settings: SettingsPlan,
         file: &str,
         (mut map, status): (ClusterMap, Status),
+    ) -> Result<Self, Vec<Refusal>> {
+        // `RINGFORT MAP` shows no setting's value, but the plan's checks of the memory need these two.
+        map.settings.insert(MAXMEMORY.to_owned(), status.maxmemory_bytes.to_string());
+        map.settings
+            .extend(status.maxmemory_policy.clone().map(|policy| (MAXMEMORY_POLICY.to_owned(), policy)));
+        let rooms =
+            status.nodes.iter().filter_map(|node| Some((node.id.clone(), node.split_room?))).collect();
+        let planned = Self::observing(config, wanted, scope, settings, file, (map, &facts(&status), &rooms))?;
+        match status.nodes.iter().find(|node| node.has_diverged && !planned.plan.moves.is_empty()) {
+            None => Ok(planned),
+            Some(node) => {
+                let text = format!(
+                    "{} has diverged, and a move could stop that node: save its keys and rebuild it first",
+                    node.id
+                );
+                Err(vec![Refusal { place: Place::File, text, may_pass: false }])
+            }
+        }
+    }
+
+    /// Like [`Self::with`], for a cluster that need not exist.
+    fn observing(
+        config: Config,
+        mut wanted: Wanted,
+        scope: Scope,
+        mut settings: SettingsPlan,
+        file: &str,
+        (mut map, observed, rooms): (ClusterMap, &ObservedCluster, &BTreeMap<NodeId, SplitRoom>),
     ) -> Result<Self, Vec<Refusal>> {
         // The map still lists a node that was added again among the former nodes.
         for member in &map.nodes {
             map.former_nodes.remove(&member.id);
         }
-        // `RINGFORT MAP` shows no setting's value, but the warnings about memory budgets need this one.
-        map.settings.insert(MAXMEMORY.to_owned(), status.maxmemory_bytes.to_string());
-        map.settings.extend(settings.after.clone());
+        settings.apply_to(&mut map);
         let mut notes = Vec::from_iter(config.sharded_note(&map).or_else(|| config.implied_tags_note(&map)));
         notes.append(&mut settings.notes);
-        if wanted.partitions.get() < map.partitions.get() {
-            notes.push(fewer_partitions(wanted.partitions, map.partitions));
-            wanted.partitions = map.partitions;
-        } else if wanted.partitions != map.partitions && !config.names_partitions(Path::new(file)) {
-            // A split cannot be undone, so a default must not start one.
-            notes.push(format!(
-                "the file does not set partitions: the cluster keeps its {}",
-                map.partitions.get()
-            ));
-            wanted.partitions = map.partitions;
-        }
+        notes.extend(leave_out_newer_keys(&mut wanted, &map));
+        let keys = Some(&config.cluster).filter(|_| scope == Scope::File);
         let empties_lost_partitions =
-            leaders.map_or_else(|| map.empties_lost_partitions(), |_| config.cluster.empties_lost_partitions);
-        let leaders = match leaders {
-            Some(name) => LeaderPreference { name: name.to_owned(), ..LeaderPreference::default() },
+            keys.map_or_else(|| map.empties_lost_partitions(), |keys| keys.empties_lost_partitions);
+        let leaders = match keys.and_then(|keys| keys.leaders.clone()) {
+            Some(name) => LeaderPreference { name, ..LeaderPreference::default() },
             None => map.leader_preference().clone(),
         };
-        let mut plan = if wanted.partitions == map.partitions {
-            plan_change(&map, &wanted, &leaders, &facts(&status))?
-        } else {
-            let rooms = status.nodes.iter().filter_map(|node| Some((node.id.clone(), node.split_room?)));
-            plan_split(&map, &wanted, &leaders, &facts(&status), &rooms.collect())?
-        };
-        if let Some(node) = status.nodes.iter().find(|node| node.has_diverged && !plan.moves.is_empty()) {
-            let text = format!(
-                "{} has diverged, and a move could stop that node: save its keys and rebuild it first",
-                node.id
-            );
-            return Err(vec![Refusal { place: Place::File, text, may_pass: false }]);
+        if scope == Scope::Members {
+            (wanted.partitions, wanted.are_partitions_auto) =
+                (map.partitions, map.sizing().are_partitions_auto);
+        } else if wanted.are_partitions_auto {
+            wanted.partitions = auto_count(&map, &wanted, &leaders, observed, rooms);
+        } else if wanted.partitions.get() < map.partitions.get() {
+            notes.push(fewer_partitions(wanted.partitions, map.partitions));
+            wanted.partitions = map.partitions;
         }
+        let split = (wanted.partitions != map.partitions)
+            .then(|| plan_split(&map, &wanted, &leaders, observed, rooms));
+        let mut plan = match split {
+            // Nobody has asked for this split, so it must not hold up the change, such as the replacement of a dead node.
+            Some(Err(refusals)) if wanted.are_partitions_auto && refusals.iter().any(|it| !it.may_pass) => {
+                wanted.partitions = map.partitions;
+                let plan = plan_change(&map, &wanted, &leaders, observed)?;
+                notes.push(format!("a later `ringfort apply` splits the partitions: {}", refusals[0].text));
+                plan
+            }
+            Some(plan) => plan?,
+            None => plan_change(&map, &wanted, &leaders, observed)?,
+        };
         lost_partitions::add_to(&mut plan, &map, empties_lost_partitions);
         lost_partitions::check(&map, empties_lost_partitions)?;
         let changes_members = !plan.is_empty();
@@ -279,6 +317,17 @@ pub(super) fn fewer_partitions(file: PartitionCount, cluster: PartitionCount) ->
     )
 }
 
+/// Leaves out the keys that the cluster's feature level lacks. Returns a note if the file has any.
+fn leave_out_newer_keys(wanted: &mut Wanted, map: &ClusterMap) -> Option<String> {
+    if map.rules().follows_nodes() {
+        return None;
+    }
+    let memory = wanted.nodes.values_mut().map(|node| std::mem::take(&mut node.memory)).max();
+    (std::mem::take(&mut wanted.are_partitions_auto) || memory > Some(0)).then(|| {
+        "partitions = \"auto\" and 'memory' are left out until `ringfort upgrade --finish`".to_owned()
+    })
+}
+
 /// Reduces a wanted membership to the first of two steps, which needs no node that is not running yet.
 ///
 /// # Errors
@@ -322,7 +371,7 @@ fn epoch_of(map: &serde_json::Value) -> Option<u64> {
 fn with_places(error: anyhow::Error, config: &Config, file: &Path) -> anyhow::Error {
     let refusals = error.downcast_ref::<OtherName>().and_then(|other| {
         let map = ClusterMap::from_json(other.map.to_string().as_bytes()).ok()?;
-        let wanted = Wanted { partitions: map.partitions, ..Wanted::of_config(config) };
+        let wanted = Wanted { partitions: map.partitions, ..Wanted::of_config(config, &map) };
         plan_change(&map, &wanted, map.leader_preference(), &ObservedCluster::default()).err()
     });
     refusals.map_or(error, |refusals| refused(file, refusals))
@@ -333,7 +382,7 @@ fn refused(file: &Path, refusals: Vec<Refusal>) -> anyhow::Error {
 }
 
 /// Parses a reply to `RINGFORT MAP` and fetches the status of the nodes in that map.
-fn with_status(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
+pub(super) fn with_status(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> {
     let map = ClusterMap::from_json(json.to_string().as_bytes()).map_err(anyhow::Error::msg)?;
     let asked = status::ClusterMap::deserialize(&json).context("the map is of another version")?;
     let status = fetch_status_of(&asked)?;

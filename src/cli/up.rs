@@ -98,8 +98,8 @@ struct Plan {
     file: PathBuf,
     /// The file's metadata when it was read, to detect later changes.
     stamp: follow::Stamp,
-    /// The value of `partitions` in the user's file, if it has the key.
-    named_partitions: Option<u16>,
+    /// The value of `partitions` in the user's file, if that is a number.
+    named_partitions: Option<ringfort_ring::PartitionCount>,
     data_dir: PathBuf,
     /// The offset added to the ports of the user's file.
     offset: PortOffset,
@@ -142,7 +142,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
     // Take the lock before reading the nodes' maps or writing any file, so that two `up`s cannot share a folder.
     let _lock = prepare::lock(&data_dir)?;
-    let named_partitions = config.named_partitions(&file);
+    let named_partitions = config.fixed_partitions();
     let decide::Start { file: config, running, ignored } = start(config, &file, &data_dir)?;
     ports::check_ports(&running, &file)?;
     if args.log.format(&config.log) == Format::Json {
@@ -256,6 +256,7 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     );
     let map = prepare::newest_map(&plan.data_dir).ok().flatten();
     let banner = ready::Banner {
+        partitions: map.as_ref().map_or_else(|| plan.config.first_partitions(1), |map| map.partitions),
         durability: map.map_or(plan.config.cluster.durability, |map| Durability::of(map.fsync)),
         config: &plan.config,
         file: &plan.file,

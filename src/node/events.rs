@@ -109,6 +109,7 @@ async fn observe(control: Rc<Control>) {
     let mut is_clock_wrong = false;
     let mut current_from = Instant::now();
     peers.follow(&map, &control);
+    moves::zones(&map, now_ms()).for_each(Event::record);
     loop {
         let slept = Instant::now();
         sleep(until_next_look()).await;

@@ -252,6 +252,15 @@ impl Folder {
         }
     }
 
+    /// Moves the node's files into a subfolder, so that its next start finds none. The workers must have stopped.
+    ///
+    /// # Errors
+    /// A file operation failed.
+    pub(super) fn set_aside(&self) -> anyhow::Result<()> {
+        self.join_map_thread();
+        rebuild::move_files(&self.path).map(drop)
+    }
+
     /// Whether replicas have run on these logs before.
     pub(super) fn has_run(&self) -> bool {
         self.identity.has_run

@@ -13,6 +13,7 @@ mod workers;
 use super::NodeOptions;
 use super::control::Control;
 use super::folder::progress::Contents;
+use super::invitations::Invited;
 use super::listeners::Listener;
 pub(crate) use put_back::MustRestart;
 use ringfort_cluster::config::NodeConfig;
@@ -20,6 +21,7 @@ use ringfort_cluster::config::StartKeys;
 use ringfort_engine::shard::Diverged;
 use ringfort_net::page::Page;
 use ringfort_net::tls::Tls;
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use stop::StopSignals;
@@ -37,6 +39,8 @@ struct Node {
     found: Contents,
     /// See [`NodeOptions::has_moved`].
     has_moved: bool,
+    /// Whether the node stops for an [invitation](super::invitations).
+    is_invited: Cell<bool>,
 }
 
 /// The bound client ports of the node and its workers.
@@ -66,5 +70,14 @@ pub(super) async fn run_node(
     }
     outcome?;
     anyhow::ensure!(!node.control.folder.is_behind()?, MustRestart);
+    if node.is_invited.get() {
+        // Look again now that the workers have stopped: a client may have stored the first key meanwhile.
+        let invitation = node.control.acceptable_invitation().ok_or(MustRestart)?;
+        node.control.folder.set_aside()?;
+        tracing::warn!(
+            "this node leaves the empty cluster that it has formed, for the one that has invited it"
+        );
+        anyhow::bail!(Invited { json: serde_json::to_string(&invitation)? });
+    }
     Ok(())
 }

@@ -137,6 +137,20 @@ impl Metrics {
             "Logical bytes that all replicas on this node may hold together; 0 is no limit.",
             shared.budget_bytes(),
         );
+        out.family(
+            "ringfort_database_bytes",
+            Kind::Gauge,
+            "Logical bytes of each database in the partitions led here.",
+        );
+        for (database, bytes) in shared.database_bytes() {
+            out.sample(&[("database", &database.to_string())], bytes);
+        }
+        out.single(
+            "ringfort_critical_zones",
+            Kind::Gauge,
+            "Zones whose loss would stop a partition or the meta group.",
+            shared.map().map_or(0, |map| ringfort_cluster::meta::zones::dangers_of(&map).len()),
+        );
         out.single(
             "ringfort_last_backup_timestamp_seconds",
             Kind::Gauge,

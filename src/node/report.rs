@@ -68,9 +68,13 @@ impl Metrics {
             self.ports().map(|port| port.activity_json(map.as_deref(), now_ms)).collect();
         let largest = self.largest_keys();
         let keys = self.key_history.lock().json();
+        let databases = self.shared.database_bytes().into_iter();
+        let databases: serde_json::Value = databases
+            .map(|(database, bytes)| serde_json::json!({ "database": database, "bytes": bytes }))
+            .collect();
         let resident = self.shared.usage.lock().rss_bytes;
         format!(
-            r#"{{"ports":[{}],"largest":{largest},"key_history":{keys},"resident_bytes":{resident}}}"#,
+            r#"{{"ports":[{}],"largest":{largest},"databases":{databases},"key_history":{keys},"resident_bytes":{resident}}}"#,
             ports.join(",")
         )
     }

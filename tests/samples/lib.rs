@@ -22,7 +22,7 @@ pub fn five_nodes() -> ClusterMap {
         |n| format!("[[node]]\nid = 'n{n}'\nclient = '127.0.0.1:700{n}'\npeer = '127.0.0.1:710{n}'\n");
     let nodes: String = (1..=5).map(block).collect();
     let config =
-        Config::parse(&format!("[cluster]\nname = 'c'\npartitions = 16\n{nodes}"), "c.toml").unwrap();
+        Config::parse(&format!("[cluster]\nname = 'c'\npartitions = 16\nleaders = ''\nimplied_tags = []\nmaxmemory = '1gb'\n{nodes}"), "c.toml").unwrap();
     let stores: Vec<_> = (1..=5).map(|n| (node(n), n as u128)).collect();
     let mut map = first_map(&config, 1, &stores).unwrap();
     (1..).zip(&mut map.groups[0].seats).for_each(|(n, seat)| seat.node = node(n));
@@ -30,13 +30,14 @@ pub fn five_nodes() -> ClusterMap {
     map
 }
 
-/// [`LOCAL_TOML`] with the defaults of `partitions` and `leaders`, `buffered`, and without proxy ports on the nodes.
+/// [`LOCAL_TOML`] with 64 partitions, spread leaders, 1 GiB, `buffered`, and without implied tags and proxy ports on the nodes.
 pub fn spread_toml() -> String {
     LOCAL_TOML
-        .replace("partitions = 16", "partitions = 64")
+        .replace("partitions = \"auto\"", "partitions = 64")
+        .replace("maxmemory = \"auto\"", "maxmemory = \"1gb\"")
         .replace("durability = \"fsync\"", "durability = \"buffered\"")
-        .replace("\nimplied_tags =", "\n# implied_tags =")
-        .replace("\nleaders =", "\n# leaders =")
+        .replace("\nimplied_tags =", "\nimplied_tags = [] #")
+        .replace("\nleaders =", "\nleaders = \"\" #")
         .replace("\nproxy =", "\n# proxy =")
 }
 
@@ -58,6 +59,7 @@ pub fn add(wanted: &mut Wanted, n: usize, zone: &str) {
         peer: format!("127.0.0.1:{}", 7100 + n),
         weight: 1,
         zone: zone.to_owned(),
+        memory: 0,
     };
     wanted.nodes.insert(node(n), member);
 }

@@ -675,6 +675,8 @@ impl Options {
             || crate::world::slow_nodes::gathers_leaders(self.seed)
         {
             toml += "leaders = \"auto\"\n";
+        } else {
+            toml += "leaders = \"\"\n";
         }
         toml += &format!("implied_tags = {:?}\n", self.implied_tags());
         if self.is_cache() {

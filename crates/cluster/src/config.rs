@@ -6,8 +6,9 @@
 //! configs/local.toml:12: unknown key 'wieght' in [[node]]; did you mean 'weight'?
 //! ```
 
+mod auto;
 mod hosts;
-pub mod implied_tags;
+mod implied_tags;
 pub(crate) mod leaders;
 mod lost_partitions;
 mod mistakes;
@@ -28,10 +29,11 @@ mod warnings;
 mod worker_ports;
 mod write;
 
+pub use auto::OrAuto;
 pub use hosts::Hosts;
 pub use leaders::LEADERS_AUTO;
 pub use place::Place;
-pub use read::{DEFAULT_MAXMEMORY_BYTES, KEYS};
+pub use read::KEYS;
 pub use secret::read as read_peer_secret;
 pub use start_keys::StartKeys;
 pub use user_secret::UserSecret;
@@ -58,7 +60,7 @@ pub const LOCAL_TOML: &str = include_str!("config/built_in.toml");
 /// Maximum size of a config file. A node takes about 200 bytes, so this leaves room for thousands.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Maximum number of nodes. The meta group sends the whole map at once, and there are at most 1024 partitions.
+/// Maximum number of nodes. There are at most 1024 partitions to share among them.
 const NODES_MAX: usize = 256;
 
 /// Maximum length of a cluster name or node id. Both are used as folder names.
@@ -92,14 +94,15 @@ pub struct Config {
 pub struct ClusterConfig {
     /// Name of the cluster; never changes. Letters, digits, `-`, `_` and `.`, so that it can name a folder.
     pub name: String,
-    /// Number of partitions. `ringfort apply` splits them if it grows.
-    pub partitions: PartitionCount,
+    /// Number of partitions. `ringfort apply` splits them if it grows. `None` if the file lacks the key.
+    pub partitions: Option<OrAuto<PartitionCount>>,
     /// Replicas of each partition, 1, 3 or 5, at most the number of nodes.
     pub replicas: u16,
     /// What an acknowledged write survives.
     pub durability: Durability,
-    /// Limit on the data of the whole cluster, counting replicas once, in bytes. 0 means no limit.
-    pub maxmemory_bytes: u64,
+    /// Limit on the data of the whole cluster, counting replicas once, in bytes. 0 means no limit. `None` if the file
+    /// lacks the key.
+    pub maxmemory: Option<OrAuto<u64>>,
     /// The eviction policy.
     pub maxmemory_policy: Policy,
     /// Limits on replica moves, and the time after which an absent node is replaced.
@@ -113,8 +116,9 @@ pub struct ClusterConfig {
     pub protected_mode: bool,
     /// File with the first password of the user `default`. A relative path is relative to the config file's folder.
     pub password_file: Option<PathBuf>,
-    /// [`LEADERS_AUTO`](leaders::LEADERS_AUTO), a node or a zone. Empty if the leaders are spread.
-    pub leaders: String,
+    /// [`LEADERS_AUTO`](leaders::LEADERS_AUTO), a node or a zone. Empty if the leaders are spread. `None` if the file lacks
+    /// the key.
+    pub leaders: Option<String>,
     /// The key `implied_tags`. `None` if the file lacks it.
     pub implied_tags: Option<ImpliedTags>,
     /// The key `sharded`. `None` if the file lacks it.
@@ -232,6 +236,8 @@ pub struct NodeConfig {
     pub weight: u32,
     /// The node's failure domain. All nodes with an empty zone share one.
     pub zone: String,
+    /// The bytes of data that the node can hold; 0 if the file leaves that to its machine.
+    pub memory: u64,
 }
 
 impl NodeConfig {
@@ -294,18 +300,18 @@ impl Config {
 
     /// Returns a fingerprint of the settings that all nodes must agree on before they form a cluster.
     ///
-    /// It covers `[settings]`, `[cluster]` except `io`, `protected_mode` and the paths of secrets, and each node's id, weight, zone and
-    /// client, peer, proxy and TLS addresses. It ignores comments, order, the file name, the stand-alone proxy,
+    /// It covers `[settings]`, `[cluster]` except `io`, `protected_mode` and the paths of secrets, and each node's id, weight, zone,
+    /// memory and client, peer, proxy and TLS addresses. It ignores comments, order, the file name, the stand-alone proxy,
     /// logging, certificates, metrics addresses and worker ports.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
         let cluster = &self.cluster;
         put(&mut bytes, "ringfort config 1");
         put(&mut bytes, &cluster.name);
-        put(&mut bytes, &cluster.partitions.get().to_string());
+        put(&mut bytes, &cluster.partitions.unwrap_or_default().map(PartitionCount::get).to_string());
         put(&mut bytes, &cluster.replicas.to_string());
         put(&mut bytes, cluster.durability.as_str());
-        put(&mut bytes, &cluster.maxmemory_bytes.to_string());
+        put(&mut bytes, &cluster.maxmemory.unwrap_or_default().to_string());
         put(&mut bytes, cluster.maxmemory_policy.name());
         // Omit default values, so that the hash matches that of versions without these keys.
         if cluster.moving != Moving::default() {
@@ -316,8 +322,8 @@ impl Config {
         if self.cluster.password_file.is_some() {
             put(&mut bytes, "password");
         }
-        if !self.cluster.leaders.is_empty() {
-            put(&mut bytes, &format!("leaders {}", self.cluster.leaders));
+        if !self.first_leaders().is_empty() {
+            put(&mut bytes, &format!("leaders {}", self.first_leaders()));
         }
         if self.cluster.empties_lost_partitions {
             put(&mut bytes, "lost partitions");
@@ -337,6 +343,9 @@ impl Config {
             put(&mut bytes, &node.proxy.map(|at| node.hosts.written("proxy", at)).unwrap_or_default());
             put(&mut bytes, &node.weight.to_string());
             put(&mut bytes, &node.zone);
+            if node.memory != 0 {
+                put(&mut bytes, &format!("memory {}", node.memory));
+            }
             // Add nothing without TLS, so that the hash matches that of versions without it.
             let tls_proxy = node.tls_proxy.map(|at| node.hosts.written("tls_proxy", at));
             for address in [node.advertised_tls_client(), tls_proxy].into_iter().flatten() {

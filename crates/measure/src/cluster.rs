@@ -46,8 +46,9 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a cluster of `replicas` nodes, and runs it until every group has a leader.
     pub fn new(replicas: u16) -> Self {
-        let mut toml =
-            format!("[cluster]\nname = \"measure\"\nreplicas = {replicas}\ndurability = \"buffered\"\n");
+        let mut toml = format!(
+            "[cluster]\nname = \"measure\"\nreplicas = {replicas}\ndurability = \"buffered\"\npartitions = 64\nleaders = \"\"\nimplied_tags = []\n"
+        );
         for n in 1..=replicas {
             let (client, peer) = (7000 + n, 7100 + n);
             toml += &format!(

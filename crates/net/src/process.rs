@@ -12,3 +12,8 @@ pub fn usage() -> Usage {
 pub fn machine_memory() -> Option<u64> {
     crate::platform::machine_memory()
 }
+
+/// Whether [`machine_memory`] is the limit of a cgroup.
+pub fn has_memory_limit() -> bool {
+    crate::platform::has_memory_limit()
+}

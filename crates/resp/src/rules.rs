@@ -239,4 +239,8 @@ rules! {
     10 => reserves_keys,
     /// Every blocking pop reports its log index, and its put-back does nothing if the key was deleted since.
     10 => keeps_deleted_keys_deleted,
+    /// The map records the memory of the nodes, and `maxmemory` and the partitions can follow them.
+    10 => follows_nodes,
+    /// A replica that moves is exchanged for one in its own zone first.
+    10 => exchanges_within_zones,
 }

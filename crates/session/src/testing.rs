@@ -33,6 +33,8 @@ pub(crate) fn map(nodes: u16, partitions: u16) -> ClusterMap {
                 is_leaving: false,
                 is_drained: false,
                 is_down: false,
+                memory: 0,
+                machine: None,
             })
             .collect(),
         meta: group(0),

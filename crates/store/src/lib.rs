@@ -68,7 +68,7 @@ pub use keyspace::changes::{Change, Event, EventClass};
 pub use keyspace::digest::PartialDigest;
 pub use keyspace::expiry::ExpiredBatch;
 pub use keyspace::flushes::AppliedFlush;
-pub use keyspace::largest::{LargestKeys, SizeCursor, SizedKey};
+pub use keyspace::largest::{LargestKeys, SizeCursor, SizedKey, SizedSlot};
 pub use keyspace::lookups::Lookups;
 pub use keyspace::moment::{Moment, named_keys, remove_due};
 pub use keyspace::poppable::Poppable;

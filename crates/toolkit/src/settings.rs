@@ -9,7 +9,7 @@ use ringfort_cluster::config::settings::{SettingValues, storable};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_resp::reply::Value;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::settings::{CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PROTECTED_MODE};
+use ringfort_wire::settings::{AUTO, CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PROTECTED_MODE};
 
 use super::access::client::{AccessDenied, Client};
 use super::access::find::{Target, connect, in_parallel, query_json, resolve};
@@ -72,9 +72,9 @@ pub fn compare(
         match setting.parse(changeable_part(name, value).as_bytes()) {
             Err(why) => refuse(&format!("its value '{value:.64}' is refused: {why}")),
             Ok(to) if to == from => {}
-            Ok(_) if level < setting.level => refuse(&format!(
+            Ok(to) if level < setting.level_of(&to) => refuse(&format!(
                 "it needs feature level {}, and the cluster is at level {level} until `ringfort upgrade --finish`",
-                setting.level
+                setting.level_of(&to)
             )),
             Ok(to) => changes.push(SettingChange { name: setting.name, from: from.to_owned(), to }),
         }
@@ -119,7 +119,10 @@ pub fn of_reply(reply: &Value) -> anyhow::Result<SettingValues> {
 pub fn of_map(map: &ClusterMap) -> SettingValues {
     let known =
         storable().filter(|it| it.name != PROTECTED_MODE || map.settings.contains_key(PROTECTED_MODE));
-    known.map(|setting| (setting.name.to_owned(), setting.value(Some(map)).to_owned())).collect()
+    let mut values: SettingValues =
+        known.map(|setting| (setting.name.to_owned(), setting.value(Some(map)).to_owned())).collect();
+    values.extend(map.sizing().is_maxmemory_auto.then(|| (MAXMEMORY.to_owned(), AUTO.to_owned())));
+    values
 }
 
 /// Reads the settings of the process that `client` is connected to.
@@ -165,7 +168,9 @@ pub fn wait_until_spread(target: &Target, changes: &[SettingChange]) {
     let Ok(status) = fetch_status(target) else { return };
     let nodes = in_parallel(&running_nodes(&status), |address| connect(address));
     let named = target.connect_all().into_iter().flatten().map(|(_, client)| client);
-    let is_behind = |values: SettingValues| changes.iter().any(|it| values.get(it.name) != Some(&it.to));
+    // CONFIG GET shows the bytes that "auto" stands for.
+    let is_behind =
+        |values: SettingValues| changes.iter().any(|it| it.to != AUTO && values.get(it.name) != Some(&it.to));
     let deadline_us = SystemClock.now().boot_us + SPREAD_WAIT_US;
     for mut client in nodes.into_iter().chain(named).flatten() {
         while SystemClock.now().boot_us < deadline_us && read(&mut client).is_ok_and(is_behind) {

@@ -157,6 +157,7 @@ pub fn put_map_get(out: &mut Vec<u8>, epoch: u64, wait_ms: u32) {
     put(out, FrameKind::MapGet, |out| {
         out.extend_from_slice(&epoch.to_le_bytes());
         out.extend_from_slice(&wait_ms.to_le_bytes());
+        out.push(1);
     });
 }
 
@@ -181,7 +182,7 @@ mod tests {
         let first = next(&out, Channel::Requests).unwrap().unwrap();
         assert_eq!((first.kind, first.body, first.consumed), (FrameKind::Raft, &b"abc"[..], 8));
         let second = next(&out[8..], Channel::Requests).unwrap().unwrap();
-        assert_eq!((second.kind, second.body.len()), (FrameKind::MapGet, 12));
+        assert_eq!((second.kind, second.body.len()), (FrameKind::MapGet, 13));
     }
 
     #[test]

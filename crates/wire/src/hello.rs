@@ -380,5 +380,16 @@ impl ProbeAck {
     }
 }
 
+/// A cluster tells a member that has not joined yet where to find it. The member's own file may list none of its nodes.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Invitation {
+    /// The cluster's name.
+    pub name: String,
+    /// The cluster's id.
+    pub cluster_id: u128,
+    /// The nodes of the meta group, with their peer addresses.
+    pub voters: Vec<(ringfort_ring::NodeId, String)>,
+}
+
 #[cfg(test)]
 mod tests;

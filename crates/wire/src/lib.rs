@@ -54,6 +54,7 @@ pub mod secret;
 pub mod settings;
 mod stamps;
 pub mod transaction;
+pub mod usage;
 mod version;
 pub mod worker_stats;
 pub mod working;

@@ -10,8 +10,10 @@ mod durability;
 mod functions;
 mod leaders;
 pub(crate) mod leases;
+mod sizing;
 pub mod split;
 pub mod succession;
+mod update;
 mod users;
 mod worker_ports;
 
@@ -19,13 +21,14 @@ pub use access::ACCESS_SETTINGS;
 pub use durability::{DurabilityChange, DurabilityStep};
 pub use leaders::LeaderPreference;
 pub use leases::{LeaseRequest, LeaseStep, NodeLeases, TokenRange};
+pub use sizing::{Machine, Sizing};
 pub use worker_ports::WorkerPorts;
 
 use crate::GroupId;
 use crate::following::{self, Following};
 use cluster_state::ClusterState;
 use ringfort_resp::{Rules, level};
-use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
+use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Placement, Seats};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,6 +149,12 @@ pub struct MapNode {
     /// it returns.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_down: bool,
+    /// The key `memory`: the bytes of data that the node can hold. With 0, that follows from its machine.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub memory: u64,
+    /// What the node has reported of its machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<Machine>,
 }
 
 /// One Raft group's replicas.
@@ -268,6 +277,18 @@ impl ClusterMap {
         self.nodes.iter().find(|n| n.id == *id)
     }
 
+    /// The members that are not leaving, as the input of a placement.
+    pub fn members(&self) -> Vec<NodeSpec> {
+        let spec =
+            |node: &MapNode| NodeSpec { id: node.id.clone(), weight: node.weight, zone: node.zone.clone() };
+        self.nodes.iter().filter(|node| !node.is_leaving).map(spec).collect()
+    }
+
+    /// The present seats of all partitions.
+    pub fn placed(&self) -> Placement {
+        Placement { partitions: self.groups.iter().map(MapGroup::placed).collect() }
+    }
+
     /// How many followers are sure to hold each committed write: a majority of the voters, less the leader. While
     /// `replicas` grows, the partition with the fewest voters decides.
     pub fn sure_followers(&self) -> u16 {
@@ -339,26 +360,28 @@ impl ClusterMap {
             }
         }
         let map = serde_json::from_slice::<Self>(json).map_err(|e| format!("cluster map: {e}"))?;
-        if PartitionCount::new(map.partitions.get()).is_none()
-            || map.groups.len() != usize::from(map.partitions.get())
-        {
-            return Err(format!(
-                "cluster map: {} groups for {} partitions",
-                map.groups.len(),
-                map.partitions.get()
-            ));
+        map.check()?;
+        Ok(map)
+    }
+
+    /// Checks what the readers of a map rely on.
+    fn check(&self) -> Result<(), String> {
+        let count = self.partitions.get();
+        if PartitionCount::new(count).is_none() || self.groups.len() != usize::from(count) {
+            return Err(format!("cluster map: {} groups for {count} partitions", self.groups.len()));
         }
-        if !map.has_sound_splits() {
+        if !self.has_sound_splits() {
             return Err("cluster map: its splits do not lead to its number of partitions".to_owned());
         }
-        for (id, group) in map.all_groups() {
+        let members: BTreeSet<&NodeId> = self.nodes.iter().map(|node| &node.id).collect();
+        for (id, group) in self.all_groups() {
             let placed = group.target.iter().chain(&group.before).flat_map(|seats| &seats.replicas);
             let mut named = group.peers().map(|seat| &seat.node).chain(placed);
-            if let Some(node) = named.find(|node| map.node(node).is_none()) {
+            if let Some(node) = named.find(|node| !members.contains(node)) {
                 return Err(format!("cluster map: group {id} has a replica on the unknown node {node}"));
             }
         }
-        Ok(map)
+        Ok(())
     }
 }
 
@@ -599,7 +622,7 @@ impl MapGroup {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(number: &u64) -> bool {
+pub(crate) fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 

@@ -55,6 +55,9 @@ pub struct Apply {
     pub partitions: Vec<Seats>,
     /// The target placement of the meta group.
     pub meta: Seats,
+    /// Whether `partitions` is `"auto"`. Needs level 10.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub are_partitions_auto: bool,
 }
 
 /// The nodes that are down, and the placement of the replicas until they return.
@@ -84,6 +87,9 @@ pub struct Member {
     pub weight: u32,
     /// The node's failure domain.
     pub zone: String,
+    /// The key `memory`; 0 if the node lacks it. Needs level 10.
+    #[serde(default, skip_serializing_if = "crate::map::is_zero")]
+    pub memory: u64,
 }
 
 /// Maximum number of reports in one [`MetaChange::Aside`].

@@ -21,6 +21,8 @@ pub use table::ALL;
 
 /// Limit of the distinct data of the cluster, bytes; 0 = none.
 pub const MAXMEMORY: &str = "maxmemory";
+/// The value of [`MAXMEMORY`] that makes it follow the nodes. CONFIG GET shows the resulting bytes.
+pub const AUTO: &str = "auto";
 /// The eviction policy.
 pub const MAXMEMORY_POLICY: &str = "maxmemory-policy";
 /// Number of keys that eviction samples for each victim.
@@ -150,6 +152,7 @@ impl Setting {
             return Err(format!("'{text}' needs a newer Redis; the nearest value here is '{nearest}'"));
         }
         match self.kind {
+            Kind::Memory if self.name == MAXMEMORY && text.eq_ignore_ascii_case(AUTO) => Ok(AUTO.to_owned()),
             Kind::Memory => match memory(text) {
                 Some(bytes) => Ok(bytes.to_string()),
                 None => Err("argument must be a memory value".to_owned()),
@@ -173,6 +176,11 @@ impl Setting {
             },
             Kind::Text => Ok(text.to_owned()),
         }
+    }
+
+    /// The lowest feature level at which the setting can be changed to `value`.
+    pub fn level_of(&self, value: &str) -> u16 {
+        if self.name == MAXMEMORY && value == AUTO { level::AUTOMATIC_RING } else { self.level }
     }
 
     /// The value that is in force: the one in `map`, or else the default.
@@ -278,15 +286,15 @@ pub fn parse_changes(
 /// # Errors
 /// Such a setting is given a value other than its default.
 pub fn of_level(mut pairs: BTreeMap<String, String>, level: u16) -> Result<BTreeMap<String, String>, String> {
-    let later = |name: &str| find(name.as_bytes()).filter(|setting| level < setting.level);
+    let later = |name: &str, value: &str| find(name.as_bytes()).filter(|it| level < it.level_of(value));
     let is_default = |setting: &Setting, value: &str| [setting.default, setting.value(None)].contains(&value);
-    let wrong = pairs.iter().find(|(name, value)| later(name).is_some_and(|s| !is_default(s, value)));
+    let wrong = pairs.iter().find(|(name, value)| later(name, value).is_some_and(|s| !is_default(s, value)));
     if let Some((name, _)) = wrong {
         let why =
             "can't set immutable config: finish the upgrade of the cluster first, by `ringfort upgrade`";
         return Err(failed(name.as_bytes(), why));
     }
-    pairs.retain(|name, _| later(name).is_none());
+    pairs.retain(|name, value| later(name, value).is_none());
     Ok(pairs)
 }
 

@@ -12,7 +12,7 @@ use ringfort_wire::worker_stats::{KeyEvents, WorkerReport};
 use std::collections::BTreeMap;
 
 /// The keys and the expiring keys of each database that has any.
-type KeysByDatabase = Vec<(u8, [u64; 2])>;
+type KeysByDatabase = Vec<(u8, [u64; 3])>;
 
 /// The latest announcements of all nodes.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Announcements {
     /// For each partition, its size in bytes as last reported by its leader.
     bytes: Vec<u64>,
     peak_bytes: u64,
-    /// For each partition, the keys and expiring keys of its databases as last reported by its leader.
+    /// For each partition, the keys, expiring keys and bytes of its databases as last reported by its leader.
     key_counts: Vec<Option<KeysByDatabase>>,
     /// The last announcement on each link that is up, after the number of splits that its worker had followed.
     leads: BTreeMap<LinkId, (u8, Leads)>,
@@ -71,10 +71,31 @@ impl Announcements {
         for databases in &self.key_counts {
             for (database, counts) in databases.as_ref()? {
                 let sum = sums.entry(usize::from(*database)).or_default();
-                sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum = sum.saturating_add(*count));
+                sum.iter_mut().zip(&counts[..2]).for_each(|(sum, count)| *sum = sum.saturating_add(*count));
             }
         }
         (!self.key_counts.is_empty()).then(|| sums.into_iter().collect())
+    }
+
+    /// The last reported bytes of each partition.
+    pub(super) fn partition_bytes(&self) -> Vec<Option<u64>> {
+        self.bytes
+            .iter()
+            .zip(&self.key_counts)
+            .map(|(bytes, counts)| counts.as_ref().map(|_| *bytes))
+            .collect()
+    }
+
+    /// The sums of the last reported bytes of each database.
+    pub(super) fn database_bytes(&self) -> BTreeMap<u8, u64> {
+        let mut sums = BTreeMap::<u8, u64>::new();
+        // A node of 0.5.0 reports no bytes.
+        for (database, [.., bytes]) in self.key_counts.iter().flatten().flatten().filter(|(_, it)| it[2] != 0)
+        {
+            let sum = sums.entry(*database).or_default();
+            *sum = sum.saturating_add(*bytes);
+        }
+        sums
     }
 
     /// The logical bytes of all replicas on a node; `None` while its links are down.

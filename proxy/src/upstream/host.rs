@@ -54,6 +54,14 @@ impl Host for Upstream {
         self.announcements.key_counts()
     }
 
+    fn partition_bytes(&self) -> Vec<Option<u64>> {
+        self.announcements.partition_bytes()
+    }
+
+    fn database_bytes(&self) -> std::collections::BTreeMap<u8, u64> {
+        self.announcements.database_bytes()
+    }
+
     fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
         let members = self.nodes.iter().enumerate().filter(|(_, node)| node.is_member);
         members.filter_map(|(n, node)| Some((&node.id, self.announcements.replica_bytes(n)?))).collect()

@@ -1,9 +1,10 @@
-//! Asks the meta group for a split, and repeats an attempt that is cancelled.
+//! Asks the meta group for one split after another, and repeats an attempt that is cancelled.
 
 use std::time::Duration;
 
 use ringfort_client::terminal::escape;
 use ringfort_cluster::meta::plan::Wanted;
+use ringfort_cluster::meta::plan::split::next_count;
 use ringfort_cluster::meta::split::needs_placement;
 use ringfort_ring::PartitionCount;
 use ringfort_toolkit::process::pause;
@@ -29,6 +30,40 @@ const POLLS_MAX: usize = 100;
 /// # Errors
 /// A text that names what was in the way, or the meta group's error reply.
 pub(super) fn run(
+    steps: &mut PlanSteps<'_>,
+    planned: &ClusterMap,
+    count: PartitionCount,
+    report: fn(&str),
+) -> Result<ClusterMap, ProposalError> {
+    let mut map = split_once(steps, planned, next_count(planned.partitions, count), report)?;
+    while map.partitions != count {
+        report(&format!("there are {} partitions now; the next split follows", map.partitions.get()));
+        map = await_rest(steps, map)?;
+        map = split_once(steps, &map, next_count(map.partitions, count), report)?;
+    }
+    Ok(map)
+}
+
+/// Waits until the last split has left no files, and no replica moves. Returns a map that shows it.
+fn await_rest(steps: &mut PlanSteps<'_>, mut map: ClusterMap) -> Result<ClusterMap, ProposalError> {
+    // Repeating the announcement changes nothing, and returns the leader's map.
+    let (number, partitions) = (map.last_split_number(), map.partitions);
+    while map.parents().is_some() || map.change.is_some() {
+        if let Some(node) = map.nodes.iter().find(|node| node.is_down) {
+            return Err(ProposalError::Refused(format!(
+                "{} is down, so the partitions split no further",
+                node.id
+            )));
+        }
+        name_wait("the last split to finish; `ringfort status` shows what holds it up");
+        pause(POLL);
+        map = steps.write(&map, &MetaChange::Split(SplitStep::Announce { number, partitions }))?;
+    }
+    Ok(map)
+}
+
+/// Doubles or quadruples the partitions of `planned`.
+fn split_once(
     steps: &mut PlanSteps<'_>,
     planned: &ClusterMap,
     count: PartitionCount,

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use ringfort_cluster::config::settings::SettingValues;
 use ringfort_cluster::config::{Config, Place};
 use ringfort_cluster::meta::plan::{Difference, NodeChange, Plan, Refusal};
 use ringfort_toolkit::access::client::AccessDenied;
@@ -10,8 +9,8 @@ use ringfort_toolkit::settings::{self, SettingChange, compare, shown, values_of}
 use ringfort_toolkit::status::Status;
 use ringfort_toolkit::terminal::output::bytes;
 use ringfort_transfer::load::EVICTION_RATIO;
-use ringfort_wire::settings::{ACKNOWLEDGE, MAXMEMORY, MAXMEMORY_POLICY};
-use ringfort_wire::{ClusterMap, budget};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::settings::{ACKNOWLEDGE, AUTO, MAXMEMORY, MAXMEMORY_POLICY};
 
 /// What a plan does about a difference in `[settings]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +28,6 @@ pub(in crate::cli) struct SettingsPlan {
     pub(in crate::cli) evicts: bool,
     /// One sentence for each difference that stays.
     pub(super) notes: Vec<String>,
-    /// The cluster's settings after the changes; empty if they were not read.
-    pub(super) after: SettingValues,
 }
 
 impl SettingsPlan {
@@ -63,6 +60,7 @@ impl SettingsPlan {
                 }]);
             }
         };
+        present.extend(status.is_maxmemory_auto.then(|| (MAXMEMORY.to_owned(), AUTO.to_owned())));
         let (mut changes, mut notes) = compare(&config.settings, &present, status.feature_level);
         if mode == SettingsMode::Note {
             notes.extend(changes.drain(..).map(|change| {
@@ -77,8 +75,18 @@ impl SettingsPlan {
                 change.command()
             )
         }));
-        present.extend(values_of(&changes));
-        Ok(Self { changes, evicts: false, notes, after: present })
+        Ok(Self { changes, evicts: false, notes })
+    }
+
+    /// Makes the changes in a copy of the map, by which the moves are then judged.
+    pub(super) fn apply_to(&self, map: &mut ClusterMap) {
+        for (name, value) in values_of(&self.changes) {
+            if name == MAXMEMORY {
+                map.set_maxmemory(&value);
+            } else {
+                map.settings.insert(name, value);
+            }
+        }
     }
 
     /// Adds the changes and their warnings to `plan`. `map` must have the settings after the changes.
@@ -91,7 +99,9 @@ impl SettingsPlan {
         }));
         let change = |name| self.changes.iter().find(|change| change.name == name);
         let limit = |value: &str| value.parse::<u64>().ok().filter(|bytes| *bytes != 0).unwrap_or(u64::MAX);
-        let is_lower = change(MAXMEMORY).map(|change| limit(&change.to) < limit(&change.from));
+        let is_lower =
+            change(MAXMEMORY).map(|change| change.to == AUTO || limit(&change.to) < limit(&change.from));
+        self.evicts = plan.memory.evicts;
         let is_evicting = map.setting(MAXMEMORY_POLICY) != "noeviction";
         if (is_lower == Some(true) || is_evicting && change(MAXMEMORY_POLICY).is_some())
             && let Some(excess) = excess(plan, map, is_evicting)
@@ -99,7 +109,7 @@ impl SettingsPlan {
             let effect = if is_evicting { "keys will be evicted" } else { "writes will fail with OOM" };
             let (limit, policy) = (shown(MAXMEMORY, map.setting(MAXMEMORY)), map.setting(MAXMEMORY_POLICY));
             plan.warnings.push(format!("{effect} under maxmemory {limit} and {policy}: {excess}"));
-            self.evicts = is_evicting;
+            self.evicts |= is_evicting;
         }
         if is_lower == Some(false) && plan.nodes.iter().any(|node| node.change == NodeChange::Added) {
             let text = "the higher maxmemory holds at once: if the present nodes lack the memory for it, add the new \
@@ -112,20 +122,17 @@ impl SettingsPlan {
     }
 }
 
-/// Names a node that is full under the limit in `map`, before or after the moves.
+/// Says how much data the cluster has, if that is too much for the limit in `map`.
 fn excess(plan: &Plan, map: &ClusterMap, is_evicting: bool) -> Option<String> {
-    let mut loads = plan.nodes.iter().flat_map(|node| [(&node.id, &node.before), (&node.id, &node.after)]);
-    loads.find_map(|(id, load)| {
-        let budget = budget::of_replicas(map, load.replicas);
-        let kept_free = if is_evicting { budget / EVICTION_RATIO } else { 0 };
-        (budget != 0 && load.bytes > budget - kept_free)
-            .then(|| format!("{id} would hold {} with a budget of {}", bytes(load.bytes), bytes(budget)))
-    })
+    let (limit, used) = (map.setting_integer(MAXMEMORY).cast_unsigned(), plan.memory.used_bytes);
+    let kept_free = if is_evicting { limit / EVICTION_RATIO } else { 0 };
+    (limit != 0 && used > limit - kept_free).then(|| format!("the cluster has {}", bytes(used)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringfort_cluster::config::settings::SettingValues;
     use ringfort_cluster::meta::plan::{Wanted, plan_change};
     use ringfort_samples::{observe, sample_map};
 

@@ -1,6 +1,8 @@
 //! Formats a [`Plan`] as text. Does no I/O.
 
-use ringfort_cluster::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
+use ringfort_cluster::meta::plan::{Difference, MemoryPlan, MetaMove, NodeChange, NodePlan, Plan};
+use ringfort_cluster::meta::zones::ZoneLoss;
+use ringfort_ring::{NodeId, Seats};
 use ringfort_toolkit::settings::shown;
 use ringfort_toolkit::terminal::output::{
     Cell, Column, Paint, Style, bytes, counted, cut, fitted_table, grouped, wrap,
@@ -110,6 +112,8 @@ fn line(difference: &Difference, style: Style, width: usize) -> String {
                 value if *key == "move_rate" => {
                     value.parse().map_or_else(|_| value.to_owned(), |rate| format!("{}/s", bytes(rate)))
                 }
+                "0" if *key == "memory" => "auto".to_owned(),
+                value if *key == "memory" => value.parse().map_or_else(|_| value.to_owned(), bytes),
                 value => shown(key, value),
             };
             (Paint::Yellow, format!("~ {whose}  {key} {} -> {}", show(from), show(to)))
@@ -127,12 +131,17 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
     let copies: u64 = plan.nodes.iter().map(|node| node.after.keys).sum();
     let minimum = match (plan.replicas_moved, plan.minimum) {
         (moved, minimum) if moved == minimum => "the minimum".to_owned(),
-        (_, minimum) => format!("the lower bound is {minimum}; zones or heavy nodes require more"),
+        (_, minimum) => {
+            format!("the lower bound is {minimum}; zones, heavy nodes or large partitions require more")
+        }
     };
     let dropped = plan.moves.iter().filter(|step| step.to.is_none()).count();
     let dropped = if dropped == 0 { String::new() } else { format!("; {} dropped", grouped(dropped as u64)) };
     let mut lines = Vec::new();
-    let splits = plan.changes.iter().any(|difference| difference.key == "partitions");
+    let splits = plan.changes.iter().any(|difference| {
+        difference.key == "partitions"
+            && [&difference.from, &difference.to].iter().all(|it| it.as_deref() != Some("auto"))
+    });
     if splits {
         let text = "comes first, and sends no key over the network; the table starts after it";
         lines.push(("split", text.to_owned()));
@@ -177,10 +186,52 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
             count => format!("about {} ms, once for each of {count} partitions", plan.cost.pause_ms),
         },
     ));
+    lines.extend(room(&plan.memory).map(|text| ("room", text)));
     if !plan.meta_moves.is_empty() {
         lines.push(("meta", plan.meta_moves.iter().map(meta).collect::<Vec<_>>().join(", ")));
     }
     lines
+}
+
+/// Says what the nodes can hold together; `None` if that is unknown.
+fn room(memory: &MemoryPlan) -> Option<String> {
+    let after = memory.capacity_after?;
+    let before = memory.capacity_before.filter(|before| *before != after);
+    let before = before.map(|before| format!("{} -> ", bytes(before))).unwrap_or_default();
+    let limit =
+        memory.limiting_zone.as_ref().map(|zone| format!(", limited by zone '{zone}'")).unwrap_or_default();
+    let maxmemory = if memory.is_maxmemory_auto { "follows" } else { "is fixed, and does not follow" };
+    Some(format!("{before}{} for data{limit}; maxmemory {maxmemory}", bytes(after)))
+}
+
+/// Formats what the loss of each zone and of each node leaves.
+pub(super) fn losses(plan: &Plan, style: Style, width: usize) -> String {
+    /// What is lost, the partitions that stop, whether the meta group does, and the partitions that lose a replica.
+    struct Row(String, usize, bool, usize);
+    let columns: [Column<Row>; 4] = [
+        Column { head: "WITHOUT", is_right: false, cell: |row| Cell::plain(&row.0) },
+        Column { head: "PARTITIONS STOP", is_right: true, cell: |row| Cell::plain(row.1) },
+        Column { head: "LOSE A REPLICA", is_right: true, cell: |row| Cell::plain(row.3) },
+        Column {
+            head: "META GROUP",
+            is_right: false,
+            cell: |row| Cell::plain(if row.2 { "stops" } else { "goes on" }),
+        },
+    ];
+    let row = |name: String, is_lost: &dyn Fn(&NodeId) -> bool| {
+        let count = |counts: &dyn Fn(&Seats) -> bool| {
+            plan.placement.partitions.iter().filter(|it| counts(it)).count()
+        };
+        let touched = count(&|seats| seats.replicas.iter().any(is_lost));
+        Row(name, count(&|seats| !seats.survives(is_lost)), !plan.meta.survives(is_lost), touched)
+    };
+    let stays = || plan.nodes.iter().filter(|node| node.change != NodeChange::Removed);
+    let zones = plan.zones.iter().map(|ZoneLoss { zone, .. }| {
+        row(format!("zone '{zone}'"), &|id| stays().any(|node| node.id == *id && node.zone == *zone))
+    });
+    let rows: Vec<Row> =
+        zones.chain(stays().map(|node| row(node.id.to_string(), &|id| *id == node.id))).collect();
+    format!("\n{}", fitted_table(&columns, &[], &rows, style, width))
 }
 
 fn meta(step: &MetaMove) -> String {
@@ -271,7 +322,7 @@ pause    about 50 ms, once for each of 16 partitions";
         let shown = text(
             |wanted| {
                 add(wanted, 4, "d");
-                wanted.nodes.remove(&ringfort_ring::NodeId("n3".to_owned()));
+                wanted.nodes.remove(&NodeId("n3".to_owned()));
                 wanted.moving.bytes_per_s = 2 << 20;
                 if let Some(n1) = wanted.nodes.values_mut().next() {
                     n1.zone.clear();

@@ -18,6 +18,7 @@ const fn right(head: &'static str, cell: fn(&Value) -> Cell) -> Column<Value> {
 }
 
 const RATE: Column<Value> = right("OPS/S", |row| plain(&row["per_s"]));
+const BYTES: Column<Value> = right("BYTES", |row| Cell::plain(bytes(number(&row["bytes"]))));
 const SINCE: Column<Value> = left("SINCE", |row| time(&row["since_s"]));
 const CLIENT: Column<Value> = left("CLIENT", |row| first_of(&row["client"]["addr"], &row["connections"]));
 const NAME: Column<Value> = left("NAME", |row| plain(&row["client"]["name"]));
@@ -25,7 +26,7 @@ const USER: Column<Value> = left("USER", |row| plain(&row["client"]["user"]));
 const VIA: Column<Value> = left("VIA", |row| plain(&row["port"]));
 
 /// Each list's field in the report, and its columns.
-const TABLES: [(&str, &[Column<Value>]); 7] = [
+const TABLES: [(&str, &[Column<Value>]); 9] = [
     ("hot", &[left("HOT KEY", key), RATE, SINCE, CLIENT, NAME, USER, VIA]),
     (
         "earlier",
@@ -76,11 +77,22 @@ const TABLES: [(&str, &[Column<Value>]); 7] = [
         "largest",
         &[
             left("LARGE KEY", key),
-            right("BYTES", |row| Cell::plain(bytes(number(&row["bytes"])))),
+            BYTES,
             left("TYPE", |row| plain(&row["type"])),
             right("DB", |row| plain(&row["database"])),
         ],
     ),
+    (
+        "slots",
+        &[
+            left("LARGE SLOT", |row| Cell::plain(&row["slot"])),
+            BYTES,
+            right("KEYS", |row| plain(&row["keys"])),
+            left("TAG", |row| Cell::plain(cut(&word(&row["tag"]), 40))),
+            right("DB", |row| plain(&row["database"])),
+        ],
+    ),
+    ("databases", &[left("DATABASE", |row| plain(&row["database"])), BYTES]),
     (
         "connections",
         &[

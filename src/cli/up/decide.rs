@@ -10,7 +10,7 @@ use ringfort_wire::map::MapNode;
 use std::net::SocketAddr;
 
 use crate::cli::plan::fewer_partitions;
-use ringfort_cluster::config::{ClusterConfig, Config, Hosts, NodeConfig, Place, TlsConfig};
+use ringfort_cluster::config::{ClusterConfig, Config, Hosts, NodeConfig, OrAuto, Place, TlsConfig};
 
 /// A config key whose new value is ignored, and the reason.
 pub(super) type Ignored = (Place, String);
@@ -70,6 +70,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
             peer: at.peer,
             weight: node.weight,
             zone: node.zone.clone(),
+            memory: node.memory,
             ..now.clone()
         };
         if new != *node {
@@ -89,10 +90,11 @@ fn keep_name(name: &str, new: &mut ClusterConfig) -> Vec<Ignored> {
     Vec::from_iter((wanted != name).then_some((Place::Cluster("name"), text)))
 }
 
-/// Resets the partitions in `new`, which are those of the file at the start. A split cannot be undone, and the file may
+/// Resets a number of partitions in `new`, which is that of the file at the start. A split cannot be undone, and the file may
 /// only be another version's.
 pub(super) fn keep_partitions(map: &ClusterMap, new: &mut ClusterConfig) -> Option<Ignored> {
-    let wanted = std::mem::replace(&mut new.partitions, map.partitions);
+    let Some(OrAuto::Fixed(count)) = &mut new.partitions else { return None };
+    let wanted = std::mem::replace(count, map.partitions);
     let (is, was) = (wanted.get(), map.partitions.get());
     let text = if is < was {
         fewer_partitions(wanted, map.partitions)
@@ -131,7 +133,7 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     ignored.extend(keep_partitions(map, &mut file.cluster));
     let mut running = file.clone();
     // Processes read `leaders` only to form a cluster, and it may name a node that does not run yet.
-    running.cluster.leaders.clear();
+    running.cluster.leaders = None;
     // A former node that returns is started later, after its old data has been deleted.
     running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
     // Start members at the addresses in the map, if those are free. They move to the file's addresses later, one at a
@@ -173,6 +175,7 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
             hosts,
             weight: member.weight,
             zone: member.zone.clone(),
+            memory: member.memory,
         });
     }
     // The merged config can be invalid, for example if a new node reuses a removed member's addresses. Then run only
@@ -330,7 +333,7 @@ mod tests {
         let mut expected = local();
         expected.nodes[0].weight = 2;
         expected.cluster.durability = ringfort_cluster::config::Durability::Buffered;
-        expected.cluster.maxmemory_bytes = 2 << 30;
+        expected.cluster.maxmemory = Some(OrAuto::Fixed(2 << 30));
         assert_eq!(file, expected, "the rest counts");
         assert_eq!(keep(&file, file.clone()).1, []);
     }
@@ -338,7 +341,7 @@ mod tests {
     #[test]
     fn more_partitions_count_when_the_file_is_saved_but_not_at_a_start() {
         let mut file = local();
-        file.cluster.partitions = ringfort_ring::PartitionCount::new(128).unwrap();
+        file.cluster.partitions = ringfort_ring::PartitionCount::new(128).map(OrAuto::Fixed);
         let started = start(file.clone(), &sample_map(), |_| false);
         assert!(started.file == local() && started.ignored[0].1.contains("a start splits nothing"));
         assert_eq!(keep(&started.running, file.clone()), (file, Vec::new()));
@@ -347,7 +350,7 @@ mod tests {
     #[test]
     fn the_leaders_change_while_the_cluster_runs() {
         let mut file = local();
-        file.cluster.leaders = "n2".to_owned();
+        file.cluster.leaders = Some("n2".to_owned());
         assert_eq!(keep(&local(), file.clone()), (file, Vec::new()));
     }
 
@@ -356,15 +359,15 @@ mod tests {
         let mut file = with([1, 2, 3, 5]);
         file.nodes[0].client.set_port(9001);
         file.nodes[1].client.set_port(9002);
-        file.cluster.partitions = ringfort_ring::PartitionCount::new(32).unwrap();
+        file.cluster.partitions = ringfort_ring::PartitionCount::new(32).map(OrAuto::Fixed);
         let taken = node(2).client;
         let started = start(file.clone(), &map_of(1..=4), |address| address == taken);
         let ids: Vec<&NodeId> = started.running.nodes.iter().map(|node| &node.id).collect();
         assert_eq!(ids, [&id(1), &id(2), &id(3), &id(5), &id(4)]);
         assert_eq!(started.running.nodes[0].client, node(1).client, "it is where the others know it");
         assert_eq!(started.running.nodes[1].client.port(), 9002, "something else is there");
-        assert_eq!(started.running.cluster.partitions.get(), 64);
-        assert_eq!((started.ignored.len(), started.file.cluster.partitions.get()), (1, 64));
+        assert_eq!(started.running.first_partitions(1).get(), 64);
+        assert_eq!((started.ignored.len(), started.file.first_partitions(1).get()), (1, 64));
         assert_eq!(started.file.nodes, file.nodes);
 
         let started = start(file.clone(), &map_of(1..=4), |address| address == node(4).peer);

@@ -18,7 +18,7 @@ use ringfort_cluster::meta::plan::{Refusal, Wanted};
 use ringfort_engine::clock::{Clock as _, SystemClock};
 use ringfort_engine::folder::kept_map;
 use ringfort_resp::level;
-use ringfort_ring::NodeId;
+use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_toolkit::access::client::AccessDenied;
 use ringfort_toolkit::access::find;
 use ringfort_toolkit::access::port_offset::PortOffset;
@@ -37,7 +37,7 @@ use super::decide::{self, Ignored, Todo};
 use super::{LABEL, Plan, node_spec, ports, prepare, report, show};
 use crate::cli::admin::upgrade;
 use crate::cli::apply::{self, ProposalError};
-use crate::cli::plan::{Planned, SettingsMode, SettingsPlan, fetch_from_all};
+use crate::cli::plan::{Planned, Scope, SettingsMode, SettingsPlan, fetch_from_all};
 use crate::node::delete_data;
 
 /// Time between two checks of the file.
@@ -46,6 +46,8 @@ const POLL: Duration = Duration::from_millis(250);
 const STABLE_US: u64 = 500_000;
 /// Time between two polls of the cluster while there is work to do.
 const BUSY_POLL: Duration = Duration::from_millis(500);
+/// Each so many nodes add that time once more, because a poll asks all of them.
+const NODES_PER_POLL: usize = 8;
 /// Time between two polls of the cluster while idle. These polls only feed announcements, and each one wakes every
 /// node.
 const IDLE_POLL: Duration = Duration::from_secs(10);
@@ -87,8 +89,8 @@ pub(super) struct Reconciler<'a> {
     has_ignored_keys: bool,
     /// `Set` from a save of the file until the cluster has its settings.
     settings_mode: SettingsMode,
-    /// The value of `partitions` in the last valid file, if it has the key.
-    named_partitions: Option<u16>,
+    /// The value of `partitions` in the last valid file, if that is a number.
+    named_partitions: Option<PartitionCount>,
     /// Whether a save has changed that value. A split cannot be undone, so an edit of another key must not start one.
     can_split: bool,
 }
@@ -211,7 +213,7 @@ impl<'a> Reconciler<'a> {
             let is_busy = self.is_busy();
             tokio::select! {
                 () = self.watch.changed() => self.reload(),
-                () = sleep(BUSY_POLL), if is_busy => self.step().await,
+                () = sleep(BUSY_POLL * self.running.nodes.len().div_ceil(NODES_PER_POLL) as u32), if is_busy => self.step().await,
                 () = sleep(IDLE_POLL), if !is_busy => self.poll_idle().await,
             }
         }
@@ -235,7 +237,7 @@ impl<'a> Reconciler<'a> {
             self.up.offset.apply(config)
         };
         let config = read();
-        let named_partitions = config.as_ref().ok().and_then(|config| config.named_partitions(path));
+        let named_partitions = config.as_ref().ok().and_then(Config::fixed_partitions);
         if self.watch.has_changed() {
             return; // the file was being written, so the read may be partial
         }
@@ -388,11 +390,8 @@ impl<'a> Reconciler<'a> {
         }
         let State::Due { attempts, is_shown, is_first } = self.state else { return };
         let (mut config, name) = (self.file.clone(), self.file_name());
-        // The plan itself keeps the partitions if the file lacks the key.
-        let ignored = match self.named_partitions {
-            Some(_) if !self.can_split => decide::keep_partitions(&view.0, &mut config.cluster),
-            _ => None,
-        };
+        let ignored =
+            if self.can_split { None } else { decide::keep_partitions(&view.0, &mut config.cluster) };
         let mode = self.settings_mode;
         let feature_level = view.0.feature_level;
         let mut planned = match blocking(move || Planned::new(config, mode, &name, view)).await {
@@ -556,7 +555,8 @@ impl<'a> Reconciler<'a> {
         // change before the node stops.
         let submits_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
         let (config, name) = (self.running.clone(), self.file_name());
-        let plan = move || Planned::with(config, wanted, None, SettingsPlan::default(), &name, view);
+        let plan =
+            move || Planned::with(config, wanted, Scope::Members, SettingsPlan::default(), &name, view);
         let planned = match blocking(plan).await {
             Ok(planned) => planned,
             Err(refusals) => return self.refused(&lines_of(&self.up.file, refusals)),
@@ -651,7 +651,7 @@ impl<'a> Reconciler<'a> {
 
     fn write_generated_config(&mut self) -> anyhow::Result<()> {
         // The cluster has formed, so no process needs the key, and the node that it names may be gone.
-        self.running.cluster.leaders.clear();
+        self.running.cluster.leaders = None;
         prepare::write_generated_config(&self.up.data_dir, &self.running)
     }
 

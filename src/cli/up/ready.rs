@@ -103,6 +103,7 @@ pub(super) struct Banner<'a> {
     pub(super) data_dir: &'a Path,
     /// The durability that the cluster has, which a changed file does not alter until it is applied.
     pub(super) durability: Durability,
+    pub(super) partitions: ringfort_ring::PartitionCount,
     /// The proxy's address.
     pub(super) listen: SocketAddr,
     /// The address of the page, if there is one.
@@ -189,7 +190,7 @@ impl Banner<'_> {
         let known = pids.iter().filter_map(|(id, pid)| Some(format!("{id} {}", (*pid)?)));
         let shape = format!(
             "{} partitions, {} each",
-            cluster.partitions.get(),
+            self.partitions.get(),
             counted(cluster.replicas.into(), "replica", "replicas")
         );
         let pids = format!("node pids: {}", known.collect::<Vec<_>>().join(", "));
@@ -201,8 +202,7 @@ impl Banner<'_> {
     /// The node on which the file gathers the leaders, if there is one.
     fn sole_leader(&self) -> Option<&NodeConfig> {
         let members: Vec<_> = self.config.nodes.iter().map(NodeConfig::spec).collect();
-        let succession =
-            Succession::new(&self.config.cluster.leaders, self.config.cluster.replicas, &members);
+        let succession = Succession::new(self.config.first_leaders(), self.config.cluster.replicas, &members);
         self.config.node(succession.sole_leader()?)
     }
 
@@ -247,6 +247,7 @@ mod tests {
             file: Path::new("configs/local.toml"),
             data_dir: Path::new("data/demo"),
             durability: Durability::Buffered,
+            partitions: config.first_partitions(1),
             listen: "0.0.0.0:6379".parse().unwrap(),
             page: "0.0.0.0:7300".parse().ok(),
             pids: &pids,

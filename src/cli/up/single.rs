@@ -195,10 +195,9 @@ fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyho
 fn node_config(ports: &OwnPorts, log_level: &str) -> anyhow::Result<Config> {
     let client = ports.client.local_addr()?;
     let peer = ports.peer.local_addr()?;
-    let implied_tags = ringfort_cluster::config::implied_tags::shipped_line();
     // As in Redis, only `appendfsync always` makes writes wait for the disk. The start applies that option.
     let text = format!(
-        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\ndurability = \"buffered\"\n{implied_tags}\n\
+        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\ndurability = \"buffered\"\nleaders = \"\"\nmaxmemory = \"1gb\"\n\
          [log]\nlevel = \"{log_level}\"\n[[node]]\nid = \"n1\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
     );
     Ok(Config::parse(&text, "the config of --single")?)

@@ -1,5 +1,6 @@
 //! The events that two successive cluster maps show.
 
+use ringfort_cluster::meta::zones::dangers_of;
 use ringfort_session::{Event, EventKind};
 use ringfort_wire::ClusterMap;
 
@@ -12,13 +13,21 @@ pub(super) fn changes(old: &ClusterMap, new: &ClusterMap, now_ms: u64) -> Vec<Ev
     }
     match (&old.change, &new.change) {
         (None, Some(change)) => {
-            let why = if change.is_repair { ", because a node is down or back" } else { "" };
+            let why = if change.is_repair { ", to repair or even out the placement" } else { "" };
             add(format!("a move of replicas has begun, with {} to copy{why}", change.total));
         }
         (Some(_), None) => add("the move of replicas has ended".to_owned()),
         _ => {}
     }
+    if old.change.is_some() && new.change.is_none() {
+        events.extend(zones(new, now_ms));
+    }
     events
+}
+
+/// One event for each zone whose loss would stop something.
+pub(super) fn zones(map: &ClusterMap, now_ms: u64) -> impl Iterator<Item = Event> {
+    dangers_of(map).into_iter().map(move |loss| Event::new(EventKind::Move, loss.sentence(), now_ms))
 }
 
 /// The partitions that have restarted after a loss, at the time that the map gives.

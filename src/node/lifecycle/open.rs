@@ -152,6 +152,7 @@ pub(super) async fn open(
         events: events::NodeEvents::default(),
         unsettled,
         metrics,
+        invitation: tokio::sync::watch::Sender::new(crate::node::invitations::inherited()),
         inboxes: RefCell::new(Vec::new()),
     });
     sentinel::start(&node, tls.as_ref(), &control).await?;
@@ -166,7 +167,7 @@ pub(super) async fn open(
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(Arc::clone(&control.metrics).record_history());
     Ok((
-        Node { control, config: node, tls, may_be_stale, found, has_moved },
+        Node { control, config: node, tls, may_be_stale, found, has_moved, is_invited: Cell::new(false) },
         ClientPorts { plain: listeners, tls: tls_listeners },
     ))
 }

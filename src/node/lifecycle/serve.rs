@@ -32,7 +32,8 @@ pub(super) struct Services {
     tls_thread: Option<oneshot::Sender<Infallible>>,
 }
 
-/// Serves clients, and returns when a stop is requested or the folder turns out to be behind. They are still served then.
+/// Serves clients, and returns when a stop is requested, the folder turns out to be behind, or the node is to leave for
+/// another cluster. They are still served then.
 ///
 /// # Errors
 /// A port cannot be served, a worker has ended, or the cluster has gone on without this node.
@@ -52,6 +53,8 @@ pub(super) async fn serve(
         gate::wait_for_level(node, &ports).await;
         spawn_local(Rc::clone(control).watch_readiness());
         spawn_local(Rc::clone(control).report_worker_ports());
+        spawn_local(Rc::clone(control).report_machine());
+        spawn_local(Rc::clone(control).invite_new_members());
         spawn_local(Rc::clone(control).report_sentinel());
         spawn_local(Rc::clone(control).await_level_of_leases());
         control.start_access_lease();
@@ -66,6 +69,7 @@ pub(super) async fn serve(
         behind = put_back::confirm(control, &node.found) => behind?,
         end = ended.recv() => return Err(worker_failure(control, end)),
         () = signals.requested() => {}
+        () = control.await_invitation() => node.is_invited.set(true),
     }
     Ok(services)
 }

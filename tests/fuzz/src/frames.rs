@@ -100,7 +100,10 @@ pub fn body(kind: u8, bytes: &[u8]) {
             if let (Ok(epoch), Ok(wait_ms)) = (r.u64(), r.u32()) {
                 let mut out = Vec::new();
                 frame::put_map_get(&mut out, epoch, wait_ms);
-                assert_eq!(split_frames([out.as_slice()]).0, [(FrameKind::MapGet, bytes[..12].to_vec())]);
+                assert_eq!(
+                    split_frames([out.as_slice()]).0,
+                    [(FrameKind::MapGet, [&bytes[..12], &[1]].concat())]
+                );
             }
         }
         21 => {
@@ -261,6 +264,8 @@ pub fn sample_map() -> ClusterMap {
         is_leaving: false,
         is_drained: false,
         is_down: false,
+        memory: 0,
+        machine: None,
     };
     let group = |first: u64| {
         let seats = (1..=3).map(|n| MapSeat { node: NodeId(format!("n{n}")), replica: first + n }).collect();

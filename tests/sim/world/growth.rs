@@ -4,7 +4,6 @@
 
 use super::members::{CHANGES, placement};
 use super::{Event, World};
-use crate::node::Node;
 use crate::options::SECOND;
 use ringfort_cluster::meta::moves::aim_of;
 use ringfort_wire::map::Moving;
@@ -12,8 +11,6 @@ use ringfort_wire::{Apply, ClusterMap, MetaChange};
 
 /// Time between two looks of the operator.
 const EVERY_US: u64 = SECOND / 4;
-/// Time that the cluster gets to serve again after a restart.
-const RESTART_US: u64 = 3 * SECOND;
 /// Time within which the whole plan must be done.
 const DONE_US: u64 = 600 * SECOND;
 
@@ -23,14 +20,6 @@ pub(super) struct Growth {
     done: usize,
     /// The map before the members of the current step were added.
     before: Option<ClusterMap>,
-    restart_ends_at: u64,
-}
-
-impl Growth {
-    /// Whether a request that was sent at this time may have met a restart.
-    pub(super) fn is_restarting(&self, at: u64) -> bool {
-        at < self.restart_ends_at
-    }
 }
 
 impl World {
@@ -56,18 +45,11 @@ impl World {
         let map = self.newest_map();
         let is_splitting =
             map.split_state().is_some_and(|state| state.announced.is_some() || state.needs_placement);
-        if is_splitting || map.parents().is_some() || self.growth.is_restarting(self.now) || !self.is_whole()
-        {
+        if is_splitting || map.parents().is_some() || !self.is_whole() {
             return Ok(());
         }
         let factor = partitions / map.partitions.get();
-        let mut groups = self.nodes.iter().flat_map(Node::cores).flat_map(|core| core.groups());
-        let lacks_stripes = groups.any(|group| group.stripes() < factor);
-        drop(groups);
-        if lacks_stripes {
-            self.growth.restart_ends_at = self.now + RESTART_US;
-            (0..self.nodes.len()).try_for_each(|node| self.restart(node))?;
-        } else if factor > 1 {
+        if factor > 1 {
             self.announce_split(partitions);
         } else if map.nodes.len() < members {
             self.add_members(&map, members);
@@ -94,6 +76,7 @@ impl World {
             replicas: map.replicas,
             moving: Moving { at_once: 8, ..map.moving },
             meta: aim_of(&map.meta),
+            are_partitions_auto: false,
         };
         self.ask_all_nodes(CHANGES, &MetaChange::Apply(Box::new(apply)).to_json());
     }

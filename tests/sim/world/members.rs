@@ -70,6 +70,7 @@ impl World {
             peer: format!("127.0.0.1:{}", 7101 + node),
             weight: 1,
             zone: self.options.zone_of(node),
+            memory: 0,
         }
     }
 
@@ -115,6 +116,7 @@ impl World {
             moving: map.moving,
             partitions,
             meta: Seats { replicas: meta, leader },
+            are_partitions_auto: false,
         })
     }
 

@@ -1,7 +1,7 @@
 //! Checks the nodes' memory budgets.
 //!
-//! - `within_budget`: the committed sizes of the partitions on a node stay near its budget.
-//! - An idle cluster that may evict any key ends within its budgets.
+//! - `within_budget`: the committed sizes of the partitions on a node stay near the largest budget that it can have.
+//! - An idle cluster that may evict any key ends within its budgets, and within `maxmemory`.
 //! - A partition that gets most writes is not limited to its equal share, but gets what the others leave free.
 //!
 //! A leader can respect a node's budget only while the two exchange sizes and quotas. So the first law is suspended for a
@@ -140,7 +140,7 @@ impl World {
             let is_known = groups.iter().all(|id| leader(id).is_some_and(|led| self.has_contact(node, led)));
             let lasts: Vec<_> =
                 groups.iter().filter_map(|id| Some((*id, leader(id)?.1.raft().last_index()))).collect();
-            budgets.push((budget::of_node(&map, &state.id), groups, is_known, lasts));
+            budgets.push((budget::of_node(&map, &state.id, &[]), groups, is_known, lasts));
         }
         self.budgets.nodes.resize_with(budgets.len(), NodeBudget::default);
         for (budget, (bytes, groups, is_known, lasts)) in self.budgets.nodes.iter_mut().zip(budgets) {
@@ -203,7 +203,16 @@ impl World {
                 ));
             }
         }
-        Ok(())
+        let map = self.newest_map();
+        let led =
+            map.partitions.iter().filter_map(|partition| self.leader_of(GroupId(partition.0 + 1))?.1.store());
+        let bytes: u64 = led.map(|store| store.logical_bytes()).sum();
+        match budget::share_bytes(&map) * u64::from(map.partitions.get()) {
+            limit if limit < bytes => {
+                Err(format!("the idle cluster holds {bytes} bytes with a limit of {limit}"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks at the end of a run in which memory ran out that the hot partition has passed its equal share, and has filled
@@ -213,7 +222,7 @@ impl World {
         if !self.options.is_hot || self.report.evicted + self.report.refused == 0 {
             return Ok(());
         }
-        let smallest = self.budgets.nodes.iter().map(|node| node.bytes).filter(|bytes| *bytes != 0).min();
+        let smallest = budget::even(&self.newest_map()).into_values().min();
         let Budgets { largest_bytes, fullest_bytes, .. } = self.budgets;
         if largest_bytes <= share {
             return Err(format!(

@@ -268,7 +268,6 @@ impl World {
         if self.options.is_faultless
             && !super::slow_nodes::has_scenario(self.options.seed)
             && invoke >= FIRST_US
-            && !self.growth.is_restarting(invoke)
             && (has_failed || has_waited)
         {
             return Err(format!(

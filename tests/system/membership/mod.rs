@@ -14,4 +14,5 @@ pub(crate) mod names;
 mod plan;
 mod replicas;
 mod restart;
+mod ring;
 pub(crate) mod split;

@@ -37,7 +37,7 @@ pub(crate) struct Options {
     pub(crate) durability: &'static str,
     /// The key `leaders`. By default it is the variable LEADERS, with which a test can be repeated for gathered leaders.
     pub(crate) leaders: Option<String>,
-    /// The key `implied_tags`, which the file lacks if this is empty.
+    /// The key `implied_tags`.
     pub(crate) implied_tags: &'static [&'static str],
     /// The key `sharded`, which the file lacks if this is true.
     pub(crate) is_sharded: bool,
@@ -182,7 +182,7 @@ impl Cluster {
             proxy_metrics: proxy.metrics.expect("metrics of the proxy"),
             options: Options {
                 nodes: config.nodes.len(),
-                partitions: config.cluster.partitions.get(),
+                partitions: config.first_partitions(1).get(),
                 ..Options::default()
             },
             data: folder.0.clone(),
@@ -315,10 +315,8 @@ impl Cluster {
     /// Generates the text of the config file from the options and addresses.
     pub(crate) fn config_text(&self) -> String {
         let Options { name, partitions, replicas, durability, maxmemory, move_rate, .. } = &self.options;
-        let leaders =
-            self.options.leaders.as_ref().map_or_else(String::new, |name| format!("leaders = {name:?}\n"));
-        let tags = self.options.implied_tags;
-        let tags = if tags.is_empty() { String::new() } else { format!("implied_tags = {tags:?}\n") };
+        let leaders = format!("leaders = {:?}\n", self.options.leaders.as_deref().unwrap_or_default());
+        let tags = format!("implied_tags = {:?}\n", self.options.implied_tags);
         let tags = if self.options.is_sharded { tags } else { tags + "sharded = false\n" };
         let mut text = format!(
             "[cluster]\nname = \"{name}\"\npartitions = {partitions}\nreplicas = {replicas}\n\

@@ -4,12 +4,16 @@ use super::Config;
 use ringfort_ring::ImpliedTags;
 use ringfort_wire::ClusterMap;
 
+/// The prefixes of a new cluster whose file lacks the key: the default names of BullMQ, bee-queue, rq, arq, dramatiq and celery.
+const DEFAULT_PREFIXES: [&str; 6] = ["bull:", "bq:", "rq:", "arq:", "dramatiq", "unacked"];
+
 impl Config {
     /// The rule for the slots of keys with which a new cluster forms.
     pub(crate) fn implied_tags(&self) -> ImpliedTags {
         match self.cluster.is_sharded {
             Some(false) => ImpliedTags::unsharded(),
-            _ => self.cluster.implied_tags.clone().unwrap_or_default(),
+            _ => (self.cluster.implied_tags.clone())
+                .unwrap_or_else(|| ImpliedTags::new(DEFAULT_PREFIXES).expect("the default list is valid")),
         }
     }
 
@@ -35,16 +39,15 @@ impl Config {
     }
 }
 
-/// The key's line in the built-in config.
-pub fn shipped_line() -> &'static str {
-    super::LOCAL_TOML.lines().find(|line| line.starts_with("implied_tags")).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::{ConfigError, LOCAL_TOML};
     use crate::meta::form::first_map;
+
+    fn shipped_line() -> &'static str {
+        LOCAL_TOML.lines().find(|line| line.starts_with("implied_tags")).unwrap()
+    }
 
     fn with(line: &str) -> Result<Config, ConfigError> {
         Config::parse(&LOCAL_TOML.replace(shipped_line(), line), "x.toml")
@@ -57,7 +60,9 @@ mod tests {
         for config in [&absent, &empty, &odd, &shipped] {
             assert_eq!(&Config::parse(&config.to_toml(), "written").unwrap(), config);
         }
-        assert!(absent.hash() == empty.hash() && empty.hash() != odd.hash() && odd.hash() != shipped.hash());
+        assert!(
+            absent.hash() == shipped.hash() && empty.hash() != odd.hash() && odd.hash() != shipped.hash()
+        );
         let map = first_map(&shipped, 1, &[]).unwrap();
         let has_note = [absent, empty, odd, shipped].map(|config| config.implied_tags_note(&map).is_some());
         assert_eq!(has_note, [false, true, true, false]);
@@ -70,7 +75,7 @@ mod tests {
         assert_eq!(Config::parse(&unsharded.to_toml(), "written").unwrap(), unsharded);
         assert!(absent.hash() == sharded.hash() && absent.hash() != unsharded.hash());
         let map = ClusterMap::from_json(&first_map(&unsharded, 1, &[]).unwrap().to_json()).unwrap();
-        assert_eq!(ringfort_wire::budget::of_replicas(&map, 1), unsharded.cluster.maxmemory_bytes);
+        assert_eq!(ringfort_wire::budget::of_node(&map, &map.nodes[0].id, &[]), 1 << 30);
         assert_eq!(absent.implied_tags_note(&map), None);
         assert_eq!(
             [absent, sharded, unsharded].map(|it| it.sharded_note(&map).is_some()),
@@ -85,17 +90,6 @@ mod tests {
         {
             let error = with(&format!("implied_tags = {list}")).unwrap_err().to_string();
             assert!(error.contains("'implied_tags' in [cluster]") && error.contains(why), "{error}");
-        }
-    }
-
-    #[test]
-    fn all_shipped_files_have_the_same_list() {
-        for text in [
-            include_str!("../../../../configs/production.toml"),
-            include_str!("../../../../packaging/compose/cluster.toml"),
-            include_str!("../../../../packaging/helm/ringfort/templates/_helpers.tpl"),
-        ] {
-            assert!(text.lines().any(|line| !line.is_empty() && line == shipped_line()), "{text}");
         }
     }
 }

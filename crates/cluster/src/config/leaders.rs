@@ -7,9 +7,14 @@ use super::values::printable;
 pub const LEADERS_AUTO: &str = "auto";
 
 impl Config {
+    /// The value with which a cluster forms.
+    pub fn first_leaders(&self) -> &str {
+        self.cluster.leaders.as_deref().unwrap_or(LEADERS_AUTO)
+    }
+
     /// Says what is wrong if `leaders` names neither a node nor a zone.
     pub(super) fn leaders_problem(&self) -> Option<String> {
-        let name = self.cluster.leaders.as_str();
+        let name = self.first_leaders();
         let is_known = ["", LEADERS_AUTO].contains(&name)
             || self.nodes.iter().any(|node| node.id.0 == name || node.zone == name);
         (!is_known).then(|| {
@@ -35,7 +40,7 @@ mod tests {
     fn the_key_is_written_again_and_all_nodes_must_agree_on_it() {
         for name in ["", "auto", "n2", "c"] {
             let config = with(name).unwrap();
-            assert_eq!(config.cluster.leaders, name);
+            assert_eq!(config.first_leaders(), name);
             assert_eq!(Config::parse(&config.to_toml(), "written").unwrap(), config);
             assert_ne!(config.hash(), with("n1").unwrap().hash());
         }

@@ -6,8 +6,8 @@ use std::path::Path;
 use ringfort_ring::NodeId;
 use toml::de::{DeTable, DeValue};
 
-use super::read::{DEFAULT_PARTITIONS, Problem, line_of};
-use super::{Config, ConfigError, read_text};
+use super::read::{Problem, line_of};
+use super::{ConfigError, read_text};
 
 /// A location in a config file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,18 +35,6 @@ impl ConfigError {
         }
         lines.splice(0..0, Self::new(&file, placed).lines);
         Self { lines }
-    }
-}
-
-impl Config {
-    /// Whether the file at `path`, which this config came from, states its number of partitions.
-    pub fn names_partitions(&self, path: &Path) -> bool {
-        self.cluster.partitions.get() != DEFAULT_PARTITIONS || is_in_cluster(path, "partitions")
-    }
-
-    /// The number of partitions, unless the file at `path` leaves it to the default.
-    pub fn named_partitions(&self, path: &Path) -> Option<u16> {
-        self.names_partitions(path).then_some(self.cluster.partitions.get())
     }
 }
 

@@ -9,7 +9,6 @@ use ringfort_net::front::Front;
 use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
-use ringfort_ring::PartitionCount;
 use ringfort_session::advertised::Advertised;
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
@@ -22,7 +21,7 @@ use super::values::{
     replicas, string, switch,
 };
 use super::{
-    ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NODES_MAX, NodeConfig, ProxyConfig,
+    ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NODES_MAX, NodeConfig, OrAuto, ProxyConfig,
     TlsConfig, lost_partitions, mistakes, settings,
 };
 
@@ -80,14 +79,12 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "bind",
             "weight",
             "zone",
+            "memory",
         ],
     ),
 ];
 
-pub(super) const DEFAULT_PARTITIONS: u16 = 64;
 const DEFAULT_REPLICAS: u16 = 3;
-/// The default of `maxmemory`.
-pub const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
 
 /// One problem in a config file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -215,12 +212,10 @@ impl Reader<'_> {
     fn cluster(&mut self, section: &Section<'_, '_>) -> Option<ClusterConfig> {
         self.refuse_unknown_keys(section);
         let name = self.required(section, "name", name);
-        let partitions = self.optional(section, "partitions", partitions, || {
-            PartitionCount::new(DEFAULT_PARTITIONS).ok_or_else(String::new)
-        });
+        let partitions = self.maybe(section, "partitions", |value| OrAuto::read(value, partitions));
         let replicas = self.optional(section, "replicas", replicas, || Ok(DEFAULT_REPLICAS));
         let durability = self.optional(section, "durability", durability, || Ok(Durability::Fsync));
-        let maxmemory = self.optional(section, "maxmemory", memory, || Ok(DEFAULT_MAXMEMORY_BYTES));
+        let maxmemory = self.maybe(section, "maxmemory", |value| OrAuto::read(value, memory));
         let policy = self.optional(section, "maxmemory_policy", policy, || Ok(Policy::default()));
         let default = Moving::default();
         let rate = self.optional(section, "move_rate", move_rate, || Ok(default.bytes_per_s));
@@ -229,7 +224,7 @@ impl Reader<'_> {
         let secret = self.optional(section, "peer_secret_file", string, || Ok(String::new()));
         let io = self.optional(section, "io", io, || Ok(Io::default()));
         let protected_mode = self.optional(section, "protected_mode", switch, || Ok(true));
-        let leaders = self.optional(section, "leaders", string, || Ok(String::new()));
+        let leaders = self.maybe(section, "leaders", string);
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
         let lost = self.optional(section, "lost_partitions", lost_partitions::parse, || Ok(false));
         let sharded = self.maybe(section, "sharded", switch);
@@ -239,7 +234,7 @@ impl Reader<'_> {
             partitions: partitions?.value,
             replicas: replicas?.value,
             durability: durability?.value,
-            maxmemory_bytes: maxmemory?.value,
+            maxmemory: maxmemory?.value,
             maxmemory_policy: policy?.value,
             moving: Moving {
                 bytes_per_s: rate?.value,

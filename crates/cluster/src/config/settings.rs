@@ -12,9 +12,9 @@ use ringfort_wire::settings::{
 };
 use toml::de::{DeTable, DeValue};
 
-use super::read::{DEFAULT_MAXMEMORY_BYTES, Problem, line_of, nearest};
+use super::read::{Problem, line_of, nearest};
 use super::values::{kind, memory, printable, seconds};
-use super::{Config, place};
+use super::{Config, OrAuto, place};
 
 const NO_PASSWORDS: &str =
     "the file holds no password: use 'password_file' in [cluster], or `ringfort users`";
@@ -31,11 +31,11 @@ impl Config {
     /// The settings with which a cluster forms at feature level `level`.
     pub(crate) fn first_settings(&self, level: u16) -> SettingValues {
         let mut values = SettingValues::from([
-            (MAXMEMORY.to_owned(), self.cluster.maxmemory_bytes.to_string()),
+            (MAXMEMORY.to_owned(), self.cluster.maxmemory.unwrap_or_default().to_string()),
             (MAXMEMORY_POLICY.to_owned(), self.cluster.maxmemory_policy.name().to_owned()),
         ]);
         values.extend(self.settings.clone());
-        values.retain(|name, _| find(name).is_some_and(|setting| setting.level <= level));
+        values.retain(|name, value| find(name).is_some_and(|setting| setting.level_of(value) <= level));
         values
     }
 
@@ -56,7 +56,7 @@ impl Config {
         let cluster = &self.cluster;
         let protected = if cluster.protected_mode { "yes" } else { "no" };
         let all = [
-            (MAXMEMORY, cluster.maxmemory_bytes.to_string(), DEFAULT_MAXMEMORY_BYTES.to_string()),
+            (MAXMEMORY, cluster.maxmemory.unwrap_or_default().to_string(), settings::AUTO.to_owned()),
             (
                 MAXMEMORY_POLICY,
                 cluster.maxmemory_policy.name().to_owned(),
@@ -129,6 +129,7 @@ fn parse(setting: &Setting, value: &DeValue<'_>) -> Result<String, String> {
         return Err(format!("is refused, because {NO_PASSWORDS}"));
     }
     let text = match (setting.kind, value) {
+        (Kind::Memory, _) if setting.name == MAXMEMORY => OrAuto::read(value, memory)?.to_string(),
         (Kind::Memory, _) => memory(value)?.to_string(),
         (Kind::Bool, DeValue::Boolean(is_on)) => if *is_on { "yes" } else { "no" }.to_owned(),
         (Kind::Bool, _) => match text_of(value)?.to_ascii_lowercase().as_str() {
@@ -193,6 +194,7 @@ mod tests {
         for (line, name, value) in [
             ("maxmemory = '1.5 GB'", "maxmemory", "1610612736"),
             ("maxmemory = 0", "maxmemory", "0"),
+            ("maxmemory = ' Auto'", "maxmemory", "auto"),
             ("maxmemory_policy = 'AllKeys-LRU'", "maxmemory-policy", "allkeys-lru"),
             ("MaxClients = 20_000", "maxclients", "20000"),
             ("timeout = ' 30 '", "timeout", "30"),

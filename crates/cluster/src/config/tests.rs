@@ -1,5 +1,4 @@
 use super::*;
-use crate::samples::spread_toml;
 use ringfort_testing::TempFolder;
 
 /// A valid file, of which each test changes one line.
@@ -70,11 +69,11 @@ fn built_in_file_is_a_copy_of_the_local_one() {
 fn built_in_file_is_three_nodes_and_a_proxy() {
     let config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
     assert_eq!(config.cluster.name, "demo");
-    assert_eq!(config.cluster.partitions.get(), 16);
-    assert_eq!(config.cluster.leaders, "auto");
+    assert_eq!(config.first_partitions(1).get(), 16);
+    assert_eq!(config.first_leaders(), "auto");
     assert!(config.nodes.iter().all(|node| node.proxy.is_some()));
     assert_eq!(config.cluster.durability, Durability::Fsync);
-    assert_eq!(config.cluster.maxmemory_bytes, 1 << 30);
+    assert_eq!(config.cluster.maxmemory, Some(OrAuto::Auto));
     assert_eq!(config.cluster.maxmemory_policy, Policy::NoEviction);
     assert_eq!(config.proxy.unwrap().listen, "127.0.0.1:6379".parse().unwrap());
     let clients: Vec<String> =
@@ -84,12 +83,38 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
 
 #[test]
 fn defaults_of_the_built_in_file_are_the_defaults_of_the_code() {
-    let local = Config::parse(&spread_toml(), "local.toml").unwrap().cluster;
-    let bare = good().cluster;
-    assert!(bare.protected_mode);
-    // `spread_toml` has changed the file's durability.
-    let durability = Config::parse(LOCAL_TOML, "local.toml").unwrap().cluster.durability;
-    assert_eq!(ClusterConfig { durability, ..local }, bare);
+    let local = Config::parse(LOCAL_TOML, "local.toml").unwrap();
+    let nodes = &LOCAL_TOML[LOCAL_TOML.find("\n[proxy]").unwrap()..];
+    let bare = Config::parse(&format!("[cluster]\nname = 'demo'{nodes}"), "bare.toml").unwrap();
+    let formed = |config: &Config| crate::meta::form::first_map(config, 1, &[]).unwrap();
+    assert!(bare.cluster.protected_mode && bare.hash() == local.hash());
+    assert_eq!(formed(&bare), formed(&local));
+}
+
+#[test]
+fn the_keys_that_follow_the_nodes_are_read_as_people_write_them() {
+    let with = |cluster: &str, node: &str| {
+        let text = GOOD
+            .replace("partitions = 64\n", "")
+            .replace("replicas = 3", cluster)
+            .replace("weight = 1", node);
+        Config::parse(&text, "x.toml").map_err(|error| error.to_string())
+    };
+    let config = with("partitions = 'Auto'", "memory = '1.5 GB'").unwrap();
+    assert_eq!((config.cluster.partitions, config.nodes[0].memory), (Some(OrAuto::Auto), 3 << 29));
+    assert_eq!(with("", "memory = 'auto'").unwrap().nodes[0].memory, 0);
+    assert_eq!([1, 16].map(|workers| config.first_partitions(workers).get()), [16, 64]);
+    for (cluster, node, part) in [
+        ("partitions = 'automatic'", "", "or write \"auto\""),
+        ("maxmemory = 'all'", "", "or write \"auto\""),
+        ("", "memory = 8", "such as \"8gb\""),
+        ("", "memory = 0", "at least \"1mb\""),
+        ("", "memory = '50%'", "such as \"8gb\""),
+        ("memory = '8gb'", "", "in [cluster]"),
+    ] {
+        let error = with(cluster, node).unwrap_err();
+        assert!(error.contains(part), "{error}");
+    }
 }
 
 #[test]
@@ -101,7 +126,7 @@ fn one_clear_line_for_each_mistake() {
             "weight = 1",
             "colour = 1",
             "x.toml:12: unknown key 'colour' in [[node]]; keys: id, host, client, tls_client, worker_port, tls_worker_port, \
-             peer, proxy, tls_proxy, sentinel, tls_sentinel, metrics, bind, weight, zone",
+             peer, proxy, tls_proxy, sentinel, tls_sentinel, metrics, bind, weight, zone, memory",
         ),
         (
             "weight = 1",
@@ -300,7 +325,7 @@ fn an_unspecified_address_takes_the_port_of_every_loopback_address() {
 fn memory_takes_redis_units() {
     let of = |value: &str| {
         let text = GOOD.replace("replicas = 3", &format!("maxmemory = {value}"));
-        Config::parse(&text, "x.toml").unwrap().cluster.maxmemory_bytes
+        Config::parse(&text, "x.toml").unwrap().cluster.maxmemory.unwrap().fixed().unwrap()
     };
     assert_eq!([of("0"), of("4096"), of("\"0\"")], [0, 4096, 0]);
     assert_eq!(
@@ -346,12 +371,13 @@ fn hash_ignores_comments_order_file_name_and_what_is_no_membership() {
 
 #[test]
 fn hash_changes_with_each_membership_value() {
-    let changes: [fn(&mut Config); 15] = [
+    let changes: [fn(&mut Config); 16] = [
         |c| c.cluster.name.push('x'),
-        |c| c.cluster.partitions = PartitionCount::new(128).unwrap(),
+        |c| c.cluster.partitions = PartitionCount::new(128).map(OrAuto::Fixed),
         |c| c.cluster.replicas = 1,
         |c| c.cluster.durability = Durability::Buffered,
-        |c| c.cluster.maxmemory_bytes = 0,
+        |c| c.cluster.maxmemory = Some(OrAuto::Fixed(0)),
+        |c| c.nodes[0].memory = 1 << 30,
         |c| c.cluster.maxmemory_policy = Policy::AllKeysLru,
         |c| c.cluster.moving.at_once = 9,
         |c| c.nodes[0].id.0.push('x'),

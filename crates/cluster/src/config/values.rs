@@ -11,7 +11,7 @@ use ringfort_ring::{ImpliedTags, PartitionCount};
 use ringfort_store::Policy;
 use toml::de::DeValue;
 
-use super::{Durability, Hosts, NAME_BYTES_MAX, WEIGHT_MAX, ZONE_BYTES_MAX};
+use super::{Durability, Hosts, NAME_BYTES_MAX, OrAuto, WEIGHT_MAX, ZONE_BYTES_MAX};
 
 /// Maximum number of addresses in one list, as in Redis's `bind`.
 const LISTEN_MAX: usize = 16;
@@ -19,6 +19,8 @@ const LISTEN_MAX: usize = 16;
 const MOVE_RATE_MIN: u64 = 1 << 20;
 /// Maximum `move_rate`. It is faster than any network, and keeps sums small.
 const MOVE_RATE_MAX: u64 = 1 << 40;
+/// Valid range of a node's `memory`. A smaller number lacks its unit.
+const NODE_MEMORY: core::ops::RangeInclusive<u64> = 1 << 20..=1 << 50;
 /// Maximum number of replicas that a node receives at the same time.
 const MOVES_AT_ONCE_MAX: u16 = 64;
 /// Valid range of `down_after`, in seconds. A restart must not count as a loss, and a month effectively means never.
@@ -209,6 +211,15 @@ pub(super) fn memory(value: &DeValue<'_>) -> Result<u64, String> {
     super::size::parse(text).ok_or_else(|| {
         format!("is '{}': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit", printable(text))
     })
+}
+
+/// Parses the key `memory` of a node. `"auto"` is 0, like a missing key.
+pub(super) fn node_memory(value: &DeValue<'_>) -> Result<u64, String> {
+    let in_range = |value: &DeValue<'_>| {
+        let bytes = memory(value).ok().filter(|bytes| NODE_MEMORY.contains(bytes));
+        bytes.ok_or_else(|| "must be a size of at least \"1mb\", such as \"8gb\"".to_owned())
+    };
+    Ok(OrAuto::read(value, in_range)?.fixed().unwrap_or(0))
 }
 
 pub(super) fn move_rate(value: &DeValue<'_>) -> Result<u64, String> {

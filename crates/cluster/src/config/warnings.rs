@@ -62,11 +62,10 @@ impl Config {
 
     /// Returns a warning if `maxmemory` seems to lack its unit.
     pub fn maxmemory_warning(&self) -> Option<String> {
-        let bytes = self
-            .settings
-            .get(MAXMEMORY)
-            .and_then(|bytes| bytes.parse().ok())
-            .unwrap_or(self.cluster.maxmemory_bytes);
+        let bytes = match self.settings.get(MAXMEMORY) {
+            Some(bytes) => bytes.parse().ok()?,
+            None => self.cluster.maxmemory?.fixed()?,
+        };
         (1..MAXMEMORY_LIKELY_MIN).contains(&bytes).then(|| {
             format!("maxmemory is only {bytes} bytes for the whole cluster: did you mean \"{bytes}mb\"?")
         })

@@ -1,7 +1,7 @@
 //! Serialises a [`Config`] to TOML for the processes that `ringfort up` starts. They read what `up` has accepted from
 //! the user's file, whatever that file contains by then.
 
-use super::{ClusterConfig, Config, FileKey, Hosts, LogConfig, NodeConfig, ProxyConfig, TlsConfig};
+use super::{ClusterConfig, Config, FileKey, Hosts, LogConfig, NodeConfig, OrAuto, ProxyConfig, TlsConfig};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
 use ringfort_wire::map::Moving;
@@ -45,7 +45,7 @@ impl Text {
             partitions,
             replicas,
             durability,
-            maxmemory_bytes,
+            maxmemory,
             maxmemory_policy,
             moving: Moving { bytes_per_s, at_once, down_after_s },
             peer_secret_file,
@@ -59,10 +59,10 @@ impl Text {
         } = cluster;
         self.section("[cluster]");
         self.string("name", name);
-        self.number("partitions", partitions.get().into());
+        self.number_or_auto("partitions", partitions.map(|it| it.map(|count| count.get().into())));
         self.number("replicas", (*replicas).into());
         self.string("durability", durability.as_str());
-        self.number("maxmemory", *maxmemory_bytes);
+        self.number_or_auto("maxmemory", *maxmemory);
         self.string("maxmemory_policy", maxmemory_policy.name());
         self.number("move_rate", *bytes_per_s);
         self.number("moves_at_once", (*at_once).into());
@@ -78,7 +78,7 @@ impl Text {
         if let Some(path) = password_file {
             self.path("password_file", path);
         }
-        if !leaders.is_empty() {
+        if let Some(leaders) = leaders {
             self.string("leaders", leaders);
         }
         if *empties_lost_partitions {
@@ -152,6 +152,7 @@ impl Text {
             hosts,
             weight,
             zone,
+            memory,
         } = node;
         self.section("[[node]]");
         self.string("id", &id.0);
@@ -176,6 +177,9 @@ impl Text {
         }
         self.number("weight", (*weight).into());
         self.string("zone", zone);
+        if *memory != 0 {
+            self.number("memory", *memory);
+        }
     }
 
     fn section(&mut self, name: &str) {
@@ -185,6 +189,14 @@ impl Text {
 
     fn number(&mut self, key: &str, value: u64) {
         self.line(&format!("{key} = {value}"));
+    }
+
+    fn number_or_auto(&mut self, key: &str, value: Option<OrAuto<u64>>) {
+        match value {
+            Some(OrAuto::Fixed(number)) => self.number(key, number),
+            Some(auto) => self.string(key, &auto.to_string()),
+            None => {}
+        }
     }
 
     fn string(&mut self, key: &str, value: &str) {
@@ -256,6 +268,7 @@ proxy = "127.0.0.1:7"
 tls_proxy = "127.0.0.1:8"
 metrics = "127.0.0.1:9"
 weight = 5
+memory = "2gb"
 zone = "ä"
 "#;
         let config = Config::parse(all, "all").unwrap();

@@ -11,12 +11,15 @@
 //!   move either, since it cannot commit a configuration change, unless it restarts empty (`lost.rs`).
 //! - No plan is stored that could go stale: the placement is recomputed from the current map every second.
 //! - The children of a split are placed in the same way, once every node has settled or one is down.
+//! - A replica stays in its zone while the other nodes there have room. Otherwise one in the wrong zone is better than none.
+//! - A node that is nearly full gives a replica away by the same write ([`relief`]).
 
 use super::moves::aim_of;
-use super::plan::{Wanted, meta_seats, placement_of};
+use super::plan::{meta_seats, placement_of};
 use super::split::needs_placement;
-use ringfort_ring::{NodeId, NodeSpec, Placement, Seats, place};
-use ringfort_wire::{ClusterMap, Down};
+use ringfort_ring::room::Sizes;
+use ringfort_ring::{Move, NodeId, NodeSpec, Placement, Seats, place, place_by_shares};
+use ringfort_wire::{ClusterMap, Down, budget};
 use std::collections::BTreeSet;
 
 /// Whether liveness reports are needed: there is a spare node to move replicas to, a node is down and may return, or the
@@ -41,8 +44,8 @@ pub(crate) fn usable_nodes(
 }
 
 /// Returns the write that records exactly the nodes in `down` as down, with the resulting placement. `None` if the map
-/// is up to date.
-pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
+/// is up to date. `bytes` are the sizes of the partitions.
+pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>, bytes: &[u64]) -> Option<Down> {
     let now = placement_of(map);
     let meta_now = aim_of(&map.meta);
     let are_children_due = needs_placement(map) && map.parents().is_none();
@@ -51,7 +54,8 @@ pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
     if is_known && !aims.flat_map(|seats| &seats.replicas).any(|id| down.contains(id)) {
         return None;
     }
-    let (next, meta) = places(map, down, &now, &meta_now).unwrap_or_else(|| (now.clone(), meta_now.clone()));
+    let (next, meta) =
+        places(map, down, (&now, &meta_now), bytes).unwrap_or_else(|| (now.clone(), meta_now.clone()));
     let is_same = next == now && meta == meta_now;
     (!is_known || !is_same).then(|| Down {
         planned_epoch: map.planned_epoch,
@@ -61,15 +65,39 @@ pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
     })
 }
 
+/// Returns the write that moves one replica off a node that is nearly full, and that move. `None` unless another node has room,
+/// and all is quiet. `bytes` are the sizes of the partitions.
+pub fn relief(map: &ClusterMap, bytes: &[u64]) -> Option<(Down, Move)> {
+    let is_splitting = needs_placement(map) || map.split_attempt().is_some() || map.parents().is_some();
+    if map.change.is_some() || is_splitting || map.all_groups().any(|(_, group)| !group.is_settled()) {
+        return None;
+    }
+    let is_down = |id: &NodeId| map.node(id).is_some_and(|node| node.is_down);
+    let nodes = usable_nodes(&map.members(), map.replicas, is_down)?;
+    let (now, rooms) = (map.placed(), budget::ceilings(map));
+    let mut next = now.clone();
+    let step = Sizes { nodes: &nodes, rooms: &rooms, partitions: bytes }.relieve(&mut next, &now)?;
+    let down = map.nodes.iter().filter(|node| node.is_down).map(|node| node.id.clone()).collect();
+    let (planned_epoch, meta) = (map.planned_epoch, map.meta.placed());
+    Some((Down { planned_epoch, nodes: down, partitions: next.partitions, meta }, step))
+}
+
 /// Computes the placement of the partitions and of the meta group without the nodes in `down`. `None` if there is none.
 fn places(
     map: &ClusterMap,
     down: &BTreeSet<NodeId>,
-    now: &Placement,
-    meta_now: &Seats,
+    (now, meta_now): (&Placement, &Seats),
+    bytes: &[u64],
 ) -> Option<(Placement, Seats)> {
-    let nodes = usable_nodes(&Wanted::of_map(map).specs(), map.replicas, |id| down.contains(id))?;
+    let nodes = usable_nodes(&map.members(), map.replicas, |id| down.contains(id))?;
+    let sizes = Sizes { nodes: &nodes, rooms: &budget::ceilings(map), partitions: bytes };
     let mut next = place(Some(now), &nodes, map.partitions, map.replicas).ok()?;
+    sizes.fit(&mut next, now);
+    if !down.is_empty() && sizes.excess(&next) != 0 {
+        let mut even = place_by_shares(now, &nodes, map.partitions, map.replicas).ok()?;
+        sizes.fit(&mut even, now);
+        next = std::cmp::min_by_key(next, even, |placement| sizes.excess(placement));
+    }
     let is_rebalancing =
         needs_placement(map) || map.nodes.iter().any(|node| node.is_down && !down.contains(&node.id));
     for (group, (was, is)) in map.groups.iter().zip(now.partitions.iter().zip(&mut next.partitions)) {
@@ -90,7 +118,7 @@ fn places(
     {
         next.clone_from(now);
     }
-    Some((next, meta_seats(Some(meta_now), &nodes)))
+    Some((next, meta_seats(Some(meta_now), &nodes, map.replicas)))
 }
 
 #[cfg(test)]
@@ -110,7 +138,7 @@ mod tests {
         let mut map = sample_map();
         let n4 = MapNode { id: NodeId("n4".into()), store_id: 44, ..map.nodes[0].clone() };
         map.nodes.push(n4);
-        let placed = place(None, &Wanted::of_map(&map).specs(), map.partitions, 3).unwrap();
+        let placed = place(None, &map.members(), map.partitions, 3).unwrap();
         for (group, seats) in map.groups.iter_mut().zip(placed.partitions) {
             for (seat, node) in group.seats.iter_mut().zip(&seats.replicas) {
                 seat.node = node.clone();
@@ -122,7 +150,7 @@ mod tests {
 
     /// Declares exactly these nodes down, and completes all resulting moves. Returns the number of replicas moved.
     fn declare_down(map: &mut ClusterMap, names: &[&str]) -> u32 {
-        let change = down_change(map, &ids(names)).expect("it is news");
+        let change = down_change(map, &ids(names), &[]).expect("it is news");
         down(map, &change, 7).unwrap();
         advance(map);
         let total = map.change.as_ref().map_or(0, |change| change.total);
@@ -134,7 +162,7 @@ mod tests {
             }
             advance(map);
         }
-        assert_eq!(down_change(map, &ids(names)), None, "that is all");
+        assert_eq!(down_change(map, &ids(names), &[]), None, "that is all");
         total
     }
 
@@ -146,7 +174,7 @@ mod tests {
     fn a_node_that_is_down_has_its_replicas_elsewhere_until_it_is_back() {
         let mut map = four();
         let share = held(&map, "n4");
-        assert_eq!(down_change(&map, &ids(&[])), None);
+        assert_eq!(down_change(&map, &ids(&[]), &[]), None);
         assert_eq!(declare_down(&mut map, &["n4"]) as usize, share, "each of its replicas once");
         assert_eq!(held(&map, "n4"), 0);
         assert!(map.groups.iter().all(|group| group.seats.len() == 3));
@@ -190,7 +218,7 @@ mod tests {
     #[test]
     fn nobody_gives_up_what_nobody_asked_for() {
         let mut map = four();
-        let change = down_change(&map, &ids(&["n4"])).unwrap();
+        let change = down_change(&map, &ids(&["n4"]), &[]).unwrap();
         down(&mut map, &change, 7).unwrap();
         advance(&mut map);
         let before = map.clone();

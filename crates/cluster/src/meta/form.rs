@@ -10,15 +10,21 @@
 
 use super::plan::meta_seats;
 use super::replace::can_lose;
-use crate::config::{Config, Durability};
+use crate::config::{Config, Durability, NodeConfig, OrAuto};
+use crate::memory::machine_id;
+use ringfort_resp::level;
 use ringfort_ring::{NodeId, NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
-use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::{ClusterMap, Machine, MapGroup, MapNode, MapSeat};
+use ringfort_wire::settings::MAXMEMORY;
 
 /// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
 pub const NOT_FORMED: &str = "the cluster has not formed yet";
 /// The start of the error of `RINGFORT MAP` on an empty node that has found its cluster.
 pub const NOT_JOINED: &str = "this node has not joined the cluster yet";
+
+/// A `maxmemory` of `"auto"` while the memory of a node is unknown.
+const UNKNOWN_MAXMEMORY_BYTES: u64 = 1 << 30;
 
 /// What an empty node does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +57,10 @@ pub struct Own<'a> {
     pub cluster_id: u128,
     /// The highest feature level supported by this node and by every node that has answered.
     pub level: u16,
+    /// The node's number of workers. The first map takes the other nodes to be like this one.
+    pub workers: u16,
+    /// The memory of the node's machine, if it is known.
+    pub machine_bytes: Option<u64>,
 }
 
 /// Decides an empty node's next step from the other nodes' answers to its probes. `None` means that a node did not
@@ -91,9 +101,7 @@ pub fn step(
     }
     let stores = answers.iter().filter_map(|(id, a)| Some((id.clone(), a.as_ref()?.store_id)));
     let stores: Vec<_> = stores.chain([(own.id.clone(), own.store_id)]).collect();
-    let mut map = first_map(config, own.cluster_id, &stores)?;
-    map.settings = config.first_settings(own.level);
-    Ok(Step::Form(Box::new(ClusterMap { feature_level: own.level, ..map })))
+    Ok(Step::Form(Box::new(formed_by(config, own, &stores)?)))
 }
 
 fn join(own: Own<'_>, map: ClusterMap) -> Step {
@@ -121,13 +129,17 @@ pub fn first_map(
     cluster_id: u128,
     stores: &[(NodeId, u128)],
 ) -> Result<ClusterMap, PlaceError> {
-    let mut specs: Vec<NodeSpec> = config
-        .nodes
-        .iter()
-        .map(|n| NodeSpec { id: n.id.clone(), weight: n.weight, zone: n.zone.clone() })
-        .collect();
+    let id = &config.nodes[0].id;
+    let own = Own { id, store_id: 0, cluster_id, level: level::NEWEST, workers: 1, machine_bytes: None };
+    formed_by(config, own, stores)
+}
+
+fn formed_by(config: &Config, own: Own<'_>, stores: &[(NodeId, u128)]) -> Result<ClusterMap, PlaceError> {
+    let mut specs: Vec<NodeSpec> = config.nodes.iter().map(NodeConfig::spec).collect();
     specs.sort_by(|a, b| a.id.cmp(&b.id));
-    let placement = place(None, &specs, config.cluster.partitions, config.cluster.replicas)?;
+    let partitions = config.first_partitions(own.workers);
+    let placement = place(None, &specs, partitions, config.cluster.replicas)?;
+    let follows_nodes = own.level >= level::AUTOMATIC_RING;
     let mut next_replica = 1;
     let mut group = |nodes: &[NodeId], leader: &NodeId| {
         let seats = nodes.iter().map(|node| {
@@ -137,7 +149,7 @@ pub fn first_map(
         });
         MapGroup::new(seats.collect(), leader.clone())
     };
-    let meta = meta_seats(None, &specs);
+    let meta = meta_seats(None, &specs, config.cluster.replicas);
     let meta = group(&meta.replicas, &meta.leader);
     let groups = placement.partitions.iter().map(|seats| group(&seats.replicas, &seats.leader)).collect();
     let mut nodes: Vec<MapNode> = config
@@ -154,29 +166,38 @@ pub fn first_map(
             is_leaving: false,
             is_drained: false,
             is_down: false,
+            memory: n.memory,
+            // Each node reports its own machine once it runs, unless this guess is right.
+            machine: (own.machine_bytes.filter(|_| follows_nodes))
+                .map(|bytes| Machine { id: machine_id(&n.advertised_peer(), None), bytes }),
         })
         .collect();
     nodes.sort_by(|a, b| a.id.cmp(&b.id));
     let mut map = ClusterMap {
-        cluster_id,
+        cluster_id: own.cluster_id,
         name: config.cluster.name.clone(),
         epoch: 1,
-        partitions: config.cluster.partitions,
+        partitions,
         replicas: config.cluster.replicas,
         fsync: config.cluster.durability == Durability::Fsync,
         nodes,
         meta,
         groups,
         next_replica,
-        feature_level: ringfort_resp::level::NEWEST,
-        settings: config.first_settings(ringfort_resp::level::NEWEST),
+        feature_level: own.level,
+        settings: config.first_settings(own.level),
         moving: config.cluster.moving,
         former_nodes: Default::default(),
         planned_epoch: 1,
         change: None,
     };
-    super::leaders::prefer(&mut map, &config.cluster.leaders);
+    super::leaders::prefer(&mut map, config.first_leaders());
     map.set_implied_tags(config.implied_tags());
+    if let Some(value) = map.settings.insert(MAXMEMORY.to_owned(), UNKNOWN_MAXMEMORY_BYTES.to_string()) {
+        map.set_maxmemory(&value);
+    }
+    map.sizing_mut().are_partitions_auto =
+        follows_nodes && config.cluster.partitions.unwrap_or_default() == OrAuto::Auto;
     if config.cluster.empties_lost_partitions {
         super::lost::set_at_first(&mut map);
     }
@@ -198,7 +219,7 @@ mod tests {
     }
 
     fn own(id: &NodeId) -> Own<'_> {
-        Own { id, store_id: 7, cluster_id: 99, level: 9 }
+        Own { id, store_id: 7, cluster_id: 99, level: 9, workers: 1, machine_bytes: None }
     }
 
     #[test]
@@ -250,7 +271,7 @@ mod tests {
         let n2 = NodeId("n2".into());
         let mut formed = empty("n1", 10);
         formed.1.as_mut().unwrap().map = map.to_json();
-        let known = Own { id: &n2, store_id: 11, cluster_id: 1, level: 9 };
+        let known = Own { store_id: 11, ..own(&n2) };
         assert_eq!(
             step(&config(), known, &[formed.clone(), empty("n3", 12)]).unwrap(),
             Step::Join(Box::new(map))

@@ -10,7 +10,7 @@ use super::drain::deputize;
 use crate::config::leaders::LEADERS_AUTO;
 use crate::config::{NAME_BYTES_MAX, ZONE_BYTES_MAX};
 use ringfort_ring::{NodeId, NodeSpec, PartitionId};
-use ringfort_wire::map::{MapGroup, MapNode};
+use ringfort_wire::map::MapGroup;
 use ringfort_wire::meta::MetaError;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,9 +78,7 @@ impl Tiers {
     /// Computes the tiers of all members.
     pub fn of(map: &ClusterMap) -> Self {
         let preference = map.leader_preference();
-        let spec =
-            |node: &MapNode| NodeSpec { id: node.id.clone(), weight: node.weight, zone: node.zone.clone() };
-        let members: Vec<NodeSpec> = map.nodes.iter().filter(|node| !node.is_leaving).map(spec).collect();
+        let members = map.members();
         let mut by_node = BTreeMap::new();
         for (at, (_, nodes)) in
             Succession::new(&preference.name, map.replicas, &members).entries.into_iter().enumerate()

@@ -13,6 +13,7 @@ pub mod drain;
 pub mod form;
 pub mod functions;
 pub mod leaders;
+pub mod load;
 mod lost;
 pub mod moves;
 pub mod plan;
@@ -20,6 +21,7 @@ pub mod recover;
 pub mod replace;
 pub mod split;
 pub mod successor;
+pub mod zones;
 
 pub use lost::{FORGOTTEN_EPOCHS, has_several_copies, reports_start_by_id, restart_all};
 
@@ -27,10 +29,10 @@ use ringfort_resp::{Rules, level};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
-use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
+use ringfort_wire::map::{ACCESS_SETTINGS, Machine, WorkerPorts};
 use ringfort_wire::meta::{MetaError, SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
-use ringfort_wire::settings::REQUIREPASS;
+use ringfort_wire::settings::{MAXMEMORY, REQUIREPASS};
 use ringfort_wire::{ClusterMap, MetaChange};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -130,7 +132,7 @@ impl MetaMachine {
                 split::settle_absent(map);
                 map.advance_durability();
                 // A changed map needs a new epoch, unless this operation has already raised it.
-                if drain::deputize(map) && map.epoch == epoch {
+                if (drain::deputize(map) | map.follow_capacity()) && map.epoch == epoch {
                     map.epoch += 1;
                 }
             }
@@ -157,6 +159,10 @@ impl MetaMachine {
             MetaChange::Set(pairs) => self.set(pairs, log_time_ms),
             MetaChange::TlsClient(node, address) => self.tls_client(&node, address.map(|a| a.to_string())),
             MetaChange::WorkerPorts(node, ports) => self.worker_ports(&node, ports),
+            MetaChange::Machine(node, machine) => {
+                let map = map.ok().filter(|map| map.rules().follows_nodes());
+                set_machine(map.ok_or(MetaError::Malformed)?, &node, machine)
+            }
             MetaChange::Addresses(reported) => addresses::set(map?, reported),
             MetaChange::Lead(partition, node) => leaders::transfer(map?, PartitionId(partition), node),
             MetaChange::Leaders { name, planned_epoch } => {
@@ -217,15 +223,17 @@ impl MetaMachine {
 
     /// Merges `pairs` into the settings. Names and values are not validated here, because versions that know different
     /// settings must still apply the entry identically.
-    fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), MetaError> {
+    fn set(&mut self, mut pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), MetaError> {
         let map = self.map.as_mut().ok_or(MetaError::NotFormed)?;
         let sets_password = pairs.contains_key(REQUIREPASS);
+        let maxmemory = map.rules().follows_nodes().then(|| pairs.remove(MAXMEMORY)).flatten();
         let mut settings = map.settings.clone();
         settings.extend(pairs);
         let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
         if settings.len() > SETTINGS_MAX || bytes > SETTINGS_BYTES_MAX {
             return Err(MetaError::SettingsTooLarge);
         }
+        let (epoch, before) = (map.epoch, (map.sizing(), map.settings.get(MAXMEMORY).cloned()));
         if settings != map.settings {
             let changes_access =
                 ACCESS_SETTINGS.iter().any(|name| settings.get(*name) != map.settings.get(*name));
@@ -234,6 +242,12 @@ impl MetaMachine {
             if changes_access && map.rules().records_access_changes() {
                 map.record_access_change(log_time_ms);
             }
+        }
+        if let Some(value) = maxmemory {
+            map.set_maxmemory(&value);
+        }
+        if before != (map.sizing(), map.settings.get(MAXMEMORY).cloned()) {
+            map.epoch = epoch + 1;
         }
         if sets_password {
             map.apply_requirepass(log_time_ms);
@@ -310,6 +324,12 @@ impl MetaMachine {
     }
 }
 
+fn set_machine(map: &mut ClusterMap, node: &NodeId, machine: Machine) -> Result<(), MetaError> {
+    let node = map.nodes.iter_mut().find(|it| it.id == *node).ok_or(MetaError::NoSuchNode)?;
+    map.epoch += u64::from(node.machine.replace(machine) != Some(machine));
+    Ok(())
+}
+
 /// Formats ascending partition numbers for messages: `partition 3`, `partitions 0-3, 7`.
 pub fn partitions_named(partitions: &[u16]) -> String {
     let mut runs: Vec<(u16, u16)> = Vec::new();
@@ -325,6 +345,9 @@ pub fn partitions_named(partitions: &[u16]) -> String {
     let word = if partitions.len() == 1 { "partition" } else { "partitions" };
     format!("{word} {}", runs.iter().map(show).collect::<Vec<_>>().join(", "))
 }
+
+#[cfg(test)]
+mod room_tests;
 
 #[cfg(test)]
 mod tests {

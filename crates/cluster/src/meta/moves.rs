@@ -34,7 +34,7 @@ use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapSeat};
 use ringfort_wire::meta::{Apply, Down, Member, MetaError};
 use ringfort_wire::{ClusterMap, GroupId};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::plan::FORMER_NODES_MAX;
 use room::{Exchange, MoveCapacity, StartedMove};
@@ -51,6 +51,7 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Met
     let placed = core::iter::once(&wanted.meta).chain(&wanted.partitions);
     let is_same = wanted.replicas == map.replicas
         && wanted.moving == map.moving
+        && wanted.are_partitions_auto == map.sizing().are_partitions_auto
         && map.nodes.iter().filter(|node| !node.is_leaving).map(member_of).eq(wanted.nodes.iter().cloned())
         && map.all_groups().zip(placed.clone()).all(|((_, group), seats)| aim_of(group) == *seats);
     // Check for a repeat before checking the epoch: the first copy of a resent change has already raised
@@ -65,6 +66,7 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Met
     let first = map.change.take().unwrap_or_else(|| new_change(map, at_ms));
     set_members(map, &wanted.nodes, wanted.replicas);
     map.moving = wanted.moving;
+    map.sizing_mut().are_partitions_auto = wanted.are_partitions_auto;
     let total = aim_all(map, placed);
     map.change = Some(MapChange { total, is_abort: false, is_repair: false, ..first });
     super::split::mark_placed(map);
@@ -208,11 +210,13 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut is_changed = false;
     let mut exchanges = Vec::new();
     let may_grow_in_steps = map.rules().recovers_without_lost_nodes();
+    let nodes = map.nodes.iter().filter(|_| map.rules().exchanges_within_zones());
+    let zones: BTreeMap<NodeId, String> = nodes.map(|node| (node.id.clone(), node.zone.clone())).collect();
     // Collect the possible next steps of settled groups, and redirect unsettled ones whose target has changed.
     for (at, group) in groups_mut(map).enumerate() {
         let Some(target) = group.target.clone().filter(|_| !group.is_recovering()) else { continue };
         if group.is_settled() {
-            let mut next = Exchange::next(group, &target);
+            let mut next = Exchange::next(group, &target, &zones);
             // After a loss, a second copy must not wait for the node of the third.
             if may_grow_in_steps && group.recovery.as_ref().is_some_and(|recovery| recovery.is_loss_accepted)
             {
@@ -357,7 +361,7 @@ pub fn received(group: &MapGroup) -> u32 {
 }
 
 /// Replaces the map's members with `wanted`. Removed nodes stay in the map, marked as leaving, until the change ends.
-fn set_members(map: &mut ClusterMap, wanted: &[Member], replicas: u16) {
+pub(super) fn set_members(map: &mut ClusterMap, wanted: &[Member], replicas: u16) {
     map.replicas = replicas;
     let mut nodes: Vec<MapNode> = Vec::new();
     for old in &map.nodes {
@@ -378,6 +382,8 @@ fn set_members(map: &mut ClusterMap, wanted: &[Member], replicas: u16) {
             is_leaving: false,
             is_drained: old.is_some_and(|old| old.is_drained),
             is_down: old.is_some_and(|old| old.is_down),
+            memory: member.memory,
+            machine: old.and_then(|old| old.machine),
         });
     }
     nodes.sort_by(|a, b| a.id.cmp(&b.id));
@@ -385,8 +391,8 @@ fn set_members(map: &mut ClusterMap, wanted: &[Member], replicas: u16) {
 }
 
 pub(super) fn member_of(node: &MapNode) -> Member {
-    let MapNode { id, client, peer, weight, zone, .. } = node.clone();
-    Member { id, client, peer, weight, zone }
+    let MapNode { id, client, peer, weight, zone, memory, .. } = node.clone();
+    Member { id, client, peer, weight, zone, memory }
 }
 
 /// Raises the epoch, and invalidates all plans that were made before.

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A plan is valid for one epoch. The caller compares it with the map's, and plans again if they differ.
-//! [`ObservedCluster`] holds what the groups and nodes reported a moment ago. The placement and the moves depend only
-//! on the map and the wanted membership; observations serve to estimate the cost and to refuse unsafe plans.
+//! [`ObservedCluster`] holds what the groups and nodes reported a moment ago. It serves to estimate the cost and
+//! to refuse unsafe plans, and changes the placement only where a node would be nearly full.
 //!
 //! A preferred leader chosen with `ringfort transfer` is kept until nodes, weights or partitions change. Only then are
 //! leaders rebalanced.
@@ -16,22 +16,27 @@
 mod check;
 mod cost;
 mod leaders;
+mod memory;
 pub mod split;
 
 use super::down::usable_nodes;
 use super::leaders::Succession;
-use super::moves::aim_of;
+use super::moves::{aim_of, set_members};
+use super::zones::{self, ZoneLoss};
 use crate::config::{Config, Durability, Place};
+use ringfort_ring::room::Sizes;
+use ringfort_ring::zones::zone_seats_max;
 use ringfort_ring::{
     Move, NodeId, NodeSpec, PartitionCount, PartitionId, PlaceError, Placement, Seats, minimum_moves, place,
 };
-use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{LeaderPreference, Moving};
+use ringfort_wire::map::{LeaderPreference, MapGroup, MapSeat, Moving};
 use ringfort_wire::meta::{self, Apply};
+use ringfort_wire::{ClusterMap, budget};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use cost::{Cost, Load, NodeChange, NodePlan};
+pub use memory::MemoryPlan;
 
 /// Maximum number of removed nodes whose ids the cluster remembers.
 pub(crate) const FORMER_NODES_MAX: usize = 4096;
@@ -43,6 +48,8 @@ pub struct Wanted {
     pub name: String,
     /// Number of partitions.
     pub partitions: PartitionCount,
+    /// Whether `partitions` is `"auto"`.
+    pub are_partitions_auto: bool,
     /// Replicas of each partition.
     pub replicas: u16,
     /// Whether an acknowledged write is to be on disk.
@@ -64,20 +71,26 @@ pub struct Member {
     pub weight: u32,
     /// The node's failure domain.
     pub zone: String,
+    /// The key `memory`; 0 if the node lacks it.
+    pub memory: u64,
 }
 
 impl Wanted {
-    /// Returns the membership that a config file proposes.
-    pub fn of_config(config: &Config) -> Self {
+    /// Returns the membership that a config file proposes for the cluster of `map`. Its partitions are the map's, unless the
+    /// file has a number.
+    pub fn of_config(config: &Config, map: &ClusterMap) -> Self {
         let member = |n: &crate::config::NodeConfig| Member {
             client: n.advertised_client(),
             peer: n.advertised_peer(),
             weight: n.weight,
             zone: n.zone.clone(),
+            memory: n.memory,
         };
         Self {
             name: config.cluster.name.clone(),
-            partitions: config.cluster.partitions,
+            partitions: config.fixed_partitions().unwrap_or(map.partitions),
+            are_partitions_auto: (config.cluster.partitions)
+                .map_or(map.sizing().are_partitions_auto, |partitions| partitions.fixed().is_none()),
             replicas: config.cluster.replicas,
             fsync: config.cluster.durability == Durability::Fsync,
             moving: config.cluster.moving,
@@ -92,10 +105,12 @@ impl Wanted {
             peer: n.peer.clone(),
             weight: n.weight,
             zone: n.zone.clone(),
+            memory: n.memory,
         };
         Self {
             name: map.name.clone(),
             partitions: map.partitions,
+            are_partitions_auto: map.sizing().are_partitions_auto,
             replicas: map.replicas,
             fsync: map.wants_fsync(),
             moving: map.moving,
@@ -109,6 +124,28 @@ impl Wanted {
             |(id, n): (&NodeId, &Member)| NodeSpec { id: id.clone(), weight: n.weight, zone: n.zone.clone() };
         self.nodes.iter().map(spec).collect()
     }
+
+    fn members(&self) -> Vec<meta::Member> {
+        let member = |(id, node): (&NodeId, &Member)| {
+            let Member { client, peer, weight, zone, memory } = node.clone();
+            meta::Member { id: id.clone(), client, peer, weight, zone, memory }
+        };
+        self.nodes.iter().map(member).collect()
+    }
+
+    /// The map once these members have `placement`, and no node is drained. The meta group's own rules can then be asked.
+    fn settled(&self, map: &ClusterMap, placement: &Placement) -> ClusterMap {
+        let group = |placed: &Seats| {
+            let seats = placed.replicas.iter().zip(1..);
+            let seats = seats.map(|(node, replica)| MapSeat { node: node.clone(), replica });
+            MapGroup::new(seats.collect(), placed.leader.clone())
+        };
+        let mut map = ClusterMap { groups: placement.partitions.iter().map(group).collect(), ..map.clone() };
+        set_members(&mut map, &self.members(), self.replicas);
+        map.nodes.retain(|node| !node.is_leaving);
+        map.nodes.iter_mut().for_each(|node| node.is_drained = false);
+        map
+    }
 }
 
 /// The state that the cluster's groups and nodes recently reported.
@@ -120,6 +157,23 @@ pub struct ObservedCluster {
     pub meta: ObservedGroup,
     /// The state of each node. A node that is missing was not asked.
     pub nodes: BTreeMap<NodeId, ObservedNode>,
+}
+
+impl ObservedCluster {
+    /// A healthy cluster without keys, for a plan that asks no node.
+    pub fn empty(map: &ClusterMap) -> Self {
+        let group = |group: &MapGroup| ObservedGroup {
+            leader: Some(group.wanted_leader().clone()),
+            live: group.seats.iter().map(|seat| seat.node.clone()).collect(),
+            ..ObservedGroup::default()
+        };
+        let up = ObservedNode { is_up: true, ..ObservedNode::default() };
+        Self {
+            partitions: map.groups.iter().map(group).collect(),
+            meta: group(&map.meta),
+            nodes: map.nodes.iter().map(|node| (node.id.clone(), up)).collect(),
+        }
+    }
 }
 
 /// A group's state as reported by its leader.
@@ -219,6 +273,13 @@ pub struct Plan {
     pub cost: Cost,
     /// Each node before and after, ordered by id.
     pub nodes: Vec<NodePlan>,
+    /// What the cluster can hold before and after.
+    pub memory: MemoryPlan,
+    /// What the loss of each zone stops afterwards.
+    pub zones: Vec<ZoneLoss>,
+    /// Whether the moves must be planned again after the split, because they rest on a guess of its result.
+    #[serde(skip)]
+    pub is_provisional: bool,
     /// Warnings to show the operator before the plan is applied.
     pub warnings: Vec<String>,
     /// The resulting placement of all partitions' replicas and preferred leaders.
@@ -250,16 +311,10 @@ impl Plan {
     /// Builds the request that asks the meta group to carry out this plan. `map` and `wanted` must be those that it was
     /// planned from.
     pub fn request(&self, map: &ClusterMap, wanted: &Wanted) -> Apply {
-        let member = |(id, node): (&NodeId, &Member)| meta::Member {
-            id: id.clone(),
-            client: node.client.clone(),
-            peer: node.peer.clone(),
-            weight: node.weight,
-            zone: node.zone.clone(),
-        };
         Apply {
             planned_epoch: map.planned_epoch,
-            nodes: wanted.nodes.iter().map(member).collect(),
+            nodes: wanted.members(),
+            are_partitions_auto: wanted.are_partitions_auto,
             replicas: wanted.replicas,
             moving: wanted.moving,
             partitions: self.placement.partitions.clone(),
@@ -290,18 +345,35 @@ pub fn plan_change(
     let refuse = |error: PlaceError| vec![Refusal::new(Place::File, error.to_string())];
     let mut next = place(Some(&now), &specs, partitions, wanted.replicas).map_err(refuse)?;
     let minimum = minimum_moves(&now, &specs, partitions, wanted.replicas).map_err(refuse)?;
+    let after = memory::with_new_machines(wanted.settled(map, &next));
+    let (rooms, bytes) = (budget::ceilings(&after), memory::sizes_under(&after, observed));
+    let sizes = Sizes { nodes: &specs, rooms: &rooms, partitions: &bytes };
+    let has_same_nodes =
+        weights(&Wanted::of_map(map)) == weights(wanted) && !super::split::needs_placement(map);
     let is_same_replicas = |(a, b): (&Seats, &Seats)| a.replicas == b.replicas;
+    let has_same_replicas = now.partitions.iter().zip(&next.partitions).all(is_same_replicas);
+    // Equal counts would fill a node, so the present ones may be the work of the meta group, which has relieved it.
+    let is_relieved = sizes.fit(&mut next, &now)
+        && wanted.replicas == map.replicas
+        && zones::dangers(&specs, &now.partitions, None).len()
+            <= zones::dangers(&specs, &next.partitions, None).len();
     // If neither weights nor replicas change, keep the preferred leaders, which an operator may have chosen.
-    if weights(&Wanted::of_map(map)) == weights(wanted)
-        && !super::split::needs_placement(map)
-        && now.partitions.iter().zip(&next.partitions).all(is_same_replicas)
-    {
+    if has_same_nodes && (has_same_replicas || is_relieved) {
         next.clone_from(&now);
+        sizes.fit(&mut next, &now);
     }
     let meta_now = aim_of(&map.meta);
-    let meta = meta_seats(Some(&meta_now), &specs);
+    let meta = meta_seats(Some(&meta_now), &specs, wanted.replicas);
     let mut refusals = check::majorities(map, observed, &next, &meta);
     refusals.extend(check::drained(map, &next, &meta));
+    let mut memory = MemoryPlan::new(map, &after, observed);
+    match memory::overfull(&sizes, &now, &next) {
+        Some(text) if memory::evicts(&after) => memory.warn_of_eviction(&text),
+        Some(text) => {
+            refusals.push(Refusal::new(Place::File, format!("{text}: add memory or nodes, or delete keys")))
+        }
+        None => {}
+    }
     if !refusals.is_empty() {
         return Err(refusals);
     }
@@ -322,6 +394,9 @@ pub fn plan_change(
     let of_meta = |seats: &Seats| Placement { partitions: vec![seats.clone()] };
     let meta_moves = ringfort_ring::plan(&of_meta(&meta_now), &of_meta(&meta)).moves;
     let nodes = cost::nodes(map, wanted, observed, (&now, &next), &moved.moves);
+    let dangers = zones::dangers(&wanted.specs(), &next.partitions, Some(&meta));
+    let mut warnings = check::warnings(map, wanted, &succession, observed, &dangers, &nodes);
+    warnings.extend(memory.warning.take());
     Ok(Plan {
         epoch: map.epoch,
         changes,
@@ -329,7 +404,10 @@ pub fn plan_change(
         minimum,
         leader_changes: leaders.len(),
         cost: cost::cost(observed, wanted.moving, &next, &moved.moves, &nodes),
-        warnings: check::warnings(map, wanted, &succession, observed, &next, &nodes),
+        warnings,
+        memory,
+        zones: zones::losses(&wanted.specs(), &next.partitions, Some(&meta)),
+        is_provisional: false,
         nodes,
         moves: moved.moves,
         leaders,
@@ -350,12 +428,14 @@ fn weights(wanted: &Wanted) -> BTreeMap<&NodeId, u32> {
 
 /// Places the meta group's replicas: 1 in a cluster of up to two nodes, 3 with up to four, and 5 otherwise.
 ///
-/// It prefers nodes with a non-zero weight, then distinct zones, then nodes that already have a replica, then low ids.
-/// `nodes` must not be empty.
-pub(crate) fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec]) -> Seats {
+/// It stays at 3 if only that survives the loss of any zone, unless the partitions have five `replicas` too. It prefers nodes
+/// with a non-zero weight, then distinct zones, then nodes that already have a replica, then low ids. `nodes` must not be empty.
+pub(crate) fn meta_seats(now: Option<&Seats>, nodes: &[NodeSpec], replicas: u16) -> Seats {
+    let survives = |size| zone_seats_max(nodes, size).is_some();
     let size = match nodes.len() {
         0..3 => 1,
         3..5 => 3,
+        _ if replicas < 5 && survives(3) && !survives(5) => 3,
         _ => 5,
     };
     let is_held = |id: &NodeId| now.is_some_and(|now| now.replicas.contains(id));
@@ -384,6 +464,10 @@ fn differences(now: &Wanted, wanted: &Wanted) -> Vec<Difference> {
             all.push(Difference { node: node.cloned(), key, from: Some(from), to: Some(to) });
         }
     };
+    let partitions = |of: &Wanted| {
+        if of.are_partitions_auto { "auto".to_owned() } else { of.partitions.get().to_string() }
+    };
+    note(None, "partitions", partitions(now), partitions(wanted));
     note(None, "replicas", now.replicas.to_string(), wanted.replicas.to_string());
     let durability = |of: &Wanted| Durability::of(of.fsync).as_str().to_owned();
     note(None, "durability", durability(now), durability(wanted));
@@ -397,6 +481,7 @@ fn differences(now: &Wanted, wanted: &Wanted) -> Vec<Difference> {
         note(Some(id), "peer", a.peer.clone(), b.peer.clone());
         note(Some(id), "weight", a.weight.to_string(), b.weight.to_string());
         note(Some(id), "zone", a.zone.clone(), b.zone.clone());
+        note(Some(id), "memory", a.memory.to_string(), b.memory.to_string());
     }
     let gone = now.nodes.iter().filter(|(id, _)| !wanted.nodes.contains_key(id)).map(|(id, node)| {
         Difference { node: Some(id.clone()), key: "node", from: Some(node.client.clone()), to: None }

@@ -53,6 +53,8 @@ pub struct Activity {
     pub elections_won: u64,
     /// Times that this replica saw the leader change.
     pub leader_changes: u64,
+    /// Writes that this replica has taken as the leader.
+    pub writes: u64,
     /// Reads answered under the lease.
     pub lease_reads: u64,
     /// Reads answered after a round to a quorum.

@@ -68,6 +68,7 @@ impl Group {
             ports.reply(s.origin, Status::Busy);
             return;
         }
+        self.activity.writes += 1;
         self.push(
             s.origin,
             &Op { kind, database: 0, session: s.session, seq: s.seq, acked: s.acked, body: s.body },

@@ -1,8 +1,10 @@
 //! The largest keys of the partitions that a node leads, as its workers found them in their last search.
 
 use parking_lot::Mutex;
+use ringfort_ring::slot::hash_tag;
+use ringfort_ring::{ImpliedTags, Slot};
 use ringfort_session::clients::printable;
-use ringfort_store::{LargestKeys, SizedKey};
+use ringfort_store::{LargestKeys, SizedKey, SizedSlot};
 use serde_json::{Value, json};
 
 /// Least time between the end of a search and the request for the next, s. Asking in a loop then costs little.
@@ -44,7 +46,7 @@ impl Searches {
     }
 
     /// Returns the results so far, and requests a search unless one runs or has just ended.
-    pub(crate) fn ask(&self, uptime_s: u64) -> Value {
+    pub(crate) fn ask(&self, uptime_s: u64, tags: &ImpliedTags) -> Value {
         let mut state = self.0.lock();
         let mut is_searching = state.results.iter().any(|(answered, _)| *answered != state.request);
         if !is_searching && (state.request == 0 || state.running_s + PAUSE_S <= uptime_s) {
@@ -55,8 +57,17 @@ impl Searches {
         }
         let mut all = LargestKeys::default();
         state.results.iter().for_each(|(_, found)| all.add(found));
-        json!({ "is_searching": is_searching, "keys": all.keys().iter().map(key_json).collect::<Vec<_>>() })
+        let slots: Vec<_> = all.slots().iter().map(|slot| slot_json(slot, tags)).collect();
+        json!({ "is_searching": is_searching, "keys": all.keys().iter().map(key_json).collect::<Vec<_>>(), "slots": slots })
     }
+}
+
+/// The sample is the field `key`, by which a viewer's rights are judged.
+fn slot_json(SizedSlot { slot, database, keys, bytes, sample, .. }: &SizedSlot, tags: &ImpliedTags) -> Value {
+    let implied =
+        tags.iter().find(|(_, of_prefix)| *of_prefix == Slot(*slot)).map(|(prefix, _)| prefix.to_owned());
+    let tag = hash_tag(sample).map(|tag| format!("{{{}}}", printable(tag))).or(implied);
+    json!({ "slot": slot, "database": database, "keys": keys, "bytes": bytes, "tag": tag, "key": printable(sample) })
 }
 
 fn key_json(key: &SizedKey) -> Value {
@@ -75,7 +86,9 @@ mod tests {
     #[test]
     fn a_search_ends_with_its_last_worker_and_the_next_waits() {
         let searches = Searches::new(2);
-        let ask = |uptime_s| (searches.ask(uptime_s)["is_searching"] == true, searches.request());
+        let ask = |uptime_s| {
+            (searches.ask(uptime_s, &ImpliedTags::default())["is_searching"] == true, searches.request())
+        };
         assert_eq!(ask(0), (true, 1));
         searches.publish(0, 1, LargestKeys::default());
         assert_eq!(ask(20), (true, 1));

@@ -3,12 +3,16 @@
 //! There are two sources: leaders [announce](ringfort_wire::leads) themselves, and a local replica knows whom it
 //! follows. The later leader term wins. An announcement expires when it is not repeated, when the link to its node
 //! breaks, or when the local replica loses that leader.
+//!
+//! Leaders also announce the [use](ringfort_wire::usage) of their partitions. That outlasts a failover, but not an outage.
 
 use parking_lot::RwLock;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::leads::{LeaderTerm, Leads};
-use std::sync::atomic::{AtomicU8, Ordering};
+use ringfort_wire::usage::{PartitionUsage, Usage};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 /// Lifetime of an announcement, in calls of [`Leaders::age`] (1.5 s).
 const LIFE: u8 = 15;
@@ -17,6 +21,9 @@ const LIFE: u8 = 15;
 const LIFETIME_AFTER_CLOSE: u8 = 3;
 /// Calls of [`Leaders::age`] for which a partition without a known leader is expected to get one (2 s, several elections).
 const CHANGE_AGE_MAX: u8 = 20;
+/// Calls of [`Leaders::age`] without a leader after which a partition's size is unknown (10 s). It may have been flushed behind
+/// a broken link, and nothing must be evicted for bytes that are gone.
+const USAGE_AGE_MAX: u8 = 100;
 
 /// The known leader of each partition, shared by a node's workers.
 #[derive(Debug)]
@@ -27,6 +34,10 @@ pub struct Leaders {
     /// The number of splits in the node's newest map. It changes only under the write lock of `known`. What workers and
     /// other nodes say of another count is ignored.
     splits: AtomicU8,
+    /// Rises whenever the known size of a partition changes.
+    sizes_version: AtomicU64,
+    /// The workers that have last announced that they are busy.
+    busy: RwLock<BTreeSet<(NodeId, u16)>>,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +51,7 @@ struct Known {
     is_replaying: bool,
     /// The leader that the local replica follows.
     followed: Option<(LeaderTerm, NodeId)>,
+    usage: Option<PartitionUsage>,
 }
 
 impl Known {
@@ -63,7 +75,13 @@ impl Known {
 
 impl Leaders {
     pub(super) fn new(own: NodeId) -> Self {
-        Self { own, known: RwLock::default(), splits: AtomicU8::new(0) }
+        Self {
+            own,
+            known: RwLock::default(),
+            splits: 0.into(),
+            sizes_version: 0.into(),
+            busy: RwLock::default(),
+        }
     }
 
     /// Sizes the table for the partitions of a map.
@@ -73,6 +91,7 @@ impl Leaders {
             all.clear();
         }
         all.resize_with(map.partitions.get().into(), Known::default);
+        self.busy.write().retain(|(node, _)| map.node(node).is_some());
     }
 
     /// The number of splits that led to the partitions of the table.
@@ -160,6 +179,50 @@ impl Leaders {
         }
     }
 
+    /// Records the use that a worker of this or another node has announced.
+    pub(super) fn receive_usage(&self, usage: Usage) {
+        let mut all = self.known.write();
+        for (partition, new) in usage.partitions.into_iter().filter(|_| usage.splits == self.splits()) {
+            // A leader that has been deposed without knowing it has an old size.
+            let known = all.get_mut(usize::from(partition.0)).filter(|it| it.is_announced_by(&usage.node));
+            if known.is_some_and(|known| known.usage.replace(new).is_none_or(|old| old.bytes != new.bytes)) {
+                self.sizes_version.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        let (mut busy, worker) = (self.busy.write(), (usage.node, usage.worker));
+        _ = if usage.is_busy { busy.insert(worker) } else { busy.remove(&worker) };
+    }
+
+    /// A number that changes with [`Self::sizes`].
+    pub(super) fn sizes_version(&self) -> u64 {
+        self.sizes_version.load(Ordering::Relaxed)
+    }
+
+    /// The known bytes of the partitions after so many splits.
+    pub fn sizes(&self, splits: u8) -> Vec<Option<u64>> {
+        let all = self.known.read();
+        all.iter().filter(|_| splits == self.splits()).map(|known| Some(known.usage?.bytes)).collect()
+    }
+
+    /// Each partition of `map` that has a leader, with that leader and its commands a second.
+    pub(super) fn rates<'a>(&self, map: &'a ClusterMap) -> Vec<(PartitionId, &'a NodeId, u64)> {
+        let all = self.known.read();
+        let rate = |(partition, known): (PartitionId, &Known)| {
+            Some((partition, &map.node(known.leader()?)?.id, known.usage?.commands_per_s.into()))
+        };
+        map.partitions
+            .iter()
+            .zip(all.iter())
+            .filter(|_| map.splits() == self.splits())
+            .filter_map(rate)
+            .collect()
+    }
+
+    /// The workers that are busy.
+    pub(super) fn busy_workers(&self) -> BTreeSet<(NodeId, u16)> {
+        self.busy.read().clone()
+    }
+
     /// Records whom the local replica follows; `None` if it has no leader.
     pub(super) fn follow(&self, partition: PartitionId, splits: u8, leader: Option<(LeaderTerm, NodeId)>) {
         self.update(partition, splits, |known| {
@@ -214,6 +277,9 @@ impl Leaders {
             }
             known.leaderless_age =
                 if known.leader().is_some() { 0 } else { known.leaderless_age.saturating_add(1) };
+            if known.leaderless_age >= USAGE_AGE_MAX && known.usage.take().is_some() {
+                self.sizes_version.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 

@@ -31,6 +31,7 @@ use ringfort_net::directory::Directory;
 use ringfort_ring::NodeId;
 use ringfort_session::Usage;
 use ringfort_session::clients::Clients;
+use ringfort_wire::budget;
 use ringfort_wire::map::WorkerPorts;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -230,7 +231,7 @@ impl Shared {
 
     /// The logical bytes that the node's replicas may hold together; 0 if there is no limit.
     pub fn budget_bytes(&self) -> u64 {
-        self.map().map_or(0, |map| ringfort_wire::budget::of_node(&map, &self.node))
+        self.map().map_or(0, |map| budget::of_node(&map, &self.node, &self.leaders.sizes(map.splits())))
     }
 
     /// Records that a member runs an older version, which keeps the cluster from raising its level by itself.

@@ -251,7 +251,7 @@ impl Shell {
                 self.follow_peers();
                 self.follow_hub();
                 if let Some(percent) = load.sample(now.boot_us, crate::clock::thread_cpu_us) {
-                    self.shared.published_by(self.worker).busy_percent.store(percent, Ordering::Relaxed);
+                    self.shared.publish_busy_percent(self.worker, percent);
                 }
             }
             if core.wants_turn() {

@@ -5,6 +5,7 @@ use super::shared::node_report::DatabaseSize;
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::stats::Histogram;
 use ringfort_store::Store;
+use ringfort_wire::request::DATABASES;
 
 /// A histogram of durations, and their sum.
 #[derive(Debug, Clone, Default)]
@@ -71,6 +72,8 @@ pub struct WorkerStatus {
 pub struct DatabaseSizes {
     /// The number of keys in database 0, the only one on a node's port, and how many of them expire.
     pub(super) first: [usize; 2],
+    /// The logical bytes of each database.
+    pub(super) bytes: [u64; DATABASES as usize],
     /// The partition's unsharded database, if it has one with keys.
     pub(super) unsharded: Option<DatabaseSize>,
 }
@@ -83,6 +86,11 @@ impl DatabaseSizes {
             keys: store.lens_in(database)[0] as u64,
             bytes: store.logical_bytes_in(database),
         };
-        Self { first: store.lens_in(0), unsharded: UNSHARDED_DATABASES.map(size).find(|size| size.keys != 0) }
+        let bytes = std::array::from_fn(|database| store.logical_bytes_in(database as u8));
+        Self {
+            first: store.lens_in(0),
+            bytes,
+            unsharded: UNSHARDED_DATABASES.map(size).find(|size| size.keys != 0),
+        }
     }
 }

@@ -11,6 +11,13 @@ pub(crate) fn machine_memory() -> Option<u64> {
     linux_memory(|path| std::fs::read_to_string(path).ok())
 }
 
+/// Whether a cgroup gives this process less than the machine's memory.
+pub(crate) fn has_memory_limit() -> bool {
+    let total =
+        || linux_memory(|path| std::fs::read_to_string(path).ok().filter(|_| path.ends_with("meminfo")));
+    !is_portable() && machine_memory() < total()
+}
+
 fn linux_memory(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let meminfo = read(Path::new("/proc/meminfo"))?;
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;

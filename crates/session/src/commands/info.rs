@@ -211,9 +211,15 @@ pub(super) fn fragmentation(stats: &DataStats) -> (f64, u64) {
 
 /// The nodes behind the host's port that have used up their memory budget.
 pub(super) fn full_nodes(host: &dyn Host) -> Vec<&str> {
-    let budget = |node| host.map().map_or(0, |map| budget::of_node(map, node));
-    let full = host.node_bytes().into_iter().filter(|&(node, used)| budget::is_full(used, budget(node)));
-    full.map(|(node, _)| node.0.as_str()).collect()
+    let full = node_budgets(host).into_iter().filter(|&(_, used, budget)| budget::is_full(used, budget));
+    full.map(|(node, ..)| node.0.as_str()).collect()
+}
+
+/// Each node behind the host's port, with its bytes and its budget.
+fn node_budgets(host: &dyn Host) -> Vec<(&ringfort_ring::NodeId, u64, u64)> {
+    let budgets = host.map().map(|map| budget::of_members(map, &host.partition_bytes())).unwrap_or_default();
+    let nodes = host.node_bytes().into_iter();
+    nodes.map(|(node, used)| (node, used, budgets.get(node).copied().unwrap_or(0))).collect()
 }
 
 /// The data stats of a proxy to which no node has reported yet.
@@ -398,8 +404,10 @@ impl Info<'_> {
         out.line("mem_allocator", &"mimalloc");
         out.line("ringfort_data_bytes", &self.data_stats.replica_bytes);
         out.line("ringfort_resident_bytes", &self.data_stats.resident_bytes);
-        for (node, used) in self.host.node_bytes() {
-            let budget = map.map_or(0, |map| budget::of_node(map, node));
+        for (database, bytes) in self.host.database_bytes() {
+            out.line(&format!("ringfort_db{database}_bytes"), &bytes);
+        }
+        for (node, used, budget) in node_budgets(self.host) {
             out.line(&format!("ringfort_memory_{node}"), &format_args!("used={used},budget={budget}"));
         }
         out.line("ringfort_full_nodes", &full_nodes(self.host).join(","));

@@ -46,6 +46,14 @@ pub trait Host {
     fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
         Vec::new()
     }
+    /// Returns the last known bytes of each partition of the cluster.
+    fn partition_bytes(&self) -> Vec<Option<u64>> {
+        Vec::new()
+    }
+    /// Returns the bytes of each database that has keys behind this process's port.
+    fn database_bytes(&self) -> std::collections::BTreeMap<u8, u64> {
+        Default::default()
+    }
     /// Returns how many of the misses behind this process's port were of recently evicted keys.
     fn evicted_misses(&self) -> u64 {
         0

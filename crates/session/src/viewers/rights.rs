@@ -6,7 +6,7 @@
 //! | `hot`, `earlier`, `partitions` | HOTKEYS GET |
 //! | `clients`, `connections`, and the client of a hot key | CLIENT LIST |
 //! | `largest` | RINGFORT BIGKEYS |
-//! | `errors` | INFO |
+//! | `errors`, `databases` | INFO |
 //! | `events` | RINGFORT EVENTS, and ACL LOG for their clients |
 //! | the name of a key in any of them | the right to read that key |
 //!
@@ -49,9 +49,11 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> serde_json::Result
         for port in array(node, "/ports").into_iter().flatten() {
             restrict_port(port, &denied, &mut viewer);
         }
-        if let Some(keys) = array(node, "/largest/keys") {
-            keys.retain(|entry| !denied.largest && may_read(&mut viewer, &entry["key"]));
+        for list in ["/largest/keys", "/largest/slots"] {
+            let Some(rows) = array(node, list) else { continue };
+            rows.retain(|entry| !denied.largest && may_read(&mut viewer, &entry["key"]));
         }
+        array(node, "/databases").filter(|_| denied.errors).into_iter().for_each(Vec::clear);
     }
     for port in array(&mut report, "/proxies").into_iter().flatten().filter_map(|proxy| proxy.get_mut("port"))
     {
@@ -104,8 +106,9 @@ fn restrict_port(port: &mut Value, denied: &Denied, viewer: &mut Viewer) {
 /// Returns a reply to RINGFORT BIGKEYS with only the keys that `viewer` may read.
 pub(crate) fn restrict_largest(reply: &str, mut viewer: Viewer) -> serde_json::Result<String> {
     let mut reply: Value = serde_json::from_str(reply)?;
-    if let Some(keys) = array(&mut reply, "/keys") {
-        keys.retain(|entry| may_read(&mut viewer, &entry["key"]));
+    for list in ["/keys", "/slots"] {
+        let Some(rows) = array(&mut reply, list) else { continue };
+        rows.retain(|entry| may_read(&mut viewer, &entry["key"]));
     }
     Ok(reply.to_string())
 }

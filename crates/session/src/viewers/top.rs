@@ -28,6 +28,8 @@ struct Node {
     /// The cluster port, and then the proxy port if there is one.
     ports: Vec<Port>,
     largest: Value,
+    #[serde(default)]
+    databases: Vec<Value>,
 }
 
 #[derive(Deserialize)]
@@ -52,7 +54,7 @@ struct Port {
 pub(super) fn rank(report: &str, now_ms: u64) -> serde_json::Result<Value> {
     let report: Report = serde_json::from_str(report)?;
     let mut ports = Vec::from_iter(report.proxy.map(|port| ("this proxy".to_owned(), port)));
-    let (mut silent, mut searches) = (Vec::new(), Vec::new());
+    let (mut silent, mut searches, mut databases) = (Vec::new(), Vec::new(), Vec::new());
     for (id, node) in report.node_ids.into_iter().zip(report.nodes) {
         let Some(node) = node else {
             silent.push(json!({ "kind": "node", "name": id }));
@@ -60,6 +62,7 @@ pub(super) fn rank(report: &str, now_ms: u64) -> serde_json::Result<Value> {
         };
         ports.extend([id.clone(), format!("{id}'s proxy")].into_iter().zip(node.ports));
         searches.push(node.largest);
+        databases.extend(node.databases);
     }
     for Proxy { name, port, heard_s } in report.proxies {
         match port {
@@ -77,18 +80,22 @@ pub(super) fn rank(report: &str, now_ms: u64) -> serde_json::Result<Value> {
         }
         rows
     };
-    let mut largest =
-        searches.iter().filter_map(|search| search["keys"].as_array()).flatten().cloned().collect();
+    let found =
+        |list: &str| searches.iter().filter_map(|it| it[list].as_array()).flatten().cloned().collect();
+    let (mut largest, mut slots) = (found("keys"), found("slots"));
     drop_repeated_keys(&mut largest);
+    drop_repeated(&mut slots, |slot| json!([slot["database"], slot["slot"]]));
     Ok(json!({
         "at_ms": now_ms,
-        "hot": highest(summed(all(|port| &mut port.hot), "key"), "per_s"),
+        "hot": highest_sums(all(|port| &mut port.hot), "key", "per_s"),
         "earlier": highest(all(|port| &mut port.earlier), "per_s"),
         "clients": highest(all(|port| &mut port.clients), "per_s"),
-        "partitions": highest(summed(all(|port| &mut port.partitions), "partition"), "per_s"),
+        "partitions": highest_sums(all(|port| &mut port.partitions), "partition", "per_s"),
         "connections": highest(all(|port| &mut port.connections), "count"),
         "slow": slowest_and_newest(all(|port| &mut port.slow), now_ms),
         "largest": highest(largest, "bytes"),
+        "slots": highest(slots, "bytes"),
+        "databases": highest_sums(databases, "database", "bytes"),
         "is_searching": searches.iter().any(|search| search["is_searching"] == true),
         "ports": ports.iter().map(|(name, _)| name).collect::<Vec<_>>(),
         "silent": silent,
@@ -106,15 +113,14 @@ fn drop_repeated(rows: &mut Vec<Value>, identity: impl Fn(&Value) -> Value) {
     rows.retain(|row| seen.insert(identity(row).to_string()));
 }
 
-/// Adds up the rates of the rows with an equal `field`. The other fields are those of the busiest port.
-fn summed(rows: Vec<Value>, field: &str) -> Vec<Value> {
+/// Adds up the `amount` of the rows with an equal `field`, and ranks the sums. The other fields are those of the largest part.
+fn highest_sums(rows: Vec<Value>, field: &str, amount: &str) -> Vec<Value> {
     let mut sums = BTreeMap::<String, Value>::new();
-    for row in sorted(rows, "per_s") {
-        let add =
-            |sum: &mut Value| sum["per_s"] = json!((number(sum, "per_s") + number(&row, "per_s")) as u64);
+    for row in sorted(rows, amount) {
+        let add = |sum: &mut Value| sum[amount] = json!((number(sum, amount) + number(&row, amount)) as u64);
         sums.entry(row[field].to_string()).and_modify(add).or_insert(row);
     }
-    sums.into_values().collect()
+    highest(sums.into_values().collect(), amount)
 }
 
 fn slowest_and_newest(entries: Vec<Value>, now_ms: u64) -> Vec<Value> {

@@ -1,7 +1,8 @@
-//! Finds the largest keys of a store, in slices between which the store may change.
+//! Finds the largest keys and slots of a store, in slices between which the store may change.
 
 use super::{Store, slots::HashRanges};
 use crate::DATABASES;
+use ringfort_ring::slot::hash_tag;
 
 /// Number of keys that [`LargestKeys`] keeps.
 const KEYS_MAX: usize = 32;
@@ -23,9 +24,41 @@ pub struct SizedKey {
     pub bytes: u64,
 }
 
-/// The 32 largest keys that were offered, the largest first.
+/// The keys of one database in one slot.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SizedSlot {
+    /// The slot.
+    pub slot: u16,
+    /// The number of the database.
+    pub database: u8,
+    /// The number of keys.
+    pub keys: u64,
+    /// Their logical bytes.
+    pub bytes: u64,
+    /// The first 128 bytes of a key whose hash tag has most of those bytes, if any tag has.
+    pub sample: Vec<u8>,
+    /// By how many bytes that tag is ahead (the majority vote of Boyer and Moore).
+    lead: u64,
+}
+
+impl SizedSlot {
+    fn count(&mut self, name: &[u8], bytes: u64) {
+        let name = &name[..name.len().min(NAME_BYTES_MAX)];
+        (self.keys, self.bytes) = (self.keys + 1, self.bytes + bytes);
+        if self.lead != 0 && hash_tag(name) == hash_tag(&self.sample) {
+            self.lead += bytes;
+        } else {
+            if self.lead < bytes {
+                name.clone_into(&mut self.sample);
+            }
+            self.lead = self.lead.abs_diff(bytes);
+        }
+    }
+}
+
+/// The 32 largest keys that were offered, and as many slots, the largest first.
 #[derive(Debug, Clone, Default)]
-pub struct LargestKeys(Vec<SizedKey>);
+pub struct LargestKeys(Vec<SizedKey>, Vec<SizedSlot>);
 
 impl LargestKeys {
     /// The keys, the largest first.
@@ -33,8 +66,21 @@ impl LargestKeys {
         &self.0
     }
 
-    /// Offers the keys of another list.
+    /// The slots with several keys, the largest first.
+    pub fn slots(&self) -> &[SizedSlot] {
+        &self.1
+    }
+
+    fn offer_slot(&mut self, slot: SizedSlot) {
+        if slot.keys > 1 {
+            self.1.insert(self.1.partition_point(|known| known.bytes >= slot.bytes), slot);
+            self.1.truncate(KEYS_MAX);
+        }
+    }
+
+    /// Offers the keys and slots of another list.
     pub fn add(&mut self, other: &Self) {
+        other.1.iter().for_each(|slot| self.offer_slot(slot.clone()));
         other.0.iter().for_each(|key| self.offer(key.bytes, || key.clone()));
     }
 
@@ -59,6 +105,8 @@ pub struct SizeCursor {
     table: usize,
     /// The first hash of the slot that has not been visited.
     hash: u64,
+    /// What has been visited of the slot.
+    sum: SizedSlot,
 }
 
 impl Store {
@@ -90,10 +138,15 @@ impl Store {
                     kind: record.kind().type_name(),
                     bytes,
                 });
+                cursor.sum.count(name, bytes);
                 *steps = steps.saturating_sub(1);
             }
             // Go in the order of hashes, which holds however the slot is divided in the next slice.
             let next = (cursor.hash | (u64::MAX / ranges.count() as u64)).checked_add(1);
+            if next.is_none() {
+                let slot = self.first_slot() + cursor.table as u16;
+                largest.offer_slot(SizedSlot { slot, database, ..std::mem::take(&mut cursor.sum) });
+            }
             (cursor.table, cursor.hash) = next.map_or((cursor.table + 1, 0), |hash| (cursor.table, hash));
         }
         true
@@ -106,6 +159,20 @@ mod tests {
 
     use super::*;
     use crate::commands::testing::apply;
+
+    #[test]
+    fn a_large_slot_is_shown_with_a_key_of_its_tag() {
+        let mut store = Store::new(0, ringfort_ring::SLOTS - 1);
+        apply(&mut store, Command::Set, &[b"tenant", &[0; 500]]);
+        for n in 0..50 {
+            apply(&mut store, Command::Set, &[format!("{{tenant}}:{n}").as_bytes(), b"v"]);
+        }
+        let mut largest = LargestKeys::default();
+        assert!(store.find_largest(&mut SizeCursor::default(), &mut 1_000_000, &mut largest));
+        let [slot] = largest.slots() else { panic!("{largest:?}") };
+        assert_eq!((slot.slot, slot.keys), (ringfort_ring::slot_of(b"tenant").0, 51));
+        assert!(slot.sample.starts_with(b"{tenant}:") && slot.bytes == store.logical_bytes());
+    }
 
     #[test]
     fn a_cut_name_says_how_much_is_missing() {

@@ -29,7 +29,9 @@ use crate::access::defaults::{BUILT_IN_CONFIG, config_path};
 use crate::terminal::output;
 pub(crate) use identity::choose;
 pub use identity::{Answer, OtherCluster, OtherName, SeveralClusters, adopt, check_map, description, forget};
-pub use search::{Connections, Process, allow_old_levels, check_new_addresses, map_of, proxy_address};
+pub use search::{
+    Connections, Process, allow_old_levels, check_new_addresses, map_from, map_of, proxy_address,
+};
 
 /// Hint at the end of every error about a cluster that does not answer.
 pub const IS_IT_RUNNING: &str = "is the cluster running? start it with `ringfort up`";

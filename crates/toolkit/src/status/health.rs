@@ -4,6 +4,7 @@ use ringfort_resp::level::OLDEST_SERVED;
 use std::collections::BTreeSet;
 
 use ringfort_cluster::meta::partitions_named;
+use ringfort_cluster::meta::zones::ZONE_LOST;
 use ringfort_engine::shard::scripts::LongScript;
 use ringfort_engine::worker::{ClockStatus, UNSYNCED_MS_MAX};
 use ringfort_ring::{NodeId, PartitionId};
@@ -21,7 +22,7 @@ const SLOW_NODE: &str = "so fitter nodes lead where they can";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// There is no problem other than slow nodes.
+    /// There is no problem other than slow nodes, and zones that must not be lost.
     Ok,
     /// Every partition has a leader, but there is some other problem.
     Degraded,
@@ -34,7 +35,9 @@ impl Health {
     pub fn of(partitions: &[PartitionStatus], problems: &[String]) -> Self {
         if partitions.iter().any(|partition| partition.leader.is_none()) {
             Self::Down
-        } else if problems.iter().all(|problem| problem.ends_with(SLOW_NODE)) {
+        } else if problems.iter().all(|problem| problem.ends_with(SLOW_NODE) || problem.ends_with(ZONE_LOST))
+        {
+            // A cluster in two zones has that problem for good, and must still get through a rolling restart.
             Self::Ok
         } else {
             Self::Degraded

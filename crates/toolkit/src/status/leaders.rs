@@ -2,15 +2,13 @@
 
 use ringfort_cluster::config::LEADERS_AUTO;
 use ringfort_cluster::meta::leaders::Succession;
+use ringfort_cluster::meta::load::BUSY_PERCENT;
 use ringfort_cluster::meta::partitions_named;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::LeaderPreference;
 use serde::Serialize;
 
 use super::merge::{NodeState, NodeStatus};
-
-/// Share of a CPU, in percent, above which a worker has little room left for a burst or a snapshot.
-const BUSY_PERCENT: u8 = 70;
 
 /// Where the leaders are wanted.
 #[derive(Debug, Serialize)]
@@ -49,14 +47,16 @@ impl Leadership {
                 .get(1)
                 .map_or_else(String::new, |(next, _)| format!("; if it fails, {} takes over", named(next)));
             sentences.push(format!("{} {verb}{instead}{next}", named(first)));
-            sentences.extend(advice(nodes, is_sharded).into_iter().flatten());
+            // Under "auto" the leaders spread by themselves, if that helps.
+            let needs_advice = preference.name != LEADERS_AUTO || !is_sharded;
+            sentences.extend(advice(nodes, is_sharded).filter(|_| needs_advice).into_iter().flatten());
         } else if succession.entries.is_empty() && preference.name == LEADERS_AUTO {
             sentences.push("spread, because there are more nodes than replicas".to_owned());
         }
         if !preference.transferred.is_empty() {
             let partitions = Vec::from_iter(preference.transferred.iter().copied());
             sentences.push(format!(
-                "transferred until the next `ringfort apply`: {}",
+                "transferred by an operator or for the load: {}",
                 partitions_named(&partitions)
             ));
         }
@@ -91,7 +91,9 @@ fn advice(nodes: &[NodeStatus], is_sharded: bool) -> Option<[String; 2]> {
         [
             format!("a worker of {id} was {percent} % busy in the last minute:"),
             match is_sharded {
-                true => format!("spread the leaders with leaders = \"\", or give {id} more --workers"),
+                true => {
+                    format!("let the leaders spread with leaders = \"auto\", or give {id} more --workers")
+                }
                 false => "with sharded = false, more nodes or workers do not help: move to a sharded cluster"
                     .to_owned(),
             },

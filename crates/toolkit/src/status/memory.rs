@@ -44,7 +44,7 @@ pub(super) fn sentences(status: &Status) -> Vec<String> {
 /// Names the nodes whose budgets do not fit their machines or containers.
 fn warnings(nodes: &[NodeStatus]) -> Vec<String> {
     let warning = |node: &NodeStatus| {
-        let (budget, memory) = node.budget_bytes.zip(node.memory_bytes)?;
+        let (budget, memory) = node.even_budget_bytes.zip(node.memory_bytes)?;
         let [budget, need, memory] = [budget, unmet_need(budget, node.replicas, memory)?, memory].map(bytes);
         Some([
             format!("warning: {}'s share of maxmemory does not fit its machine or container", node.id),

@@ -9,6 +9,7 @@ use ringfort_cluster::config::{Durability, StartKeys};
 use ringfort_cluster::meta::leaders::Succession;
 use ringfort_cluster::meta::moves::{aim_of, received};
 use ringfort_cluster::meta::plan::split::{Demand, SplitRoom};
+use ringfort_cluster::meta::zones::{self, ZoneLoss};
 use ringfort_engine::worker::feed_reports::FeedStatus;
 use ringfort_engine::worker::import_reports::ImportStatus;
 use ringfort_engine::worker::shared;
@@ -18,7 +19,7 @@ use ringfort_ring::{ImpliedTags, NodeId, NodeSpec, PartitionCount, PartitionId, 
 use ringfort_wire::budget;
 use ringfort_wire::following::{Fence, Following};
 use ringfort_wire::map::split::SplitState;
-use ringfort_wire::map::{DurabilityChange, LeaderPreference, MapChange, MapGroup, Moving};
+use ringfort_wire::map::{DurabilityChange, LeaderPreference, MapChange, MapGroup, MapSeat, Moving, Sizing};
 use serde::{Deserialize, Serialize};
 
 use super::health::{self, Health};
@@ -62,9 +63,13 @@ pub struct ClusterMap {
 
 impl ClusterMap {
     fn members(&self) -> Vec<NodeSpec> {
-        let spec =
-            |node: &MapNode| NodeSpec { id: node.id.clone(), weight: node.weight, zone: node.zone.clone() };
-        self.nodes.iter().filter(|node| !node.is_leaving).map(spec).collect()
+        self.nodes.iter().filter(|node| !node.is_leaving).map(MapNode::spec).collect()
+    }
+
+    fn critical_zones(&self) -> Vec<ZoneLoss> {
+        let voters: Vec<NodeId> = self.meta.seats.iter().map(|seat| seat.node.clone()).collect();
+        let meta = voters.first().cloned().map(|leader| Seats { replicas: voters, leader });
+        zones::dangers(&Vec::from_iter(self.nodes.iter().map(MapNode::spec)), &self.placement, meta.as_ref())
     }
 
     fn succession(&self) -> Succession {
@@ -85,6 +90,10 @@ struct MetaGroup {
     implied_tags: ImpliedTags,
     #[serde(default)]
     split: SplitState,
+    #[serde(default)]
+    sizing: Sizing,
+    #[serde(default)]
+    seats: Vec<MapSeat>,
 }
 
 /// A node in the map.
@@ -108,6 +117,10 @@ pub(super) struct MapNode {
 }
 
 impl MapNode {
+    fn spec(&self) -> NodeSpec {
+        NodeSpec { id: self.id.clone(), weight: self.weight, zone: self.zone.clone() }
+    }
+
     /// Returns the address at which this process reaches the node.
     pub(super) fn address(&self) -> &str {
         self.tls_client
@@ -173,8 +186,12 @@ pub struct Status {
     /// Logical bytes of the partitions that have a leader, as the leader counts them.
     pub bytes: u64,
     /// The cluster's `maxmemory`, computed from the leaders' shares of it; 0 if there is no limit or no leader.
-    #[serde(skip)]
     pub maxmemory_bytes: u64,
+    /// Whether that follows the nodes.
+    pub is_maxmemory_auto: bool,
+    /// The cluster's `maxmemory-policy`; `None` if there is no leader.
+    #[serde(skip)]
+    pub maxmemory_policy: Option<String>,
     /// In the order of the map.
     pub nodes: Vec<NodeStatus>,
     /// By number.
@@ -250,6 +267,9 @@ pub struct NodeStatus {
     pub bytes: Option<u64>,
     /// The most logical bytes that the node's replicas may hold; `None` if there is no limit or the node is down.
     pub budget_bytes: Option<u64>,
+    /// Its budget in a full cluster with even data.
+    #[serde(skip)]
+    pub(super) even_budget_bytes: Option<u64>,
     /// Whether the node has used up its budget, or nearly so.
     pub(crate) is_memory_full: bool,
     /// Commands that the node executed in the last second, or `None` if it is down.
@@ -435,6 +455,10 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
             keys: groups.map(|groups| groups.map(|group| group.keys).sum()),
             bytes,
             budget_bytes,
+            even_budget_bytes: answer
+                .as_ref()
+                .ok()
+                .and_then(|answer| answer.even_budget_bytes.or(budget_bytes)),
             is_memory_full: bytes
                 .zip(budget_bytes)
                 .is_some_and(|(used, budget)| budget::is_full(used, budget)),
@@ -493,6 +517,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
     problems.extend(super::feeds::problems(&feeds));
     let imports = super::imports::latest(up.iter().flat_map(|answer| &answer.imports));
     problems.extend(super::imports::problems(&imports));
+    problems.extend(map.critical_zones().iter().map(ZoneLoss::sentence));
     let fence = map.meta.following.fence();
     let health = Health::of(&partitions, &problems);
     // Partitions that have restarted on their survivors have fewer seats than they should.
@@ -509,9 +534,12 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeReport>>) 
         split: SplitStatus::new(
             &map.meta.split,
             map.partitions,
+            map.meta.sizing.are_partitions_auto,
             if map.meta.implied_tags.is_sharded() { demand.shortages(count) } else { Vec::new() },
         ),
         maxmemory_bytes: share_bytes.saturating_mul(map.partitions.into()),
+        is_maxmemory_auto: map.meta.sizing.is_maxmemory_auto,
+        maxmemory_policy: leaders.iter().flatten().next().map(|leader| leader.group.policy.clone()),
         name: map.name.clone(),
         epoch: map.epoch,
         feature_level: map.feature_level,

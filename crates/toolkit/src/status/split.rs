@@ -16,7 +16,7 @@ pub struct SplitStatus {
 }
 
 impl SplitStatus {
-    pub(super) fn new(state: &SplitState, count: u16, shortages: Vec<Shortage>) -> Self {
+    pub(super) fn new(state: &SplitState, count: u16, is_auto: bool, shortages: Vec<Shortage>) -> Self {
         let progress = split_progress(state);
         let is_running = progress.is_some();
         let mut sentences = Vec::from_iter(progress);
@@ -25,7 +25,10 @@ impl SplitStatus {
         let advised = shortages.first().and_then(|shortage| shortage.advised);
         if let Some(advised) = advised.filter(|_| !is_running) {
             sentences.extend(shortages.into_iter().map(|shortage| shortage.sentence));
-            sentences.push(format!("to split them, set partitions = {advised} and apply the file"));
+            sentences.push(match is_auto {
+                true => "`ringfort apply` splits them, as far as clients do not notice".to_owned(),
+                false => format!("to split them, set partitions = {advised} or \"auto\", and apply the file"),
+            });
         }
         Self { is_running, advised_partitions: advised.unwrap_or(count), sentences }
     }

@@ -72,10 +72,15 @@ pub fn render(status: &Status, style: Style, width: usize) -> String {
         String::new(),
         wrap(
             &format!(
-                "{} {}, {} (replicas counted once){}; {}{}",
+                "{} {}, {}{} (replicas counted once){}; {}{}",
                 grouped(status.keys),
                 if status.keys == 1 { "key" } else { "keys" },
                 bytes(status.bytes),
+                if status.maxmemory_bytes == 0 {
+                    String::new()
+                } else {
+                    format!(" of {}", bytes(status.maxmemory_bytes))
+                },
                 if status.health == Health::Down { " in partitions with a leader" } else { "" },
                 status.moves,
                 if status.learners == 0 {

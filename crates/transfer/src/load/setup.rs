@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_cluster::config::DEFAULT_MAXMEMORY_BYTES;
 use ringfort_cluster::config::settings::SettingValues;
 use ringfort_resp::level;
 use ringfort_toolkit::access::client::{CHANGE_TIMEOUT, Client};
@@ -20,7 +19,7 @@ use ringfort_toolkit::settings::{self, SettingChange, compare, connect_to_newest
 use ringfort_toolkit::status::{Status, fetch_status};
 use ringfort_toolkit::terminal::progress::Progress;
 use ringfort_toolkit::users::{self, Users};
-use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE};
+use ringfort_wire::settings::{AUTO, MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE};
 use serde_json::json;
 
 use super::{Loader, Plan};
@@ -208,7 +207,7 @@ pub(crate) fn list_settings(
     progress: &Progress,
 ) {
     // The table of settings has no limit, but a cluster forms with that of its config file.
-    let defaults = SettingValues::from([(MAXMEMORY.to_owned(), DEFAULT_MAXMEMORY_BYTES.to_string())]);
+    let defaults = SettingValues::from([(MAXMEMORY.to_owned(), AUTO.to_owned())]);
     let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults), level::NEWEST);
     refusals.iter().for_each(|refusal| progress.warn(refusal));
     for change in changes {

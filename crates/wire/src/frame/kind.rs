@@ -80,7 +80,8 @@ frame_kinds! {
     /// A worker's memory use and counters ([`crate::worker_stats`]), sent to proxies.
     WorkerStats = 18,
     /// Requests the cluster map if it is newer than an epoch (8 bytes). The node may wait for such a map for the given
-    /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
+    /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]). One more byte says that the answer may be an
+    /// [update](crate::ClusterMap::to_update) of the last map on this link.
     MapGet = 20,
     /// The cluster map, as JSON. The body is empty if the node has no newer map. Sent to a node, it
     /// is the first map of a recovered cluster; the answer is a [`FrameKind::MetaAnswer`].
@@ -133,6 +134,10 @@ frame_kinds! {
     Events = 52,
     /// What keeps a node from leading, in words; or the request to send that every second.
     Condition = 53,
+    /// An [invitation](crate::hello::Invitation) to a new member, as JSON; or the empty confirmation.
+    Invitation = 54,
+    /// The [use](crate::usage) of the partitions that a worker leads, sent to nodes.
+    Usage = 55,
     /// How far a node's data folder has got, or what another node remembers of that.
     FolderReport = 58,
     /// A request for an access lease, or its grant.

@@ -3,6 +3,7 @@
 use super::access::AccessChange;
 use super::leaders::LeaderPreference;
 use super::leases::NodeLeases;
+use super::sizing::Sizing;
 use super::split::SplitState;
 use super::succession::FormerId;
 use super::users::Users;
@@ -51,6 +52,9 @@ pub(super) struct ClusterState {
     /// The key `lost_partitions` ([`ClusterMap::node_leases`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) node_leases: Option<Box<NodeLeases>>,
+    /// The keys that are `"auto"` ([`ClusterMap::sizing`]).
+    #[serde(default, skip_serializing_if = "Sizing::is_fixed")]
+    pub(super) sizing: Sizing,
 }
 
 impl ClusterMap {

@@ -3,6 +3,7 @@
 
 use super::ClusterMap;
 use crate::functions::Functions;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 static NONE: Functions =
@@ -29,8 +30,13 @@ impl ClusterMap {
     /// Like [`ClusterMap::to_json`], but omits the libraries, and the users, if a receiver that has the map of `epoch`
     /// already has them.
     pub fn to_json_after(&self, epoch: u64) -> Vec<u8> {
+        self.after(epoch).to_json()
+    }
+
+    /// This map without the libraries and users that a receiver with the map of `epoch` has.
+    pub(super) fn after(&self, epoch: u64) -> Cow<'_, Self> {
         if !self.has_libraries_of(epoch) && !self.has_users_of(epoch) {
-            return self.to_json();
+            return Cow::Borrowed(self);
         }
         let mut map = self.clone();
         if self.has_libraries_of(epoch) {
@@ -39,23 +45,28 @@ impl ClusterMap {
         if let Some(users) = map.state_mut().users.as_mut().filter(|_| self.has_users_of(epoch)) {
             users.by_name.clear();
         }
-        map.to_json()
+        Cow::Owned(map)
     }
 
-    /// Parses the output of [`ClusterMap::to_json_after`] for the epoch of `known`, or for 0. Omitted libraries and
-    /// users are copied from `known`.
+    /// Parses the output of [`ClusterMap::to_json_after`] for the epoch of `known` or for 0, or that of
+    /// [`ClusterMap::to_update`] for `known`. What they omit is copied from `known`.
     ///
     /// # Errors
     /// The map is invalid; see [`ClusterMap::from_json`].
     pub fn from_json_after(bytes: &[u8], known: Option<&Self>) -> Result<Self, String> {
-        let mut map = Self::from_json(bytes)?;
-        if let Some(known) = known.filter(|known| map.has_libraries_of(known.epoch)) {
-            map.functions_mut().libraries.clone_from(&known.functions().libraries);
+        let Some(known) = known else { return Self::from_json(bytes) };
+        known.updated(bytes).unwrap_or_else(|| Ok(Self::from_json(bytes)?.completed_by(known)))
+    }
+
+    /// Puts back what [`Self::after`] has left out for a receiver that has `known`.
+    pub(super) fn completed_by(mut self, known: &Self) -> Self {
+        if self.has_libraries_of(known.epoch) {
+            self.functions_mut().libraries.clone_from(&known.functions().libraries);
         }
-        if let Some(known) = known.filter(|known| map.has_users_of(known.epoch)) {
-            map.state_mut().users.clone_from(&known.state().users);
+        if self.has_users_of(known.epoch) {
+            self.state_mut().users.clone_from(&known.state().users);
         }
-        Ok(map)
+        self
     }
 
     fn has_users_of(&self, epoch: u64) -> bool {

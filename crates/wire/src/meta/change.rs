@@ -3,7 +3,7 @@
 use super::{Addresses, Apply, Down, QuarantineReport};
 use crate::map::leases::LeaseStep;
 use crate::map::split::SplitStep;
-use crate::map::{DurabilityStep, WorkerPorts};
+use crate::map::{DurabilityStep, Machine, WorkerPorts};
 use crate::{acl, following};
 use core::net::SocketAddr;
 use ringfort_ring::NodeId;
@@ -24,6 +24,8 @@ pub enum MetaChange {
     /// Sets the ports of a node's workers; `None` if they have none of their own. Needs
     /// level 5.
     WorkerPorts(NodeId, Option<WorkerPorts>),
+    /// Records a node's machine. Needs level 10.
+    Machine(NodeId, Machine),
     /// Sets a node's addresses. Needs level 5.
     Addresses(Addresses),
     /// Makes a node the preferred leader of a partition. The node must hold one of its replicas.

@@ -10,6 +10,8 @@ use ringfort_ring::PartitionId;
 
 /// The first of the ids for a database's keys and expiring keys, two for each database.
 const KEY_COUNTS: u16 = 65400;
+/// The first of the ids for a database's bytes.
+const DATABASE_BYTES: u16 = 65300;
 const COUNTED_PARTITION: PartitionId = PartitionId(65528);
 const EVICTED_MISSES: PartitionId = PartitionId(65529);
 const HELD_SLOTS: PartitionId = PartitionId(65530);
@@ -40,8 +42,8 @@ pub struct WorkerReport {
     pub key_counts: Vec<(PartitionId, KeyCounts)>,
 }
 
-/// Each database that has keys in a partition, with the number of its keys and of those that expire.
-type KeyCounts = Vec<(u8, [u64; 2])>;
+/// Each database that has keys in a partition, with the number of its keys and of those that expire, and its bytes.
+type KeyCounts = Vec<(u8, [u64; 3])>;
 
 impl WorkerReport {
     /// Appends the frame.
@@ -57,9 +59,10 @@ impl WorkerReport {
         for (partition, databases) in &self.key_counts {
             // A zero would be left out.
             gauges.push((COUNTED_PARTITION, u64::from(partition.0) + 1));
-            for &(database, [keys, expires]) in databases {
+            for &(database, [keys, expires, bytes]) in databases {
                 let id = KEY_COUNTS + 2 * u16::from(database);
                 gauges.extend([(PartitionId(id), keys), (PartitionId(id + 1), expires)]);
+                gauges.push((PartitionId(DATABASE_BYTES + u16::from(database)), bytes));
             }
         }
         self.stats.encode_with(&gauges, out);
@@ -85,9 +88,13 @@ impl WorkerReport {
                 PartitionId(id) if (KEY_COUNTS..KEY_COUNTS + 2 * u16::from(DATABASES)).contains(&id) => {
                     let Some((_, databases)) = report.key_counts.last_mut() else { return false };
                     match databases.last_mut().filter(|_| (id - KEY_COUNTS) % 2 == 1) {
-                        Some((_, [_, expires])) => *expires = number,
-                        None => databases.push((((id - KEY_COUNTS) / 2) as u8, [number, 0])),
+                        Some((_, [_, expires, _])) => *expires = number,
+                        None => databases.push((((id - KEY_COUNTS) / 2) as u8, [number, 0, 0])),
                     }
+                }
+                PartitionId(id) if (DATABASE_BYTES..DATABASE_BYTES + u16::from(DATABASES)).contains(&id) => {
+                    let last = report.key_counts.last_mut().and_then(|(_, databases)| databases.last_mut());
+                    last.into_iter().for_each(|(_, [.., bytes])| *bytes = number);
                 }
                 _ => return true,
             }
@@ -115,10 +122,13 @@ mod tests {
             waiting_writes: 4,
             decisions: 5,
             evicted_misses: 7,
-            key_counts: vec![(PartitionId(0), vec![]), (PartitionId(3), vec![(0, [8, 0]), (31, [6, 2])])],
+            key_counts: vec![
+                (PartitionId(0), vec![]),
+                (PartitionId(3), vec![(0, [8, 0, 90]), (31, [6, 2, 0])]),
+            ],
         };
         let gauges = [(3, 9), (65533, 1), (65534, 2), (65530, 3), (65531, 4), (65532, 5), (65529, 7)];
-        let counts = [(65528, 1), (65528, 4), (65400, 8), (65462, 6), (65463, 2)];
+        let counts = [(65528, 1), (65528, 4), (65400, 8), (65300, 90), (65462, 6), (65463, 2)];
         let all: Vec<_> =
             gauges.into_iter().chain(counts).map(|(id, number)| (PartitionId(id), number)).collect();
         for (report, entries) in [(idle, &all[..1]), (busy, &all[..])] {

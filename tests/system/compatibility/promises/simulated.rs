@@ -335,5 +335,9 @@ fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 3] {
     other.nodes.insert(NodeId("n8".to_owned()), node);
     let single = config(&addresses[..1], 1);
     let single_map = first_map(&single, 1, &stores(&single)).expect("a placement");
-    [plan(map, &other), plan(map, &Wanted::of_config(&single)), plan(&single_map, &Wanted::of_map(map))]
+    [
+        plan(map, &other),
+        plan(map, &Wanted::of_config(&single, &single_map)),
+        plan(&single_map, &Wanted::of_map(map)),
+    ]
 }

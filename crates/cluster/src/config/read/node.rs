@@ -7,7 +7,7 @@ use toml::de::DeValue;
 
 use super::{At, NODE, Reader, Section, given};
 use crate::config::hosts::parse_host;
-use crate::config::values::{as_switch, ip, is_loopback, name, port, string, weight, zone};
+use crate::config::values::{as_switch, ip, is_loopback, name, node_memory, port, string, weight, zone};
 use crate::config::{Hosts, NodeConfig};
 
 /// The ports of a node with a `host`. Those for TLS are off unless the file names them.
@@ -28,6 +28,7 @@ impl Reader<'_> {
         let id = self.required(section, "id", name);
         let weight = self.optional(section, "weight", weight, || Ok(1));
         let zone = self.optional(section, "zone", zone, || Ok(String::new()));
+        let memory = self.optional(section, "memory", node_memory, || Ok(0));
         let mut hosts = Hosts::bound_to(self.maybe(section, "bind", ip).and_then(|bind| bind.value));
         hosts.host = self.maybe(section, "host", |value| parse_host(&string(value)?))?.value;
         let [peer, metrics] =
@@ -120,6 +121,7 @@ impl Reader<'_> {
             hosts,
             weight: weight?.value,
             zone: zone?.value,
+            memory: memory?.value,
         };
         Some(At { line: id.line, value })
     }
@@ -303,7 +305,7 @@ mod tests {
         let text = include_str!("../../../../../configs/production.toml");
         assert!(text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).count() < 25);
         let config = Config::parse(text, "x").unwrap();
-        assert!(config.lock_out_warning("x".as_ref()).is_none() && config.settings.contains_key("maxmemory"));
+        assert!(config.lock_out_warning("x".as_ref()).is_none());
         let without = Config::parse(&text.replace("\npassword_file", "\n#"), "x").unwrap();
         assert!(without.lock_out_warning("x".as_ref()).unwrap().contains("--reset-default"));
     }

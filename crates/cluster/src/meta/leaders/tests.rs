@@ -118,6 +118,7 @@ fn start_change(map: &mut ClusterMap) {
         peer: n.peer,
         weight: n.weight + 1,
         zone: n.zone,
+        memory: 0,
     });
     let change = Apply {
         planned_epoch: map.planned_epoch,
@@ -126,6 +127,7 @@ fn start_change(map: &mut ClusterMap) {
         moving: map.moving,
         partitions: placement_of(map).partitions,
         meta: map.meta.placed(),
+        are_partitions_auto: false,
     };
     moves::apply(map, &change, 0).unwrap();
 }

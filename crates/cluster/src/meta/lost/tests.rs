@@ -32,7 +32,7 @@ fn set_key(map: &mut ClusterMap, is_on: bool) {
 /// Declares the node of partition 0 down, and returns it.
 fn lose_node(map: &mut ClusterMap) -> NodeId {
     let node = map.groups[0].leader.clone();
-    commit(map, MetaChange::Down(Box::new(down_change(map, &[node.clone()].into()).unwrap())));
+    commit(map, MetaChange::Down(Box::new(down_change(map, &[node.clone()].into(), &[]).unwrap())));
     node
 }
 
@@ -75,7 +75,7 @@ fn only_the_partitions_of_a_dead_node_move() {
     for (was, is) in before.iter().zip(&map.groups) {
         assert!(if was.leader == dead { has_restarted_empty(is) && is.leader != dead } else { is == was });
     }
-    assert_eq!(down_change(&map, &[dead].into()), None);
+    assert_eq!(down_change(&map, &[dead].into(), &[]), None);
 }
 
 #[test]
@@ -155,6 +155,7 @@ fn an_abort_restores_the_key_once_the_added_copies_are_gone() {
             moving: map.moving,
             meta: map.meta.placed(),
             partitions: vec![map.meta.placed(); map.groups.len()],
+            are_partitions_auto: false,
         };
         commit(&mut map, MetaChange::Apply(Box::new(wanted)));
         if is_aborted {

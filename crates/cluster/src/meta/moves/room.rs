@@ -37,18 +37,22 @@ impl Exchange {
     /// Lists the possible next steps of a settled group. The list is empty if the group has reached its target.
     ///
     /// While there are replicas both to add and to remove, each step swaps one for one. The rest then happens in one
-    /// step.
-    pub(super) fn next(group: &MapGroup, target: &Seats) -> Vec<Self> {
+    /// step. A swap within one of the `zones` comes first, because another order could give a zone the majority for a while.
+    pub(super) fn next(group: &MapGroup, target: &Seats, zones: &BTreeMap<NodeId, String>) -> Vec<Self> {
         let come = || target.replicas.iter().filter(|node| group.replica_on(node).is_none()).cloned();
         let seated = group.seats.iter().map(|seat| &seat.node);
         let mut go: Vec<NodeId> = seated.filter(|node| !target.replicas.contains(node)).cloned().collect();
         let is_one_for_one = come().next().is_some() && !go.is_empty();
+        let shares_zone = |a: &NodeId, b: &NodeId| zones.get(a) == zones.get(b);
+        let has_successor = |node: &NodeId| come().any(|new| shares_zone(node, &new));
         if is_one_for_one {
+            go.sort_by_key(|node| !has_successor(node));
             go.truncate(1);
         }
         let exchange = |come| Self { come, go: go.clone(), from: group.wanted_leader().clone() };
         if is_one_for_one {
-            return come().map(|node| exchange(vec![node])).collect();
+            let is_next = |node: &NodeId| shares_zone(&go[0], node) || !has_successor(&go[0]);
+            return come().filter(is_next).map(|node| exchange(vec![node])).collect();
         }
         let rest = exchange(come().collect());
         if rest.come.is_empty() && rest.go.is_empty() { Vec::new() } else { vec![rest] }

@@ -15,6 +15,7 @@ fn member(n: usize, weight: u32) -> Member {
         peer: format!("127.0.0.1:{}", 8000 + n),
         weight,
         zone: String::new(),
+        memory: 0,
     }
 }
 
@@ -27,7 +28,15 @@ fn plan(map: &ClusterMap, nodes: Vec<Member>, replicas: u16) -> Apply {
     let meta: Vec<NodeId> =
         nodes.iter().take(if nodes.len() < 3 { 1 } else { 3 }).map(|m| m.id.clone()).collect();
     let meta = Seats { leader: meta[0].clone(), replicas: meta };
-    Apply { planned_epoch: map.planned_epoch, nodes, replicas, moving: map.moving, partitions, meta }
+    Apply {
+        planned_epoch: map.planned_epoch,
+        nodes,
+        replicas,
+        moving: map.moving,
+        partitions,
+        meta,
+        are_partitions_auto: false,
+    }
 }
 
 fn members(numbers: &[usize]) -> Vec<Member> {
@@ -435,11 +444,7 @@ fn a_group_that_shrinks_to_two_of_which_one_is_lost_takes_another_one_in() {
 fn a_node_keeps_its_whole_memory_budget_while_its_replicas_come_or_go() {
     let mut map = sample_map();
     let budgets = |map: &ClusterMap| {
-        let of_members = budget::of_members(map);
-        for node in &map.nodes {
-            assert_eq!(of_members.get(&node.id).copied().unwrap_or(0), budget::of_node(map, &node.id));
-        }
-        [3, 4].map(|n| budget::of_node(map, &NodeId(format!("n{n}"))) / budget::share_bytes(map))
+        [3, 4].map(|n| budget::of_node(map, &NodeId(format!("n{n}")), &[]) / budget::share_bytes(map))
     };
     assert_eq!(budgets(&map), [64, 0]);
     let change = plan(&map, members(&[1, 2, 4]), 3);
@@ -451,4 +456,40 @@ fn a_node_keeps_its_whole_memory_budget_while_its_replicas_come_or_go() {
         finish(&mut map, next);
     }
     assert_eq!(budgets(&map), [0, 64]);
+}
+
+#[test]
+fn no_zone_gets_the_majority_while_replicas_are_exchanged() {
+    let mut map = sample_map();
+    // The order of the ids would pair n1 of zone a with n4 of zone b.
+    let in_zone = |(n, zone): (usize, &str)| Member { zone: zone.to_owned(), ..member(n, 1) };
+    let change = plan(&map, [(3, "c"), (4, "b"), (5, "a")].map(in_zone).into(), 3);
+    apply(&mut map, &change, 1).unwrap();
+    [4, 5].into_iter().for_each(|n| join(&mut map, &NodeId(format!("n{n}"))));
+    while map.change.is_some() {
+        assert_eq!(crate::meta::zones::dangers_of(&map), []);
+        let next = unsettled(&map)[0];
+        finish(&mut map, next);
+    }
+}
+
+#[test]
+fn an_update_has_only_what_a_step_has_changed() {
+    let mut map = sample_map();
+    let mut known = map.clone();
+    let change = plan(&map, members(&[1, 2, 3, 4]), 3);
+    apply(&mut map, &change, 1).unwrap();
+    join(&mut map, &NodeId("n4".into()));
+    let mut sizes = Vec::new();
+    while known != map {
+        let update = map.to_update(&known);
+        let other = ClusterMap { epoch: 0, ..known.clone() };
+        assert!(sizes.is_empty() || ClusterMap::from_json_after(&update, Some(&other)).is_err());
+        known = ClusterMap::from_json_after(&update, Some(&known)).unwrap();
+        assert_eq!(known, map);
+        sizes.push(update.len());
+        unsettled(&map).first().into_iter().for_each(|next| finish(&mut map, *next));
+    }
+    sizes.sort_unstable();
+    assert!(sizes.len() > 20 && 10 * sizes[sizes.len() / 2] < map.to_json().len(), "{sizes:?}");
 }

@@ -7,14 +7,12 @@ use crate::config::Place;
 use crate::meta::leaders::Succession;
 use crate::meta::moves::aim_of;
 use crate::meta::partitions_named;
+use crate::meta::zones::ZoneLoss;
 use ringfort_resp::counted;
 use ringfort_ring::{NodeId, Placement, Seats};
+use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, budget};
 use std::collections::BTreeMap;
-
-/// A full cache exceeds a new budget by up to the budget divided by this, because no two partitions are equal.
-const BUDGET_NOISE_RATIO: u64 = 32;
 
 /// Refuses changes to the cluster's name and partition count. Also checks the ids of removed nodes.
 pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
@@ -155,22 +153,21 @@ pub(super) fn warnings(
     wanted: &Wanted,
     succession: &Succession,
     observed: &ObservedCluster,
-    next: &Placement,
+    dangers: &[ZoneLoss],
     nodes: &[NodePlan],
 ) -> Vec<String> {
     let mut warnings = Vec::from_iter(super::leaders::warning(succession, wanted));
     warnings.extend(super::leaders::absences(succession, map, observed));
-    let workers_of = |id: &NodeId| observed.nodes.get(id)?.workers;
-    let sizes = observed.partitions.iter().map(|group| group.bytes).collect();
-    let demand = Demand::new(&wanted.specs(), wanted.replicas, succession, workers_of, sizes);
-    // No split divides the one slot of an unsharded cluster.
-    let shortages =
-        demand.shortages(wanted.partitions).into_iter().filter(|_| map.implied_tags().is_sharded());
-    warnings.extend(shortages.map(|Shortage { sentence, advised }| match advised {
-        Some(count) => format!("{sentence}: partitions = {count} would split them"),
-        None => format!("{sentence}, and a cluster cannot have more"),
+    // No split divides the one slot of an unsharded cluster, and under "auto" the plan splits as far as it can.
+    let is_due = map.implied_tags().is_sharded() && !wanted.are_partitions_auto;
+    let shortages = Demand::of(wanted, succession, observed).shortages(wanted.partitions);
+    warnings.extend(shortages.into_iter().filter(|_| is_due).map(|Shortage { sentence, advised }| {
+        match advised {
+            Some(count) => format!("{sentence}: partitions = {count}, or \"auto\", would split them"),
+            None => format!("{sentence}, and a cluster cannot have more"),
+        }
     }));
-    warnings.extend(zones(wanted, next));
+    warnings.extend(dangers.iter().map(|loss| format!("{}; three zones can avoid that", loss.sentence())));
     warnings.extend(absent_for_fsync(map, wanted, observed));
     // A file that merely lacks the key asks for this change too.
     if map.wants_fsync() && !wanted.fsync {
@@ -179,7 +176,6 @@ pub(super) fn warnings(
         );
     }
     warnings.extend(memory(map, wanted, observed, nodes));
-    warnings.extend(nodes.iter().filter_map(|node| over_budget(map, node)));
     let waiting = |node: &&NodePlan| {
         node.receives > 0 && observed.nodes.get(&node.id).is_some_and(|observed| !observed.is_up)
     };
@@ -211,30 +207,6 @@ pub(super) fn warnings(
         ));
     }
     warnings
-}
-
-/// Warns if a partition will have a majority of its replicas in one zone. A cluster with a single zone gets no warning.
-fn zones(wanted: &Wanted, next: &Placement) -> Option<String> {
-    let mut weights: BTreeMap<&str, u32> = BTreeMap::new();
-    for node in wanted.nodes.values().filter(|node| node.weight > 0) {
-        *weights.entry(&node.zone).or_default() += node.weight;
-    }
-    let zone = |id: &NodeId| wanted.nodes.get(id).map(|node| node.zone.as_str());
-    let is_shared = |seats: &&Seats| {
-        let in_zone_of = |id| seats.replicas.iter().filter(|other| zone(other) == zone(id)).count();
-        seats.replicas.iter().map(in_zone_of).any(|count| count > 1 && count * 2 > seats.replicas.len())
-    };
-    let shared = next.partitions.iter().filter(is_shared).count();
-    if weights.len() < 2 || shared == 0 {
-        return None;
-    }
-    let name = |zone: &str| if zone.is_empty() { "(none)".to_owned() } else { zone.to_owned() };
-    let all: Vec<String> = weights.iter().map(|(zone, weight)| format!("{} {weight}", name(zone))).collect();
-    Some(format!(
-        "{} will have a majority of replicas that share a zone (weights of the zones: {}): give 3 zones or more about the same weight",
-        counted(shared, "partition"),
-        all.join(", ")
-    ))
 }
 
 /// Warns if a change to `fsync` will have to wait for nodes that do not answer.
@@ -277,18 +249,4 @@ fn memory(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster, nodes: 
         ))
     };
     machines.into_values().filter_map(warning).collect()
-}
-
-/// Warns if a change leaves a node with much more than its memory budget, as a large partition can.
-fn over_budget(map: &ClusterMap, node: &NodePlan) -> Option<String> {
-    let (bytes, budget) = (node.after.bytes, budget::of_replicas(map, node.after.replicas));
-    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    (budget != 0 && budget + budget / BUDGET_NOISE_RATIO < bytes && node.after != node.before).then(|| {
-        format!(
-            "{} would hold {} MiB with a budget of {} MiB, and its partitions would evict keys or refuse writes: raise maxmemory first",
-            node.id,
-            mib(bytes),
-            mib(budget)
-        )
-    })
 }

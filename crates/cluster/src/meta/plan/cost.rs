@@ -52,6 +52,8 @@ pub struct Load {
 pub struct NodePlan {
     /// The node.
     pub id: NodeId,
+    /// Its zone after the change; empty if it has none, or leaves.
+    pub zone: String,
     /// `added`, `removed` or `kept`.
     pub change: NodeChange,
     /// The node's load before the change.
@@ -117,6 +119,7 @@ pub(super) fn nodes(
             (received.iter().map(|m| bytes(m)).sum(), sent.iter().map(|m| bytes(m)).sum());
         NodePlan {
             id: id.clone(),
+            zone: wanted.nodes.get(id).map(|node| node.zone.clone()).unwrap_or_default(),
             change: match (map.node(id).is_some(), wanted.nodes.contains_key(id)) {
                 (false, _) => NodeChange::Added,
                 (true, false) => NodeChange::Removed,

@@ -6,7 +6,7 @@ use crate::meta::leaders::Succession;
 use crate::meta::partitions_named;
 use ringfort_ring::{Placement, Seats};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{LeaderPreference, MapGroup, MapNode, MapSeat};
+use ringfort_wire::map::LeaderPreference;
 
 /// Returns `placement` with the leaders that `members` get under `preference`, once all moves are done and no node is drained.
 pub(super) fn led(
@@ -15,29 +15,10 @@ pub(super) fn led(
     preference: &LeaderPreference,
     placement: &Placement,
 ) -> Placement {
-    let Some(any_node) = map.nodes.first().filter(|_| !preference.name.is_empty()) else {
+    if preference.name.is_empty() {
         return placement.clone();
-    };
-    // Build the map of that moment, so that the meta group's own rule decides.
-    let nodes = members.specs().into_iter().map(|spec| MapNode {
-        id: spec.id,
-        weight: spec.weight,
-        zone: spec.zone,
-        is_leaving: false,
-        is_drained: false,
-        ..any_node.clone()
-    });
-    let groups = placement.partitions.iter().map(|placed| {
-        let seats =
-            placed.replicas.iter().zip(1..).map(|(node, replica)| MapSeat { node: node.clone(), replica });
-        MapGroup::new(seats.collect(), placed.leader.clone())
-    });
-    let mut map = ClusterMap {
-        replicas: members.replicas,
-        nodes: nodes.collect(),
-        groups: groups.collect(),
-        ..map.clone()
-    };
+    }
+    let mut map = members.settled(map, placement);
     map.change_leader_preference(|old| old.clone_from(preference));
     deputize(&mut map);
     let seats =

@@ -7,7 +7,7 @@ use crate::meta::{partitions_named, split};
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::LeaderPreference;
-use ringfort_wire::map::split::{FACTOR_MAX, SplitAttempt, is_one_split};
+use ringfort_wire::map::split::{FACTOR_MAX, SplitAttempt};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -17,6 +17,12 @@ const PARTITIONS_PER_NODE: u64 = 8;
 const PARTITIONS_PER_WORKER: u64 = 4;
 /// A larger partition takes over half a minute to move at the default rate, and a backup needs twice its size in memory.
 const PARTITION_BYTES_MAX: u64 = 2 << 30;
+
+/// The most data for each worker that is quickly read from the files, as a split beyond the stripes does while clients wait.
+const REREAD_BYTES_MAX: u64 = 64 << 20;
+
+/// A partition that exceeds the others by less is not looked at for a hash tag.
+const TAG_BYTES_MIN: u64 = 1 << 20;
 
 /// What a node can give to a split.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,15 +39,15 @@ pub struct Demand {
     nodes: u64,
     /// Their workers.
     workers: u64,
-    /// The size of the median partition. A single large one usually has a hash tag, which no split divides.
-    partition_bytes: u64,
+    /// The data, if all partitions were like the median one. A single large one usually has a hash tag, which no split divides.
+    bytes: u64,
 }
 
 /// One reason for more partitions.
 pub struct Shortage {
     /// The reason, such as `16 partitions are few for 5 nodes`.
     pub sentence: String,
-    /// The count that the next split should make; `None` if there can be no more partitions.
+    /// The count that is enough; `None` if there can be no more partitions.
     pub advised: Option<u16>,
 }
 
@@ -52,7 +58,7 @@ impl Demand {
         replicas: u16,
         succession: &Succession,
         workers_of: impl Fn(&NodeId) -> Option<u16>,
-        mut partition_bytes: Vec<u64>,
+        partition_bytes: Vec<u64>,
     ) -> Self {
         let mut sharing: Vec<_> =
             members.iter().filter(|node| node.weight > 0).map(|node| &node.id).collect();
@@ -60,31 +66,87 @@ impl Demand {
         if let Some(leader) = succession.sole_leader().filter(|_| sharing.len() <= usize::from(replicas)) {
             sharing = vec![leader];
         }
-        partition_bytes.sort_unstable();
         Self {
             nodes: sharing.len() as u64,
             workers: sharing.into_iter().filter_map(workers_of).map(u64::from).sum(),
-            partition_bytes: partition_bytes.get(partition_bytes.len() / 2).copied().unwrap_or(0),
+            bytes: (partition_bytes.len() as u64).saturating_mul(median(partition_bytes)),
         }
+    }
+
+    pub(super) fn of(wanted: &Wanted, succession: &Succession, observed: &ObservedCluster) -> Self {
+        let sizes = observed.partitions.iter().map(|group| group.bytes).collect();
+        Self::new(&wanted.specs(), wanted.replicas, succession, |id| observed.nodes.get(id)?.workers, sizes)
+    }
+
+    /// The partitions that each demand needs, with its amount and unit.
+    fn needs(&self) -> [(u64, u64, &'static str); 3] {
+        [
+            (self.nodes * PARTITIONS_PER_NODE, self.nodes, "nodes"),
+            (self.workers * PARTITIONS_PER_WORKER, self.workers, "workers"),
+            (self.bytes.div_ceil(PARTITION_BYTES_MAX), self.bytes.div_ceil(1 << 30), "GiB"),
+        ]
+    }
+
+    /// The fewest partitions that are enough, or the most that a cluster can have.
+    pub fn enough(&self) -> PartitionCount {
+        let most = self.needs().into_iter().fold(PartitionCount::MIN.get().into(), |most, it| it.0.max(most));
+        let count = u16::try_from(most).ok().and_then(u16::checked_next_power_of_two);
+        count.and_then(PartitionCount::new).unwrap_or(PartitionCount::MAX)
     }
 
     /// The reasons why `count` partitions are too few.
     pub fn shortages(&self, count: PartitionCount) -> Vec<Shortage> {
         let count = count.get();
-        let bytes = self.partition_bytes.saturating_mul(count.into());
-        let needs = [
-            (self.nodes * PARTITIONS_PER_NODE, self.nodes, "nodes"),
-            (self.workers * PARTITIONS_PER_WORKER, self.workers, "workers"),
-            (bytes.div_ceil(PARTITION_BYTES_MAX), bytes.div_ceil(1 << 30), "GiB"),
-        ];
-        let most = needs.iter().map(|(needed, ..)| *needed).max().unwrap_or(0);
-        let wished = if most > u64::from(2 * count) { FACTOR_MAX * count } else { 2 * count };
-        let advised = [wished, 2 * count].into_iter().find(|count| PartitionCount::new(*count).is_some());
-        let unmet = needs.into_iter().filter(|(needed, ..)| *needed > u64::from(count));
+        let advised = Some(self.enough().get()).filter(|enough| *enough > count);
+        let unmet = self.needs().into_iter().filter(|(needed, ..)| *needed > u64::from(count));
         let sentences =
             unmet.map(|(_, amount, unit)| format!("{count} partitions are few for {amount} {unit}"));
         sentences.map(|sentence| Shortage { sentence, advised }).collect()
     }
+}
+
+fn median(mut sizes: Vec<u64>) -> u64 {
+    sizes.sort_unstable();
+    sizes.get(sizes.len() / 2).copied().unwrap_or(0)
+}
+
+/// The count that the next split on the way to `wanted` makes.
+pub fn next_count(now: PartitionCount, wanted: PartitionCount) -> PartitionCount {
+    PartitionCount::new(now.get() * FACTOR_MAX).filter(|most| most.get() < wanted.get()).unwrap_or(wanted)
+}
+
+/// The partitions that `"auto"` means for `wanted`: enough, as far as clients do not notice the split.
+pub fn auto_count(
+    map: &ClusterMap,
+    wanted: &Wanted,
+    preference: &LeaderPreference,
+    observed: &ObservedCluster,
+    rooms: &BTreeMap<NodeId, SplitRoom>,
+) -> PartitionCount {
+    let succession = Succession::new(&preference.name, wanted.replicas, &wanted.specs());
+    let (now, enough) = (map.partitions.get(), Demand::of(wanted, &succession, observed).enough().get());
+    let factors = slow_nodes(map, observed, rooms).map(|(_, room)| room.factor_max.min(FACTOR_MAX));
+    let count = factors.map(|factor| now * factor).fold(enough, u16::min).max(now);
+    PartitionCount::new(count).filter(|_| map.implied_tags().is_sharded()).unwrap_or(map.partitions)
+}
+
+/// The nodes that would take long over a split beyond their stripes.
+fn slow_nodes<'a>(
+    map: &'a ClusterMap,
+    observed: &'a ObservedCluster,
+    rooms: &'a BTreeMap<NodeId, SplitRoom>,
+) -> impl Iterator<Item = (&'a NodeId, &'a SplitRoom)> {
+    rooms.iter().filter(|(id, _)| {
+        let workers = observed.nodes.get(id).and_then(|node| node.workers).unwrap_or(1);
+        snapshot_bytes(map, observed, id) > REREAD_BYTES_MAX * u64::from(workers)
+    })
+}
+
+/// The size of the snapshots of all replicas on a node.
+fn snapshot_bytes(map: &ClusterMap, observed: &ObservedCluster, node: &NodeId) -> u64 {
+    let held =
+        map.groups.iter().zip(&observed.partitions).filter(|(group, _)| group.replica_on(node).is_some());
+    held.map(|(_, seen)| seen.snapshot_bytes()).sum()
 }
 
 /// Plans a split to `wanted.partitions`, and the rest of the change from the placement that the children inherit.
@@ -99,34 +161,44 @@ pub fn plan_split(
     rooms: &BTreeMap<NodeId, SplitRoom>,
 ) -> Result<Plan, Vec<Refusal>> {
     let (old, new) = (map.partitions.get(), wanted.partitions.get());
-    let refuse = |advice: &str| {
-        let text = format!("partitions is {new}, the cluster has {old}: {advice}");
-        Err(vec![Refusal::new(Place::Cluster("partitions"), text)])
-    };
-    if !is_one_split(map.partitions, wanted.partitions) {
-        return refuse(&format!("one split makes at most {}, so apply that first", old * FACTOR_MAX));
-    }
     let factor = new / old;
     check_health(map, observed, rooms).map_err(|refusal| vec![refusal])?;
-    check_rooms(map, observed, rooms, factor)?;
+    check_disks(map, observed, rooms)?;
 
     let mut divided = map.clone();
-    split::divide(&mut divided, SplitAttempt { number: 0, partitions: wanted.partitions });
+    while divided.partitions != wanted.partitions {
+        let partitions = next_count(divided.partitions, wanted.partitions);
+        split::divide(&mut divided, SplitAttempt { number: 0, partitions });
+    }
+    // What a partition has beyond twice the median is taken for a hash tag, which stays in one piece. Nobody knows yet which
+    // child gets it.
+    let usual = median(observed.partitions.iter().map(|group| group.bytes).collect());
+    let tagged =
+        |group: &ObservedGroup| if group.bytes > 2 * usual + TAG_BYTES_MIN { group.bytes - usual } else { 0 };
     let children = observed.partitions.iter().flat_map(|parent| {
         // The shares add up to the parent's total.
         let share = move |total: u64, child| total.saturating_add(child) / u64::from(factor);
         (0..u64::from(factor)).map(move |child| ObservedGroup {
             keys: share(parent.keys, child),
-            bytes: share(parent.bytes, child),
+            bytes: share(parent.bytes - tagged(parent), child) + if child == 0 { tagged(parent) } else { 0 },
             ..parent.clone()
         })
     });
-    let observed = ObservedCluster { partitions: children.collect(), ..observed.clone() };
-    let mut plan = plan_change(&divided, wanted, preference, &observed)?;
+    let children = ObservedCluster { partitions: children.collect(), ..observed.clone() };
+    let mut plan = plan_change(&divided, wanted, preference, &children)?;
     plan.epoch = map.epoch;
+    // The ring may place the children of an earlier split before the next one.
+    plan.is_provisional = factor > FACTOR_MAX || observed.partitions.iter().any(|group| tagged(group) != 0);
     let (from, to) = (Some(old.to_string()), Some(new.to_string()));
     plan.changes.insert(0, Difference { node: None, key: "partitions", from, to });
-    plan.warnings.insert(0, "a split cannot be undone, not by `ringfort abort` either".to_owned());
+    let slow = slow_nodes(map, observed, rooms).filter(|(_, room)| room.factor_max < factor);
+    if let Some(nodes) = listed(slow.map(|(id, _)| id)) {
+        let text = "must read their data from disk for so large a split, and clients wait meanwhile";
+        plan.warnings.insert(0, format!("{nodes} {text}; \"auto\" splits only as far as nobody waits"));
+    }
+    if !wanted.are_partitions_auto {
+        plan.warnings.insert(0, "a split cannot be undone, not by `ringfort abort` either".to_owned());
+    }
     Ok(plan)
 }
 
@@ -160,24 +232,14 @@ fn check_health(
     Err(Refusal { place: Place::File, text: format!("the partitions cannot split now: {why}"), may_pass })
 }
 
-/// Refuses a split for which a node lacks stripes, or disk space for the children's snapshots beside the parents' files.
-fn check_rooms(
+/// Refuses a split for which a node lacks disk space for the children's snapshots beside the parents' files.
+fn check_disks(
     map: &ClusterMap,
     observed: &ObservedCluster,
     rooms: &BTreeMap<NodeId, SplitRoom>,
-    factor: u16,
 ) -> Result<(), Vec<Refusal>> {
-    let spent = listed(rooms.iter().filter(|(_, room)| room.factor_max < factor).map(|(id, _)| id));
-    let restart = spent.map(|nodes| {
-        format!(
-            "partitions can grow fourfold between two starts of a node: first restart {nodes}, one at a time, or the \
-             `ringfort up` that runs them"
-        )
-    });
     let full = rooms.iter().filter_map(|(id, room)| {
-        let held =
-            map.groups.iter().zip(&observed.partitions).filter(|(group, _)| group.replica_on(id).is_some());
-        let need: u64 = held.map(|(_, seen)| seen.snapshot_bytes()).sum();
+        let need = snapshot_bytes(map, observed, id);
         let lack_mib = need.checked_sub(room.disk_bytes)? / (1 << 20) + 1;
         // A node does not report by how much its disk is below the limit for writes.
         let beyond = if room.disk_bytes == 0 { " more than it needs to accept writes again" } else { "" };
@@ -185,9 +247,7 @@ fn check_rooms(
             "the disk of {id} has no room for one more snapshot of its data: free at least {lack_mib} MiB{beyond}"
         ))
     });
-    let refusals =
-        restart.into_iter().chain(full).map(|text| Refusal::new(Place::Cluster("partitions"), text));
-    let refusals = Vec::from_iter(refusals);
+    let refusals = Vec::from_iter(full.map(|text| Refusal::new(Place::Cluster("partitions"), text)));
     if refusals.is_empty() { Ok(()) } else { Err(refusals) }
 }
 
@@ -227,13 +287,36 @@ mod tests {
     }
 
     #[test]
+    fn one_plan_splits_as_often_as_it_takes_and_keeps_a_hash_tag_whole() {
+        let far = plan(1024, |_, _, _| ()).unwrap();
+        assert!(far.is_provisional && far.placement.partitions.len() == 1024);
+        let tagged = plan(256, |_, seen, _| seen.partitions[3].bytes = 2 << 20).unwrap();
+        assert!(!tagged.is_provisional, "twice the median may be chance");
+        let tagged = plan(256, |_, seen, _| {
+            (0..).zip(&mut seen.partitions).for_each(|(at, it)| it.bytes = if at == 3 { 40 << 20 } else { 0 })
+        });
+        let held = tagged.unwrap().nodes.into_iter().map(|node| node.after.bytes >> 20);
+        assert_eq!(held.filter(|mib| *mib == 40).count(), 3);
+    }
+
+    #[test]
+    fn auto_goes_beyond_the_stripes_only_with_little_data() {
+        let map = sample_map();
+        let mut wanted = Wanted::of_map(&map);
+        (4..=100).for_each(|n| add(&mut wanted, n, ""));
+        let room = SplitRoom { factor_max: 4, disk_bytes: u64::MAX };
+        let rooms = map.nodes.iter().map(|node| (node.id.clone(), room)).collect();
+        let count =
+            |bytes| auto_count(&map, &wanted, map.leader_preference(), &observe(&map, 1, bytes), &rooms);
+        assert_eq!([count(1000).get(), count(100 << 20).get()], [1024, 256]);
+    }
+
+    #[test]
     fn a_refusal_names_what_is_in_the_way() {
         for (refused, part) in [
-            (plan(512, |_, _, _| ()), "at most 256"),
             (plan(128, |map, _, _| map.groups[3].joining.push(1)), "partition 3 are quarantined"),
             (plan(128, |_, seen, _| drop(seen.nodes.pop_last())), "nobody answers on n3;"),
             (plan(128, |_, seen, _| drop(seen.partitions[5].live.pop_last())), "replicas of partition 5"),
-            (plan(256, |_, _, room| room.factor_max = 2), "first restart n2, one"),
             (plan(128, |_, _, room| room.disk_bytes = 60 << 20), "the disk of n2"),
             (plan(128, |_, _, room| room.disk_bytes = 0), "MiB more than it needs to accept writes"),
             (plan(128, |_, seen, _| drop(seen.nodes.pop_last())), "remove it with partitions = 64"),
@@ -249,11 +332,11 @@ mod tests {
             (16, 2, 4, 2, None),
             (16, 4, 4, 0, Some(("4 nodes", Some(32)))),
             (16, 1, 9, 0, Some(("9 workers", Some(64)))),
-            (16, 1, 1, 30, Some(("480 GiB", Some(64)))),
+            (16, 1, 1, 30, Some(("480 GiB", Some(256)))),
             (512, 200, 1, 0, Some(("200 nodes", Some(1024)))),
             (1024, 200, 1, 0, Some(("200 nodes", None))),
         ] {
-            let demand = Demand { nodes, workers, partition_bytes: gib << 30 };
+            let demand = Demand { nodes, workers, bytes: (gib << 30) * u64::from(count) };
             let found = demand.shortages(PartitionCount::new(count).unwrap()).pop();
             let expected =
                 expected.map(|(what, next)| (format!("{count} partitions are few for {what}"), next));

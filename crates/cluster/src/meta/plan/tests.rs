@@ -35,6 +35,8 @@ fn done(map: &ClusterMap, wanted: &Wanted, plan: &Plan) -> ClusterMap {
         weight: n.weight,
         zone: n.zone.clone(),
         store_id: 1,
+        memory: 0,
+        machine: None,
     };
     map.nodes = wanted.nodes.iter().map(node).collect();
     map.replicas = wanted.replicas;
@@ -214,7 +216,13 @@ fn every_difference_is_named() {
     wanted.replicas = 1;
     wanted.moving = Moving { bytes_per_s: 1 << 20, at_once: 4, down_after_s: 60 };
     let n1 = wanted.nodes.get_mut(&id(1)).unwrap();
-    *n1 = Member { client: "1.1.1.1:1".into(), peer: "1.1.1.1:2".into(), weight: 0, zone: "z".into() };
+    *n1 = Member {
+        client: "1.1.1.1:1".into(),
+        peer: "1.1.1.1:2".into(),
+        weight: 0,
+        zone: "z".into(),
+        memory: 0,
+    };
     wanted.nodes.remove(&id(3));
     add(&mut wanted, 9, "");
     let shown: Vec<String> = planned(&map, &wanted)
@@ -439,12 +447,12 @@ fn time_is_that_of_the_node_with_most_to_do() {
 fn the_meta_group_spreads_over_zones_and_leaves_drained_nodes() {
     let spec = |n: usize, weight, zone: &str| NodeSpec { id: id(n), weight, zone: zone.to_owned() };
     let zoned = [spec(1, 1, "a"), spec(2, 1, "a"), spec(3, 1, "b"), spec(4, 1, "c")];
-    let seats = meta_seats(None, &zoned);
+    let seats = meta_seats(None, &zoned, 3);
     assert_eq!((seats.replicas, seats.leader), (vec![id(1), id(3), id(4)], id(1)));
     let plain: Vec<NodeSpec> = (1..=7).map(|n| spec(n, u32::from(n != 5), "")).collect();
     let now = Seats { replicas: vec![id(4), id(5), id(6)], leader: id(6) };
-    let seats = meta_seats(Some(&now), &plain);
+    let seats = meta_seats(Some(&now), &plain, 3);
     assert_eq!((seats.replicas, seats.leader), (vec![id(1), id(2), id(3), id(4), id(6)], id(6)));
-    assert_eq!(meta_seats(Some(&now), &plain[..2]).replicas, [id(1)]);
-    assert_eq!(meta_seats(Some(&now), &plain[3..6]).replicas, [id(4), id(5), id(6)], "all are needed");
+    assert_eq!(meta_seats(Some(&now), &plain[..2], 3).replicas, [id(1)]);
+    assert_eq!(meta_seats(Some(&now), &plain[3..6], 3).replicas, [id(4), id(5), id(6)], "all are needed");
 }

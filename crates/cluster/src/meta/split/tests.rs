@@ -201,16 +201,16 @@ fn children_leave_room_for_further_incarnations() {
 #[test]
 fn the_ring_moves_the_fewest_children_once_all_nodes_have_settled() {
     let mut map = five_nodes_after_a_split();
-    assert_eq!(down::down_change(&map, &BTreeSet::new()), None);
+    assert_eq!(down::down_change(&map, &BTreeSet::new(), &[]), None);
     assert!(commit(&mut map, &settled(1, 5)));
     let specs = Wanted::of_map(&map).specs();
     let minimum = ringfort_ring::minimum_moves(&placement_of(&map), &specs, map.partitions, 3).unwrap();
-    let (placement, first_id) = (down::down_change(&map, &BTreeSet::new()).unwrap(), map.next_replica);
+    let (placement, first_id) = (down::down_change(&map, &BTreeSet::new(), &[]).unwrap(), map.next_replica);
     assert!(commit(&mut map, &MetaChange::Down(Box::new(placement))));
     finish_moves(&mut map);
     assert!(minimum > 0);
     assert_eq!(map.next_replica - first_id, minimum as u64);
-    assert_eq!(down::down_change(&map, &BTreeSet::new()), None);
+    assert_eq!(down::down_change(&map, &BTreeSet::new(), &[]), None);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn a_node_that_never_settles_is_repaired_replaced_or_removed() {
     let mut replaced = map.clone();
     assert!(commit(&mut replaced, &replacement(&map, 5)) && replaced.parents().is_none());
 
-    let repair = down::down_change(&map, &[id(5)].into()).unwrap();
+    let repair = down::down_change(&map, &[id(5)].into(), &[]).unwrap();
     assert!(commit(&mut map, &MetaChange::Down(Box::new(repair))));
     finish_moves(&mut map);
     assert!(map.groups.iter().all(|group| group.replica_on(&id(5)).is_none()));

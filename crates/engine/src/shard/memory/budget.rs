@@ -9,7 +9,8 @@ use super::share;
 use crate::shard::INFLIGHT_MAX;
 use ringfort_ring::NodeId;
 use ringfort_store::MemoryLimit;
-use ringfort_wire::{ClusterMap, GroupId, budget};
+use ringfort_wire::budget::{self, PartitionSizes};
+use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -41,7 +42,7 @@ pub(super) struct Settings {
     pub(super) limit: MemoryLimit,
     /// The node's budget; 0 if there is no limit.
     pub(super) bytes: u64,
-    /// The smallest budget of any node.
+    /// The smallest budget of any node while the data is even.
     pub(super) smallest_bytes: u64,
     /// The number of windows in the cluster, if all nodes had as many workers as this one.
     pub(super) windows: u64,
@@ -102,9 +103,12 @@ impl Budget {
         Rc::new(Self { node, ..Self::default() })
     }
 
-    /// Takes the settings of `node`, which has `workers` workers, from the map.
-    pub(crate) fn follow_map(&self, map: &ClusterMap, node: &NodeId, workers: u16) {
-        self.set(share(map), budget::of_members(map), node, workers);
+    /// Takes the settings of `node`, which has `workers` workers, from the map and the partitions' sizes.
+    pub(crate) fn follow(&self, map: &ClusterMap, sizes: &PartitionSizes, node: &NodeId, workers: u16) {
+        self.set(share(map), budget::of_members(map, sizes), node, workers);
+        // A node that holds next to nothing of a full cluster must not close the windows of the others.
+        let smallest_bytes = budget::even(map).into_values().min().unwrap_or(0);
+        self.settings.set(Settings { smallest_bytes, ..self.settings.get() });
     }
 
     pub(in crate::shard) fn set(

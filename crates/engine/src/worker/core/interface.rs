@@ -187,8 +187,9 @@ impl Core {
         self.meta.propose_meta_write(&mut self.cx, body)
     }
 
-    /// Returns the job that makes the log durable at a planned stop.
+    /// Publishes the last status of the replicas, and returns the job that makes the log durable at a planned stop.
     pub(crate) fn last_sync(&mut self) -> SyncJob {
+        self.reporting.publish(&self.cx);
         self.storage.last_sync(&self.cx)
     }
 

@@ -11,6 +11,7 @@ use crate::worker::meta_vote::MetaVote;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::leads::Leads;
+use ringfort_wire::usage::Usage;
 use ringfort_wire::{FrameKind, GroupId};
 
 impl Core {
@@ -60,6 +61,7 @@ impl Core {
             FrameKind::Leads => {
                 Leads::decode(body).map(|leads| self.cx.shared.leaders.receive(&leads, Leads::splits(body)))
             }
+            FrameKind::Usage => Usage::decode(body).map(|usage| self.cx.shared.leaders.receive_usage(usage)),
             other => Err(WireError::UnknownKind(other.number())),
         }
     }

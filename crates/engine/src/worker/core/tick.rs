@@ -82,6 +82,9 @@ impl Core {
         if is_beat {
             self.reporting.announcements().repeat(&mut self.cx, now);
         }
+        if self.reporting.exchange_usage(&mut self.cx, now) {
+            self.rounds.follow_sizes(&self.cx);
+        }
         self.feeds.tick(&mut self.cx, &mut self.meta, &self.rounds);
         self.tick_split()?;
         self.retry_founders()?;

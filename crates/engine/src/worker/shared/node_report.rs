@@ -43,6 +43,8 @@ pub struct NodeReport {
     /// The node's memory budget; 0 if there is no limit.
     #[serde(default)]
     pub budget_bytes: u64,
+    /// Its budget once the cluster is full, if the data is even. An older node has no other.
+    pub even_budget_bytes: Option<u64>,
     #[serde(default)]
     pub is_out_of_memory: bool,
     #[serde(default)]
@@ -107,7 +109,7 @@ pub struct ReplicaReport {
     pub bytes: u64,
     /// The partition's equal share of `maxmemory`; 0 if there is no limit.
     pub quota: u64,
-    policy: String,
+    pub policy: String,
     evicted_keys: u64,
     scripts: u64,
     pub running_script: Option<LongScript>,
@@ -197,6 +199,7 @@ impl NodeReport {
             busy_percent: shared.published.iter().map(|it| it.busy_percent.load(Relaxed)).max(),
             memory_bytes: Some(shared.memory_bytes.load(Relaxed)).filter(|&bytes| bytes != 0),
             budget_bytes: shared.budget_bytes(),
+            even_budget_bytes: map.and_then(|map| ringfort_wire::budget::even(map).remove(&shared.node)),
             is_out_of_memory: shared.is_out_of_memory(),
             is_disk_full: workers.iter().any(|worker| worker.is_disk_full),
             is_disk_slow: workers.iter().any(|worker| worker.is_disk_slow),

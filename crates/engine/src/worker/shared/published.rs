@@ -96,6 +96,25 @@ impl Shared {
         *self.published_by(worker).digests.lock() = digests;
     }
 
+    /// Publishes the share of a CPU that a worker used in the last minute.
+    pub fn publish_busy_percent(&self, worker: u16, percent: u8) {
+        self.published_by(worker).busy_percent.store(percent, Ordering::Relaxed);
+    }
+
+    /// The bytes of each database that has keys in the partitions which this node leads.
+    pub fn database_bytes(&self) -> BTreeMap<u8, u64> {
+        let mut sums = BTreeMap::new();
+        for replicas in self.published.iter().map(|it| it.replicas.lock()) {
+            let led = replicas.groups.iter().filter(|status| status.is_leader);
+            for sizes in led.filter_map(|status| replicas.databases.get(&status.id)) {
+                for (database, bytes) in (0..).zip(sizes.bytes).filter(|(_, bytes)| *bytes != 0) {
+                    *sums.entry(database).or_default() += bytes;
+                }
+            }
+        }
+        sums
+    }
+
     /// Publishes a worker's metrics.
     pub fn publish_worker(&self, worker: u16, status: WorkerStatus) {
         *self.published_by(worker).status.lock() = status;

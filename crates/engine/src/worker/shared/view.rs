@@ -178,6 +178,14 @@ impl Host for View {
         vec![(&self.shared.node, self.shared.statuses().iter().map(|s| s.bytes).sum())]
     }
 
+    fn partition_bytes(&self) -> Vec<Option<u64>> {
+        self.map.as_ref().map_or_else(Vec::new, |map| self.shared.leaders.sizes(map.splits()))
+    }
+
+    fn database_bytes(&self) -> std::collections::BTreeMap<u8, u64> {
+        self.shared.database_bytes()
+    }
+
     fn evicted_misses(&self) -> u64 {
         self.shared.totals(self.lone_worker()).evicted_misses
     }
@@ -204,7 +212,8 @@ impl Host for View {
     }
 
     fn largest_keys(&self) -> Option<String> {
-        Some(self.shared.largest_keys.ask(self.shared.uptime_s.load(Ordering::Relaxed)).to_string())
+        let tags = self.shared.map().map(|map| map.implied_tags().clone()).unwrap_or_default();
+        Some(self.shared.largest_keys.ask(self.shared.uptime_s.load(Ordering::Relaxed), &tags).to_string())
     }
 
     fn log_levels(&self) -> Option<String> {

@@ -1,4 +1,4 @@
-//! Measures how busy a worker was in the last minute, for the advice of `ringfort status`.
+//! Measures how busy a worker was in the last minute, so that leaders can follow the load.
 
 use std::collections::VecDeque;
 

@@ -7,6 +7,7 @@ use ringfort_client::terminal::escape;
 use ringfort_client::tls;
 use ringfort_cluster::config::Config;
 use ringfort_cluster::meta::form::{NOT_FORMED, NOT_JOINED};
+use ringfort_engine::worker::shared::node_report::NodeReport;
 use ringfort_net::gate::{self, LevelTooLow};
 use ringfort_resp::{ErrorClass, level};
 use ringfort_wire::ClusterMap;
@@ -89,7 +90,7 @@ pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
 /// Checks that `config` is not the file of another running cluster than that of `map`, which `--at` has chosen.
 ///
 /// # Errors
-/// Another cluster answers at one of the file's node addresses.
+/// Another cluster answers at one of the file's node addresses, and is not the empty one that its new nodes have formed.
 pub fn check_new_addresses(config: &Config, file: &str, map: &ClusterMap) -> anyhow::Result<()> {
     // A file without TLS addresses names nothing that a tool with TLS could ask.
     let mut new = processes_of(config).unwrap_or_default();
@@ -101,11 +102,25 @@ pub fn check_new_addresses(config: &Config, file: &str, map: &ClusterMap) -> any
     {
         if let Err(error) = reply
             && error.is::<OtherCluster>()
+            && !is_empty_twin(address, map).unwrap_or(false)
         {
             anyhow::bail!("{file} has node {name} at {address}, but {error}: correct --at or the file");
         }
     }
     Ok(())
+}
+
+/// Whether the node at `address` will leave its cluster once that of `map` invites it.
+fn is_empty_twin(address: &str, map: &ClusterMap) -> anyhow::Result<bool> {
+    try_each_address(address, |mut client| {
+        let (twin, node): (ClusterMap, NodeReport) =
+            (query_json(&mut client, "MAP")?, query_json(&mut client, "NODE")?);
+        let is_empty = node.groups.iter().all(|group| group.keys == 0);
+        Ok(map.feature_level >= level::AUTOMATIC_RING
+            && twin.name == map.name
+            && twin.planned_epoch == 1
+            && is_empty)
+    })
 }
 
 /// Finds the cluster of `config`, and connects to each of its processes.
@@ -193,6 +208,14 @@ fn ask(address: &str) -> Reply {
         }
         Ok((answer, client))
     })
+}
+
+/// The map that the process at `address` has of the chosen cluster.
+///
+/// # Errors
+/// It does not answer, or belongs to another cluster.
+pub fn map_from(address: &str) -> anyhow::Result<serde_json::Value> {
+    Ok(ask(address)?.0.map)
 }
 
 /// Whether a process refuses `RINGFORT NODE` as only a proxy does.

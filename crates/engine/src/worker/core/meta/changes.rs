@@ -134,6 +134,7 @@ pub(crate) fn checked(body: &[u8]) -> Result<MetaChange, Refusal> {
         write @ (MetaChange::TlsClient(..)
         | MetaChange::Addresses(_)
         | MetaChange::WorkerPorts(..)
+        | MetaChange::Machine(..)
         | MetaChange::Functions(_)
         | MetaChange::Lead(..)
         | MetaChange::Drain(..)) => Ok(write),

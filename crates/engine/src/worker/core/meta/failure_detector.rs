@@ -3,9 +3,7 @@
 
 use crate::shard::Machine;
 use crate::shard::raft::TICK_MS;
-use crate::worker::core::context::groups::Groups;
-use crate::worker::core::{HOUSEKEEPING_TICKS, WorkerOptions};
-use crate::worker::ports::PortTable;
+use crate::worker::core::{Context, HOUSEKEEPING_TICKS};
 use ringfort_cluster::meta::down::{down_change, is_monitored};
 use ringfort_resp::level::OLDEST_SERVED;
 use ringfort_ring::NodeId;
@@ -55,13 +53,8 @@ impl FailureDetector {
 
     /// Sends this node's heartbeat and, on the meta group's leader, checks the other nodes. Runs every second, on
     /// worker 0. Returns the change to propose.
-    pub(super) fn run(
-        &mut self,
-        groups: &Groups,
-        ports: &mut PortTable,
-        options: &WorkerOptions,
-        ticks: u64,
-    ) -> Option<MetaChange> {
+    pub(super) fn run(&mut self, cx: &mut Context) -> Option<MetaChange> {
+        let Context { ports, options, .. } = cx;
         let map = ports.map.clone().filter(|_| options.worker == 0)?;
         if !is_monitored(&map) {
             *self = Self::default();
@@ -71,12 +64,12 @@ impl FailureDetector {
         for node in map.meta.nodes().into_iter().filter(|node| **node != options.node) {
             ports.peers.send_meta(node, &here);
         }
-        self.detect(groups, options, ticks)
+        self.detect(cx)
     }
 
-    fn detect(&mut self, groups: &Groups, options: &WorkerOptions, ticks: u64) -> Option<MetaChange> {
-        let own = options.node.clone();
-        let group = groups.get(GroupId::META.0)?;
+    fn detect(&mut self, cx: &Context) -> Option<MetaChange> {
+        let (own, ticks) = (cx.options.node.clone(), cx.time.ticks());
+        let group = cx.groups.get(GroupId::META.0)?;
         let map = match group.machine() {
             Machine::Meta(meta) if group.raft().is_leader() && group.raft().is_own_term_applied() => {
                 // Below this level, a silent node may be an older one that runs, but whose links are refused.
@@ -106,7 +99,8 @@ impl FailureDetector {
         if self.known.as_ref() == Some(&state) || group.has_inflight() {
             return None;
         }
-        let Some(change) = down_change(map, &state.1) else {
+        let bytes = Vec::from_iter(cx.shared.leaders.sizes(map.splits()).iter().map(|it| it.unwrap_or(0)));
+        let Some(change) = down_change(map, &state.1, &bytes) else {
             self.known = Some(state);
             return None;
         };

@@ -2,8 +2,9 @@
 //!
 //! Every node [reports] to that group, holds a [lease](leases) from it, and compares its [clock](clocks) with those of
 //! the others. The group's leader checks the [changes] that clients request, [detects failures](failure_detector),
-//! [decides splits](split_decision), lifts the [fence] of a cut-over, and [raises](raise) an old feature level.
+//! [evens out memory and load](balancer), [decides splits](split_decision), lifts the [fence] of a cut-over, and [raises](raise) an old feature level.
 
+mod balancer;
 pub(super) mod changes;
 pub(super) mod clocks;
 mod failure_detector;
@@ -15,6 +16,7 @@ mod split_decision;
 
 use super::Context;
 use crate::worker::node_lease::{LeaseRequests, NodeLease};
+use balancer::Balancer;
 use clocks::Clocks;
 use failure_detector::FailureDetector;
 use fence::FenceTimer;
@@ -27,6 +29,7 @@ pub(super) struct Meta {
     lease: NodeLease,
     lease_requests: LeaseRequests,
     failure_detector: FailureDetector,
+    balancer: Balancer,
     split_decision: SplitDecision,
     fence_timer: FenceTimer,
 }
@@ -38,6 +41,7 @@ impl Meta {
             lease: NodeLease::new(map),
             lease_requests: LeaseRequests::default(),
             failure_detector: FailureDetector::default(),
+            balancer: Balancer::default(),
             split_decision: SplitDecision::default(),
             fence_timer: FenceTimer::default(),
         }
@@ -52,12 +56,13 @@ impl Meta {
         &mut self.lease
     }
 
-    /// Proposes the changes that the silence of a node or of a cut-over calls for; called every second.
+    /// Proposes the changes that the silence of a node or of a cut-over, or the use of the nodes, calls for; called every second.
     pub(super) fn check_timeouts(&mut self, cx: &mut Context) {
-        if let Some(change) =
-            self.failure_detector.run(&cx.groups, &mut cx.ports, &cx.options, cx.time.ticks())
-        {
+        if let Some(change) = self.failure_detector.run(cx) {
             self.propose_meta_write(cx, &change.to_json());
+        }
+        for change in self.balancer.run(cx) {
+            reports::queue_meta_write(cx, &change.to_json());
         }
         if let Some(change) = self.fence_timer.check(&cx.groups, &cx.ports, cx.time.ticks()) {
             self.propose_meta_write(cx, &change.to_json());

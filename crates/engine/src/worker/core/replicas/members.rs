@@ -29,7 +29,7 @@ impl Core {
         self.health.follow_map(&map);
         self.feeds.follow_map(&map, self.cx.time.ticks());
         self.storage.follow_durability(&map, self.cx.shared.kept_epoch());
-        self.rounds.memory_budget().follow_map(&map, &self.cx.options.node, self.cx.shared.workers);
+        self.rounds.follow_sizes(&self.cx);
         // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
         // running them here would let them vote twice. A node that has left the cluster just removes its replicas and
         // keeps redirecting clients. So does a node that was added again, until it has joined (store id 0).

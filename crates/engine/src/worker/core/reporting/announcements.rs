@@ -1,10 +1,13 @@
 //! Announcements: what a worker sends unasked. It sends the partitions that it [leads](ringfort_wire::leads) to every
 //! node and proxy, and its [worker stats](ringfort_wire::worker_stats) to proxies.
 //!
+//! Nodes also get the [use](super::usage) of those partitions.
+//!
 //! Both are sent when they change, and on each new link. Nodes also get a repeat with some of the heartbeats, so that
 //! they notice silence. An idle proxy gets nothing.
 
 use super::finisher_log::FinisherLog;
+use super::usage::UsageMeter;
 use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
@@ -37,6 +40,7 @@ pub(crate) struct Announcements {
     /// The counters of replicas that have been removed.
     past: Totals,
     finisher_log: FinisherLog,
+    usage: UsageMeter,
 }
 
 impl Announcements {
@@ -88,6 +92,20 @@ impl Announcements {
         }
     }
 
+    /// Announces at once if the use has changed much.
+    pub(super) fn check_usage(&mut self, cx: &mut Context, now: Now) {
+        if cx.shared.level() >= level::AUTOMATIC_RING && self.usage.has_news(cx) {
+            self.announce_usage(cx, now);
+        }
+    }
+
+    fn announce_usage(&mut self, cx: &mut Context, now: Now) {
+        let (usage, mut frame) = (self.usage.measure(cx, now), Vec::new());
+        usage.encode(&mut frame);
+        cx.ports.peers.send_to_nodes(level::AUTOMATIC_RING, &frame);
+        cx.shared.leaders.receive_usage(usage);
+    }
+
     /// Tells all nodes which partitions this worker leads.
     #[cold]
     pub(crate) fn announce(&mut self, cx: &mut Context, now: Now) {
@@ -110,6 +128,10 @@ impl Announcements {
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.leader_terms.is_empty() {
             cx.ports.peers.send_to_nodes(level::OLDEST_SERVED, &frame);
+            // The use comes second, because a node takes it only from the announced leader.
+            if cx.shared.level() >= level::AUTOMATIC_RING {
+                self.announce_usage(cx, now);
+            }
         }
         if is_changed {
             self.frame = frame;
@@ -167,9 +189,11 @@ impl Announcements {
         let led = cx.groups.iter().filter(|group| announced_term(group).is_some());
         let key_counts = led.filter_map(|group| {
             let store = group.store()?;
-            let counts =
-                (0..DATABASES).map(|database| (database, store.lens_in(database).map(|len| len as u64)));
-            Some((group.id().partition()?, counts.filter(|(_, [keys, _])| *keys != 0).collect()))
+            let counts = (0..DATABASES).filter_map(|database| {
+                let [keys, expires] = store.lens_in(database).map(|len| len as u64);
+                (keys != 0).then(|| (database, [keys, expires, store.logical_bytes_in(database)]))
+            });
+            Some((group.id().partition()?, counts.collect()))
         });
         let report = WorkerReport {
             key_counts: key_counts.collect(),

@@ -10,6 +10,7 @@ mod largest_keys;
 pub(super) mod settings_report;
 pub(super) mod stats;
 mod timings;
+mod usage;
 
 use super::{Context, Storage};
 use crate::clock::Now;
@@ -30,12 +31,21 @@ pub(super) struct Reporting {
     reports_timings: bool,
     digests: Digests,
     key_search: Search,
+    /// The version of the partitions' sizes that the worker's budget follows.
+    sizes_version: u64,
 }
 
 impl Reporting {
     #[inline]
     pub(super) fn announcements(&mut self) -> &mut Announcements {
         &mut self.announcements
+    }
+
+    /// Announces the worker's use if that is due, and returns whether the size of any partition has changed since the last call.
+    pub(super) fn exchange_usage(&mut self, cx: &mut Context, now: Now) -> bool {
+        self.announcements.check_usage(cx, now);
+        let version = cx.shared.leaders.sizes_version();
+        std::mem::replace(&mut self.sizes_version, version) != version
     }
 
     /// Drops the searches at a split, and has the new partitions announced.

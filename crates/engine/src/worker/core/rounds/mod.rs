@@ -57,7 +57,7 @@ pub(super) struct Rounds {
 impl Rounds {
     pub(super) fn new(cx: &Context, map: &ClusterMap) -> Self {
         let budget = Budget::new(Arc::clone(&cx.shared.memory));
-        budget.follow_map(map, &cx.options.node, cx.shared.workers);
+        budget.follow(map, &cx.shared.leaders.sizes(cx.splits), &cx.options.node, cx.shared.workers);
         Self {
             long: LongWork::default(),
             replays: ReplayQueue::default(),
@@ -77,6 +77,13 @@ impl Rounds {
         self.bulk = BulkLinks::default();
         self.reclaim = ReclaimSchedule::default();
         cx.groups.iter().for_each(|meta| self.long.enqueue(meta));
+    }
+
+    /// Computes the budgets again, after a change of the map or of a partition's size.
+    pub(super) fn follow_sizes(&self, cx: &Context) {
+        if let Some(map) = &cx.ports.map {
+            self.budget.follow(map, &cx.shared.leaders.sizes(cx.splits), &cx.options.node, cx.shared.workers);
+        }
     }
 
     /// The memory that the worker's replicas may use together.

@@ -1,0 +1,90 @@
+//! What the map records so that `maxmemory` and the partitions can follow the nodes. All of this needs level 10.
+
+use super::ClusterMap;
+use crate::settings::{AUTO, MAXMEMORY};
+use ringfort_ring::room::{Capacity, Rooms, capacity};
+use serde::{Deserialize, Serialize};
+
+/// A machine's memory divided by this is for data. The rest is for the allocator, snapshots and buffers.
+const MEMORY_RATIO: u64 = 2;
+
+/// Which keys are `"auto"`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Sizing {
+    /// Whether the meta group keeps the setting `maxmemory` at the cluster's [capacity](ClusterMap::capacity).
+    pub is_maxmemory_auto: bool,
+    /// Whether a plan splits the partitions as far as the nodes need.
+    pub are_partitions_auto: bool,
+}
+
+impl Sizing {
+    pub(super) fn is_fixed(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A machine, or a container with a memory limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    /// Equal for the nodes that share the memory.
+    pub id: u32,
+    /// All of the memory.
+    pub bytes: u64,
+}
+
+impl ClusterMap {
+    /// Which keys are `"auto"`.
+    pub fn sizing(&self) -> Sizing {
+        self.state().sizing
+    }
+
+    /// The caller raises the epoch.
+    pub fn sizing_mut(&mut self) -> &mut Sizing {
+        &mut self.state_mut().sizing
+    }
+
+    /// The bytes of data that each node can hold, as far as that is known.
+    pub fn rooms(&self) -> Rooms {
+        let holders = || self.nodes.iter().filter(|node| node.weight > 0 && !node.is_leaving);
+        let part = |machine: Machine| {
+            let sharing = holders().filter(|node| node.machine.is_some_and(|other| other.id == machine.id));
+            (machine.bytes / MEMORY_RATIO / sharing.count().max(1) as u64).max(1)
+        };
+        let rooms = self.nodes.iter().filter_map(|node| {
+            Some((node.id.clone(), if node.memory == 0 { part(node.machine?) } else { node.memory }))
+        });
+        rooms.collect()
+    }
+
+    /// What the members can hold together, whether they are up or not. `None` until each of them has reported its machine.
+    pub fn capacity(&self) -> Option<Capacity> {
+        let (members, rooms) = (self.members(), self.rooms());
+        let all = capacity(&members, &rooms, self.replicas)?;
+        if self.implied_tags().is_sharded() {
+            return Some(all);
+        }
+        // One partition has all keys, and any node may have to take it.
+        let holders = members.iter().filter(|node| node.weight > 0);
+        Some(Capacity { bytes: *holders.filter_map(|node| rooms.get(&node.id)).min()?, limiting_zone: None })
+    }
+
+    /// Sets `maxmemory` to a number of bytes or to [`AUTO`]. The caller raises the epoch.
+    pub fn set_maxmemory(&mut self, value: &str) {
+        self.sizing_mut().is_maxmemory_auto = value == AUTO;
+        if value != AUTO {
+            self.settings.insert(MAXMEMORY.to_owned(), value.to_owned());
+        }
+        self.follow_capacity();
+    }
+
+    /// Updates a `maxmemory` that is `"auto"`, and returns whether it has changed. The caller raises the epoch.
+    ///
+    /// The value stays while a new node has not reported, because the others alone may hold less than the cluster has now.
+    pub fn follow_capacity(&mut self) -> bool {
+        let capacity = self.sizing().is_maxmemory_auto.then(|| self.capacity()).flatten();
+        capacity.is_some_and(|Capacity { bytes, .. }| {
+            self.settings.insert(MAXMEMORY.to_owned(), bytes.to_string()) != Some(bytes.to_string())
+        })
+    }
+}
