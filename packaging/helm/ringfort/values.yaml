@@ -1,4 +1,4 @@
-# docs/operate/kubernetes.md explains how to install, scale and upgrade. A new installation should start with values-new.yaml.
+# docs/operate/kubernetes.md explains how to install, scale and upgrade.
 
 image:
   # No image is published: build the Dockerfile, and push it to a registry of yours.
@@ -9,15 +9,12 @@ image:
   pullSecrets: []
 
 # Keys of the config file's [cluster] section; see docs/reference/configuration.md. Any other key of that section can be added.
+# A new installation has the defaults of that page. An upgrade keeps the partitions, leaders, implied_tags and maxmemory that
+# the release has, unless they are given here. Use `settings` to change maxmemory later.
 cluster:
-  # An upgrade that doubles or quadruples it splits the partitions, which cannot be undone.
-  partitions: 64
-  # Cannot be changed later. Without this value, a new installation lists the prefixes of common job queues.
-  # implied_tags: []
   replicas: 3
   durability: fsync
-  # These two are read at the first start only. Later, use `settings`.
-  maxmemory: 1gb
+  # It is read at the first start only. Later, use `settings`.
   maxmemory_policy: noeviction
 
 # The config file's [settings], by the names of CONFIG SET. For example: {maxmemory: 2gb, notify-keyspace-events: Ex}
@@ -34,7 +31,7 @@ nodes:
   separateMachines: true
   # Worker threads. Request as many CPUs.
   workers: 2
-  # For maxmemory = 1gb on three nodes; see "Sizing" in docs/operate/install.md.
+  # A node holds data up to half of its memory limit; see "Sizing" in docs/operate/install.md.
   resources:
     requests: {cpu: 2, memory: 4Gi}
     limits: {memory: 4Gi}

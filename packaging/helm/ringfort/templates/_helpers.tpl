@@ -54,13 +54,12 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 name = {{ quote $name }}
 peer_secret_file = "/run/ringfort/peer-secret"
 password_file = "/run/ringfort/password"
-{{- /* An upgrade adds no list, because the cluster keeps its own. */}}
-{{- if not (hasKey .Values.cluster "implied_tags") }}
-{{- if .Release.IsInstall }}
-implied_tags = ["bull:", "bq:", "rq:", "arq:", "dramatiq", "unacked"]
-{{- else }}
+{{- /* An upgrade keeps these lines and adds none: a node of the release before may restart, and has other defaults. */}}
 {{- $kept := (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default dict }}
-{{- with regexFind "(?m)^implied_tags = .*" (get $kept "cluster.toml") }}
+{{- $section := get $kept "cluster.toml" | splitList "\n\n" | first }}
+{{- range $key := list "partitions" "leaders" "implied_tags" "maxmemory" }}
+{{- if not (hasKey $.Values.cluster $key) }}
+{{- with regexFind (printf "(?m)^%s = .*" $key) $section }}
 {{ . }}
 {{- end }}
 {{- end }}
