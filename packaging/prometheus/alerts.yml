@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} have no leader. Start the nodes that are down, or see `ringfort recover`."
 
+      - alert: RingfortZoneIsCritical
+        expr: max by (cluster) (ringfort_critical_zones) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loss of one zone would stop partitions of {{ $labels.cluster }}. `ringfort status` names the zone."
+
       - alert: RingfortNodeNotServing
         expr: ringfort_serving == 0
         for: 10m

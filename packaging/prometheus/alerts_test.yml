@@ -292,3 +292,15 @@ tests:
       - expr: count by (cluster, instance) (ALERTS{alertname="RingfortImportBehind", alertstate="firing"})
         eval_time: 18m
         exp_samples: [{labels: '{cluster="c"}', value: 1}]
+
+  - name: healing has put a majority into one zone
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_critical_zones{cluster="c", instance="n1"}', values: 0x4 1x40}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="RingfortZoneIsCritical", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []
+      - expr: count by (cluster) (ALERTS{alertname="RingfortZoneIsCritical", alertstate="firing"})
+        eval_time: 40m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
