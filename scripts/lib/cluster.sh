@@ -29,7 +29,7 @@ write_config() { # DIR NODES PARTITIONS DURABILITY [MORE]
   find_ports "$ports_len"
   {
     printf '[cluster]\nname = "trial"\npartitions = %s\ndurability = "%s"\n' "$3" "$4"
-    [ -z "${LEADERS:-}" ] || printf 'leaders = "%s"\n' "$LEADERS"
+    printf 'leaders = "%s"\n' "${LEADERS:-}"
     printf '[proxy]\nlisten = "127.0.0.1:%s"\n' "$base"
     for n in $(seq "$2"); do
       printf '[[node]]\nid = "n%s"\nclient = "127.0.0.1:%s"\npeer = "127.0.0.1:%s"\n' "$n" $((base + 2 * n - 1)) $((base + 2 * n))

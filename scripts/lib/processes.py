@@ -35,8 +35,9 @@ NODE_PORTS = {"client": 0, "peer": 1, "proxy": 2, "metrics": 3, "sentinel": 3}
 class Cluster:
     """Nothing restarts a process that ends. The end of a `with` block kills all processes.
 
-    `keys` are those of `[cluster]`, and None leaves one out. Unless they say otherwise, writes are buffered, so that figures
-    do not depend on the disk or on a version's default. Nodes are named n1, n2 and so on, and there are ports for `spare_nodes` more.
+    `keys` are those of `[cluster]`, and None leaves one out. Unless they say otherwise, writes are buffered and leaders spread,
+    so that figures do not depend on the disk or on a version's default.
+    Nodes are named n1, n2 and so on, and there are ports for `spare_nodes` more.
     Without `folder`, the cluster gets a temporary one, which stays after a failure. If `is_large`, the nodes' data never stays.
     """
 
@@ -44,7 +45,7 @@ class Cluster:
         self, keys: Mapping[str, object], nodes: Sequence[str] = NODES, *, spare_nodes: int = 0, is_large: bool = False,
         binary: Path | None = None, folder: Path | None = None, host: str = HOST, first_port: int = 0,
     ) -> None:
-        self.keys = {"durability": "buffered", **keys}
+        self.keys = {"durability": "buffered", "leaders": os.environ.get("LEADERS", ""), **keys}
         self.settings: dict[str, str] = {}
         self.nodes = nodes
         self.node_ports = ["client", "peer", "proxy", "metrics"]
@@ -81,8 +82,6 @@ class Cluster:
 
     def write_config(self, **changed_keys: object) -> None:
         self.keys |= changed_keys
-        if leaders := os.environ.get("LEADERS"):
-            self.keys.setdefault("leaders", leaders)
         tables: list[tuple[str, Mapping[str, object]]] = [("[cluster]", self.keys), ("[settings]", self.settings)]
         tables += [("[proxy]", {"listen": self.address("proxy"), "metrics": self.address("proxy", "metrics")})]
         tables += [("[[node]]", {"id": node} | {kind: self.address(node, kind) for kind in self.node_ports}) for node in self.nodes]

@@ -182,7 +182,7 @@ def ringfort(name, replicas, measure):
         config = os.path.join(dir, f"{tag}.toml")
         with open(config, "w") as file:
             file.write(cluster_section(replicas, partitions, io, durability))
-            file.write(f'leaders = "{leaders}"\n' if leaders else "")
+            file.write(f'leaders = "{leaders}"\n')
             if secret:
                 with tempfile.NamedTemporaryFile("w", dir=dir, delete=False) as secret_file:
                     secret_file.write(os.urandom(32).hex())
