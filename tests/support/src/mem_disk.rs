@@ -621,9 +621,11 @@ impl DiskFile for MemFile {
         self.with(|folder| {
             folder.start_op()?;
             let inode = folder.inode(self.inode)?;
-            if inode.data.len() < bytes {
+            if inode.len() < bytes {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
+            // Padding completes a torn write that ends in zeros.
+            inode.data.resize(inode.data.len().max(bytes), 0);
             inode.padded = 0;
             if bytes < inode.synced {
                 if inode.before_truncate.is_none() {
