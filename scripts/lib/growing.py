@@ -27,7 +27,7 @@ def key_batches(count: int) -> Iterator[list[str]]:
         yield [f"key:{number}" for number in range(first, min(first + KEYS_PER_COMMAND, count))]
 
 
-def describe(cluster: Cluster, nodes: int, partitions: int, workers: int) -> None:
+def describe(cluster: Cluster, nodes: int, partitions: int | None, workers: int) -> None:
     """Writes the config file with so many nodes, and starts those that do not run."""
     cluster.nodes = [f"n{number}" for number in range(1, nodes + 1)]
     cluster.write_config(partitions=partitions)
@@ -86,10 +86,10 @@ def checked(cluster: Cluster, rate: int, *workloads: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def three_nodes(nodes_max: int, keys: int, flags: argparse.Namespace) -> Iterator[Cluster]:
-    """Three nodes with 16 partitions, and a proxy. The keys are verified at the end, and the logs stay after a failure."""
-    section = {"name": "growing", "maxmemory": "0", "durability": flags.durability}
+    """Three nodes with the defaults, and a proxy. The keys are verified at the end, and the logs stay after a failure."""
+    section = {"name": "growing", "leaders": None, "durability": flags.durability}
     with Cluster(section, spare_nodes=nodes_max - 3, is_large=True) as cluster:
-        describe(cluster, 3, 16, flags.workers)
+        describe(cluster, 3, None, flags.workers)
         cluster.start("proxy")
         cluster.wait_until_serving()
         fill(cluster, keys)
