@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn other_implied_tags_are_left_to_the_plan() {
         let file =
-            Config::parse(&spread_toml().replace("# implied_tags =", "implied_tags ="), "x.toml").unwrap();
+            Config::parse(&spread_toml().replace("implied_tags = [] #", "implied_tags ="), "x.toml").unwrap();
         let (kept, ignored) = keep(&local(), file.clone());
         assert!(kept == file && kept != local() && ignored.is_empty());
     }

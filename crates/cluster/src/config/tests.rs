@@ -189,12 +189,12 @@ fn one_clear_line_for_each_mistake() {
         (
             "replicas = 3",
             "partitions = 100",
-            "x.toml:3: 'partitions' in [cluster] is 100: use a power of two from 16 to 1024",
+            "x.toml:3: 'partitions' in [cluster] is 100: use a power of two from 16 to 1024; or write \"auto\"",
         ),
         (
             "replicas = 3",
             "partitions = 65600",
-            "x.toml:3: 'partitions' in [cluster] is 65600: use a power of two from 16 to 1024",
+            "x.toml:3: 'partitions' in [cluster] is 65600: use a power of two from 16 to 1024; or write \"auto\"",
         ),
         (
             "replicas = 3",
@@ -403,8 +403,8 @@ fn hash_changes_with_each_membership_value() {
 
 #[test]
 fn hash_is_stable_across_builds() {
-    let mut config = good();
-    config.cluster.durability = Durability::Buffered;
+    let keys = "partitions = 64\ndurability = \"buffered\"\nmaxmemory = \"1gb\"\nleaders = \"\"\nimplied_tags = []";
+    let config = Config::parse(&GOOD.replace("replicas = 3", keys), "x.toml").unwrap();
     assert_eq!(
         config.hash(),
         11_795_873_530_895_261_658,

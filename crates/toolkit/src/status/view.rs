@@ -218,6 +218,8 @@ problems
   1 of 2 replicas: partitions 0-1
   n2 does not answer at 127.0.0.1:7002: connection refused
   the replicas of n2 cannot move while their partitions have no leader
+  zone 'a' has a majority of 16 partitions, which stop if that zone is lost
+  zone 'b' has a majority of 16 partitions, which stop if that zone is lost
 
 NODE  CLIENT          PEER   ZONE  STATE  LEADS  HOLDS   KEYS    BYTES   OPS/S  LAG  UPTIME
 n1    127.0.0.1:7001  :7101  a     up         2     16  1,203  2.3 KiB  12,500    0       -
