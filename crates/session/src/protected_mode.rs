@@ -40,8 +40,8 @@ pub fn warning(open: &[String]) -> Option<String> {
         [first, others @ ..] => format!("{first} (and {} more)", others.len()),
     };
     Some(format!(
-        "without a password, anybody who reaches {addresses} can read and delete all data: send `CONFIG SET \
-         requirepass PASSWORD` there, or set protected_mode = true in [cluster]"
+        "without a password, anybody who reaches {addresses} can read and delete all data: send `ACL SETUSER \
+         default '>PASSWORD'` there, or set protected_mode = true in [cluster]"
     ))
 }
 

@@ -19,7 +19,7 @@ const WRONG: &str = "WRONGPASS invalid username-password pair or user is disable
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
                            sure your configuration is correct?";
 pub(crate) const DENIED: &str = "DENIED Ringfort is running in protected mode and has no password, so it serves only \
-    loopback clients. From there, run 'CONFIG SET requirepass PASSWORD'. If no port listens on loopback, set \
+    loopback clients. From there, run `ACL SETUSER default '>PASSWORD'`. If no port listens on loopback, set \
     password_file in the config file and run 'ringfort users --reset-default'. To serve anybody, run 'CONFIG SET \
     protected-mode no', or set protected_mode = false in the config file and restart.";
 

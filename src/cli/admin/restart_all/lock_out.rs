@@ -32,7 +32,7 @@ pub(super) fn check(target: &Target, status: &Status) -> anyhow::Result<()> {
     anyhow::bail!(
         "the cluster has no password, and after a restart protected mode would refuse the clients of other machines at \
          {address}, {doubt}\n\
-         set a password by `CONFIG SET requirepass PASSWORD`, or to serve anybody, put protected_mode = false into \
+         set a password by `ACL SETUSER default '>PASSWORD'`, or to serve anybody, put protected_mode = false into \
          [cluster] on every machine; nothing was changed"
     )
 }
