@@ -76,7 +76,7 @@ pub const REQUIREPASS: &str = "requirepass";
 pub const PROTECTED_MODE: &str = "protected-mode";
 /// Seconds after which an idle client is disconnected; 0 = never.
 pub const TIMEOUT: &str = "timeout";
-/// Maximum number of client connections of one process.
+/// Maximum number of client connections of one cluster port or proxy.
 pub const MAXCLIENTS: &str = "maxclients";
 /// The names of masters that the nodes' Sentinel ports know besides the cluster's name, with blanks between them.
 pub const SENTINEL_NAMES: &str = "sentinel-names";

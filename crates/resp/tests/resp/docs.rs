@@ -12,7 +12,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("acl|deluser", "as ACL SETUSER"),
     ("acl|load", "always refused, because there is no ACL file; `ringfort users FILE` applies one"),
     ("acl|log", "only commands sent to the same port"),
-    ("acl|save", "does nothing, because the cluster stores its users itself"),
+    ("acl|save", "does nothing, because the cluster stores its users itself; a single server refuses it"),
     (
         "acl|setuser",
         "changes the [users](../operate/users.md) of the whole cluster; not inside MULTI, because they belong to no partition",
@@ -245,7 +245,7 @@ const SHARED_REASONS: &[(&str, &str)] = &[
         "the largest value",
         "A value has at most 32 MiB. It is copied in one piece, and a larger one could delay heartbeats.",
     ),
-    ("the largest reply", "A partition's reply has at most 48 MiB, for the same reason."),
+    ("the largest reply", "A partition's reply is [limited](limits.md) for the same reason."),
     (
         "no latency monitor",
         "The events that it samples in Redis, such as forks, do not occur. See the [metrics](metrics.md).",
@@ -337,7 +337,9 @@ fn difference(name: &str) -> Option<String> {
         let container = name.split('|').next().expect("a name");
         let why = refusal(name).or_else(|| refusal(container));
         let why = why.unwrap_or_else(|| panic!("{name} is neither supported nor refused with a reason"));
-        return Some(format!("no | {why}"));
+        let single =
+            if ["bgsave", "save", "shutdown"].contains(&name) { "; a single server has it" } else { "" };
+        return Some(format!("no | {why}{single}"));
     }
     let note = reason(PARTLY, name)?;
     let support = if note.starts_with("always refused") { "no" } else { "partly" };

@@ -218,7 +218,7 @@ pub static ALL: &[Setting] = &[
         "maxclients",
         Kind::Integer { min: 1, max: 4_294_967_295 },
         "10000",
-        "Maximum number of client connections of one process.",
+        "Maximum number of client connections of one cluster port or proxy.",
     ),
     own(
         "maxmemory",
