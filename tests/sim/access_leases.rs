@@ -182,6 +182,7 @@ impl World {
         let [asker, granter] = self.processes.get_disjoint_mut([holder, node]).unwrap();
         let id = granter.node.as_ref().unwrap();
         let (sent_us, next) = match (asker.exchanges.get(&node).copied(), asker.state, granter.state) {
+            (None, ..) if !asker.lease.needs(id, &self.maps[&asker.epoch], holder_us) => return,
             (None, State::Running, State::Dead) => {
                 return asker.lease.handle_absence(id, holder_us, holder_us);
             }

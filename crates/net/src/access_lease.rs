@@ -1,4 +1,4 @@
-//! Keeps a port's [access lease](ringfort_session::access_lease), over a control link to every node.
+//! Keeps a port's [access lease](ringfort_session::access_lease), over a control link to each node that it needs.
 //!
 //! | frame | direction | body |
 //! | --- | --- | --- |
@@ -80,7 +80,9 @@ impl LeaseKeeper {
         let mut tick = Box::pin(sleep(TICK));
         loop {
             let map = self.publish(port).filter(|map| needs_lease(map));
-            let others = map.iter().flat_map(|map| &map.nodes).map(|node| &node.id);
+            let others = map
+                .iter()
+                .flat_map(|map| map.nodes.iter().map(|node| &node.id).filter(|id| self.needs(port, id, map)));
             for node in others.filter(|id| self.own_node.as_ref() != Some(id) && nodes.insert((*id).clone()))
             {
                 links.push(Box::pin(self.keep_link(port, node.clone())));
@@ -99,6 +101,10 @@ impl LeaseKeeper {
                 }
             }
         }
+    }
+
+    fn needs(&self, port: &LeasedPort<'_>, node: &NodeId, map: &ClusterMap) -> bool {
+        map.node(node).is_some() && self.lease.borrow().needs(node, map, (port.now_us)())
     }
 
     fn count_missing(&self) {
@@ -126,9 +132,9 @@ impl LeaseKeeper {
         Some(map)
     }
 
-    /// Returns `node` when it has left the cluster.
+    /// Returns `node` when it is no longer needed.
     async fn keep_link(&self, port: &LeasedPort<'_>, node: NodeId) -> NodeId {
-        while let Some(map) = port.process.map().filter(|map| map.node(&node).is_some()) {
+        while let Some(map) = port.process.map().filter(|map| self.needs(port, &node, map)) {
             let started_us = (port.now_us)();
             let Err(error) = self.renew_from(port, &map, &node).await;
             tracing::debug!(%node, %error, "this node grants no access lease");
@@ -153,8 +159,8 @@ impl LeaseKeeper {
             process.directory().connect_within(ANSWER_TIMEOUT, map, node, &hello, process.secret()).await?;
         // A link to the cluster before a recovery says nothing of its successor.
         let is_wanted =
-            |newest: &Arc<ClusterMap>| newest.cluster_id == map.cluster_id && newest.node(node).is_some();
-        let unwanted = || io::Error::other("the node has left the cluster");
+            |newest: &Arc<ClusterMap>| newest.cluster_id == map.cluster_id && self.needs(port, node, newest);
+        let unwanted = || io::Error::other("the node is no longer needed");
         loop {
             // Publish first: the request confirms that the sessions follow this map.
             let known = self.publish(port).filter(is_wanted).ok_or_else(unwanted)?;

@@ -65,6 +65,8 @@ pub struct AccessLease {
     /// Until when each node vouches.
     vouched: BTreeMap<NodeId, u64>,
     until_us: u64,
+    /// Until when a majority of the meta group vouches.
+    meta_until_us: u64,
     /// The quorums of the map of this epoch.
     quorums: (u64, Quorums),
 }
@@ -73,12 +75,28 @@ impl AccessLease {
     /// Creates the lease of `own_node`, or else of a proxy. It has not begun.
     pub fn new(random: u64, own_node: Option<NodeId>) -> Self {
         let holder = if own_node.is_some() { Holder::Node(random) } else { Holder::Proxy(random) };
-        Self { holder, own_node, vouched: BTreeMap::new(), until_us: 0, quorums: Default::default() }
+        Self {
+            holder,
+            own_node,
+            vouched: BTreeMap::new(),
+            until_us: 0,
+            meta_until_us: 0,
+            quorums: Default::default(),
+        }
     }
 
     /// Who holds the lease.
     pub fn holder(&self) -> Holder {
         self.holder
+    }
+
+    /// Whether `node` must be asked. The meta group is enough while it answers, so a large cluster needs few links.
+    pub fn needs(&self, node: &NodeId, map: &ClusterMap, now_us: u64) -> bool {
+        self.is_meta_late(now_us) || map.meta.peers().any(|seat| seat.node == *node)
+    }
+
+    fn is_meta_late(&self, now_us: u64) -> bool {
+        self.meta_until_us <= now_us + LEASE_US / 2
     }
 
     /// Returns the next request to `node`, from a holder that follows `map`.
@@ -119,7 +137,11 @@ impl AccessLease {
             true => end_us(now_us, LEASE_US),
             false => self.vouched.get(node).copied().unwrap_or(0),
         };
-        self.until_us = self.until_us.max(self.quorums.1.latest(vouched_us));
+        self.meta_until_us = self.quorums.1.latest_of_meta(vouched_us);
+        // There may be a thousand partitions.
+        let latest =
+            if self.is_meta_late(now_us) { self.quorums.1.latest(vouched_us) } else { self.meta_until_us };
+        self.until_us = self.until_us.max(latest);
         self.until_us
     }
 }

@@ -12,7 +12,7 @@ use crate::clock::{ClusterTime, Now, Trust};
 use core::ops::RangeInclusive;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::clock::{ClockReply, offset_ms};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A clock that differs from the cluster's time by more is wrong. It is right again within half of this.
 const WRONG_MS: u64 = 500;
@@ -90,8 +90,9 @@ impl ClusterClock {
         logged_ms: impl FnOnce() -> u64,
         now: Now,
     ) -> ClockStatus {
+        let members = BTreeSet::from_iter(others.iter().copied());
         self.readings.retain(|node, reading| {
-            others.contains(&node) && now.boot_us.saturating_sub(reading.asked_us) <= READING_US_MAX
+            members.contains(node) && now.boot_us.saturating_sub(reading.asked_us) <= READING_US_MAX
         });
         let waited_us = now.boot_us.saturating_sub(*self.started_us.get_or_insert(now.boot_us));
         let (before, own) = (self.status.time, offset_ms(now.wall_ms, now.boot_us));

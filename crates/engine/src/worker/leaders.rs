@@ -14,7 +14,7 @@ use ringfort_wire::usage::{PartitionUsage, Usage};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-/// Lifetime of an announcement, in calls of [`Leaders::age`] (1.5 s).
+/// Lifetime of an announcement in a small cluster, in calls of [`Leaders::age`] (1.5 s).
 const LIFE: u8 = 15;
 /// Remaining lifetime once the announcing node has stopped leading. During a leadership transfer that node knows best
 /// where to redirect.
@@ -25,6 +25,12 @@ const CHANGE_AGE_MAX: u8 = 20;
 /// a broken link, and nothing must be evicted for bytes that are gone.
 const USAGE_AGE_MAX: u8 = 100;
 
+/// The factor by which announcements are rarer and last longer in a large cluster, where each goes to many nodes. Their end only
+/// shows a silent leader without a successor.
+pub(super) fn slowness(map: &ClusterMap) -> u8 {
+    if map.rules().follows_nodes() { (map.nodes.len() / 8).clamp(1, 5) as u8 } else { 1 }
+}
+
 /// The known leader of each partition, shared by a node's workers.
 #[derive(Debug)]
 pub struct Leaders {
@@ -34,6 +40,8 @@ pub struct Leaders {
     /// The number of splits in the node's newest map. It changes only under the write lock of `known`. What workers and
     /// other nodes say of another count is ignored.
     splits: AtomicU8,
+    /// The lifetime of an announcement.
+    life: AtomicU8,
     /// Rises whenever the known size of a partition changes.
     sizes_version: AtomicU64,
     /// The workers that have last announced that they are busy.
@@ -43,7 +51,7 @@ pub struct Leaders {
 #[derive(Debug, Default)]
 struct Known {
     announced: Option<(LeaderTerm, NodeId)>,
-    /// Remaining lifetime of the announcement, counting down from [`LIFE`]; 0 once it has expired.
+    /// Remaining lifetime of the announcement, counting down; 0 once it has expired.
     life: u8,
     /// Calls of [`Leaders::age`] since the last one that found a leader.
     leaderless_age: u8,
@@ -79,6 +87,7 @@ impl Leaders {
             own,
             known: RwLock::default(),
             splits: 0.into(),
+            life: LIFE.into(),
             sizes_version: 0.into(),
             busy: RwLock::default(),
         }
@@ -90,6 +99,7 @@ impl Leaders {
         if self.splits.swap(map.splits(), Ordering::Relaxed) != map.splits() {
             all.clear();
         }
+        self.life.store(LIFE * slowness(map), Ordering::Relaxed);
         all.resize_with(map.partitions.get().into(), Known::default);
         self.busy.write().retain(|(node, _)| map.node(node).is_some());
     }
@@ -171,7 +181,7 @@ impl Leaders {
                     let node =
                         known.announced.take().map(|(_, node)| node).filter(|node| *node == leads.node);
                     known.announced = Some((leader_term, node.unwrap_or_else(|| leads.node.clone())));
-                    known.life = LIFE;
+                    known.life = self.life.load(Ordering::Relaxed);
                 }
                 None if known.is_announced_by(&leads.node) => known.life = known.life.min(after_farewell),
                 None => {}

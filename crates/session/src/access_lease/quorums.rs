@@ -29,13 +29,15 @@ impl Quorums {
         Self { meta: voters(&map.meta, &indices).into(), partitions, nodes }
     }
 
+    /// The latest time that a majority of the meta group reaches.
+    pub(super) fn latest_of_meta(&self, time_of: impl Fn(&NodeId) -> u64) -> u64 {
+        latest_of_any(&self.meta, |node| time_of(&self.nodes[node]))
+    }
+
     /// The latest time that all nodes of some quorum reach.
     pub(super) fn latest(&self, time_of: impl Fn(&NodeId) -> u64) -> u64 {
         let times: Vec<_> = self.nodes.iter().map(time_of).collect();
-        let of_majority = |voters: &Voters| {
-            reached_by(voters.len() / 2 + 1, voters.iter().map(|node| times[*node]).collect())
-        };
-        let of_any = |groups: &BTreeSet<Voters>| groups.iter().map(of_majority).max().unwrap_or(0);
+        let of_any = |groups| latest_of_any(groups, |node| times[node]);
         of_any(&self.meta).max(of_any(&self.partitions).min(reached_by(2, times.clone())))
     }
 
@@ -55,6 +57,13 @@ fn voters(group: &MapGroup, indices: &BTreeMap<&NodeId, usize>) -> [Voters; 2] {
     let index = |seat: &MapSeat| indices.get(&seat.node).copied();
     let before = group.peers().filter(|seat| !group.joining.contains(&seat.replica));
     [before.filter_map(index).collect(), group.seats.iter().filter_map(index).collect()]
+}
+
+/// The latest time that a majority of one of the `groups` reaches.
+fn latest_of_any(groups: &BTreeSet<Voters>, time_of: impl Fn(usize) -> u64) -> u64 {
+    let of_majority =
+        |voters: &Voters| reached_by(voters.len() / 2 + 1, voters.iter().copied().map(&time_of).collect());
+    groups.iter().map(of_majority).max().unwrap_or(0)
 }
 
 /// The latest time that `count` of the `times` reach; 0 if there are fewer.

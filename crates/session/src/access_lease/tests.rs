@@ -45,6 +45,18 @@ fn the_majority_of_a_partition_needs_no_meta_group() {
 }
 
 #[test]
+fn other_nodes_are_asked_only_while_the_meta_group_is_late() {
+    let (map, mut lease) = (testing::map(7, 16), AccessLease::new(1, None));
+    let needs = |lease: &AccessLease, now_us| [1, 5].map(|n| lease.needs(&node(n), &map, now_us));
+    [5, 6].iter().for_each(|n| lease.receive(&node(*n), VOUCH, 0, &map));
+    lease.renew(&map, 0);
+    assert_eq!(needs(&lease, 0), [true, true]);
+    [1, 2].iter().for_each(|n| lease.receive(&node(*n), VOUCH, 0, &map));
+    lease.renew(&map, 0);
+    assert_eq!((needs(&lease, 0), needs(&lease, LEASE_US / 2)), ([true, false], [true, true]));
+}
+
+#[test]
 fn one_node_neither_serves_alone_nor_holds_up_a_change() {
     for map in [testing::map(3, 16), one_copy()] {
         assert_eq!([end_with(&map, Some(3), &[]), end_with(&map, None, &[3])], [0, 0]);

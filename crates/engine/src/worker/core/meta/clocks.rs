@@ -74,7 +74,10 @@ impl Meta {
         let reply = ClockReply::decode(body)?;
         if cx.options.worker == 0 {
             self.clocks.cluster_clock.handle_reply(reply, now);
-            self.update_cluster_clock(cx, now);
+            // Otherwise the next tick will do: an update for each of many replies would take much time.
+            if self.clocks.cluster_clock.is_in_doubt() {
+                self.update_cluster_clock(cx, now);
+            }
         }
         Ok(())
     }

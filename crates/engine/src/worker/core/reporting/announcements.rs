@@ -12,6 +12,7 @@ use crate::clock::Now;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::core::Context;
+use crate::worker::leaders::slowness;
 use crate::worker::totals::Totals;
 use ringfort_resp::level;
 use ringfort_session::transaction_stats::PartitionStats;
@@ -87,7 +88,10 @@ impl Announcements {
 
     /// Repeats the announcement if that is due. Call it when heartbeats are sent, so that both share a write.
     pub(crate) fn repeat(&mut self, cx: &mut Context, now: Now) {
-        if self.announced_us + REPEAT_US <= now.boot_us {
+        // While nodes join, some may not know yet that announcements last longer.
+        let slowness =
+            cx.ports.map.as_ref().filter(|map| map.change.is_none()).map_or(1, |map| slowness(map));
+        if self.announced_us + REPEAT_US * u64::from(slowness) <= now.boot_us {
             self.announce(cx, now);
         }
     }
