@@ -119,8 +119,14 @@ pub fn of_reply(reply: &Value) -> anyhow::Result<SettingValues> {
 pub fn of_map(map: &ClusterMap) -> SettingValues {
     let known =
         storable().filter(|it| it.name != PROTECTED_MODE || map.settings.contains_key(PROTECTED_MODE));
-    let mut values: SettingValues =
-        known.map(|setting| (setting.name.to_owned(), setting.value(Some(map)).to_owned())).collect();
+    with_auto(
+        known.map(|setting| (setting.name.to_owned(), setting.value(Some(map)).to_owned())).collect(),
+        map,
+    )
+}
+
+/// Puts `auto` in place of the bytes that CONFIG GET shows for it.
+pub fn with_auto(mut values: SettingValues, map: &ClusterMap) -> SettingValues {
     values.extend(map.sizing().is_maxmemory_auto.then(|| (MAXMEMORY.to_owned(), AUTO.to_owned())));
     values
 }

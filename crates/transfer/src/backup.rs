@@ -217,7 +217,9 @@ fn fetch_settings(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Opti
             Ok(None)
         }
         reply => {
-            reply.and_then(|reply| settings::of_reply(&reply)).map(Some).context("cannot fetch the settings")
+            let values =
+                reply.and_then(|reply| settings::of_reply(&reply)).context("cannot fetch the settings")?;
+            Ok(Some(settings::with_auto(values, &cluster.map)))
         }
     }
 }
