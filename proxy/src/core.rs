@@ -195,6 +195,11 @@ impl Proxy {
         self.clients.len()
     }
 
+    /// The number of commands that this worker has answered.
+    pub fn executed(&self) -> u64 {
+        self.shared.stats().executed()
+    }
+
     /// The number of commands that are waiting for the cluster. A split command counts once per part.
     pub fn unanswered(&self) -> usize {
         self.upstream.calls()

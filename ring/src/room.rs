@@ -25,6 +25,8 @@ pub struct Capacity {
 }
 
 /// What the nodes with a weight can hold together, and still can without the largest of them if they outnumber the replicas.
+/// That is never less than the largest nodes hold without a spare one, so a small node that joins takes nothing away.
+///
 /// `None` if the room of one of them is unknown.
 pub fn capacity(nodes: &[NodeSpec], rooms: &Rooms, replicas: u16) -> Option<Capacity> {
     let holders = nodes.iter().filter(|node| node.weight > 0);
@@ -34,7 +36,8 @@ pub fn capacity(nodes: &[NodeSpec], rooms: &Rooms, replicas: u16) -> Option<Capa
     let replicas = usize::from(replicas).min(holders.len());
     // Healing ignores the zones if it must, so they do not limit what is left after a loss.
     let left = &holders[..replicas.max(holders.len().checked_sub(1)?)];
-    let (after_loss, seats_max) = (most_bytes(left, replicas, replicas), zone_seats_max(nodes, replicas));
+    let after_loss = most_bytes(left, replicas, replicas).max(holders.get(holders.len() - replicas)?.0);
+    let seats_max = zone_seats_max(nodes, replicas);
     let zoned = seats_max.map_or(after_loss, |seats_max| most_bytes(&holders, replicas, seats_max));
     let smallest = by_zone(&holders, u64::MAX).into_iter().min_by_key(|(_, bytes)| *bytes);
     let limiting_zone = smallest.filter(|_| zoned < after_loss).map(|(zone, _)| zone.to_owned());

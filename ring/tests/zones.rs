@@ -80,6 +80,7 @@ fn the_capacity_is_what_is_left_without_the_largest_node_and_what_the_smallest_z
     for (zones, rooms, bytes, limiting_zone) in [
         (&[0, 0, 0][..], &[90, 90, 60][..], 60, None),
         (&[0; 4], &[90; 4], 90, None),
+        (&[0; 4], &[90, 90, 90, 10], 90, None),
         (&[0; 7], &[90; 7], 180, None),
         (&[0; 5], &[900, 900, 30, 30, 30], 45, None),
         (&[0, 1, 2, 0, 1, 2], &[90; 6], 150, None),

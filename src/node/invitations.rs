@@ -71,7 +71,7 @@ impl Control {
         let (map, invitation) = self.shared.map().zip(self.invitation.borrow().clone())?;
         let is_empty = self.shared.statuses().iter().all(|group| group.keys == 0)
             && self.shared.leaders.replaying().is_empty()
-            && self.shared.leaders.sizes(map.splits()).into_iter().flatten().all(|bytes| bytes == 0)
+            && self.shared.leaders.sizes(map.splits()).into_iter().all(|bytes| bytes == Some(0))
             && map.functions().libraries.is_empty();
         let is_twin = invitation.name == map.name && invitation.cluster_id != map.cluster_id;
         (is_twin && map.planned_epoch == 1 && is_empty).then_some(invitation)

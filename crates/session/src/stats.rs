@@ -138,7 +138,7 @@ impl Stats {
     }
 
     /// Returns the number of commands answered for clients or requested by proxies.
-    pub(crate) fn executed(&self) -> u64 {
+    pub fn executed(&self) -> u64 {
         self.commands.iter().map(|command| command.calls.get()).sum::<u64>() + self.proxy_requests.get()
     }
 

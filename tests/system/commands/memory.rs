@@ -2,7 +2,6 @@
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options};
-use crate::support::tool::ringfort;
 use crate::support::wait::{equals, eventually, starts_with};
 use ringfort_store::Policy;
 use serde_json::Value as Json;
@@ -135,7 +134,7 @@ fn info_counts_the_misses_that_more_memory_would_save() {
 #[test]
 fn one_database_fills_the_nodes_and_every_report_names_them() {
     const BUDGET: u64 = 8 << 20;
-    let mut cluster = Cluster::start(Options { maxmemory: BUDGET, ..Options::default() });
+    let cluster = Cluster::start(Options { maxmemory: BUDGET, ..Options::default() });
     let mut client = cluster.client();
     assert_eq!(client.call("SELECT 16"), "+OK\r\n");
     let value = "v".repeat(100 << 10);
@@ -161,14 +160,6 @@ fn one_database_fills_the_nodes_and_every_report_names_them() {
         let database = &status["databases"][0];
         let is_shown = (0..3).all(is_full) && database["database"] == 16 && database["keys"] == taken;
         if is_shown { Ok(()) } else { Err(status.to_string()) }
-    });
-
-    // With a fourth node, each budget would be three quarters of what the database holds.
-    cluster.add_node();
-    eventually("the plan's warning", SETTLE, || {
-        let output = ringfort(&["plan", cluster.config_path().to_str().expect("a UTF-8 path")]);
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        if text.contains("would hold 9 MiB with a budget of 6 MiB") { Ok(()) } else { Err(text) }
     });
 }
 

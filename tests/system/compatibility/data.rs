@@ -246,11 +246,7 @@ fn every_earlier_level_has_its_folders() {
 fn backups_of_released_versions_are_restored() {
     for release in releases().filter(|release| !RELEASES_WITHOUT_BACKUPS.contains(&release.version)) {
         let folder = data_folder().join(release.commit).join("backup");
-        let mut cluster = Cluster::prepare(Options::one_node());
-        cluster.write_config(
-            cluster.config_text().replace("[cluster]\n", "[cluster]\nimplied_tags = ['jobs:']\n"),
-        );
-        cluster.start_all();
+        let cluster = Cluster::start(Options { implied_tags: &["jobs:"], ..Options::one_node() });
         stdout_of(cluster.tool("restore").arg(folder.join("backup.rdb")));
         assert_contents(&mut cluster.client(), &contents_of(&folder));
     }

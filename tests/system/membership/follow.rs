@@ -330,11 +330,12 @@ fn only_a_save_that_changes_the_number_splits() {
     up.says("[up] done in ");
     assert_eq!(count(&up), Some(16));
     up.says("says, except for the notes");
-    up.save(&up.text().replace("partitions = 32", ""));
-    up.says("the file does not set partitions");
+    up.save(&up.text().replace("partitions = 32", "").replace("at_once = 3", "at_once = 4"));
+    up.says_times("[up] done in ", 2);
+    assert_eq!(count(&up), Some(16));
     up.save(&up.text().replace("replicas = 1", "replicas = 1\npartitions = 32"));
     up.says("~ cluster  partitions 16 -> 32");
-    up.says_times("[up] done in ", 2);
+    up.says_times("[up] done in ", 3);
     assert_eq!((count(&up), up.cluster.client().call("GET key").as_str()), (Some(32), "$4\r\nkept\r\n"));
     up.process.stop();
 }

@@ -24,7 +24,7 @@ fn start(nodes: usize, keys: &str, node: impl Fn(usize) -> String) -> Cluster {
     write(&cluster, keys, node);
     cluster.start_all();
     cluster.wait_until_serving();
-    cluster.wait_until_whole();
+    eventually("a healthy cluster", START, || contains(cluster.status()["health"].to_string(), "ok"));
     cluster
 }
 

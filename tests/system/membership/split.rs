@@ -49,10 +49,10 @@ fn only_apply_splits_and_clients_go_on() {
     run_until(&cluster, "apply", 0, "only a new cluster gets");
     let text = fs::read_to_string(cluster.config_path()).expect("the config file");
     cluster.write_config(text.replace("partitions = 16", ""));
-    run_until(&cluster, "apply", 0, "does not set partitions: the cluster keeps its 32");
+    run_until(&cluster, "apply", 0, "nothing to do");
     cluster.write_config(text);
     ask_for(&cluster, 128);
-    run_until(&cluster, "apply", 1, "first restart n1, n2, n3");
+    run_until(&cluster, "apply", 0, "partitions 32 -> 128");
     eventually("the end of the split", START, || match &cluster.status()["split"] {
         split if split["is_running"] == false => Ok(()),
         split => Err(split.to_string()),

@@ -74,7 +74,7 @@ fn a_cluster_is_rebuilt_from_its_file_and_its_backup() {
     cluster.start_all();
     let (fresh, listed) =
         (state(&cluster), ["--settings or `CONFIG SET timeout 900`", "from the backup: app"]);
-    assert!(run(&cluster, "restore BACKUP --check", 0, &listed).contains("'1gb' by default"));
+    assert!(run(&cluster, "restore BACKUP --check", 0, &listed).contains("'auto' by default"));
     assert!(run(&cluster, "restore BACKUP --config FILE", 1, &listed).contains("do not fit"));
     assert_eq!(state(&cluster), fresh);
     run(&cluster, "restore BACKUP --config FILE --settings --users", 0, &["loaded 1 key"]);

@@ -403,7 +403,8 @@ fn hash_changes_with_each_membership_value() {
 
 #[test]
 fn hash_is_stable_across_builds() {
-    let keys = "partitions = 64\ndurability = \"buffered\"\nmaxmemory = \"1gb\"\nleaders = \"\"\nimplied_tags = []";
+    let keys =
+        "partitions = 64\ndurability = \"buffered\"\nmaxmemory = \"1gb\"\nleaders = \"\"\nimplied_tags = []";
     let config = Config::parse(&GOOD.replace("replicas = 3", keys), "x.toml").unwrap();
     assert_eq!(
         config.hash(),

@@ -12,6 +12,7 @@
 //! - No plan is stored that could go stale: the placement is recomputed from the current map every second.
 //! - The children of a split are placed in the same way, once every node has settled or one is down.
 //! - A replica stays in its zone while the other nodes there have room. Otherwise one in the wrong zone is better than none.
+//! - Under `maxmemory = "auto"`, replicas wait for their node if the others have no room for them.
 //! - A node that is nearly full gives a replica away by the same write ([`relief`]).
 
 use super::moves::aim_of;
@@ -97,6 +98,10 @@ fn places(
         let mut even = place_by_shares(now, &nodes, map.partitions, map.replicas).ok()?;
         sizes.fit(&mut even, now);
         next = std::cmp::min_by_key(next, even, |placement| sizes.excess(placement));
+        // An overfull node would refuse writes or evict keys, although the cluster is below its limit.
+        if map.sizing().is_maxmemory_auto && sizes.excess(&next) > sizes.excess(now) {
+            next.clone_from(now);
+        }
     }
     let is_rebalancing =
         needs_placement(map) || map.nodes.iter().any(|node| node.is_down && !down.contains(&node.id));

@@ -2,12 +2,12 @@
 //!
 //! A worker's time only starts the search, and the commands decide: a leadership moves if the two workers' commands are then
 //! clearly more even. So each move lowers the sum of the squared rates, and moves end. An even load or one hot key moves
-//! nothing, and neither does a node that is busy with work that would stay, such as that of its proxy port.
+//! nothing.
 
 use crate::config::LEADERS_AUTO;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Share of a CPU, in percent, above which a worker has little room left for a burst or a snapshot.
 pub const BUSY_PERCENT: u8 = 70;
@@ -21,7 +21,7 @@ const LEAST_RATIO: u64 = 512;
 pub struct Owner {
     /// The worker's number.
     pub worker: u16,
-    /// Whether it has had little time to spare for a minute.
+    /// Whether its work as a leader has left it little time for a minute.
     pub is_busy: bool,
 }
 
@@ -39,12 +39,17 @@ pub fn transfers<'a>(
     }
     let mut rates: BTreeMap<(&NodeId, u16), u64> = BTreeMap::new();
     let mut candidates = Vec::new();
+    // A node that does not lead what it should is slow or has just come back, and no leader would hand over to it.
+    let unfit = led.iter().filter_map(|(partition, leader, _)| {
+        Some(map.groups.get(usize::from(partition.0))?.wanted_leader()).filter(|wanted| wanted != leader)
+    });
+    let unfit: BTreeSet<&NodeId> = unfit.collect();
     for &(partition, leader, rate) in led {
         let Some(from) = owner(leader, partition) else { continue };
         *rates.entry((leader, from.worker)).or_default() += rate;
         let group = map.groups.get(usize::from(partition.0)).filter(|it| from.is_busy && it.is_settled());
         let nodes = group.iter().flat_map(|group| &group.seats).filter_map(|seat| map.node(&seat.node));
-        for node in nodes.filter(|node| !node.is_drained && !node.is_down) {
+        for node in nodes.filter(|node| !node.is_drained && !node.is_down && !unfit.contains(&node.id)) {
             let to = owner(&node.id, partition).filter(|to| !to.is_busy);
             candidates.extend(to.map(|to| (partition, rate, (leader, from.worker), (&node.id, to.worker))));
         }
@@ -81,9 +86,22 @@ mod tests {
         [rates.len() - moved.len(), gets(2), gets(3)]
     }
 
+    fn gathered() -> ClusterMap {
+        let mut map = sample_map();
+        map.groups.iter_mut().for_each(|group| group.leader = node(1));
+        map
+    }
+
+    #[test]
+    fn a_node_that_has_not_taken_its_leadership_gets_no_more() {
+        let mut map = gathered();
+        map.groups[3].leader = node(2);
+        assert_eq!(after(&map, &[1000; 4], &[1]), [2, 0, 2]);
+    }
+
     #[test]
     fn only_what_evens_out_the_commands_leaves_a_busy_worker() {
-        let map = sample_map();
+        let map = gathered();
         assert_eq!(after(&map, &[1000, 1000, 1000, 1000, 1, 1], &[1]), [4, 1, 1]);
         assert_eq!(after(&map, &[1000; 16], &[1]), [6, 5, 5]);
         assert_eq!(after(&map, &[1000; 4], &[1, 2]), [2, 0, 2]);
@@ -94,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_named_leader_and_a_drained_node_are_respected() {
-        let mut map = sample_map();
+        let mut map = gathered();
         map.nodes[1].is_drained = true;
         assert_eq!(after(&map, &[1000; 4], &[1]), [2, 0, 2]);
         map.change_leader_preference(|preference| preference.name = "n1".to_owned());

@@ -145,3 +145,13 @@ fn the_meta_group_survives_a_zone_too() {
         "zone 'a' has a majority of 16 partitions, which stop if that zone is lost"
     );
 }
+
+#[test]
+fn a_small_node_lowers_no_limit_and_healing_does_not_overfill_it() {
+    let map = formed(&[("", 320), ("", 320), ("", 320), ("", 20)]);
+    assert_eq!(limit_mib(&map), 320);
+    let moves = |bytes| {
+        down_change(&map, &[node(1)].into(), &[bytes; 16]).unwrap().partitions != map.placed().partitions
+    };
+    assert!(moves(MIB) && !moves(2 * MIB));
+}

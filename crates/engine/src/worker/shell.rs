@@ -252,6 +252,7 @@ impl Shell {
                 self.follow_hub();
                 if let Some(percent) = load.sample(now.boot_us, crate::clock::thread_cpu_us) {
                     self.shared.publish_busy_percent(self.worker, percent);
+                    self.publish_port_commands(&proxy);
                 }
             }
             if core.wants_turn() {

@@ -47,9 +47,8 @@ impl Leadership {
                 .get(1)
                 .map_or_else(String::new, |(next, _)| format!("; if it fails, {} takes over", named(next)));
             sentences.push(format!("{} {verb}{instead}{next}", named(first)));
-            // Under "auto" the leaders spread by themselves, if that helps.
-            let needs_advice = preference.name != LEADERS_AUTO || !is_sharded;
-            sentences.extend(advice(nodes, is_sharded).filter(|_| needs_advice).into_iter().flatten());
+            sentences
+                .extend(advice(nodes, is_sharded, preference.name == LEADERS_AUTO).into_iter().flatten());
         } else if succession.entries.is_empty() && preference.name == LEADERS_AUTO {
             sentences.push("spread, because there are more nodes than replicas".to_owned());
         }
@@ -84,13 +83,16 @@ fn can_lead(node: &NodeStatus) -> bool {
 }
 
 /// Names the busiest of the leading nodes and the cures, if it is too busy.
-fn advice(nodes: &[NodeStatus], is_sharded: bool) -> Option<[String; 2]> {
+fn advice(nodes: &[NodeStatus], is_sharded: bool, is_auto: bool) -> Option<[String; 2]> {
     let leading = nodes.iter().filter(|node| node.leaders > 0);
     let (percent, id) = leading.filter_map(|node| Some((node.busy_percent?, &node.id))).max()?;
     (percent > BUSY_PERCENT).then(|| {
         [
             format!("a worker of {id} was {percent} % busy in the last minute:"),
             match is_sharded {
+                true if is_auto => {
+                    "the leaders spread if that helps; otherwise use more proxies or --workers".to_owned()
+                }
                 true => {
                     format!("let the leaders spread with leaders = \"auto\", or give {id} more --workers")
                 }
@@ -142,7 +144,7 @@ mod tests {
         let mut nodes = crate::status::sample().nodes;
         nodes[0].busy_percent = Some(99);
         for is_sharded in [true, false] {
-            assert_eq!(advice(&nodes, is_sharded).unwrap()[1].contains("spread"), is_sharded);
+            assert_eq!(advice(&nodes, is_sharded, false).unwrap()[1].contains("spread"), is_sharded);
         }
     }
 }

@@ -100,8 +100,11 @@ pub(super) fn add_variables(program: &str, folders: &[&str], list: &mut List) {
         if path.is_dir() {
             let entries = std::fs::read_dir(&path).expect("a folder of the project");
             paths.extend(entries.map(|entry| entry.expect("an entry").path()));
-        // The released program has no failpoints.
-        } else if !path.ends_with("crates/engine/src/failpoint.rs") {
+        // The released program has no failpoints, and only a node itself passes an invitation on.
+        } else if !["crates/engine/src/failpoint.rs", "src/node/invitations.rs"]
+            .iter()
+            .any(|it| path.ends_with(it))
+        {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             // When a line is split at quotes, every second piece is a string literal.
             let quoted = text.lines().flat_map(|line| line.split('"').skip(1).step_by(2));

@@ -26,7 +26,9 @@ use ringfort_wire::following::{Change, Completed, FenceStep};
 use ringfort_wire::functions::{ChangeOutcome, Functions};
 use ringfort_wire::leads::{LeaderTerm, Leads};
 use ringfort_wire::map::split::{Parents, SplitState};
-use ringfort_wire::map::{DurabilityStep, MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
+use ringfort_wire::map::{
+    DurabilityStep, Machine, MapChange, MapQuarantine, MapRecovery, MapSeat, Sizing, WorkerPorts,
+};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
 use std::io::{Read as _, Write as _};
@@ -75,7 +77,7 @@ pub(super) fn add(list: &mut List) {
 
 fn config(addresses: &[SocketAddr], replicas: u16) -> Config {
     let mut toml = format!(
-        "[cluster]\nname = \"x\"\npartitions = 16\nreplicas = {replicas}\ndurability = \"buffered\"\n"
+        "[cluster]\nname = \"x\"\npartitions = 16\nreplicas = {replicas}\ndurability = \"buffered\"\nleaders = \"\"\n"
     );
     for (n, client) in addresses.iter().enumerate() {
         toml += &format!("[[node]]\nid = \"n{n}\"\nclient = \"{client}\"\npeer = \"127.0.0.1:{}\"\n", n + 1);
@@ -194,6 +196,10 @@ fn full_map(config: &Config) -> ClusterMap {
     let library = ringfort_session::functions::named(b"#!lua name=lib\n").expect("a first line");
     let receipts = [ChangeOutcome { id: 1, epoch: 2, error: Some("ERR".to_owned()) }].into();
     *map.functions_mut() = Functions { version: 2, libraries: vec![library], receipts, forgotten_epoch: 1 };
+    *map.sizing_mut() = Sizing { is_maxmemory_auto: true, are_partitions_auto: true };
+    for node in &mut map.nodes {
+        (node.memory, node.machine) = (1, Some(Machine { id: 1, bytes: 2 }));
+    }
     assert_eq!(empty_fields(&format!("{map:#?}")), [""; 0], "give these fields of the map a value here");
     map
 }

@@ -158,11 +158,14 @@ pub(super) fn warnings(
 ) -> Vec<String> {
     let mut warnings = Vec::from_iter(super::leaders::warning(succession, wanted));
     warnings.extend(super::leaders::absences(succession, map, observed));
-    // No split divides the one slot of an unsharded cluster, and under "auto" the plan splits as far as it can.
-    let is_due = map.implied_tags().is_sharded() && !wanted.are_partitions_auto;
+    // No split divides the one slot of an unsharded cluster.
+    let is_due = map.implied_tags().is_sharded();
     let shortages = Demand::of(wanted, succession, observed).shortages(wanted.partitions);
     warnings.extend(shortages.into_iter().filter(|_| is_due).map(|Shortage { sentence, advised }| {
         match advised {
+            Some(count) if wanted.are_partitions_auto => {
+                format!("{sentence}: partitions = {count} would split them further, and make clients wait")
+            }
             Some(count) => format!("{sentence}: partitions = {count}, or \"auto\", would split them"),
             None => format!("{sentence}, and a cluster cannot have more"),
         }

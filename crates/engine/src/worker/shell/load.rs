@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 /// Time over which the load is averaged, µs.
 const WINDOW_US: u64 = 60_000_000;
 /// Time between two samples, µs. Reading a thread's CPU clock is a system call.
-const SAMPLE_US: u64 = 5_000_000;
+const SAMPLE_US: u64 = 2_000_000;
 
 /// The samples of about one minute, oldest first.
 #[derive(Debug, Default)]
@@ -46,6 +46,6 @@ mod tests {
             (0..=150).map(|s| load.sample(s * 1_000_000, || s.min(90) * 1_000_000)).collect();
         assert_eq!([0, 30, 60, 90, 120, 150].map(|s| by_second[s].unwrap()), [0, 50, 100, 100, 50, 0]);
         assert_eq!(by_second[1], None);
-        assert_eq!(load.0.len(), 13);
+        assert_eq!(load.0.len(), 31);
     }
 }

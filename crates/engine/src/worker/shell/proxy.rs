@@ -87,6 +87,11 @@ impl Shell {
         }
     }
 
+    pub(super) fn publish_port_commands(&self, proxy: &HostedProxy) {
+        let commands = proxy.worker.as_ref().map_or(0, |worker| worker.core().executed());
+        self.shared.published_by(self.worker).port_commands.store(commands, Relaxed);
+    }
+
     /// Runs a turn of the proxy, and sends its frames for this node. Returns whether this worker's core has got any.
     fn proxy_turn(&self, proxy: &mut HostedProxy, now_us: u64) -> bool {
         let Some(worker) = &proxy.worker else { return false };

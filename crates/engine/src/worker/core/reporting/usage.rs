@@ -24,13 +24,18 @@ pub(super) struct UsageMeter {
     /// The change of `bytes` that is announced at once; `None` if no budget depends on it.
     tolerance: Option<u64>,
     is_busy: bool,
+    /// The commands so far of the worker's own proxy port.
+    port_commands: u64,
+    /// Whether most commands of the last sample came from that port. Their work would stay if the leaderships left.
+    serves_own_port: bool,
 }
 
 impl UsageMeter {
     /// Whether the last announcement is too far off. Called at every tick.
     pub(super) fn has_news(&self, cx: &Context) -> bool {
         let bytes = || led(cx).map(|(_, bytes)| bytes).sum::<u64>();
-        self.is_busy != is_busy(cx) || self.tolerance.is_some_and(|most| bytes().abs_diff(self.bytes) > most)
+        self.is_busy != self.is_busy_as_leader(cx)
+            || self.tolerance.is_some_and(|most| bytes().abs_diff(self.bytes) > most)
     }
 
     /// The next announcement.
@@ -45,6 +50,10 @@ impl UsageMeter {
                 (group.id().0, (commands, u32::try_from(rate).unwrap_or(u32::MAX)))
             };
             self.commands = led(cx).map(sample).collect();
+            let led_per_s: u64 = self.commands.values().map(|(_, rate)| u64::from(*rate)).sum();
+            let so_far = cx.shared.published_by(cx.options.worker).port_commands.load(Ordering::Relaxed);
+            let of_port = so_far.saturating_sub(std::mem::replace(&mut self.port_commands, so_far));
+            self.serves_own_port = of_port.saturating_mul(1_000_000) / elapsed_us > led_per_s / 2;
         }
         let usage = |(group, bytes): (&Group, u64)| {
             let commands_per_s = self.commands.get(&group.id().0).map_or(0, |(_, rate)| *rate);
@@ -57,9 +66,15 @@ impl UsageMeter {
             let workers = map.nodes.len() as u64 * u64::from(cx.shared.workers);
             share_bytes(map).saturating_mul(map.groups.len() as u64) / UNANNOUNCED_RATIO / workers
         });
-        (self.bytes, self.is_busy) = (partitions.iter().map(|(_, usage)| usage.bytes).sum(), is_busy(cx));
+        (self.bytes, self.is_busy) =
+            (partitions.iter().map(|(_, usage)| usage.bytes).sum(), self.is_busy_as_leader(cx));
         let (node, worker) = (cx.options.node.clone(), cx.options.worker);
         Usage { splits: cx.splits, node, worker, is_busy: self.is_busy, partitions }
+    }
+
+    fn is_busy_as_leader(&self, cx: &Context) -> bool {
+        let percent = cx.shared.published_by(cx.options.worker).busy_percent.load(Ordering::Relaxed);
+        percent > BUSY_PERCENT && !self.serves_own_port
     }
 }
 
@@ -67,8 +82,4 @@ impl UsageMeter {
 fn led(cx: &Context) -> impl Iterator<Item = (&Group, u64)> {
     let led = cx.groups.iter().filter(|group| group.raft().is_leader() && group.raft().is_own_term_applied());
     led.filter_map(|group| Some((group, group.store()?.logical_bytes())))
-}
-
-fn is_busy(cx: &Context) -> bool {
-    cx.shared.published_by(cx.options.worker).busy_percent.load(Ordering::Relaxed) > BUSY_PERCENT
 }
