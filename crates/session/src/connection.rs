@@ -8,8 +8,8 @@ pub(crate) mod unauthenticated;
 use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{
-    acl, cluster, command, config, events, hot_keys, info, latency, memory, modules, monitor, partition,
-    server, slow_log,
+    acl, auth, cluster, command, config, events, hot_keys, info, latency, memory, modules, monitor,
+    partition, server, slow_log,
 };
 use crate::events::{Episode, journal};
 use crate::replies::CommandInfo;
@@ -18,7 +18,7 @@ use crate::{Args, Host, Mode, RingfortQuery};
 use core::sync::atomic::Ordering::Relaxed;
 use order::Order;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
-use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
+use ringfort_resp::{Command, CommandSpec, ErrorClass, Protocol, ReplyWriter, Scope};
 use ringfort_ring::{ImpliedTags, UNSHARDED_DATABASES};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::request::DATABASES;
@@ -214,12 +214,17 @@ impl Connection {
     pub(crate) fn count(&self, spec: &CommandSpec, us: u64, error: Option<&[u8]>) {
         self.clients.stats().answered(spec, us, error.is_some());
         if let Some(error) = error {
-            self.count_error(error);
+            self.count_error(Some(spec), error);
         }
     }
 
+    /// Counts an error reply by its kind. `spec` is `None` for an unknown command.
     #[cold]
-    fn count_error(&self, error: &[u8]) {
+    pub(crate) fn count_error(&self, spec: Option<&CommandSpec>, error: &[u8]) {
+        // To a tool that polls, a refusal is an answer: the process is starting, is a proxy, or has a password.
+        if spec.is_some_and(auth::is_tool_poll) {
+            return;
+        }
         self.clients.stats().failed_with(error);
         if error.starts_with(b"OOM ") {
             journal().continue_episode(Episode::OutOfMemory, self.clients.wall_us() / 1000);
@@ -274,7 +279,10 @@ impl Connection {
         if let Some(error) = &error {
             ReplyWriter::new(out, self.protocol).error(error);
         }
-        self.count(spec, 0, error.as_ref().map(String::as_bytes));
+        let is_early_poll = |error: &String| {
+            auth::has_form_of_tool_login(args) && ErrorClass::of_text(error) == ErrorClass::Loading
+        };
+        self.count(spec, 0, error.as_ref().filter(|error| !is_early_poll(error)).map(String::as_bytes));
     }
 
     /// Appends the reply, or appends nothing and returns the text of the error reply.

@@ -87,7 +87,12 @@ pub(super) fn reached_at(listen: SocketAddr) -> SocketAddr {
 
 /// Sends DBSIZE to the proxy, which needs an answer from every partition's leader.
 pub(super) fn probe(proxy: &Proxy) -> anyhow::Result<()> {
-    match proxy.connect().and_then(|mut client| client.call(&["DBSIZE"])) {
+    let ask = |mut client: Client| {
+        // A proxy that is starting would count a refused DBSIZE among the errors of its clients.
+        client.call(&["RINGFORT", "MAP"])?;
+        client.call(&["DBSIZE"])
+    };
+    match proxy.connect().and_then(ask) {
         // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
         Err(error) if error.is::<AccessDenied>() => Ok(()),
         // The restore or import that ends this state needs a running cluster.

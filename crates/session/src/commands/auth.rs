@@ -170,6 +170,11 @@ pub fn tool_login<'a>(user: &'a str, password: &'a str) -> [&'a str; 7] {
     ["HELLO", "2", "AUTH", user, password, "SETNAME", "ringfort-cli"]
 }
 
+/// Whether a command is one of those with which Ringfort's own tools poll a process.
+pub(crate) fn is_tool_poll(spec: &CommandSpec) -> bool {
+    matches!(spec.name, "ringfort|map" | "ringfort|node")
+}
+
 /// Whether a command is a [`tool_login`], with any user and password.
 pub(crate) fn has_form_of_tool_login(args: Args<'_>) -> bool {
     let words = tool_login("", "");

@@ -164,12 +164,9 @@ impl Session {
 
     /// Answers a command with an error without executing it, and counts it as rejected.
     pub(crate) fn refuse(&mut self, spec: Option<&'static CommandSpec>, error: &str) {
-        let stats = self.connection.clients.stats();
+        self.connection.count_error(spec, error.as_bytes());
         if let Some(spec) = spec {
-            stats.rejected(spec);
-        }
-        stats.failed_with(error.as_bytes());
-        if let Some(spec) = spec {
+            self.connection.clients.stats().rejected(spec);
             self.notice_refusal(spec, error);
         }
         if let Some(divided) = self.divided.take() {

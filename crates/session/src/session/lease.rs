@@ -4,7 +4,7 @@
 //! It holds back commands and messages until the lease is renewed, which takes one round trip after a pause. If the lease
 //! is lost, only the commands with which an operator looks at the process go on.
 
-use crate::commands::auth::{concerns_only_itself, has_form_of_tool_login};
+use crate::commands::auth::{concerns_only_itself, has_form_of_tool_login, is_tool_poll};
 use crate::dispatch::Dispatch;
 use crate::{Args, Host, Session};
 use core::ops::ControlFlow;
@@ -97,7 +97,7 @@ impl Session {
 
 /// Whether `ringfort status` needs the command. It shows no key, user or setting.
 fn is_for_status(spec: &CommandSpec, args: Args<'_>) -> bool {
-    matches!(spec.name, "ringfort|map" | "ringfort|node") || has_form_of_tool_login(args)
+    is_tool_poll(spec) || has_form_of_tool_login(args)
 }
 
 /// Whether a command serves to inspect or repair the process, and neither logs in nor touches keys, users or functions.

@@ -121,6 +121,22 @@ fn only_connections_from_after_the_change_must_authenticate() {
 }
 
 #[test]
+fn the_refused_polls_of_tools_are_not_among_the_errors() {
+    let mut process = Process::new("secret");
+    let mut session = process.connect_from("127.0.0.1:5");
+    for command in ["RINGFORT MAP", "RINGFORT NODE", "DBSIZE"] {
+        assert!(process.call(&mut session, command).starts_with("-NOAUTH"));
+    }
+    process.host.map = None;
+    assert!(
+        process.call(&mut session, &crate::tool_login("default", "secret").join(" ")).starts_with("-LOADING")
+    );
+    let mut errors = BTreeMap::new();
+    process.clients.worker(0).stats().add_errors_to(&mut errors);
+    assert_eq!(errors, [("NOAUTH".to_owned(), 1)].into());
+}
+
+#[test]
 fn the_first_missed_change_counts() {
     let mut process = Process::new("a");
     let mut first = process.connect("AUTH a");
