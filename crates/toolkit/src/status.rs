@@ -40,7 +40,8 @@ const CONFIRM_POLL: Duration = Duration::from_millis(200);
 /// A title, and the sentences under it.
 pub type Section = (&'static str, Vec<String>);
 
-/// Like [`fetch_status`], but believes in a cut, or in a leader that does not answer, only if it is still reported after `wait_us`.
+/// Like [`fetch_status`], but believes in a cut, or in a leader that does not answer or whose majority does not, only if it is
+/// still reported after `wait_us`.
 ///
 /// # Errors
 /// No process answers.
@@ -52,8 +53,9 @@ pub fn fetch_confirmed(target: &Target, wait_us: u64) -> anyhow::Result<Status> 
         let status = fetch_status(target)?;
         let leads = |node: &NodeStatus| node.leaders > 0 || status.meta_leader.as_ref() == Some(&node.id);
         let has_silent_leader = status.nodes.iter().any(|node| node.state == NodeState::Down && leads(node));
+        let has_lone_leader = status.without_majority().iter().any(|partition| partition.leader.is_some());
         // A node that has just returned answers before the others have linked to it again.
-        if is_last || !has_silent_leader && cuts::problems(&status.nodes).is_empty() {
+        if is_last || !has_silent_leader && !has_lone_leader && cuts::problems(&status.nodes).is_empty() {
             return Ok(status);
         }
         super::process::pause(CONFIRM_POLL);

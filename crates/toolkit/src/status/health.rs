@@ -91,6 +91,19 @@ fn lacks_replica(partition: &PartitionStatus) -> bool {
     partition.leader.is_some() && partition.in_sync < partition.replicas.len()
 }
 
+/// The partitions of which no majority of the replicas answers. A leader that has lost its majority takes seconds to notice.
+pub(super) fn without_majority<'a>(
+    nodes: &[NodeStatus],
+    partitions: &'a [PartitionStatus],
+) -> Vec<&'a PartitionStatus> {
+    let down: BTreeSet<&NodeId> =
+        nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| &node.id).collect();
+    let lacks_majority = |partition: &&PartitionStatus| {
+        2 * partition.replicas.iter().filter(|node| down.contains(node)).count() >= partition.replicas.len()
+    };
+    partitions.iter().filter(lacks_majority).collect()
+}
+
 /// Names the partitions that have restarted after a loss, and have yet to get all their replicas back.
 pub(super) fn regrowing(groups: &[MapGroup]) -> Option<String> {
     let is_short = |group: &MapGroup| {
@@ -190,6 +203,14 @@ pub(super) fn problems(
         problems.push(format!(
             "no leader: {}; their keys cannot be read or written",
             partitions_named(&leaderless)
+        ));
+    }
+    let in_doubt = without_majority(nodes, partitions).into_iter().filter(|it| it.leader.is_some());
+    let in_doubt: Vec<u16> = in_doubt.map(|partition| partition.id.0).collect();
+    if !in_doubt.is_empty() {
+        problems.push(format!(
+            "no majority answers: {}; it is unknown whether their keys can be read or written",
+            partitions_named(&in_doubt)
         ));
     }
     let most = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);

@@ -214,6 +214,13 @@ pub struct Status {
     pub at_ms: u64,
 }
 
+impl Status {
+    /// The partitions of which no majority of the replicas answers.
+    pub fn without_majority(&self) -> Vec<&PartitionStatus> {
+        health::without_majority(&self.nodes, &self.partitions)
+    }
+}
+
 /// The status of one node.
 #[derive(Debug, Serialize)]
 pub struct NodeStatus {

@@ -93,7 +93,7 @@ pub fn render(status: &Status, style: Style, width: usize) -> String {
             width,
         ),
     ]);
-    // The page has its timeline in place of this section.
+    // The page has this section under its headline.
     let trouble =
         status.last_trouble.as_ref().map(|trouble| ("last trouble", trouble.sentences(status.at_ms)));
     for (title, sentences) in
@@ -215,6 +215,7 @@ cluster demo  epoch 7, 2 nodes, version 0.5.0, level 9
 
 problems
   no leader: partitions 2-15; their keys cannot be read or written
+  no majority answers: partitions 0-1; it is unknown whether their keys can be read or written
   1 of 2 replicas: partitions 0-1
   n2 does not answer at 127.0.0.1:7002: connection refused
   the replicas of n2 cannot move while their partitions have no leader
